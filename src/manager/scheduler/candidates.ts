@@ -8,12 +8,12 @@
  */
 import { nodeAttribute } from '../constraint/index.ts'
 import { Branch } from './branches.ts'
-import { checksFor, explainRefusals, type Check, type ClusterFacts } from './filters/index.ts'
+import { checksFor, explainRefusals, type Check, type ClusterFacts } from './filters.ts'
 import type { IndexedHeap } from './heap.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
 import type { Requirement } from './requirement.ts'
 import { scanNodes } from './scan.ts'
-import type { ServiceFacts, Strategy } from './strategies/index.ts'
+import type { ServiceFacts, Strategy } from './strategies.ts'
 import { ACCEPTED, Verdicts } from './verdicts.ts'
 
 /** If more than this share of the nodes changed, rebuilding is cheaper than applying the changes. */

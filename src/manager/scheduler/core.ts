@@ -15,12 +15,12 @@ import {
 import { mayMoveEmpty } from '../local-volumes.ts'
 import { Candidates } from './candidates.ts'
 import { FailureLog } from './failures.ts'
-import type { ClusterFacts } from './filters/index.ts'
+import type { ClusterFacts } from './filters.ts'
 import { claim } from './generic-resources.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { Group, Placement } from './placement.ts'
 import { GroupKeys, groupKeyOf, requirementOf, type Requirement } from './requirement.ts'
-import { strategyNamed } from './strategies/index.ts'
+import { strategyNamed } from './strategies.ts'
 import { explainDirected, isFree, targetOf, type Directed } from './volumes.ts'
 
 export interface Assignment {

@@ -2,7 +2,7 @@
  * The scheduler: moves tasks from PENDING to ASSIGNED.
  *
  * `core.ts` makes the decisions, without a clock or I/O. `loop.ts` runs on the leader, reads the store and writes the
- * decisions. `filters/` refuse nodes and give the reason. `strategies/` rank the remaining nodes.
+ * decisions. `filters.ts` refuses nodes and gives the reason. `strategies.ts` ranks the remaining nodes.
  *
  * Large numbers of tasks need no full pass over the nodes per task: each service version has an index, which small
  * services with the same requirements share. Tasks without a node are tried again whenever a node, its resources, its
@@ -14,4 +14,4 @@
  */
 export { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 export { createScheduler, type SchedulerComponents } from './loop.ts'
-export { DEFAULT_STRATEGY, strategyNames } from './strategies/index.ts'
+export { DEFAULT_STRATEGY, strategyNames } from './strategies.ts'

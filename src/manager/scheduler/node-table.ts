@@ -7,7 +7,7 @@
 import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
 import { NO_STOCKS, stocksOf, type Stocks } from './generic-resources.ts'
 import type { Requirement } from './requirement.ts'
-import type { NodeFacts } from './strategies/index.ts'
+import type { NodeFacts } from './strategies.ts'
 
 export class NodeEntry implements NodeFacts {
   readonly slot: number

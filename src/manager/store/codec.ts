@@ -11,7 +11,7 @@ import {
 import { failedPrecondition } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { ObjectKind } from './contract.ts'
-import type { StoredObject } from './kinds/kind.ts'
+import type { StoredObject } from './kinds.ts'
 import { KNOWN_SHARED_BITS, originInService, strip } from './sharing.ts'
 import type { ByteRange, Pending } from './transaction.ts'
 

@@ -5,7 +5,7 @@ import { nodeOf } from './apply.ts'
 import { decodeTransaction, type DecodedAction } from './codec.ts'
 import type { Change, ObjectKind } from './contract.ts'
 import { unframed } from './frames.ts'
-import { KIND_ORDER } from './kinds/index.ts'
+import { KIND_ORDER } from './kinds.ts'
 import { fill, intern, originInService } from './sharing.ts'
 import { Tables } from './tables.ts'
 

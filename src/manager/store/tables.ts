@@ -2,10 +2,8 @@
 import type { Cluster, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
 import type { Change, ObjectKind, ObjectKinds, ReadView, TaskQuery } from './contract.ts'
 import { IdIndex, IdSet } from './id-set.ts'
-import { KINDS, KIND_ORDER } from './kinds/index.ts'
-import type { Kind, StoredObject } from './kinds/kind.ts'
-import { serviceReferences } from './kinds/service.ts'
-import { matchesQuery, TaskIndexes } from './kinds/task.ts'
+import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
+import { matchesQuery, TaskIndexes } from './task-indexes.ts'
 
 /** Holds an object. An update replaces only the object here, without a search in the map or the sorted list. */
 interface Row<T> {

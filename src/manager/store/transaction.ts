@@ -7,11 +7,9 @@
 import type { Cluster, Meta, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
 import { alreadyExists, notFound } from '../../base/errors.ts'
 import type { ObjectKind, ObjectKinds, TaskQuery, WriteView } from './contract.ts'
-import { KINDS, KIND_ORDER } from './kinds/index.ts'
-import type { Kind, StoredObject } from './kinds/kind.ts'
-import { serviceReferences } from './kinds/service.ts'
+import { KINDS, KIND_ORDER, serviceReferences, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'
-import { matchesQuery, observedState } from './kinds/task.ts'
+import { matchesQuery, observedState } from './task-indexes.ts'
 import type { Tables } from './tables.ts'
 
 /** The combined change of one object by all transactions of the batch. */

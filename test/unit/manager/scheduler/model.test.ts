@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
 import { nodeAttribute, nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
-import { strategyNamed, type NodeFacts } from '../../../../src/manager/scheduler/strategies/index.ts'
+import { strategyNamed, type NodeFacts } from '../../../../src/manager/scheduler/strategies.ts'
 import { makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
 
 class Model {

@@ -1,13 +1,10 @@
-/** Tasks can be found by service, slot, node and network, but not by name. */
-import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
-import type { TaskQuery } from '../contract.ts'
-import { IdIndex, type IdSet } from '../id-set.ts'
-import type { Kind } from './kind.ts'
-
-export const taskKind: Kind<'task'> = { kind: 'task', noun: 'task', names: () => [], uniqueName: false }
+/** Indexes that find tasks by service, slot, node and network. */
+import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import type { TaskQuery } from './contract.ts'
+import { IdIndex, type IdSet } from './id-set.ts'
 
 /** Returns the ids of the networks on which the task has an address or that its spec requests. */
-export function taskNetworks(task: Task): readonly string[] {
+function taskNetworks(task: Task): readonly string[] {
   const wanted = task.spec?.networks ?? []
   if (wanted.length === 0 && task.networks.length === 0) return []
   return [

@@ -1,0 +1,200 @@
+/**
+ * Placement filters. Each refuses the nodes that cannot run a task, and explains why. To add one, write a `Filter` and
+ * list it in `FILTERS`.
+ */
+import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
+import { matchesConstraint } from '../constraint/index.ts'
+import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
+import { availableOf } from './generic-resources.ts'
+import type { NodeEntry } from './node-table.ts'
+import type { Requirement } from './requirement.ts'
+
+/** One possible reason to refuse a node. */
+export interface Check {
+  /** Returns true if the node can run the task. `tasksOfService` is the number of tasks of the service on the node. */
+  passes(node: NodeEntry, tasksOfService: number): boolean
+  /** Returns the text for the task's status. */
+  explain(nodes: number): string
+  /** True if the check does not apply when the node was already chosen, by the orchestrator or by the task's data. */
+  readonly sparesDirected?: true
+}
+
+/** Returns the checks that a requirement needs; none if the filter does not apply. */
+type Filter = (requirement: Requirement, cluster: ClusterFacts) => readonly Check[]
+
+/** Facts about other objects that filters need. */
+export interface ClusterFacts {
+  /** Returns the subnets (CIDR) of a network. */
+  subnetsOf(networkId: string): readonly string[]
+}
+
+function onNodes(nodes: number): string {
+  return nodes === 1 ? 'on 1 node' : `on ${nodes} nodes`
+}
+
+/** Refuses nodes that are not ready or not active. */
+const ready: Filter = () => [
+  {
+    passes: (node) => node.ready,
+    explain: (nodes) =>
+      nodes === 1 ? '1 node not available for new tasks' : `${nodes} nodes not available for new tasks`,
+  },
+]
+
+/** Refuses nodes whose disk is nearly full. Does not apply if the task can only run on that node. */
+const disk: Filter = () => [
+  {
+    passes: ({ node }) => node.description?.diskNearlyFull !== true,
+    explain: (nodes) => `disk nearly full ${onNodes(nodes)}`,
+    sparesDirected: true,
+  },
+]
+
+/** Refuses nodes without enough free CPU, memory or generic resources for the task's reservations. */
+export const resources: Filter = ({ cpu, memory, generic }) => {
+  const checks: Check[] = []
+  if (cpu > 0)
+    checks.push({ passes: (node) => node.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
+  if (memory > 0) {
+    checks.push({
+      passes: (node) => node.freeMemory >= memory,
+      explain: (nodes) => `insufficient memory ${onNodes(nodes)}`,
+    })
+  }
+  for (const { kind, discrete = 1 } of generic) {
+    checks.push({
+      passes: (node) => availableOf(node.stocks, kind) >= discrete,
+      explain: (nodes) => `insufficient generic resource ${kind} ${onNodes(nodes)}`,
+    })
+  }
+  return checks
+}
+
+/**
+ * Refuses nodes without the volume or log drivers that the task needs. A node that reports no log drivers at all is
+ * accepted, as in swarm.
+ */
+const plugins: Filter = ({ volumeDrivers, logDriver }) => {
+  const explain = (driver: string) => (nodes: number) => `missing plugin ${driver} ${onNodes(nodes)}`
+  const checks: Check[] = volumeDrivers.map((driver) => ({
+    passes: (node) => namesOf(node, 'Volume').includes(driver),
+    explain: explain(driver),
+  }))
+  if (logDriver !== '' && logDriver !== 'none') {
+    checks.push({
+      passes: (node) => {
+        const names = namesOf(node, 'Log')
+        return names.length === 0 || names.includes(logDriver)
+      },
+      explain: explain(logDriver),
+    })
+  }
+  return checks
+}
+
+function namesOf(entry: NodeEntry, type: string): readonly string[] {
+  return (entry.node.description?.engine?.plugins ?? [])
+    .filter((plugin) => plugin.type === type)
+    .map((plugin) => plugin.name)
+}
+
+const constraints: Filter = (requirement) =>
+  requirement.constraints.map((constraint) => ({
+    passes: (node) => matchesConstraint(constraint, node.node),
+    explain: (nodes) => `constraint ${constraint.text} not satisfied ${onNodes(nodes)}`,
+  }))
+
+/** Maps architecture names reported by nodes to the names used by images. */
+const SAME_ARCHITECTURE: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
+
+const imageArchitecture = (architecture: string): string =>
+  SAME_ARCHITECTURE[architecture.toLowerCase()] ?? architecture.toLowerCase()
+
+/** Refuses nodes that support none of the image's platforms. An empty field matches every node. */
+const platform: Filter = ({ platforms }) =>
+  platforms.length === 0
+    ? []
+    : [
+        {
+          passes: ({ node }) => {
+            const has = node.description?.platform
+            if (has === undefined) return false
+            return platforms.some(
+              (wanted) =>
+                (wanted.os === '' || wanted.os.toLowerCase() === has.os.toLowerCase()) &&
+                (wanted.architecture === '' ||
+                  imageArchitecture(wanted.architecture) === imageArchitecture(has.architecture)),
+            )
+          },
+          explain: (nodes) => `unsupported platform ${onNodes(nodes)}`,
+        },
+      ]
+
+/** Refuses nodes on which another task uses one of the task's fixed host-mode ports. */
+const hostPorts: Filter = ({ hostPorts: wanted }) =>
+  wanted.length === 0
+    ? []
+    : [
+        {
+          passes: (node) => !wanted.some((port) => node.hostPorts?.has(port) ?? false),
+          explain: (nodes) => `${HOST_PORT_IN_USE} ${onNodes(nodes)}`,
+        },
+      ]
+
+const maxReplicas: Filter = ({ maxReplicasPerNode }) =>
+  maxReplicasPerNode <= 0
+    ? []
+    : [
+        {
+          passes: (_node, tasksOfService) => tasksOfService < maxReplicasPerNode,
+          explain: () => MAX_REPLICAS_REACHED,
+        },
+      ]
+
+/**
+ * Refuses nodes whose own addresses or routes overlap with the task's networks. These nodes would send the packets
+ * elsewhere.
+ */
+const networks: Filter = ({ networkIds }, cluster) => {
+  const subnets = networkIds.flatMap((id) => cluster.subnetsOf(id))
+  if (subnets.length === 0) return []
+  return [
+    {
+      passes: ({ node }) => {
+        const local = node.description?.localSubnets ?? []
+        return !local.some((held) => subnets.some((subnet) => cidrTextsOverlap(held, subnet)))
+      },
+      explain: (nodes) => `network address range in use by the host ${onNodes(nodes)}`,
+    },
+  ]
+}
+
+/** The filters in the order of their checks. A refused node counts only for the first filter that refuses it. */
+const FILTERS: readonly Filter[] = [
+  ready,
+  disk,
+  resources,
+  plugins,
+  constraints,
+  platform,
+  hostPorts,
+  maxReplicas,
+  networks,
+]
+
+export function checksFor(requirement: Requirement, cluster: ClusterFacts): readonly Check[] {
+  return FILTERS.flatMap((filter) => filter(requirement, cluster))
+}
+
+/**
+ * Returns for example `no suitable node (insufficient memory on 3 nodes, constraint node.role==worker not satisfied on
+ * 1 node)`.
+ */
+export function explainRefusals(checks: readonly Check[], refusals: readonly number[]): string {
+  const reasons = checks
+    .map((check, index) => ({ check, nodes: refusals[index] ?? 0, index }))
+    .filter((reason) => reason.nodes > 0)
+    .sort((left, right) => right.nodes - left.nodes || left.index - right.index)
+    .map(({ check, nodes }) => check.explain(nodes))
+  return reasons.length === 0 ? 'no suitable node' : `no suitable node (${reasons.join(', ')})`
+}

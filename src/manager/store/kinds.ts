@@ -1,0 +1,59 @@
+/** The kinds of objects in the store, and the names by which each can be found. */
+import type { Service } from '../../../proto/gen/objects.ts'
+import type { ObjectKind, ObjectKinds } from './contract.ts'
+
+export interface Kind<K extends ObjectKind> {
+  readonly kind: K
+  /** The name used in messages, for example `service`. */
+  readonly noun: string
+  /** Returns the names by which the object can be found. */
+  names(object: ObjectKinds[K]): readonly string[]
+  /** The first name must be unique among all objects of the kind. */
+  readonly uniqueName: boolean
+}
+
+/** Any object in the store. */
+export type StoredObject = ObjectKinds[ObjectKind]
+
+function nameOf(object: {
+  readonly spec?: { readonly annotations?: { readonly name: string } | undefined } | undefined
+}): string {
+  return object.spec?.annotations?.name ?? ''
+}
+
+export const named = (name: string): readonly string[] => (name === '' ? [] : [name])
+
+const specName = (object: Parameters<typeof nameOf>[0]): readonly string[] => named(nameOf(object))
+
+/** A node can be found by its name and by its hostname. */
+function nodeNames(node: ObjectKinds['node']): readonly string[] {
+  const name = nameOf(node)
+  const hostname = node.description?.hostname ?? ''
+  return hostname === name ? named(name) : [...named(name), ...named(hostname)]
+}
+
+/** The rows are in the order of a snapshot: objects come after those that they refer to. */
+export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
+  cluster: { kind: 'cluster', noun: 'cluster', names: specName, uniqueName: false },
+  node: { kind: 'node', noun: 'node', names: nodeNames, uniqueName: false },
+  network: { kind: 'network', noun: 'network', names: specName, uniqueName: true },
+  secret: { kind: 'secret', noun: 'secret', names: specName, uniqueName: true },
+  config: { kind: 'config', noun: 'config', names: specName, uniqueName: true },
+  service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },
+  task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
+}
+
+export const KIND_ORDER: readonly ObjectKind[] = Object.values(KINDS).map(({ kind }) => kind)
+
+/** Returns the keys of all objects that the current spec uses: `network/<id>`, `secret/<id>`, `config/<id>`. */
+export function serviceReferences(service: Service): ReadonlySet<string> {
+  const keys = new Set<string>()
+  const spec = service.spec
+  for (const network of spec?.task?.networks ?? []) keys.add(`network/${network.target}`)
+  for (const network of spec?.networks ?? []) keys.add(`network/${network.target}`)
+  if (spec?.task?.runtime?.$case === 'container') {
+    for (const secret of spec.task.runtime.value.secrets) keys.add(`secret/${secret.objectId}`)
+    for (const config of spec.task.runtime.value.configs) keys.add(`config/${config.objectId}`)
+  }
+  return keys
+}
