@@ -29,6 +29,7 @@ import {
   Task,
   TaskStatus,
 } from "./objects.ts";
+import { MeasuredServices, RelayUsage, UsageReport } from "./usage.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -42,6 +43,7 @@ export interface AgentFrame {
     | { readonly $case: "programmed"; readonly value: ProgrammedAck }
     | { readonly $case: "logs"; readonly value: LogBatch }
     | { readonly $case: "farewell"; readonly value: Farewell }
+    | { readonly $case: "usage"; readonly value: UsageReport }
     | undefined;
 }
 
@@ -99,6 +101,7 @@ export interface DispatcherFrame {
     | { readonly $case: "node"; readonly value: Node }
     | { readonly $case: "logSubscription"; readonly value: LogSubscription }
     | { readonly $case: "certificate"; readonly value: CertificateNotice }
+    | { readonly $case: "measured"; readonly value: MeasuredServices }
     | undefined;
 }
 
@@ -257,6 +260,7 @@ export interface RelayUp {
     | { readonly $case: "statuses"; readonly value: RelayStatuses }
     | { readonly $case: "liveness"; readonly value: RelayLiveness }
     | { readonly $case: "description"; readonly value: RelayDescription }
+    | { readonly $case: "usage"; readonly value: RelayUsage }
     | undefined;
 }
 
@@ -346,6 +350,9 @@ export const AgentFrame = {
       case "farewell":
         Farewell.encode(message.frame.value, writer.uint32(50).fork()).ldelim();
         break;
+      case "usage":
+        UsageReport.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -399,6 +406,13 @@ export const AgentFrame = {
 
           message.frame = { $case: "farewell", value: Farewell.decode(reader, reader.uint32()) };
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.frame = { $case: "usage", value: UsageReport.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -430,6 +444,9 @@ export const AgentFrame = {
     }
     if (object.frame?.$case === "farewell" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "farewell", value: Farewell.fromPartial(object.frame.value) };
+    }
+    if (object.frame?.$case === "usage" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "usage", value: UsageReport.fromPartial(object.frame.value) };
     }
     return message;
   },
@@ -881,6 +898,9 @@ export const DispatcherFrame = {
       case "certificate":
         CertificateNotice.encode(message.frame.value, writer.uint32(58).fork()).ldelim();
         break;
+      case "measured":
+        MeasuredServices.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -941,6 +961,13 @@ export const DispatcherFrame = {
 
           message.frame = { $case: "certificate", value: CertificateNotice.decode(reader, reader.uint32()) };
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.frame = { $case: "measured", value: MeasuredServices.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -977,6 +1004,9 @@ export const DispatcherFrame = {
     }
     if (object.frame?.$case === "certificate" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "certificate", value: CertificateNotice.fromPartial(object.frame.value) };
+    }
+    if (object.frame?.$case === "measured" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "measured", value: MeasuredServices.fromPartial(object.frame.value) };
     }
     return message;
   },
@@ -2442,6 +2472,9 @@ export const RelayUp = {
       case "description":
         RelayDescription.encode(message.frame.value, writer.uint32(34).fork()).ldelim();
         break;
+      case "usage":
+        RelayUsage.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -2481,6 +2514,13 @@ export const RelayUp = {
 
           message.frame = { $case: "description", value: RelayDescription.decode(reader, reader.uint32()) };
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.frame = { $case: "usage", value: RelayUsage.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2506,6 +2546,9 @@ export const RelayUp = {
     }
     if (object.frame?.$case === "description" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "description", value: RelayDescription.fromPartial(object.frame.value) };
+    }
+    if (object.frame?.$case === "usage" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "usage", value: RelayUsage.fromPartial(object.frame.value) };
     }
     return message;
   },

@@ -523,3 +523,9 @@ export interface ExecInspect {
   readonly DetachKeys: string
   readonly Pid: number
 }
+
+/** Returns the used memory without the page cache that the kernel can free at once. */
+export function memoryUsed({ memory_stats: { usage = 0, stats = {} } }: ContainerStats): number {
+  const inactive = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
+  return inactive < usage ? usage - inactive : usage
+}

@@ -23,6 +23,7 @@ export {
   type ContainerExecutorOptions,
 } from './executor/container-executor.ts'
 export type { Executor, TaskController, TaskFacts, TaskLogEntry } from './executor/contract.ts'
+export type { TrafficSource } from './usage-reporter.ts'
 export {
   createWorker,
   type ExecutorSurroundings,

@@ -22,6 +22,7 @@ import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { TaskSet } from './tasks/task-set.ts'
+import { UsageReporter, type TrafficSource } from './usage-reporter.ts'
 
 /** What an executor needs from the worker. */
 export interface ExecutorSurroundings {
@@ -39,6 +40,7 @@ export interface WorkerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly traffic?: TrafficSource
   /** Production uses `containerExecutor`. */
   executor(surroundings: ExecutorSurroundings): Executor
   /** Called before each session, and by `descriptionChanged`. */
@@ -131,6 +133,7 @@ class ClusterWorker implements NodeWorker {
   readonly #keeper: StatusKeeper
   readonly #tasks: TaskSet
   readonly #logs: LogPublisher
+  readonly #usage: UsageReporter
   readonly #attachments = new AttachmentTasks()
   #set = new AssignmentSet()
   #agent: Agent | undefined
@@ -178,6 +181,13 @@ class ClusterWorker implements NodeWorker {
       executor,
     )
     this.#logs = new LogPublisher(clock, options.nodeId, (taskId) => this.#tasks.runner(taskId))
+    this.#usage = new UsageReporter({
+      clock,
+      logger,
+      traffic: components.traffic,
+      runners: () => this.#tasks.runners(),
+      send: (report) => this.#agent?.reportUsage(report),
+    })
   }
 
   async start(): Promise<void> {
@@ -196,6 +206,7 @@ class ClusterWorker implements NodeWorker {
     this.#resume(kept)
     this.#agent = this.#makeAgent()
     this.#agent.start()
+    this.#usage.start()
   }
 
   /** Continues with the state of an earlier process, without waiting for a manager. */
@@ -232,6 +243,7 @@ class ClusterWorker implements NodeWorker {
           this.#node = node
         },
         managersChanged: (managers) => this.#managersChanged(managers),
+        measure: (serviceIds) => this.#usage.measure(serviceIds),
         logsWanted: (subscription, send) => this.#logs.subscribe(subscription, send),
         ledChanged: (led) => this.#network.setLed(led),
         sessionEnded: () => this.#logs.cancelAll(),
@@ -244,6 +256,7 @@ class ClusterWorker implements NodeWorker {
   async stop(): Promise<void> {
     if (!this.#started) return
     this.#started = false
+    this.#usage.stop()
     await this.#agent?.stop()
     await this.#tasks.close()
     this.#network.close()

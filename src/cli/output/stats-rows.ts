@@ -2,7 +2,7 @@
  * Rows of `stats`, computed from the engine's samples. They follow docker/cli,
  * cli/command/container/formatter_stats.go.
  */
-import type { ContainerStats } from '../../engine-api/containers.ts'
+import { memoryUsed, type ContainerStats } from '../../engine-api/containers.ts'
 import { cutId } from './container-rows.ts'
 import type { Fields } from './listing.ts'
 import { binarySize, humanSize } from './units.ts'
@@ -60,12 +60,6 @@ export function cpuPercent({ cpu_stats: now, precpu_stats: before }: ContainerSt
   const machine = (now.system_cpu_usage ?? 0) - (before.system_cpu_usage ?? 0)
   const cpus = now.online_cpus ?? now.cpu_usage.percpu_usage?.length ?? 0
   return machine > 0 && used > 0 ? (used / machine) * cpus * 100 : 0
-}
-
-/** Returns the used memory without the page cache that the kernel can free at once. */
-export function memoryUsed({ memory_stats: { usage = 0, stats = {} } }: ContainerStats): number {
-  const inactive = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
-  return inactive < usage ? usage - inactive : usage
 }
 
 function memoryPercent(sample: ContainerStats): number {

@@ -14,6 +14,7 @@ import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import type { Leadership } from '../rpc/leader-proxy.ts'
 import type { Store } from '../store/contract.ts'
+import type { ClusterUsage } from '../usage.ts'
 import type { Channel } from './channel.ts'
 import type { SessionLogs } from './session-logs.ts'
 import type { HeartbeatTimings } from './timings.ts'
@@ -79,6 +80,7 @@ export interface Dispatcher extends Service {
   /** Handles `DispatcherRelay.Relay` of a manager. */
   relay(channel: Channel<RelayUp, RelayDown>, caller: Caller): void
   readonly programmed: ProgrammedTracker
+  readonly usage: ClusterUsage
   /** The log broker's access to the agents that have their session here. */
   readonly logs: SessionLogs
   /** Returns the ids of the nodes that have their session at this manager. */

@@ -36,6 +36,7 @@ import { RelayOutbox } from './relay-outbox.ts'
 import { SessionLogHub } from './session-logs.ts'
 import { AgentSession } from './session.ts'
 import { heartbeatTimings, type HeartbeatTimings } from './timings.ts'
+import { isPlausible, MeasuredSet, UsageTable } from './usage.ts'
 
 /** Time limit for the first frame of an agent. */
 const HELLO_MS = 10_000
@@ -69,6 +70,8 @@ export function createDispatcher(components: DispatcherComponents, options: Disp
 class ManagerDispatcher implements Dispatcher {
   readonly logs = new SessionLogHub()
   readonly programmed: ProgrammedTracker
+  readonly usage: UsageTable
+  readonly #measured = new MeasuredSet()
   readonly #components: DispatcherComponents
   readonly #options: Resolved
   readonly #outbox: RelayOutbox
@@ -92,6 +95,7 @@ class ManagerDispatcher implements Dispatcher {
   constructor(components: DispatcherComponents, options: Resolved) {
     this.#components = components
     this.#options = options
+    this.usage = new UsageTable(components.clock)
     this.#timings = heartbeatTimings({ periodNs: 0, nodes: 0 }, options)
     this.#outbox = new RelayOutbox(components.clock, options.statusMergeMs, {
       sessions: () => this.#sessions.values(),
@@ -127,6 +131,7 @@ class ManagerDispatcher implements Dispatcher {
       (nodeId, digest) => this.#components.issueTicket(nodeId, digest),
     )
     this.#managers = store.view((view) => managerList(view))
+    store.view((view) => this.#measured.load(view))
     this.#timings = this.#timingsNow()
     this.#unsubscribe = [
       store.onCommit((commit) => this.#committed(commit)),
@@ -159,6 +164,7 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   #hubChanged(hub: LeaderHub | undefined): void {
+    hub?.onUsage((nodeId, report) => this.usage.put(nodeId, report))
     hub?.onChange(() => this.#programmedChanged())
     this.#programmedChanged()
   }
@@ -171,6 +177,8 @@ class ManagerDispatcher implements Dispatcher {
 
   #committed(commit: Commit): void {
     this.#board?.apply(commit)
+    if (this.#measured.apply(commit))
+      for (const session of this.#sessions.values()) session.send({ $case: 'measured', value: this.#measured.message })
     for (const change of commit.changes) {
       if (change.kind === 'node') {
         this.#nodeCommitted(change.object as Node, change.previous as Node | undefined, change.type === 'remove')
@@ -340,13 +348,15 @@ class ManagerDispatcher implements Dispatcher {
         })
       session.flush(view.index, true)
     })
+    const measured = this.#measured.message
+    if (measured.serviceIds.length > 0) session.send({ $case: 'measured', value: measured })
     this.#outbox.opened(session)
     this.logs.opened(nodeId, session.channel.send)
     logger.debug({ nodeId, sessionId: session.id }, 'agent session opened')
     return session
   }
 
-  /** Any frame shows that the node is alive, even if its heartbeats are lost. */
+  /** Returns this manager's advertised address for its own agent, which may connect from another address. */
   #ownAddress(nodeId: string): string | undefined {
     if (nodeId !== this.#options.nodeId) return undefined
     return this.#managers.managers.find((manager) => manager.nodeId === nodeId)?.address
@@ -378,7 +388,7 @@ class ManagerDispatcher implements Dispatcher {
 
   #receive(session: AgentSession, { frame }: AgentFrame): void {
     if (session.closed) return
-    // Heartbeats and relays.
+    // Any frame shows that the node is alive, even if its heartbeats are lost.
     if (frame?.$case !== 'farewell') this.#heard(session, 0)
     switch (frame?.$case) {
       case 'statuses':
@@ -393,6 +403,9 @@ class ManagerDispatcher implements Dispatcher {
         break
       case 'logs':
         this.logs.received(session.nodeId, frame.value)
+        break
+      case 'usage':
+        if (isPlausible(frame.value)) this.#outbox.usage(session, frame.value)
         break
       case 'farewell':
         session.graceMs = frame.value.graceMs
@@ -434,7 +447,7 @@ class ManagerDispatcher implements Dispatcher {
     }
   }
 
-  // Returns why the agent should choose another manager; '' if there is no reason.
+  // Heartbeats and relays.
 
   heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: Caller): void {
     this.#hearts.add(channel)
@@ -446,7 +459,7 @@ class ManagerDispatcher implements Dispatcher {
     heart.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
   }
 
-  /** Returns why this manager cannot serve agents well; '' if it can. */
+  /** Returns why the agent should choose another manager; '' if there is no reason. */
   #beat(request: HeartbeatRequest, caller: Caller): string {
     const session = this.#sessions.get(request.sessionId)
     if (request.sessionId !== '' && session?.nodeId !== caller.nodeId) return 'unknown-session'
@@ -462,7 +475,7 @@ class ManagerDispatcher implements Dispatcher {
     this.#outbox.beat(session, stallMs)
   }
 
-  /** Removes the port from `10.0.0.1:4711` or `[fd00::1]:4711`. */
+  /** Returns why this manager cannot serve agents well; '' if it can. */
   #trouble(): string {
     const { leaderlessAfterMs } = this.#options
     if (this.#link.leaderlessMs() > leaderlessAfterMs) return 'no-leader'
@@ -478,7 +491,7 @@ class ManagerDispatcher implements Dispatcher {
   }
 }
 
-/** `10.0.0.1:4711` and `[fd00::1]:4711` without the port. */
+/** Removes the port from `10.0.0.1:4711` or `[fd00::1]:4711`. */
 function hostOf(address: string): string {
   const at = address.lastIndexOf(':')
   const host = at < 0 ? address : address.slice(0, at)

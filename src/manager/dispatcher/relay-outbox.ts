@@ -13,6 +13,7 @@ import type {
   TaskStatusUpdate,
 } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
+import { UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Channel } from './channel.ts'
 
@@ -56,6 +57,8 @@ const MAX_IN_FLIGHT = 64
  * more statuses, a busy leader would receive the heartbeats of thousands of healthy nodes too late.
  */
 const MAX_STATUSES_IN_FLIGHT = 1_000
+/** A frame takes no further usage report beyond this size, so that it stays below gRPC's limit. */
+const USAGE_FRAME_BYTES = 64 * 1024
 
 export class RelayOutbox {
   readonly #clock: Clock
@@ -66,6 +69,8 @@ export class RelayOutbox {
   #inFlight: { readonly sequence: number; readonly set: StatusSet }[] = []
   #statusesInFlight = 0
   readonly #beats = new Map<string, RelayLiveness_Beat>()
+  /** The newest unsent report of each node with a session. */
+  readonly #usage = new Map<string, UsageReport>()
   #sequence = 0
   #flushTimer: Timer | undefined
   #livenessTimer: Timer | undefined
@@ -86,6 +91,7 @@ export class RelayOutbox {
       this.#stallMs = Math.max(this.#stallMs, nowMs - this.#lastTickMs - LIVENESS_MS)
       this.#lastTickMs = nowMs
       this.#sendLiveness()
+      this.#sendUsage()
     })
   }
 
@@ -157,6 +163,7 @@ export class RelayOutbox {
       },
     })
     if (this.#beats.get(session.nodeId)?.sessionId === session.id) this.#beats.delete(session.nodeId)
+    this.#usage.delete(session.nodeId)
   }
 
   described(session: RelayedSession): void {
@@ -181,6 +188,27 @@ export class RelayOutbox {
       this.#flushTimer = undefined
       this.#flush()
     })
+  }
+
+  /** Sends a usage report with the next regular message, or at once if requests wait for a task. */
+  usage(session: RelayedSession, report: UsageReport): void {
+    this.#usage.set(session.nodeId, report)
+    if (report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
+  }
+
+  /** While the leader does not read, reports wait here, so that they do not queue up in front of heartbeats. */
+  #sendUsage(): void {
+    while (this.#usage.size > 0 && this.#channel?.writable === true) {
+      const reports: Record<string, UsageReport> = {}
+      let bytes = 0
+      for (const [nodeId, report] of this.#usage) {
+        reports[nodeId] = report
+        this.#usage.delete(nodeId)
+        bytes += UsageReport.encode(report).len
+        if (bytes >= USAGE_FRAME_BYTES) break
+      }
+      this.#send({ $case: 'usage', value: { reports } })
+    }
   }
 
   /** Reports progress of the sessions to the leader before the next regular message. */

@@ -19,6 +19,7 @@ import type {
   Welcome,
 } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
+import type { UsageReport } from '../../../proto/gen/usage.ts'
 import { sleep, type Clock, type Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
@@ -53,6 +54,8 @@ export interface AgentWorker {
   assigned(frame: Assignments): Promise<boolean>
   nodeChanged(node: Node): void
   managersChanged(managers: readonly ManagerAddress[]): void
+  /** Sets the services whose tasks are measured. */
+  measure(serviceIds: readonly string[]): void
   logsWanted(subscription: LogSubscription, send: (batch: LogBatch) => Promise<boolean>): void
   /** Reports whether the managers have a leader, as far as this node can see. The same value may be reported again. */
   ledChanged(led: boolean): void
@@ -150,6 +153,10 @@ export class Agent {
     this.#session?.send({ $case: 'description', value: description })
   }
 
+  reportUsage(report: UsageReport): void {
+    this.#session?.send({ $case: 'usage', value: report })
+  }
+
   /** Opens no new session for this time. The current one continues. */
   rest(forMs: number): void {
     this.#restMs = forMs
@@ -237,6 +244,7 @@ export class Agent {
     // The role or the root CA may have changed while there was no session.
     if (welcome.node) credentials.renew({ rootCaPem: welcome.rootCaPem, role: welcome.node.role, renewNow: false })
     this.#worker.sessionStarted(welcome)
+    this.#worker.measure([])
     reporter.attach((batch) => session.send({ $case: 'statuses', value: batch }))
   }
 
@@ -274,6 +282,9 @@ export class Agent {
           role: frame.value.role,
           renewNow: frame.value.renewNow,
         })
+        break
+      case 'measured':
+        this.#worker.measure(frame.value.serviceIds)
         break
       case 'welcome':
         break

@@ -4,7 +4,7 @@ import { TaskState, type PortConfig, type Task } from '../../../proto/gen/object
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import type { Semaphore } from '../../base/lifecycle.ts'
 import type { ContainerEngine, ContainerGlance, CreateOptions } from '../../engine/contract.ts'
-import type { ContainerInspect } from '../../engine-api/containers.ts'
+import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
@@ -22,7 +22,7 @@ import {
   type NodeFacts,
   type TaskNetworks,
 } from './container-request.ts'
-import type { TaskController, TaskFacts, TaskLogEntry } from './contract.ts'
+import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
 
@@ -41,7 +41,17 @@ export interface TaskImages {
 
 export type TaskEngine = Pick<
   ContainerEngine,
-  'create' | 'startContainer' | 'stopContainer' | 'remove' | 'wait' | 'glance' | 'inspect' | 'logs' | 'list' | 'events'
+  | 'create'
+  | 'startContainer'
+  | 'stopContainer'
+  | 'remove'
+  | 'wait'
+  | 'glance'
+  | 'inspect'
+  | 'logs'
+  | 'list'
+  | 'events'
+  | 'stats'
 >
 
 export interface ControllerComponents {
@@ -76,6 +86,7 @@ export function containerController(components: ControllerComponents, task: () =
     shutdown: () => controller.shutdown(),
     remove: () => controller.remove(),
     facts: () => controller.facts(),
+    counters: () => controller.counters(),
     logs: (options, signal) => controller.logs(options, signal),
   }
 }
@@ -280,6 +291,11 @@ class ContainerController {
     if (container === undefined) return { container: undefined, ports: [] }
     const { Pid: pid, ExitCode: exitCode } = container.State
     return { container: { containerId: container.Id, pid, exitCode }, ports: await this.#ports(container.Id) }
+  }
+
+  async counters(): Promise<TaskCounters> {
+    const stats = await this.#components.engine.stats(this.#id ?? containerName(this.#task()))
+    return { cpuNs: stats.cpu_stats.cpu_usage.total_usage, memoryBytes: memoryUsed(stats) }
   }
 
   async #ports(id: string): Promise<readonly PortConfig[]> {

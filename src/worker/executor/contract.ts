@@ -20,6 +20,12 @@ export interface TaskFacts {
   readonly ports: readonly PortConfig[]
 }
 
+export interface TaskCounters {
+  /** Processor time since the task started. */
+  readonly cpuNs: number
+  readonly memoryBytes: number
+}
+
 /**
  * Runs one task. Every operation can be called again after an interruption or a restart, and continues from there. An
  * existing container is not created twice, and a container that has run is not started again.
@@ -41,6 +47,8 @@ export interface TaskController {
   /** Removes everything of the task. Kills it if it still runs. */
   remove(): Promise<void>
   facts(): Promise<TaskFacts>
+  /** Measures the running task. Absent if the task has no processes of its own. */
+  counters?(): Promise<TaskCounters>
   logs(options: LogOptions, signal: AbortSignal): AsyncIterable<TaskLogEntry>
 }
 

@@ -38,6 +38,10 @@ export class TaskSet {
     return this.#runners.get(taskId)
   }
 
+  runners(): Iterable<TaskRunner> {
+    return this.#runners.values()
+  }
+
   statuses(): readonly (readonly [string, TaskStatus])[] {
     return [...this.#runners].map(([taskId, runner]) => [taskId, runner.status])
   }

@@ -146,6 +146,10 @@ class SimulatedNode implements AgentWorker {
     // There are none.
   }
 
+  measure(): void {
+    // Simulated tasks use nothing.
+  }
+
   ledChanged(): void {
     // There is no data plane.
   }

@@ -47,6 +47,7 @@ class World {
         nodeChanged: nothing,
         managersChanged: nothing,
         logsWanted: nothing,
+        measure: nothing,
         ledChanged: nothing,
         sessionEnded: nothing,
         sessionFailed: nothing,

@@ -7,6 +7,7 @@
  */
 import type { RelayDown, RelayLiveness, RelaySession, RelayUp } from '../../../../proto/gen/dispatcher.ts'
 import { NodeState } from '../../../../proto/gen/objects.ts'
+import type { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
 import type { Store } from '../../store/contract.ts'
@@ -57,6 +58,7 @@ export class LeaderHub implements ProgrammedTracker {
   readonly #sessions = new Map<string, NumberedSession>()
   readonly #programmedListeners = new Set<() => void>()
   readonly #timer: Timer
+  #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
   #nextNumber = 1
   /** Undefined means that it must be counted again. */
   #unattended: number | undefined
@@ -154,6 +156,10 @@ export class LeaderHub implements ProgrammedTracker {
         if (frame.value.description !== undefined && this.#isCurrent(frame.value.nodeId, frame.value.sessionId)) {
           this.#writes.addNode(frame.value.nodeId, { description: frame.value.description })
         }
+        break
+      case 'usage':
+        for (const [nodeId, report] of Object.entries(frame.value.reports))
+          if (relay.sessions.has(nodeId)) this.#usageListener?.(nodeId, report)
         break
       case undefined:
         break
@@ -290,6 +296,11 @@ export class LeaderHub implements ProgrammedTracker {
   onChange(listener: () => void): () => void {
     this.#programmedListeners.add(listener)
     return () => void this.#programmedListeners.delete(listener)
+  }
+
+  /** Sets the receiver of the nodes' usage reports. */
+  onUsage(listener: (nodeId: string, report: UsageReport) => void): void {
+    this.#usageListener = listener
   }
 
   #attendanceChanged(): void {

@@ -1,0 +1,107 @@
+/** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
+import { TaskState } from '../../proto/gen/objects.ts'
+import type { ServiceTraffic, TaskUsage, UsageReport } from '../../proto/gen/usage.ts'
+import type { Clock, Timer } from '../base/clock.ts'
+import { messageOf } from '../base/errors.ts'
+import type { Logger } from '../base/logger.ts'
+import type { TaskRunner } from './tasks/runner.ts'
+
+/** The node's HTTP proxy. */
+export interface TrafficSource {
+  /** Returns the services that have requests now, or had any since the previous call. Calls never overlap. */
+  sample(): Promise<readonly ServiceTraffic[]>
+  /** Sets the function to call when a request starts to wait for a service without tasks. Replaces an earlier one. */
+  onWaiting(listener: () => void): void
+}
+
+export interface UsageReporterComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly traffic: TrafficSource | undefined
+  runners(): Iterable<Pick<TaskRunner, 'task' | 'status' | 'controller'>>
+  /** Drops the report if there is no session. The next report replaces it. */
+  send(report: UsageReport): void
+}
+
+const PERIOD_MS = 1_000
+/** Shortest pause between two reports, so that a flood of waiting requests does not become a flood of reports. */
+const MIN_PAUSE_MS = 20
+
+export class UsageReporter {
+  readonly #components: UsageReporterComponents
+  #measured: ReadonlySet<string> = new Set()
+  /** Processor time at the previous measurement, by task id. */
+  #counters = new Map<string, { readonly cpuNs: number; readonly atMs: number }>()
+  #tasks: readonly TaskUsage[] = []
+  #ticker: Timer | undefined
+  #isMeasuring = false
+  #isReporting = false
+  #isReportDue = false
+  #wasEmpty = true
+
+  constructor(components: UsageReporterComponents) {
+    this.#components = components
+  }
+
+  start(): void {
+    this.#components.traffic?.onWaiting(() => void this.#report())
+    this.#ticker ??= this.#components.clock.every(PERIOD_MS, () => void this.#tick())
+  }
+
+  stop(): void {
+    this.#ticker?.clear()
+    this.#ticker = undefined
+  }
+
+  /** Sets the services whose tasks are measured. */
+  measure(serviceIds: readonly string[]): void {
+    this.#measured = new Set(serviceIds)
+  }
+
+  async #tick(): Promise<void> {
+    if (this.#isMeasuring) return
+    this.#isMeasuring = true
+    this.#tasks = await this.#measureTasks()
+    this.#isMeasuring = false
+    await this.#report()
+  }
+
+  /** A task appears from its second measurement on, because processor use is the difference between two. */
+  async #measureTasks(): Promise<readonly TaskUsage[]> {
+    const earlier = this.#counters
+    this.#counters = new Map()
+    const usages: TaskUsage[] = []
+    for (const { task, status, controller } of this.#components.runners()) {
+      if (!this.#measured.has(task.serviceId) || status.state !== TaskState.RUNNING) continue
+      const now = await controller.counters?.().catch((error: unknown) => this.#failed(error))
+      if (now === undefined) continue
+      const atMs = this.#components.clock.monotonicMs()
+      this.#counters.set(task.id, { cpuNs: now.cpuNs, atMs })
+      const before = earlier.get(task.id)
+      if (before === undefined || atMs === before.atMs) continue
+      const cpus = Math.max(0, now.cpuNs - before.cpuNs) / 1e6 / (atMs - before.atMs)
+      usages.push({ taskId: task.id, cpus, memoryBytes: now.memoryBytes })
+    }
+    return usages
+  }
+
+  async #report(): Promise<void> {
+    this.#isReportDue = this.#isReporting
+    if (this.#isReporting || this.#ticker === undefined) return
+    this.#isReporting = true
+    const traffic = await this.#components.traffic?.sample().catch((error: unknown) => this.#failed(error))
+    const report: UsageReport = { tasks: this.#tasks, traffic: traffic ?? [] }
+    const isEmpty = Object.values(report).every((list: readonly unknown[]) => list.length === 0)
+    if (!isEmpty || !this.#wasEmpty) this.#components.send(report)
+    this.#wasEmpty = isEmpty
+    this.#components.clock.after(MIN_PAUSE_MS, () => {
+      this.#isReporting = false
+      if (this.#isReportDue) void this.#report()
+    })
+  }
+
+  /** Failures are normal while a container ends or the proxy restarts. */
+  #failed(error: unknown): undefined {
+    this.#components.logger.debug({ error: messageOf(error) }, 'usage cannot be measured')
+  }
+}
