@@ -1,0 +1,351 @@
+/**
+ * Creates the parts of the node daemon and connects them. `essaimd.ts` starts and stops them.
+ *
+ * Each `xOf` function creates one part. Its first line takes the parts that already exist. Parts that are created later
+ * are read as `parts.x`, and only inside callbacks.
+ */
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import type { NodeDescription } from '../../proto/gen/objects.ts'
+import { EVENT_HISTORY_LIMIT } from '../api/routes/system.ts'
+import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../api/router.ts'
+import { createControlClient, type ControlClient } from '../api/control-client.ts'
+import { createApiServer } from '../api/server.ts'
+import type { Clock } from '../base/clock.ts'
+import { systemRandom } from '../base/ids.ts'
+import type { Logger } from '../base/logger.ts'
+import { Buildkit } from '../build/buildkit/index.ts'
+import { createBuilder, type Builder } from '../build/index.ts'
+import { createContainerEngine, type ContainerEngine } from '../engine/index.ts'
+import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
+import { createImages } from '../runtime/image/index.ts'
+import { LOG_DRIVERS } from '../runtime/log/index.ts'
+import type { Remapping } from '../runtime/userns/index.ts'
+import { Volumes } from '../runtime/volume/index.ts'
+import { fromServiceError } from '../manager/rpc/index.ts'
+import { containerExecutor, describeNode, parseGenericResource } from '../worker/index.ts'
+import { servedToManagers } from '../api/routes/remote-containers.ts'
+import { ownContainerRoutes } from './api-routes.ts'
+import { BlobExchange } from './node/exchange.ts'
+import { ClusterWorker } from './node/agent.ts'
+import { nodeTlsInfo } from './node/tls-info.ts'
+import { untilDescribed } from './node/until-described.ts'
+import { ClusterEvents } from './cluster-events.ts'
+import type { Configuration } from './configuration.ts'
+import { DiskCollection, percentInUse } from './disk-collection.ts'
+import { DiskWatch, diskSpace } from './disk-watch.ts'
+import { engineId } from './engine-id.ts'
+import { createEventBus, type EventBus } from './event-bus.ts'
+import { findRuntimes, productVersion } from './info.ts'
+import { NetworkAttachments } from './node/network-attachments.ts'
+import { readMachine, type Machine } from './machine.ts'
+import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions } from './part-settings.ts'
+import { besideUs, PRODUCT_ROOT } from './paths.ts'
+import { MetricsServer } from './metrics.ts'
+import { remappingOf } from './remapping.ts'
+import { SwarmNode } from './node/swarm.ts'
+import { memberCheck } from './node/member-check.ts'
+
+type ImageParts = ReturnType<typeof createImages>
+
+export class Parts {
+  /** The current configuration. SIGHUP replaces it. */
+  configuration: Configuration
+  readonly version = {
+    product: productVersion(PRODUCT_ROOT),
+    api: `1.${String(NEWEST_API_VERSION)}`,
+    minApi: `1.${String(OLDEST_API_VERSION)}`,
+  }
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly id: string
+  readonly machine: Machine
+  readonly runtimes: ReadonlyMap<string, string>
+  readonly remapping: Remapping | undefined
+  readonly bus: EventBus
+  readonly images: ImageParts['images']
+  readonly snapshots: ImageParts['snapshots']
+  readonly volumes: Volumes
+  readonly builder: Builder
+  readonly plane: NetworkPlane
+  readonly attachments: NetworkAttachments
+  readonly engine: ContainerEngine
+  readonly collection: DiskCollection
+  readonly disk: DiskWatch
+  readonly buildkit: Buildkit
+  readonly swarm: SwarmNode
+  readonly blobs: BlobExchange
+  readonly agent: ClusterWorker
+  readonly metrics: MetricsServer
+  readonly control: ControlClient
+  readonly clusterEvents: ClusterEvents
+
+  constructor(configuration: Configuration, clock: Clock, logger: Logger) {
+    const { dataRoot } = configuration
+    this.configuration = configuration
+    this.clock = clock
+    this.logger = logger
+    this.machine = readMachine(logger)
+    this.runtimes = findRuntimes(configuration.runtimes)
+    checkDefaultRuntime(configuration, this.runtimes)
+    this.remapping = remappingOf(configuration)
+    this.bus = createEventBus(clock, EVENT_HISTORY_LIMIT)
+    this.plane = planeOf(this)
+    const { images, snapshots, steps } = imagesOf(this)
+    this.images = images
+    this.snapshots = snapshots
+    this.attachments = attachmentsOf(this)
+    this.volumes = new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }) })
+    this.engine = engineOf(this)
+    this.collection = collectionOf(this)
+    this.disk = diskOf(this)
+    this.builder = createBuilder({ dataRoot, clock, engine: this.engine, images: steps, library: images, snapshots })
+    this.buildkit = buildkitOf(this)
+    this.swarm = swarmOf(this)
+    this.blobs = blobsOf(this)
+    this.agent = agentOf(this)
+    this.id = engineId(dataRoot)
+    this.metrics = metricsOf(this)
+    this.control = controlOf(this)
+    this.clusterEvents = clusterEventsOf(this)
+  }
+}
+
+function planeOf(parts: Parts): NetworkPlane {
+  const { configuration, clock, logger } = parts
+  const { dataRoot, execRoot } = configuration
+  return createNetworkPlane({
+    execRoot,
+    stateDir: join(dataRoot, 'network'),
+    clock,
+    logger: logger.child({ part: 'network' }),
+    threadUrl: pathToFileURL(besideUs('overlay-thread.js', '../overlay/thread.ts')),
+    ...networkSettings(configuration),
+  })
+}
+
+function imagesOf(parts: Parts): ImageParts {
+  const { clock, logger, remapping } = parts
+  const { dataRoot } = parts.configuration
+  return createImages({
+    dataRoot,
+    clock,
+    logger: logger.child({ part: 'images' }),
+    usersOf: (imageId) => [...parts.engine.imageUsers(imageId), ...parts.builder.usersOf(imageId)],
+    registry: registryOptions(parts),
+    ...(remapping && { place: (path: string) => remapping.mapped(path) }),
+  })
+}
+
+function attachmentsOf(parts: Parts): NetworkAttachments {
+  const { clock, logger } = parts
+  return new NetworkAttachments({
+    clock,
+    logger: logger.child({ part: 'attachments' }),
+    identity: () => parts.swarm.identity(),
+    worker: () => parts.agent.worker,
+    isHeld: (containerId, taskId) => parts.engine.holdsAttachment(containerId, taskId),
+  })
+}
+
+function engineOf(parts: Parts): ContainerEngine {
+  const { configuration, clock, logger, machine, runtimes, remapping, images, snapshots, volumes, plane, attachments } =
+    parts
+  const { dataRoot, execRoot } = configuration
+  return createContainerEngine({
+    dataRoot,
+    execRoot,
+    images,
+    snapshots,
+    volumes,
+    plane,
+    clusterNetworks: attachments,
+    ...(remapping && { remapping }),
+    clock,
+    logger: logger.child({ part: 'engine' }),
+    runtimes: Object.fromEntries(runtimes),
+    onAction: (action, seconds) => parts.metrics.acted(action, seconds),
+    ...engineSettings(configuration),
+    apparmor: machine.apparmor,
+    get defaultRuntime() {
+      return parts.configuration.defaultRuntime
+    },
+  })
+}
+
+function collectionOf(parts: Parts): DiskCollection {
+  const { configuration, clock, logger, engine, images } = parts
+  const { dataRoot } = configuration
+  return new DiskCollection(
+    { engine, images, usage: () => percentInUse(dataRoot), clock, logger: logger.child({ part: 'collection' }) },
+    configuration.collectAt,
+  )
+}
+
+function diskOf(parts: Parts): DiskWatch {
+  const { clock, logger, bus } = parts
+  const { dataRoot } = parts.configuration
+  return new DiskWatch({
+    space: () => diskSpace(dataRoot),
+    clock,
+    logger: logger.child({ part: 'disk' }),
+    onChange(isNearlyFull, { freeBytes }) {
+      logger.warn({ dataRoot, freeBytes }, isNearlyFull ? 'the disk is nearly full' : 'the disk has room again')
+      bus.emit('daemon', isNearlyFull ? 'disk_nearly_full' : 'disk_has_room', parts.id, {
+        path: dataRoot,
+        freeBytes: String(freeBytes),
+      })
+      parts.agent.describe()
+    },
+  })
+}
+
+function buildkitOf(parts: Parts): Buildkit {
+  const { clock, logger, version, builder } = parts
+  return new Buildkit({
+    builder,
+    clock,
+    logger: logger.child({ part: 'buildkit' }),
+    version: version.product,
+  })
+}
+
+function swarmOf(parts: Parts): SwarmNode {
+  const { configuration, clock, logger } = parts
+  const { dataRoot, execRoot } = configuration
+  return new SwarmNode(
+    {
+      clock,
+      random: systemRandom,
+      logger: logger.child({ part: 'swarm' }),
+      settled: async (nodeId, signal) => {
+        await Promise.all([parts.clusterEvents.standing(signal), untilDescribed(parts.control, clock, nodeId, signal)])
+      },
+    },
+    {
+      dataRoot,
+      execRoot,
+      logLevel: configuration.logLevel,
+      defaultAdvertiseAddr: configuration.defaultAdvertiseAddress,
+    },
+  )
+}
+
+function blobsOf(parts: Parts): BlobExchange {
+  const { configuration, clock, logger, version, images, engine, swarm } = parts
+  return new BlobExchange(
+    {
+      images,
+      clock,
+      logger: logger.child({ part: 'blobs' }),
+      isMember: memberCheck({
+        control: () => parts.control,
+        isManager: () => swarm.status().manager,
+        worker: () => parts.agent.worker,
+      }),
+      containers: () =>
+        createApiServer(
+          {
+            routes: servedToManagers(ownContainerRoutes(engine, clock), engine),
+            logger: logger.child({ part: 'managers' }),
+          },
+          { version: version.product },
+        ),
+    },
+    { port: configuration.nodePort },
+  )
+}
+
+function agentOf(parts: Parts): ClusterWorker {
+  const { clock, logger, images, engine, plane, collection, swarm, blobs } = parts
+  const { dataRoot } = parts.configuration
+  return new ClusterWorker(
+    {
+      blobs,
+      swarm,
+      plane,
+      clock,
+      random: systemRandom,
+      logger,
+      executor: containerExecutor({
+        engine,
+        images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
+        peers: (nodes, ticket) => blobs.sources(nodes, ticket),
+      }),
+      describeNode: () => descriptionOf(parts),
+    },
+    { dataRoot },
+  )
+}
+
+function descriptionOf(parts: Parts): Promise<NodeDescription> {
+  const { configuration, version, plane, volumes, disk, swarm, blobs } = parts
+  return describeNode(
+    {
+      dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
+      blobAddress: () => blobs.address,
+      localSubnets: () => plane.localSubnets(),
+      tunnelKey: () => plane.tunnelKey(),
+      tls: () => nodeTlsInfo(swarm.identity()?.credentials),
+      volumes: () => volumes.ownData(),
+      diskNearlyFull: () => disk.isNearlyFull,
+    },
+    {
+      engineVersion: version.product,
+      engineLabels: Object.fromEntries(
+        configuration.labels.map((label) => label.split(/=(.*)/s, 2) as [string, string]),
+      ),
+      genericResources: configuration.genericResources.flatMap((entry) => parseGenericResource(entry) ?? []),
+      plugins: [
+        { type: 'Network', name: 'overlay' },
+        { type: 'Network', name: 'bridge' },
+        { type: 'Volume', name: 'local' },
+        ...LOG_DRIVERS.map((name) => ({ type: 'Log', name })),
+      ],
+    },
+  )
+}
+
+function metricsOf(parts: Parts): MetricsServer {
+  const { configuration, clock, logger, id, machine, version, bus, engine, swarm } = parts
+  return new MetricsServer(
+    {
+      id,
+      machine,
+      version,
+      clock,
+      logger: logger.child({ part: 'metrics' }),
+      containers: () => engine.counts(),
+      probes: () => engine.probeCounts(),
+      events: () => ({ listeners: bus.listeners(), published: bus.published() }),
+      swarm: () => ({
+        nodeId: swarm.identity()?.nodeId ?? '',
+        clusterId: swarm.identity()?.clusterId ?? '',
+        manager: swarm.status().manager,
+      }),
+      manager: () => swarm.managerMetrics(),
+    },
+    { address: configuration.metricsAddress },
+  )
+}
+
+function controlOf(parts: Parts): ControlClient {
+  const { clock, swarm } = parts
+  return createControlClient({
+    channel: () => swarm.controlChannel(),
+    ready: (signal) => swarm.ready(signal),
+    errorOf: fromServiceError,
+    clock,
+  })
+}
+
+function clusterEventsOf(parts: Parts): ClusterEvents {
+  const { clock, logger, bus, control, swarm } = parts
+  return new ClusterEvents({
+    clock,
+    logger: logger.child({ part: 'events' }),
+    bus,
+    control,
+    isManager: () => swarm.status().manager,
+  })
+}
