@@ -1,11 +1,12 @@
 /** Runs the allocator on the leader. */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { EssaimError, hasCode } from '../../base/errors.ts'
+import type { Clock } from '../../base/clock.ts'
+import { hasCode } from '../../base/errors.ts'
 import { systemRandom } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { isIpv6Text } from '../../overlay/ipam/index.ts'
-import { MAX_TRANSACTION_CHANGES, type Commit, type LeaderLoop, type Store, type WriteView } from '../store/index.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { MAX_TRANSACTION_CHANGES, type LeaderLoop, type Store, type WriteView } from '../store/index.ts'
 import { Follower } from './follow.ts'
 import { isAllocated, predefinedNetworks } from './networks.ts'
 import { knowsLocalSubnets, writeNetworks, writeNodes, writeServices, writeTasks, type Taken } from './round.ts'
@@ -24,110 +25,68 @@ const TASKS_PER_ROUND = 4_000
 const RETRY_DELAY_MS = 100
 /** How long the choice of subnets waits for a first node to report the subnets that it uses. */
 const LOCAL_SUBNETS_WAIT_MS = 3_000
-const LEADERSHIP_CODES = new Set(['not-leader', 'lost-leadership', 'no-quorum', 'raft-stopped'])
+
+type WriteObjects = (view: WriteView, ids: readonly string[], taken: Taken) => void
 
 export function createAllocator(components: AllocatorComponents): LeaderLoop {
   return new AllocatorLoop(components)
 }
 
-class AllocatorLoop implements LeaderLoop {
-  readonly name = 'allocator'
+class AllocatorLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
-  readonly #logger: Logger
   readonly #random: Random
   #follower = new Follower()
-  #unsubscribe: (() => void) | undefined
-  #abort = new AbortController()
-  #round: Promise<void> | undefined
-  #again = false
-  #retryTimer: Timer | undefined
-  #subnetsTimer: Timer | undefined
   #subnetsDue = false
 
   constructor({ store, clock, logger, random }: AllocatorComponents) {
+    super({ clock, logger }, { name: 'allocator', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
-    this.#logger = logger.child({ loop: 'allocator' })
     this.#random = random ?? systemRandom
   }
 
-  start(): Promise<void> {
-    if (this.#unsubscribe !== undefined) return Promise.resolve()
+  protected follow(): readonly Cleanup[] {
     this.#follower = new Follower()
-    this.#abort = new AbortController()
     this.#subnetsDue = false
-    // Both calls run in one turn of the event loop, so no commit is missed.
-    this.#unsubscribe = this.#store.onCommit((commit) => this.#take(commit))
+    const unsubscribe = this.#store.onCommit(({ changes }) => {
+      for (const change of changes) this.#follower.take(change)
+      this.wake()
+    })
     this.#store.view((view) => this.#follower.load(view))
-    this.#subnetsTimer = this.#clock.after(LOCAL_SUBNETS_WAIT_MS, () => {
-      this.#subnetsTimer = undefined
+    const subnetsTimer = this.#clock.after(LOCAL_SUBNETS_WAIT_MS, () => {
       this.#subnetsDue = true
-      this.#kick()
+      this.wake()
     })
-    this.#kick()
-    return Promise.resolve()
-  }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe?.()
-    this.#unsubscribe = undefined
-    for (const timer of [this.#retryTimer, this.#subnetsTimer]) timer?.clear()
-    this.#retryTimer = undefined
-    this.#subnetsTimer = undefined
-    this.#abort.abort(new Error('the allocator stops'))
-    await this.#round
-  }
-
-  #take(commit: Commit): void {
-    for (const change of commit.changes) this.#follower.take(change)
-    this.#kick()
-  }
-
-  #kick(): void {
-    this.#again = true
-    this.#round ??= this.#run().finally(() => {
-      this.#round = undefined
-      if (this.#again && this.#retryTimer === undefined && !this.#abort.signal.aborted) this.#kick()
-    })
+    return [unsubscribe, () => subnetsTimer.clear()]
   }
 
   /** Allocates networks first, and then the objects that depend on them. */
-  async #run(): Promise<void> {
-    // A commit listener must not write, so the round starts outside its call.
-    await Promise.resolve()
-    while (this.#again && !this.#abort.signal.aborted) {
-      this.#again = false
-      try {
-        await this.#ensureNetworks()
-        await this.#allocateNetworks()
-        await this.#each(this.#follower.nodes, MAX_TRANSACTION_CHANGES, (view, ids, taken) =>
-          writeNodes(view, ids, this.#follower, taken),
-        )
-        await this.#each(this.#follower.services, MAX_TRANSACTION_CHANGES, (view, ids, taken) =>
-          writeServices(view, ids, this.#follower, taken),
-        )
-        await this.#each(this.#follower.tasks, TASKS_PER_ROUND, (view, ids, taken) =>
-          writeTasks(view, ids, this.#follower, this.#clock.wallMs(), taken),
-        )
-      } catch (error) {
-        this.#retryLater(error)
-        return
-      }
-    }
+  protected async round(signal: AbortSignal): Promise<void> {
+    await this.#ensureNetworks(signal)
+    await this.#allocateNetworks(signal)
+    await this.#each(this.#follower.nodes, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
+      writeNodes(view, ids, this.#follower, taken),
+    )
+    await this.#each(this.#follower.services, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
+      writeServices(view, ids, this.#follower, taken),
+    )
+    await this.#each(this.#follower.tasks, TASKS_PER_ROUND, signal, (view, ids, taken) =>
+      writeTasks(view, ids, this.#follower, this.#clock.wallMs(), taken),
+    )
   }
 
   /** Creates the networks of a new cluster. A network that a user removes later is not created again. */
-  async #ensureNetworks(): Promise<void> {
+  async #ensureNetworks(signal: AbortSignal): Promise<void> {
     const missing = this.#store.view((view) => view.cluster() !== undefined && view.count('network') === 0)
     if (!missing) return
     await this.#store.update((view) => {
       if (view.count('network') > 0) return
       for (const network of predefinedNetworks(this.#random)) view.create('network', network)
-    }, this.#abort.signal)
+    }, signal)
   }
 
-  async #allocateNetworks(): Promise<void> {
+  async #allocateNetworks(signal: AbortSignal): Promise<void> {
     const ids = this.#store.view((view) => {
       const mayChoose = this.#subnetsDue || knowsLocalSubnets(view)
       return [...this.#follower.networks].filter((id) => {
@@ -142,65 +101,48 @@ class AllocatorLoop implements LeaderLoop {
     })
     if (ids.length === 0) return
     for (const id of ids) this.#follower.networks.delete(id)
-    await this.#write(ids, this.#follower.networks, (view, chunk) => writeNetworks(view, chunk, this.#follower))
+    await this.#write(ids, this.#follower.networks, signal, (view, chunk) => writeNetworks(view, chunk, this.#follower))
   }
 
   /** Writes up to `limit` objects of a set. The ids of a failed transaction return to the set. */
-  async #each(
-    ids: Set<string>,
-    limit: number,
-    write: (view: WriteView, ids: readonly string[], taken: Taken) => void,
-  ): Promise<void> {
+  async #each(ids: Set<string>, limit: number, signal: AbortSignal, write: WriteObjects): Promise<void> {
     const chosen: string[] = []
     for (const id of ids) {
       if (chosen.length >= limit) break
       chosen.push(id)
     }
     for (const id of chosen) ids.delete(id)
-    if (ids.size > 0) this.#again = true
-    await this.#write(chosen, ids, write)
+    if (ids.size > 0) this.wake()
+    await this.#write(chosen, ids, signal, write)
   }
 
-  async #write(
-    chosen: readonly string[],
-    ids: Set<string>,
-    write: (view: WriteView, ids: readonly string[], taken: Taken) => void,
-  ): Promise<void> {
+  async #write(chosen: readonly string[], ids: Set<string>, signal: AbortSignal, write: WriteObjects): Promise<void> {
     const chunks: (readonly string[])[] = []
     for (let at = 0; at < chosen.length; at += MAX_TRANSACTION_CHANGES)
       chunks.push(chosen.slice(at, at + MAX_TRANSACTION_CHANGES))
-    const results = await Promise.allSettled(chunks.map((chunk) => this.#writeChunk(chunk, ids, write)))
+    const results = await Promise.allSettled(chunks.map((chunk) => this.#writeChunk(chunk, ids, signal, write)))
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 
   async #writeChunk(
     chunk: readonly string[],
     ids: Set<string>,
-    write: (view: WriteView, ids: readonly string[], taken: Taken) => void,
+    signal: AbortSignal,
+    write: WriteObjects,
   ): Promise<void> {
     const taken: Taken = []
     try {
-      await this.#store.update((view) => write(view, chunk, taken), this.#abort.signal)
+      await this.#store.update((view) => write(view, chunk, taken), signal)
     } catch (error) {
       for (const holding of taken) this.#follower.books.release(holding)
       if (chunk.length > 1 && hasCode(error, 'transaction-too-large')) {
         const half = chunk.length >>> 1
-        await this.#writeChunk(chunk.slice(0, half), ids, write)
-        await this.#writeChunk(chunk.slice(half), ids, write)
+        await this.#writeChunk(chunk.slice(0, half), ids, signal, write)
+        await this.#writeChunk(chunk.slice(half), ids, signal, write)
         return
       }
       for (const id of chunk) ids.add(id)
       throw error
     }
-  }
-
-  #retryLater(error: unknown): void {
-    if (this.#abort.signal.aborted) return
-    if (!(error instanceof EssaimError && LEADERSHIP_CODES.has(error.code)))
-      this.#logger.warn({ error }, 'allocations could not be written')
-    this.#retryTimer ??= this.#clock.after(RETRY_DELAY_MS, () => {
-      this.#retryTimer = undefined
-      this.#kick()
-    })
   }
 }

@@ -2,11 +2,11 @@
  * The leader's loop that completes a rotation of the root. It asks the nodes to renew their certificates, and replaces
  * the old root when all have done so. Its only input is the store, so a new leader can continue it.
  */
-import { messageOf } from '../../base/errors.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { IssuanceState, type RootCa } from '../../../proto/gen/objects.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { batch } from '../store/batch.ts'
 import type { LeaderLoop, Store } from '../store/contract.ts'
 import { finishedRoot, planRound } from './rotation-round.ts'
@@ -30,79 +30,34 @@ export function createRootRotation(components: RootRotationComponents): LeaderLo
   return new RootRotationLoop(components)
 }
 
-class RootRotationLoop implements LeaderLoop {
-  readonly name = 'root-rotation'
+class RootRotationLoop extends RoundLoop {
   readonly #components: RootRotationComponents
   /** When each node was asked in the rotation to `#target`. At most one entry per node. */
   readonly #askedAtMs = new Map<string, number>()
   #target = ''
-  #stopping: AbortController | undefined
-  #unsubscribe: () => void = () => undefined
-  #timer: Timer | undefined
-  #dueMs = Infinity
-  #round: Promise<void> | undefined
 
   constructor(components: RootRotationComponents) {
+    super(components, { name: 'root-rotation', retryMs: IDLE_MS })
     this.#components = components
   }
 
-  async start(): Promise<void> {
-    if (this.#stopping) return
-    this.#stopping = new AbortController()
-    this.#unsubscribe = this.#components.store.onCommit(({ changes }) => {
-      if (changes.some(({ kind }) => kind === 'cluster' || kind === 'node')) this.#arm(ROUND_MS)
-    })
-    this.#arm(0)
-  }
-
-  async stop(): Promise<void> {
-    this.#stopping?.abort(new Error('no longer the leader'))
-    this.#stopping = undefined
-    this.#unsubscribe()
-    this.#timer?.clear()
-    this.#dueMs = Infinity
-    this.#askedAtMs.clear()
+  protected follow(): readonly Cleanup[] {
     this.#target = ''
-    await this.#round
+    const unsubscribe = this.#components.store.onCommit(({ changes }) => {
+      if (changes.some(({ kind }) => kind === 'cluster' || kind === 'node') && this.#rotation())
+        this.wakeWithin(ROUND_MS)
+    })
+    return [unsubscribe, () => this.#askedAtMs.clear()]
   }
 
   #rotation(): RootCa['rotation'] {
     return this.#components.store.view((view) => view.cluster()?.rootCa?.rotation)
   }
 
-  /** Schedules a round within that time. If a round is running, its end schedules the next one. */
-  #arm(delayMs: number): void {
-    const { clock } = this.#components
-    const dueMs = clock.monotonicMs() + delayMs
-    if (!this.#stopping || this.#round || this.#dueMs <= dueMs || this.#rotation() === undefined) return
-    this.#timer?.clear()
-    this.#dueMs = dueMs
-    this.#timer = clock.after(delayMs, () => {
-      this.#dueMs = Infinity
-      this.#begin()
-    })
-  }
-
-  #begin(): void {
-    const signal = this.#stopping?.signal
-    if (!signal) return
-    this.#round = this.#run(signal)
-      .catch((error: unknown) => {
-        if (!signal.aborted)
-          this.#components.logger.warn({ error: messageOf(error) }, 'rotation of the root CA does not go on yet')
-        return IDLE_MS
-      })
-      .then((delayMs) => {
-        this.#round = undefined
-        this.#arm(delayMs)
-      })
-  }
-
-  /** Runs a round. Resolves with the time until the next one. */
-  async #run(signal: AbortSignal): Promise<number> {
+  protected async round(signal: AbortSignal): Promise<void> {
     const { store, clock, logger } = this.#components
     const rotation = this.#rotation()
-    if (!rotation) return IDLE_MS
+    if (!rotation) return
     if (rotation.certificatePem !== this.#target) {
       this.#target = rotation.certificatePem
       this.#askedAtMs.clear()
@@ -112,7 +67,8 @@ class RootRotationLoop implements LeaderLoop {
     const { ask, converged } = store.view((view) => planRound(rotation, view.list('node'), this.#askedAtMs, nowMs))
     if (converged) {
       await this.#finish(rotation.certificatePem, signal)
-      return ROUND_MS
+      this.wakeWithin(ROUND_MS)
+      return
     }
     for (const nodeId of ask) this.#askedAtMs.set(nodeId, nowMs)
     await batch(
@@ -125,7 +81,7 @@ class RootRotationLoop implements LeaderLoop {
       },
       { signal },
     )
-    return ask.length > 0 ? ROUND_MS : IDLE_MS
+    this.wakeWithin(ask.length > 0 ? ROUND_MS : IDLE_MS)
   }
 
   async #finish(nextPem: string, signal: AbortSignal): Promise<void> {

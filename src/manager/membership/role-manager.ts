@@ -3,11 +3,12 @@
  * group.
  */
 import { messageOf } from '../../base/errors.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import { Reachability, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
 import { planFeatureLevel, planRoles, type RoleStep } from './role-plan.ts'
 
@@ -30,19 +31,14 @@ export function createRoleManager(components: RoleManagerComponents): LeaderLoop
   return new RoleManager(components)
 }
 
-class RoleManager implements LeaderLoop {
-  readonly name = 'role-manager'
+class RoleManager extends RoundLoop {
   readonly #components: RoleManagerComponents
   readonly #execute: {
     readonly [K in RoleStep['kind']]: (step: Extract<RoleStep, { kind: K }>, signal: AbortSignal) => Promise<void>
   }
-  #stopping: AbortController | undefined
-  #unsubscribe: (() => void)[] = []
-  #round: Promise<void> | undefined
-  #dirty = false
-  #retry: Timer | undefined
 
   constructor(components: RoleManagerComponents) {
+    super(components, { name: 'role-manager', retryMs: RETRY_MS })
     this.#components = components
     const { store, raft } = components
     this.#execute = {
@@ -80,43 +76,16 @@ class RoleManager implements LeaderLoop {
     }
   }
 
-  async start(): Promise<void> {
-    if (this.#stopping) return
-    this.#stopping = new AbortController()
-    this.#unsubscribe = [
+  protected follow(): readonly Cleanup[] {
+    return [
       this.#components.store.onCommit((commit) => {
-        if (commit.changes.some(concernsRoles)) this.#kick()
+        if (commit.changes.some(concernsRoles)) this.wake()
       }),
-      this.#components.raft.onStateChange(() => this.#kick()),
+      this.#components.raft.onStateChange(() => this.wake()),
     ]
-    this.#kick()
   }
 
-  async stop(): Promise<void> {
-    this.#stopping?.abort(new Error('no longer the leader'))
-    this.#stopping = undefined
-    for (const unsubscribe of this.#unsubscribe.splice(0)) unsubscribe()
-    this.#retry?.clear()
-    this.#retry = undefined
-    await this.#round
-  }
-
-  /** Starts a round. If one is running, another follows it. */
-  #kick(): void {
-    const stopping = this.#stopping
-    if (!stopping) return
-    if (this.#round) {
-      this.#dirty = true
-      return
-    }
-    this.#dirty = false
-    this.#round = this.#run(stopping.signal).finally(() => {
-      this.#round = undefined
-      if (this.#dirty) this.#kick()
-    })
-  }
-
-  async #run(signal: AbortSignal): Promise<void> {
+  protected async round(signal: AbortSignal): Promise<void> {
     const { store, raft } = this.#components
     const status = raft.status()
     const steps = store.view((view) => [
@@ -128,7 +97,7 @@ class RoleManager implements LeaderLoop {
       if (signal.aborted) return
       failed = !(await this.#try(step, signal)) || failed
     }
-    if (failed) this.#retryLater()
+    if (failed) this.wakeWithin(RETRY_MS)
   }
 
   async #try(step: RoleStep, signal: AbortSignal): Promise<boolean> {
@@ -146,11 +115,6 @@ class RoleManager implements LeaderLoop {
     } finally {
       timer.clear()
     }
-  }
-
-  #retryLater(): void {
-    this.#retry?.clear()
-    this.#retry = this.#components.clock.after(RETRY_MS, () => this.#kick())
   }
 }
 

@@ -2,11 +2,11 @@
  * A loop that decides on each task or node separately. Commits and timers mark keys, and each transaction decides on as
  * many keys as fit.
  */
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView, Store } from '../store/index.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type Step } from './steps.ts'
 import { TimerQueue } from './timer-queue.ts'
-import { WorkSignal } from './work-signal.ts'
 
 /** Limit of changes per transaction, below the store's limit of 200. */
 const CHANGE_BUDGET = 150
@@ -34,59 +34,42 @@ export function createKeyedLoop(components: LoopComponents, plan: KeyedLoopPlan)
   return new KeyedLoop(components, plan)
 }
 
-class KeyedLoop implements LeaderLoop {
-  readonly name: string
+class KeyedLoop extends RoundLoop {
   readonly #store: Store
   readonly #plan: KeyedLoopPlan
   readonly #components: LoopComponents
   readonly #dirty = new Set<string>()
   readonly #timers: TimerQueue<string>
-  readonly #signal: WorkSignal
-  #ends: (() => void)[] = []
 
   constructor(components: LoopComponents, plan: KeyedLoopPlan) {
-    this.name = plan.name
+    super(components, { name: plan.name })
     this.#plan = plan
     this.#store = components.store
     this.#components = components
     this.#timers = new TimerQueue(components.clock, (key) => this.#mark(key))
-    this.#signal = new WorkSignal(components, plan.name, () => this.#work())
   }
 
-  start(): Promise<void> {
-    if (this.#ends.length > 0) return Promise.resolve()
+  protected follow(): readonly Cleanup[] {
     const mark = (key: string): void => this.#mark(key)
-    this.#ends.push(
-      this.#store.onCommit(({ changes }) => {
-        this.#store.view((view) => {
-          for (const change of changes) this.#plan.follow(change, view, mark)
-        })
-      }),
-    )
-    const end = this.#plan.also?.(mark)
-    if (end !== undefined) this.#ends.push(end)
+    const unsubscribe = this.#store.onCommit(({ changes }) => {
+      this.#store.view((view) => {
+        for (const change of changes) this.#plan.follow(change, view, mark)
+      })
+    })
+    const unsubscribeOthers = this.#plan.also?.(mark)
     this.#store.view((view) => {
       for (const key of this.#plan.initial(view)) this.#dirty.add(key)
     })
-    this.#signal.start()
-    return Promise.resolve()
-  }
-
-  async stop(): Promise<void> {
-    for (const end of this.#ends) end()
-    this.#ends = []
-    this.#timers.clear()
-    this.#dirty.clear()
-    await this.#signal.stop()
+    return [unsubscribe, () => unsubscribeOthers?.(), () => this.#timers.clear(), () => this.#dirty.clear()]
   }
 
   #mark(key: string): void {
     this.#dirty.add(key)
-    this.#signal.raise()
+    this.wake()
   }
 
-  async #work(): Promise<boolean> {
-    if (this.#dirty.size === 0) return false
+  protected async round(): Promise<void> {
+    if (this.#dirty.size === 0) return
     const taken: string[] = []
     try {
       await this.#store.update((view) => {
@@ -110,6 +93,6 @@ class KeyedLoop implements LeaderLoop {
       for (const key of taken) this.#dirty.add(key)
       throw error
     }
-    return this.#dirty.size > 0
+    if (this.#dirty.size > 0) this.wake()
   }
 }

@@ -9,6 +9,7 @@ import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import type { ServiceMode, SlotBook } from './service-mode.ts'
 import { applySteps, type Step } from './steps.ts'
@@ -17,7 +18,6 @@ import { TimerQueue } from './timer-queue.ts'
 import { decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
 import { updateConfigOf } from './update-status.ts'
 import { volumeNodes } from './volume-node.ts'
-import { WorkSignal } from './work-signal.ts'
 
 export interface LoopComponents {
   readonly store: Store
@@ -59,42 +59,27 @@ export function createServiceLoop(components: LoopComponents, mode: ServiceMode)
   return new ServiceLoop(components, mode)
 }
 
-class ServiceLoop implements LeaderLoop {
-  readonly name: string
+class ServiceLoop extends RoundLoop {
   readonly #mode: ServiceMode
   readonly #components: LoopComponents
   readonly #services = new Map<string, ServiceState>()
   /** Services with pending work, oldest first. */
   readonly #queue = new Set<string>()
   readonly #timers: TimerQueue<TimerKey>
-  readonly #signal: WorkSignal
-  #unsubscribe: (() => void) | undefined
 
   constructor(components: LoopComponents, mode: ServiceMode) {
-    this.name = mode.name
+    super(components, { name: mode.name })
     this.#mode = mode
     this.#components = components
     this.#timers = new TimerQueue(components.clock, (key) => this.#onTimer(key))
-    this.#signal = new WorkSignal(components, mode.name, () => this.#work())
   }
 
-  start(): Promise<void> {
-    if (this.#unsubscribe !== undefined) return Promise.resolve()
-    this.#unsubscribe = this.#components.store.onCommit((commit) => this.#onCommit(commit))
+  protected follow(): readonly Cleanup[] {
+    const unsubscribe = this.#components.store.onCommit((commit) => this.#onCommit(commit))
     this.#components.store.view((view) => {
       for (const service of view.list('service')) if (this.#mode.handles(service)) this.#reread(service.id)
     })
-    this.#signal.start()
-    return Promise.resolve()
-  }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe?.()
-    this.#unsubscribe = undefined
-    this.#timers.clear()
-    this.#services.clear()
-    this.#queue.clear()
-    await this.#signal.stop()
+    return [unsubscribe, () => this.#timers.clear(), () => this.#services.clear(), () => this.#queue.clear()]
   }
 
   // Events.
@@ -105,7 +90,7 @@ class ServiceLoop implements LeaderLoop {
       else if (change.kind === 'service') this.#onService(change as Change<'service'>)
       else if (change.kind === 'node') this.#onNode(change as Change<'node'>)
     }
-    if (this.#queue.size > 0) this.#signal.raise()
+    if (this.#queue.size > 0) this.wake()
   }
 
   #onTask({ type, object: task }: Change<'task'>): void {
@@ -151,7 +136,7 @@ class ServiceLoop implements LeaderLoop {
     if (state === undefined) return
     if (slot === undefined) this.#queue.add(serviceId)
     else this.#markDirty(state, slot)
-    this.#signal.raise()
+    this.wake()
   }
 
   #markDirty(state: ServiceState, key: SlotKey): void {
@@ -170,8 +155,8 @@ class ServiceLoop implements LeaderLoop {
 
   // Work.
 
-  /** Runs one transaction. Returns true while there is more work. */
-  async #work(): Promise<boolean> {
+  /** Runs one transaction. */
+  protected async round(): Promise<void> {
     const taken: string[] = []
     try {
       await this.#components.store.update((view) => this.#reconcile(view, taken))
@@ -179,7 +164,7 @@ class ServiceLoop implements LeaderLoop {
       for (const id of taken) this.#startAnew(id)
       throw error
     }
-    return this.#queue.size > 0
+    if (this.#queue.size > 0) this.wake()
   }
 
   #reconcile(view: WriteView, taken: string[]): void {

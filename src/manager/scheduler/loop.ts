@@ -1,8 +1,8 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { EssaimError } from '../../base/errors.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import {
   MAX_TRANSACTION_CHANGES,
   batch,
@@ -12,7 +12,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import { SchedulerCore, type Assignment, type Refusal } from './core.ts'
+import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
 import { writeAssignment, writeRefusal } from './writes.ts'
 
@@ -28,65 +28,37 @@ const ROUND_LIMIT = 4_000
 const EXPLAIN_PERIOD_MS = 5_000
 /** Pause after a proposal was dropped. */
 const RETRY_DELAY_MS = 100
-/** After these errors this manager is no longer the leader, and the loop will soon be stopped. */
-const LEADERSHIP_CODES = new Set(['not-leader', 'lost-leadership', 'no-quorum', 'raft-stopped'])
 
 export function createScheduler(components: SchedulerComponents): LeaderLoop {
   return new SchedulerLoop(components)
 }
 
-class SchedulerLoop implements LeaderLoop {
-  readonly name = 'scheduler'
+class SchedulerLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
-  readonly #logger: Logger
   #core = new SchedulerCore()
-  #unsubscribe: (() => void) | undefined
-  #abort = new AbortController()
-  #round: Promise<void> | undefined
-  #dirty = false
-  #explainTimer: Timer | undefined
-  #retryTimer: Timer | undefined
   /** The newest unwritten reason of each group. */
   readonly #refusals = new Map<string, Refusal>()
   /** When the last reason of each group was written. */
   readonly #explainedAtMs = new Map<string, number>()
 
   constructor({ store, clock, logger }: SchedulerComponents) {
+    super({ clock, logger }, { name: 'scheduler', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
-    this.#logger = logger.child({ loop: 'scheduler' })
   }
 
-  start(): Promise<void> {
-    if (this.#unsubscribe !== undefined) return Promise.resolve()
-    this.#core = new SchedulerCore()
-    this.#abort = new AbortController()
-    this.#dirty = false
-    this.#explainedAtMs.clear()
-    // Both calls run in one turn of the event loop, so no commit is missed.
-    this.#unsubscribe = this.#store.onCommit((commit) => this.#take(commit))
+  protected follow(): readonly Cleanup[] {
     this.#store.view((view) => this.#load(view))
-    this.#kick()
-    return Promise.resolve()
-  }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe?.()
-    this.#unsubscribe = undefined
-    this.#explainTimer?.clear()
-    this.#explainTimer = undefined
-    this.#retryTimer?.clear()
-    this.#retryTimer = undefined
-    this.#refusals.clear()
-    this.#abort.abort(new Error('the scheduler stops'))
-    await this.#round
+    const unsubscribe = this.#store.onCommit((commit) => this.#take(commit))
+    return [unsubscribe, () => this.#refusals.clear(), () => this.#explainedAtMs.clear()]
   }
 
   #load(view: ReadView): void {
     const nowMs = this.#clock.monotonicMs()
     const wallMs = this.#clock.wallMs()
     const failures: Failure[] = []
+    this.#core = new SchedulerCore()
     this.#core.setStrategy(view.cluster()?.spec?.schedulerStrategy ?? '')
     for (const network of view.list('network')) this.#core.setNetwork(network)
     for (const node of view.list('node')) this.#core.setNode(node)
@@ -103,7 +75,7 @@ class SchedulerLoop implements LeaderLoop {
   #take(commit: Commit): void {
     const nowMs = this.#clock.monotonicMs()
     for (const change of commit.changes) this.#takeChange(change, nowMs)
-    this.#kick()
+    if (this.#core.pendingCount > 0) this.wake()
   }
 
   #takeChange(change: Change, nowMs: number): void {
@@ -123,68 +95,50 @@ class SchedulerLoop implements LeaderLoop {
     } else if (isKind(change, 'cluster')) this.#core.setStrategy(change.object.spec?.schedulerStrategy ?? '')
   }
 
-  /** Starts a round, or makes the current one run again. */
-  #kick(): void {
-    if (this.#core.pendingCount === 0 || this.#abort.signal.aborted) return
-    this.#dirty = true
-    this.#round ??= this.#run().finally(() => {
-      this.#round = undefined
-      if (this.#dirty && this.#retryTimer === undefined) this.#kick()
-    })
+  /** Changes that arrive while the decisions are written are handled in the next round. */
+  protected async round(signal: AbortSignal): Promise<void> {
+    if (this.#core.pendingCount === 0) return
+    const { assignments, refusals, more } = this.#decide()
+    if (more) this.wake()
+    for (const refusal of refusals) this.#refusals.set(refusal.group, refusal)
+    const writes: Promise<void>[] = []
+    for (let at = 0; at < assignments.length; at += MAX_TRANSACTION_CHANGES)
+      writes.push(this.#write(assignments.slice(at, at + MAX_TRANSACTION_CHANGES), signal))
+    const results = await Promise.allSettled(writes)
+    await this.#explain(signal)
+    for (const result of results) if (result.status === 'rejected') throw result.reason
   }
 
-  /**
-   * Runs rounds until nothing is left. Changes that arrive while decisions are written are handled in the next round.
-   */
-  async #run(): Promise<void> {
-    // A commit observer must not write, so the round starts outside its call.
-    await Promise.resolve()
-    while (this.#dirty && !this.#abort.signal.aborted) {
-      this.#dirty = false
-      const decisions = this.#core.decide(this.#clock.monotonicMs(), ROUND_LIMIT)
-      if (decisions.more) this.#dirty = true
-      for (const refusal of decisions.refusals) this.#refusals.set(refusal.group, refusal)
-      const written = await this.#write(decisions.assignments)
-      await this.#explain()
-      if (!written) {
-        this.#retryLater()
-        return
-      }
+  #decide(): Decisions {
+    try {
+      return this.#core.decide(this.#clock.monotonicMs(), ROUND_LIMIT)
+    } catch (error) {
+      // Only a bug gets here. The core may be half updated, so the next round needs a new one.
+      this.#store.view((view) => this.#load(view))
+      throw error
     }
   }
 
-  async #write(assignments: readonly Assignment[]): Promise<boolean> {
-    const parts: (readonly Assignment[])[] = []
-    for (let at = 0; at < assignments.length; at += MAX_TRANSACTION_CHANGES)
-      parts.push(assignments.slice(at, at + MAX_TRANSACTION_CHANGES))
-    const outcomes = await Promise.all(parts.map((part) => this.#writeBatch(part)))
-    return outcomes.every((outcome) => outcome)
-  }
-
-  async #writeBatch(assignments: readonly Assignment[]): Promise<boolean> {
+  async #write(assignments: readonly Assignment[], signal: AbortSignal): Promise<void> {
     let stale = assignments
     try {
       const nowMs = this.#clock.wallMs()
       const written = await batch(this.#store, assignments, (view, item) => writeAssignment(view, item, nowMs), {
-        signal: this.#abort.signal,
+        signal,
       })
       stale = assignments.filter((_, index) => written[index] !== true)
-      return true
-    } catch (error) {
-      this.#report(error)
-      return false
     } finally {
       const nowMs = this.#clock.monotonicMs()
       this.#store.view((view) => {
         for (const { taskId } of stale) this.#core.reject(taskId, view.get('task', taskId), nowMs)
       })
-      if (stale.length > 0) this.#dirty = true
+      if (stale.length > 0) this.wake()
     }
   }
 
   /** Writes the reasons that are due: the first of each group at once, later ones once per period. */
-  async #explain(): Promise<void> {
-    if (this.#refusals.size === 0 || this.#abort.signal.aborted) return
+  async #explain(signal: AbortSignal): Promise<void> {
+    if (this.#refusals.size === 0 || signal.aborted) return
     const nowMs = this.#clock.monotonicMs()
     const due = [...this.#refusals.values()].filter(
       ({ group }) => nowMs - (this.#explainedAtMs.get(group) ?? -Infinity) >= EXPLAIN_PERIOD_MS,
@@ -195,43 +149,14 @@ class SchedulerLoop implements LeaderLoop {
       this.#explainedAtMs.set(group, nowMs)
       this.#refusals.delete(group)
     }
-    if (this.#refusals.size > 0) this.#explainLater()
+    if (this.#refusals.size > 0) this.wakeWithin(EXPLAIN_PERIOD_MS)
     const texts = due.flatMap(({ taskIds, reason }) => taskIds().map((taskId) => ({ taskId, reason })))
-    try {
-      await batch(
-        this.#store,
-        texts,
-        (view, { taskId, reason }) => writeRefusal(view, taskId, reason, this.#clock.wallMs()),
-        {
-          signal: this.#abort.signal,
-        },
-      )
-    } catch (error) {
-      this.#report(error)
-    }
-  }
-
-  #explainLater(): void {
-    this.#explainTimer ??= this.#clock.after(EXPLAIN_PERIOD_MS, () => {
-      this.#explainTimer = undefined
-      this.#dirty = true
-      this.#kick()
-    })
-  }
-
-  #retryLater(): void {
-    if (this.#abort.signal.aborted) return
-    this.#retryTimer ??= this.#clock.after(RETRY_DELAY_MS, () => {
-      this.#retryTimer = undefined
-      this.#dirty = true
-      this.#kick()
-    })
-  }
-
-  #report(error: unknown): void {
-    if (this.#abort.signal.aborted) return
-    if (error instanceof EssaimError && LEADERSHIP_CODES.has(error.code)) return
-    this.#logger.warn({ error }, 'decisions could not be written')
+    await batch(
+      this.#store,
+      texts,
+      (view, { taskId, reason }) => writeRefusal(view, taskId, reason, this.#clock.wallMs()),
+      { signal },
+    )
   }
 }
 

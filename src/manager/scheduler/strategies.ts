@@ -1,7 +1,6 @@
 /** Placement strategies. Each ranks the nodes that passed the filters. */
 
-// Facts about a node. All amounts are reservations: CPU in nanocores (10⁻⁹ of a core), memory in bytes.
-
+/** Facts about a node. All amounts are reservations: CPU in nanocores (10⁻⁹ of a core), memory in bytes. */
 export interface NodeFacts {
   readonly totalCpu: number
   readonly totalMemory: number
@@ -84,9 +83,7 @@ export const binpack: Strategy = (node, tasksOfService, service) => {
   return tier * TIER + order
 }
 
-// The strategies that choose a node among those that pass the filters. Each is a pure function in its own file. To add
-// one, write a file and add a line to the table below.
-
+/** To add a strategy, add a row here. */
 const STRATEGIES: ReadonlyMap<string, Strategy> = new Map([
   ['binpack', binpack],
   ['spread', spread],
