@@ -5,13 +5,14 @@ import tseslint from 'typescript-eslint'
 const ALLOWED = {
   base: [],
   'engine-api': [],
-  manager: ['overlay/ipam'],
+  manager: ['overlay/ipam', 'http/routes'],
   overlay: [],
+  http: ['engine-api', 'engine/contract.ts'],
   runtime: ['engine-api'],
   engine: ['runtime', 'overlay', 'engine-api'],
-  worker: ['engine', 'engine-api', 'overlay/contract.ts', 'runtime'],
+  worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime'],
   build: ['engine', 'engine-api', 'runtime'],
-  api: ['build', 'engine', 'engine-api', 'overlay/contract.ts', 'runtime'],
+  api: ['build', 'engine', 'engine-api', 'http', 'overlay/contract.ts', 'runtime'],
   cli: ['engine-api', 'machine'],
   machine: [],
 }
@@ -31,6 +32,7 @@ const MANAGER_ALLOWED = {
 }
 
 const PURE = [
+  'src/http/routes/**',
   'src/manager/raft/core/**',
   'src/manager/scheduler/{filters,strategies,ranking,core}/**',
   'src/overlay/{ipam,plan,rules}/**',

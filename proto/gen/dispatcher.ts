@@ -157,7 +157,57 @@ export interface AssignmentChange {
     | { readonly $case: "service"; readonly value: ServiceEndpoint }
     | { readonly $case: "endpoint"; readonly value: TaskEndpoint }
     | { readonly $case: "image"; readonly value: ImageTicket }
+    | { readonly $case: "httpListeners"; readonly value: HttpListeners }
+    | { readonly $case: "httpService"; readonly value: HttpService }
+    | { readonly $case: "httpCertificate"; readonly value: HttpCertificate }
+    | { readonly $case: "httpChallenge"; readonly value: HttpChallenge }
     | undefined;
+}
+
+/** Where the proxy listens. A port is 0 while a service publishes it. */
+export interface HttpListeners {
+  readonly httpPort: number;
+  readonly httpsPort: number;
+  readonly trustedProxies: readonly string[];
+}
+
+/** A service with HTTP routes. Its tasks are its endpoints on the ingress network. */
+export interface HttpService {
+  readonly id: string;
+  readonly name: string;
+  /** Only the labels for the proxy. */
+  readonly labels: { [key: string]: string };
+  /** Target ports of its published TCP ports. */
+  readonly ports: readonly number[];
+  /** The `name:hash` lines of the secrets that `basicauth.usersfile` names, by path. */
+  readonly userFiles: { [key: string]: string };
+  /** Whether the leader needs to know its traffic, and whether it stops the last task when there is none. */
+  readonly autoscaled: boolean;
+  readonly scalesToZero: boolean;
+}
+
+export interface HttpService_LabelsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface HttpService_UserFilesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface HttpCertificate {
+  readonly id: string;
+  /** The names for which the proxy presents it. A name may start with "*.". */
+  readonly domains: readonly string[];
+  readonly chainPem: string;
+  readonly keyPem: string;
+}
+
+/** The answer to an HTTP-01 challenge (RFC 8555, section 8.3). */
+export interface HttpChallenge {
+  readonly token: string;
+  readonly keyAuthorization: string;
 }
 
 /** The right to fetch an image from other nodes, for a node with a task that uses it. */
@@ -1469,6 +1519,18 @@ export const AssignmentChange = {
       case "image":
         ImageTicket.encode(message.item.value, writer.uint32(74).fork()).ldelim();
         break;
+      case "httpListeners":
+        HttpListeners.encode(message.item.value, writer.uint32(82).fork()).ldelim();
+        break;
+      case "httpService":
+        HttpService.encode(message.item.value, writer.uint32(90).fork()).ldelim();
+        break;
+      case "httpCertificate":
+        HttpCertificate.encode(message.item.value, writer.uint32(98).fork()).ldelim();
+        break;
+      case "httpChallenge":
+        HttpChallenge.encode(message.item.value, writer.uint32(106).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -1543,6 +1605,34 @@ export const AssignmentChange = {
 
           message.item = { $case: "image", value: ImageTicket.decode(reader, reader.uint32()) };
           continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.item = { $case: "httpListeners", value: HttpListeners.decode(reader, reader.uint32()) };
+          continue;
+        case 11:
+          if (tag !== 90) {
+            break;
+          }
+
+          message.item = { $case: "httpService", value: HttpService.decode(reader, reader.uint32()) };
+          continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.item = { $case: "httpCertificate", value: HttpCertificate.decode(reader, reader.uint32()) };
+          continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.item = { $case: "httpChallenge", value: HttpChallenge.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1582,6 +1672,473 @@ export const AssignmentChange = {
     if (object.item?.$case === "image" && object.item?.value !== undefined && object.item?.value !== null) {
       message.item = { $case: "image", value: ImageTicket.fromPartial(object.item.value) };
     }
+    if (object.item?.$case === "httpListeners" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "httpListeners", value: HttpListeners.fromPartial(object.item.value) };
+    }
+    if (object.item?.$case === "httpService" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "httpService", value: HttpService.fromPartial(object.item.value) };
+    }
+    if (object.item?.$case === "httpCertificate" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "httpCertificate", value: HttpCertificate.fromPartial(object.item.value) };
+    }
+    if (object.item?.$case === "httpChallenge" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "httpChallenge", value: HttpChallenge.fromPartial(object.item.value) };
+    }
+    return message;
+  },
+};
+
+function createBaseHttpListeners(): HttpListeners {
+  return { httpPort: 0, httpsPort: 0, trustedProxies: [] };
+}
+
+export const HttpListeners = {
+  encode(message: HttpListeners, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.httpPort !== 0) {
+      writer.uint32(8).uint32(message.httpPort);
+    }
+    if (message.httpsPort !== 0) {
+      writer.uint32(16).uint32(message.httpsPort);
+    }
+    for (const v of message.trustedProxies) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpListeners {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpListeners() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.httpPort = reader.uint32();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.httpsPort = reader.uint32();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.trustedProxies.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpListeners>): HttpListeners {
+    return HttpListeners.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpListeners>): HttpListeners {
+    const message = createBaseHttpListeners() as any;
+    message.httpPort = object.httpPort ?? 0;
+    message.httpsPort = object.httpsPort ?? 0;
+    message.trustedProxies = object.trustedProxies?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHttpService(): HttpService {
+  return { id: "", name: "", labels: {}, ports: [], userFiles: {}, autoscaled: false, scalesToZero: false };
+}
+
+export const HttpService = {
+  encode(message: HttpService, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    Object.entries(message.labels).forEach(([key, value]) => {
+      HttpService_LabelsEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
+    });
+    writer.uint32(34).fork();
+    for (const v of message.ports) {
+      writer.uint32(v);
+    }
+    writer.ldelim();
+    Object.entries(message.userFiles).forEach(([key, value]) => {
+      HttpService_UserFilesEntry.encode({ key: key as any, value }, writer.uint32(42).fork()).ldelim();
+    });
+    if (message.autoscaled !== false) {
+      writer.uint32(48).bool(message.autoscaled);
+    }
+    if (message.scalesToZero !== false) {
+      writer.uint32(56).bool(message.scalesToZero);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          const entry3 = HttpService_LabelsEntry.decode(reader, reader.uint32());
+          if (entry3.value !== undefined) {
+            message.labels[entry3.key] = entry3.value;
+          }
+          continue;
+        case 4:
+          if (tag === 32) {
+            message.ports.push(reader.uint32());
+
+            continue;
+          }
+
+          if (tag === 34) {
+            const end2 = reader.uint32() + reader.pos;
+            while (reader.pos < end2) {
+              message.ports.push(reader.uint32());
+            }
+
+            continue;
+          }
+
+          break;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          const entry5 = HttpService_UserFilesEntry.decode(reader, reader.uint32());
+          if (entry5.value !== undefined) {
+            message.userFiles[entry5.key] = entry5.value;
+          }
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.autoscaled = reader.bool();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.scalesToZero = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService>): HttpService {
+    return HttpService.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService>): HttpService {
+    const message = createBaseHttpService() as any;
+    message.id = object.id ?? "";
+    message.name = object.name ?? "";
+    message.labels = Object.entries(object.labels ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.ports = object.ports?.map((e) => e) || [];
+    message.userFiles = Object.entries(object.userFiles ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.autoscaled = object.autoscaled ?? false;
+    message.scalesToZero = object.scalesToZero ?? false;
+    return message;
+  },
+};
+
+function createBaseHttpService_LabelsEntry(): HttpService_LabelsEntry {
+  return { key: "", value: "" };
+}
+
+export const HttpService_LabelsEntry = {
+  encode(message: HttpService_LabelsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService_LabelsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService_LabelsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService_LabelsEntry>): HttpService_LabelsEntry {
+    return HttpService_LabelsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService_LabelsEntry>): HttpService_LabelsEntry {
+    const message = createBaseHttpService_LabelsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseHttpService_UserFilesEntry(): HttpService_UserFilesEntry {
+  return { key: "", value: "" };
+}
+
+export const HttpService_UserFilesEntry = {
+  encode(message: HttpService_UserFilesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpService_UserFilesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpService_UserFilesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpService_UserFilesEntry>): HttpService_UserFilesEntry {
+    return HttpService_UserFilesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpService_UserFilesEntry>): HttpService_UserFilesEntry {
+    const message = createBaseHttpService_UserFilesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseHttpCertificate(): HttpCertificate {
+  return { id: "", domains: [], chainPem: "", keyPem: "" };
+}
+
+export const HttpCertificate = {
+  encode(message: HttpCertificate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    for (const v of message.domains) {
+      writer.uint32(18).string(v!);
+    }
+    if (message.chainPem !== "") {
+      writer.uint32(26).string(message.chainPem);
+    }
+    if (message.keyPem !== "") {
+      writer.uint32(34).string(message.keyPem);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpCertificate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpCertificate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.domains.push(reader.string());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.chainPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.keyPem = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpCertificate>): HttpCertificate {
+    return HttpCertificate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpCertificate>): HttpCertificate {
+    const message = createBaseHttpCertificate() as any;
+    message.id = object.id ?? "";
+    message.domains = object.domains?.map((e) => e) || [];
+    message.chainPem = object.chainPem ?? "";
+    message.keyPem = object.keyPem ?? "";
+    return message;
+  },
+};
+
+function createBaseHttpChallenge(): HttpChallenge {
+  return { token: "", keyAuthorization: "" };
+}
+
+export const HttpChallenge = {
+  encode(message: HttpChallenge, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.token !== "") {
+      writer.uint32(10).string(message.token);
+    }
+    if (message.keyAuthorization !== "") {
+      writer.uint32(18).string(message.keyAuthorization);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpChallenge {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpChallenge() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.token = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.keyAuthorization = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpChallenge>): HttpChallenge {
+    return HttpChallenge.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpChallenge>): HttpChallenge {
+    const message = createBaseHttpChallenge() as any;
+    message.token = object.token ?? "";
+    message.keyAuthorization = object.keyAuthorization ?? "";
     return message;
   },
 };

@@ -496,6 +496,8 @@ export interface Endpoint {
   readonly spec: EndpointSpec | undefined;
   readonly ports: readonly PortConfig[];
   readonly virtualIps: readonly Endpoint_VirtualIp[];
+  /** Set if the service has HTTP routes. Its tasks are then on the ingress network, where the proxies reach them. */
+  readonly routed?: boolean | undefined;
 }
 
 export interface Endpoint_VirtualIp {
@@ -700,6 +702,8 @@ export interface NodeDescription {
   readonly volumes: readonly string[];
   /** The disk has hardly any room left: tasks that may go elsewhere do. */
   readonly diskNearlyFull: boolean;
+  /** Domain names for which the containers of this node that belong to no service need certificates. */
+  readonly httpDomains: readonly string[];
 }
 
 export interface NodeStatus {
@@ -889,6 +893,20 @@ export interface ClusterSpec_RaftConfig {
   readonly electionTick: number;
 }
 
+/** What `essaim http enable` sets. */
+export interface HttpSettings {
+  readonly enabled: boolean;
+  readonly httpPort: number;
+  readonly httpsPort: number;
+  /** Subnets of proxies in front of the cluster, whose X-Forwarded-* headers are believed. */
+  readonly trustedProxies: readonly string[];
+  readonly acme: AcmeSettings | undefined;
+}
+
+export interface AcmeSettings {
+  readonly email: string;
+}
+
 export interface Cluster {
   readonly id: string;
   readonly meta: Meta | undefined;
@@ -905,6 +923,8 @@ export interface Cluster {
   readonly featureLevel: number;
   /** Next number for Node.ordinal, VNI and the like are derived from the objects; this only counts raft ids up. */
   readonly nextRaftId: number;
+  /** Not part of the spec, because `docker swarm update` drops the fields of the spec that it does not know. */
+  readonly http: HttpSettings | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -4035,7 +4055,7 @@ export const EndpointSpec = {
 };
 
 function createBaseEndpoint(): Endpoint {
-  return { spec: undefined, ports: [], virtualIps: [] };
+  return { spec: undefined, ports: [], virtualIps: [], routed: undefined };
 }
 
 export const Endpoint = {
@@ -4048,6 +4068,9 @@ export const Endpoint = {
     }
     for (const v of message.virtualIps) {
       Endpoint_VirtualIp.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.routed !== undefined) {
+      writer.uint32(32).bool(message.routed);
     }
     return writer;
   },
@@ -4080,6 +4103,13 @@ export const Endpoint = {
 
           message.virtualIps.push(Endpoint_VirtualIp.decode(reader, reader.uint32()));
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.routed = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4099,6 +4129,7 @@ export const Endpoint = {
       : undefined;
     message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
     message.virtualIps = object.virtualIps?.map((e) => Endpoint_VirtualIp.fromPartial(e)) || [];
+    message.routed = object.routed ?? undefined;
     return message;
   },
 };
@@ -5924,6 +5955,7 @@ function createBaseNodeDescription(): NodeDescription {
     tunnelKey: "",
     volumes: [],
     diskNearlyFull: false,
+    httpDomains: [],
   };
 }
 
@@ -5964,6 +5996,9 @@ export const NodeDescription = {
     }
     if (message.diskNearlyFull !== false) {
       writer.uint32(96).bool(message.diskNearlyFull);
+    }
+    for (const v of message.httpDomains) {
+      writer.uint32(106).string(v!);
     }
     return writer;
   },
@@ -6059,6 +6094,13 @@ export const NodeDescription = {
 
           message.diskNearlyFull = reader.bool();
           continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          message.httpDomains.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6091,6 +6133,7 @@ export const NodeDescription = {
     message.tunnelKey = object.tunnelKey ?? "";
     message.volumes = object.volumes?.map((e) => e) || [];
     message.diskNearlyFull = object.diskNearlyFull ?? false;
+    message.httpDomains = object.httpDomains?.map((e) => e) || [];
     return message;
   },
 };
@@ -7950,6 +7993,142 @@ export const ClusterSpec_RaftConfig = {
   },
 };
 
+function createBaseHttpSettings(): HttpSettings {
+  return { enabled: false, httpPort: 0, httpsPort: 0, trustedProxies: [], acme: undefined };
+}
+
+export const HttpSettings = {
+  encode(message: HttpSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.enabled !== false) {
+      writer.uint32(8).bool(message.enabled);
+    }
+    if (message.httpPort !== 0) {
+      writer.uint32(16).uint32(message.httpPort);
+    }
+    if (message.httpsPort !== 0) {
+      writer.uint32(24).uint32(message.httpsPort);
+    }
+    for (const v of message.trustedProxies) {
+      writer.uint32(34).string(v!);
+    }
+    if (message.acme !== undefined) {
+      AcmeSettings.encode(message.acme, writer.uint32(42).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.enabled = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.httpPort = reader.uint32();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.httpsPort = reader.uint32();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.trustedProxies.push(reader.string());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.acme = AcmeSettings.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpSettings>): HttpSettings {
+    return HttpSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpSettings>): HttpSettings {
+    const message = createBaseHttpSettings() as any;
+    message.enabled = object.enabled ?? false;
+    message.httpPort = object.httpPort ?? 0;
+    message.httpsPort = object.httpsPort ?? 0;
+    message.trustedProxies = object.trustedProxies?.map((e) => e) || [];
+    message.acme = (object.acme !== undefined && object.acme !== null)
+      ? AcmeSettings.fromPartial(object.acme)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseAcmeSettings(): AcmeSettings {
+  return { email: "" };
+}
+
+export const AcmeSettings = {
+  encode(message: AcmeSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.email !== "") {
+      writer.uint32(10).string(message.email);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeSettings {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeSettings() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.email = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeSettings>): AcmeSettings {
+    return AcmeSettings.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeSettings>): AcmeSettings {
+    const message = createBaseAcmeSettings() as any;
+    message.email = object.email ?? "";
+    return message;
+  },
+};
+
 function createBaseCluster(): Cluster {
   return {
     id: "",
@@ -7963,6 +8142,7 @@ function createBaseCluster(): Cluster {
     unlockKey: "",
     featureLevel: 0,
     nextRaftId: 0,
+    http: undefined,
   };
 }
 
@@ -8000,6 +8180,9 @@ export const Cluster = {
     }
     if (message.nextRaftId !== 0) {
       writer.uint32(88).int64(message.nextRaftId);
+    }
+    if (message.http !== undefined) {
+      HttpSettings.encode(message.http, writer.uint32(98).fork()).ldelim();
     }
     return writer;
   },
@@ -8091,6 +8274,13 @@ export const Cluster = {
 
           message.nextRaftId = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.http = HttpSettings.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8127,6 +8317,9 @@ export const Cluster = {
     message.unlockKey = object.unlockKey ?? "";
     message.featureLevel = object.featureLevel ?? 0;
     message.nextRaftId = object.nextRaftId ?? 0;
+    message.http = (object.http !== undefined && object.http !== null)
+      ? HttpSettings.fromPartial(object.http)
+      : undefined;
     return message;
   },
 };

@@ -20,6 +20,8 @@ export interface NodeFactsSource {
   /** Names of volumes whose data is only on this node. */
   volumes(): readonly string[]
   diskNearlyFull(): boolean
+  /** Returns the domain names for which containers outside services need certificates. */
+  httpDomains?(): readonly string[]
 }
 
 export interface NodeFactsOptions {
@@ -54,6 +56,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     tunnelKey: source.tunnelKey(),
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),
     diskNearlyFull: source.diskNearlyFull(),
+    httpDomains: source.httpDomains?.() ?? [],
   }
 }
 

@@ -85,7 +85,7 @@ function line(change: AssignmentChange): string {
     case 'image':
       return `${sign}image ${item.value.digest}`
     default:
-      return `${sign}${item.$case} ${item.value.id}`
+      return `${sign}${item.$case} ${'id' in item.value ? item.value.id : ''}`
   }
 }
 

@@ -1,0 +1,13 @@
+/**
+ * Turns Traefik's labels into routes. This folder is pure and knows no proxy. Managers use it for warnings and
+ * certificates, and nodes for their proxy.
+ *
+ * `parseRoutes` reads the labels of one service or container, and `linkRoutes` combines all of them. Neither throws
+ * because of a label. A route that cannot work as declared refuses its requests, and says why.
+ */
+export { isAddressRange, type Labels } from './label-tree.ts'
+export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
+export type { Balancer, Declarations, Router, Scheme } from './labels.ts'
+export { linkRoutes, type Route, type RouteSource } from './link.ts'
+export { parseUser, type Headers, type Middleware, type User } from './middlewares.ts'
+export { escapePattern, hostsOf, isExactHost, parseRule, type Condition, type Term } from './rule.ts'

@@ -1,0 +1,142 @@
+/** Reads labels such as `traefik.http.routers.web.rule` as a tree, and remembers which of them nobody has read. */
+import ipaddr from 'ipaddr.js'
+import { hasCode, invalidArgument } from '../../base/errors.ts'
+
+export type Labels = Readonly<Record<string, string>>
+
+/** The characters of RFC 9110's tokens that names use in practice. None has a meaning in the proxy's configuration. */
+export const HEADER_NAME = /^\w[\w.-]*$/
+
+/** Longer values are refused. The proxy's buffers could not hold a header that is made from them. */
+const VALUE_LIMIT = 8_192
+
+const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, '': 1_000, m: 60_000, h: 3_600_000 }
+
+export const badLabel = (message: string): Error => invalidArgument('http-label', message)
+
+export function isAddressRange(text: string): boolean {
+  const [address = ''] = text.split('/')
+  const isAddress = ipaddr.IPv4.isValidFourPartDecimal(address) || (ipaddr.IPv6.isValid(address) && !text.includes('%'))
+  return isAddress && (address === text || ipaddr.isValidCIDR(text))
+}
+
+/**
+ * The labels below one prefix. Keys ignore case, as in Traefik, so callers write them in lower case.
+ *
+ * Every reader throws invalid-argument `http-label`, with a message that names the label.
+ */
+export class LabelTree {
+  readonly prefix: string
+  /** By the part of the key after the prefix. */
+  readonly #values: ReadonlyMap<string, string>
+  /** Full keys. All subtrees share this set. */
+  readonly #unread: Set<string>
+
+  private constructor(prefix: string, values: ReadonlyMap<string, string>, unread: Set<string>) {
+    this.prefix = prefix
+    this.#values = values
+    this.#unread = unread
+  }
+
+  static of(labels: Labels): LabelTree {
+    const keys = Object.keys(labels).sort()
+    const values = new Map(keys.map((key) => [key.toLowerCase(), labels[key] ?? '']))
+    return new LabelTree('', values, new Set(values.keys()))
+  }
+
+  below(key: string): LabelTree {
+    const inside = [...this.#values].filter(([each]) => each.startsWith(`${key}.`))
+    const values = new Map(inside.map(([each, value]) => [each.slice(key.length + 1), value]))
+    return new LabelTree(`${this.prefix}${key}.`, values, this.#unread)
+  }
+
+  keys(): readonly string[] {
+    return [...this.#values.keys()]
+  }
+
+  /** Returns the names on the next level: `web` for `web.rule`. */
+  names(): readonly string[] {
+    return [...new Set(this.keys().map((key) => key.replace(/\..*/s, '')))]
+  }
+
+  /** Returns the full keys that nobody has read, and counts them as read. */
+  takeUnread(): readonly string[] {
+    return this.keys()
+      .map((key) => this.prefix + key)
+      .filter((key) => this.#unread.delete(key))
+  }
+
+  /** Returns the converted value, or undefined if the label is not set. */
+  read<T>(key: string, convert: (value: string) => T): T | undefined {
+    const value = this.#values.get(key)
+    if (value === undefined) return undefined
+    this.#unread.delete(this.prefix + key)
+    if (value.length > VALUE_LIMIT) throw this.invalid(key, `is longer than ${VALUE_LIMIT} characters`)
+    try {
+      return convert(value.trim())
+    } catch (error) {
+      throw hasCode(error, 'http-label') ? this.invalid(key, `is invalid: ${error.message}`) : error
+    }
+  }
+
+  invalid(key: string, why: string): Error {
+    return badLabel(`label ${this.prefix}${key} ${why}`)
+  }
+
+  missing(key: string): never {
+    throw this.invalid(key, 'is missing')
+  }
+
+  text(key: string, pattern = /^/, allowed = 'text on one line'): string | undefined {
+    const value = this.read(key, (text) => text)
+    if (value !== undefined && (/\p{Cc}/u.test(value) || !pattern.test(value)))
+      throw this.invalid(key, `must be ${allowed}`)
+    return value
+  }
+
+  path(key: string): string | undefined {
+    return this.text(key, /^\/[!-~]*$/, 'a path that starts with "/"')
+  }
+
+  token(key: string): string | undefined {
+    return this.text(key, HEADER_NAME, 'a name of letters, digits, "-", "_" and "."')
+  }
+
+  /** Reads values that are separated by commas. */
+  list(key: string): readonly string[] {
+    return (this.text(key) ?? '').split(',').flatMap((each) => each.trim() || [])
+  }
+
+  choice<const T extends string>(key: string, allowed: readonly T[]): T | undefined {
+    const value = this.text(key)?.toLowerCase()
+    const chosen = allowed.find((each) => each === value)
+    if (value !== chosen) throw this.invalid(key, `must be one of ${allowed.join(', ')}`)
+    return chosen
+  }
+
+  flag(key: string): boolean | undefined {
+    const value = this.text(key, /^(t|true|1|f|false|0|)$/i, 'true or false')
+    return value === undefined ? undefined : !/^[f0]/i.test(value)
+  }
+
+  /** Returns whether a section is on: by `key=true`, or by any label below it. */
+  isOn(key: string): boolean {
+    return this.flag(key) ?? this.below(key).keys().length > 0
+  }
+
+  integer(key: string, least: number, most: number): number | undefined {
+    const allowed = `a whole number from ${least} to ${most}`
+    const value = this.text(key, /^-?\d+$/, allowed)
+    if (value === undefined) return undefined
+    if (Number(value) < least || Number(value) > most) throw this.invalid(key, `must be ${allowed}`)
+    return Number(value)
+  }
+
+  /** Reads a duration such as `1m30s`. A number without a unit means seconds. */
+  durationMs(key: string): number | undefined {
+    const value = this.text(key, /^(\d{1,5}|(\d{1,5}(\.\d+)?(ms|s|m|h))+)$/, 'a duration such as 500ms, 10s or 1m')
+    return value
+      ?.matchAll(/([\d.]+)([a-z]*)/g)
+      .reduce((sum, [, count, unit = '']) => sum + Math.ceil(Number(count) * (UNITS_MS[unit] ?? 0)), 0)
+  }
+}

@@ -1,0 +1,254 @@
+/**
+ * Reads the routers, services and middlewares that one service or container declares.
+ * Source: https://doc.traefik.io/traefik/routing/providers/swarm/
+ *
+ * What Traefik calls a service is called a balancer here, because the cluster has services too.
+ */
+import { hasCode } from '../../base/errors.ts'
+import { LabelTree, type Labels } from './label-tree.ts'
+import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
+import { hostsOf, parseRule, type Term } from './rule.ts'
+import { fromVersion1 } from './version-1.ts'
+
+export type Scheme = 'http' | 'https'
+
+export interface Router {
+  readonly name: string
+  readonly rule: string
+  readonly terms: readonly Term[]
+  /** The highest priority wins. The default is the length of the rule. */
+  readonly priority: number
+  readonly schemes: readonly Scheme[]
+  /** The names of each certificate that the router needs. */
+  readonly certificates: readonly (readonly string[])[]
+  readonly middlewares: readonly string[]
+  readonly balancer: string
+  readonly accessLog: boolean
+  /** Why the router refuses the requests that it matches. '' if it works. */
+  readonly problem: string
+}
+
+export interface Balancer {
+  readonly port: number
+  /** Protocol between the proxy and the tasks. `h2c` is HTTP/2 without TLS, which gRPC servers use. */
+  readonly scheme: Scheme | 'h2c'
+  readonly passesHost: boolean
+  readonly cookie: { readonly name: string; readonly attributes: readonly string[] } | undefined
+  readonly healthCheck: HealthCheck | undefined
+}
+
+export interface HealthCheck {
+  readonly method: string
+  readonly path: string
+  readonly host: string
+  readonly port: number | undefined
+  /** By default, every status from 200 to 399 is healthy. */
+  readonly status: number | undefined
+  readonly intervalMs: number
+  readonly timeoutMs: number
+}
+
+/** Takes the place of something whose labels are invalid. */
+export interface Invalid {
+  readonly problem: string
+}
+
+export interface Declarations {
+  readonly routers: readonly Router[]
+  readonly balancers: ReadonlyMap<string, Balancer | Invalid>
+  readonly middlewares: ReadonlyMap<string, readonly MiddlewareEntry[] | Invalid>
+  /** One sentence for each label that is invalid or has no effect. */
+  readonly warnings: readonly string[]
+}
+
+/** A service with more Traefik labels gets no routes, so that it cannot keep every node busy. */
+const LABEL_LIMIT = 1_000
+
+export const PRIORITY_LIMIT = 2 ** 52
+
+const ENTRY_POINTS: Readonly<Record<Scheme, readonly string[]>> = {
+  http: ['http', 'web', 'insecure'],
+  https: ['https', 'websecure', 'web-secure', 'web-secured', 'secure'],
+}
+
+/** These labels choose a network or one of several Traefiks. Essaim has one proxy, which reaches every task. */
+const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
+
+/** Returns the labels that are meant for the proxy. */
+export function routeLabels(labels: Labels): Labels {
+  return Object.fromEntries(Object.entries(labels).filter(([key]) => /^(traefik|essaim\.http)\./i.test(key)))
+}
+
+/** Returns whether the labels ask for routes: by `traefik.enable=true`, or by declaring something without it. */
+export function wantsRoutes(labels: Labels): boolean {
+  const keys = Object.keys(labels)
+  const enable = keys.find((key) => key.toLowerCase() === 'traefik.enable')
+  if (enable !== undefined) return /^(t|true|1)$/i.test(labels[enable]?.trim() ?? '')
+  return keys.some((key) => /^traefik\.(http\.|frontend\.|port$)/i.test(key))
+}
+
+/**
+ * Reads the labels of a service or container. Never throws: invalid labels become warnings.
+ *
+ * @param name name of the service or container, which is also the host of the default rule
+ * @param ports its known TCP ports; the lowest is used if no label names one
+ */
+export function parseRoutes(name: string, labels: Labels, ports: readonly number[]): Declarations {
+  const nothing: Declarations = { routers: [], balancers: new Map(), middlewares: new Map(), warnings: [] }
+  if (!wantsRoutes(labels)) return nothing
+  const own = routeLabels(labels)
+  if (Object.keys(own).length > LABEL_LIMIT)
+    return { ...nothing, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
+  const defaultName = name.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
+  return new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), defaultName).read(ports)
+}
+
+/** Returns the sets of domain names for which the routers need certificates. Each set is sorted and occurs once. */
+export function certificateRequests({ routers }: Pick<Declarations, 'routers'>): string[][] {
+  const sets = routers.flatMap((router) => router.certificates).map((names) => [...new Set(names)].sort())
+  return [...new Map(sets.map((names) => [names.join(), names])).values()]
+}
+
+class LabelReader {
+  readonly #labels: LabelTree
+  readonly #defaultName: string
+  readonly #warnings: string[] = []
+
+  constructor(labels: LabelTree, defaultName: string) {
+    this.#labels = labels
+    this.#defaultName = defaultName
+  }
+
+  read(ports: readonly number[]): Declarations {
+    const traefik = this.#labels.below('traefik')
+    const http = traefik.below('http')
+    // As in Traefik, a service that has only TCP or UDP routers gets no default HTTP router.
+    const isHttp = http.keys().length > 0 || !traefik.names().some((name) => name === 'tcp' || name === 'udp')
+    const defaults = isHttp ? [this.#defaultName] : []
+    const middlewares = this.#readAll(http.below('middlewares'), [], readMiddleware)
+    const balancers = this.#readAll(http.below('services'), defaults, (labels, name) =>
+      readBalancer(labels.below('loadbalancer'), name, ports),
+    )
+    const routers = this.#readAll(http.below('routers'), defaults, (labels, name) =>
+      this.#router(labels, name, [...balancers.keys()]),
+    )
+    for (const key of this.#labels.takeUnread()) {
+      if (key !== 'traefik.enable' && !UNNECESSARY.test(key))
+        this.#warnings.push(`label ${key} is not supported and has no effect`)
+    }
+    const matching = [...routers.values()].filter((router) => 'rule' in router)
+    return { routers: matching, balancers, middlewares, warnings: this.#warnings }
+  }
+
+  #readAll<T>(
+    section: LabelTree,
+    defaults: readonly string[],
+    read: (labels: LabelTree, name: string) => T,
+  ): Map<string, T | Invalid> {
+    const names = section.names().length > 0 ? section.names() : defaults
+    return new Map(names.map((name) => [name, this.#attempt(section.below(name), (labels) => read(labels, name))]))
+  }
+
+  #attempt<T>(labels: LabelTree, read: (labels: LabelTree) => T): T | Invalid {
+    try {
+      return read(labels)
+    } catch (error) {
+      if (!hasCode(error, 'http-label')) throw error
+      labels.takeUnread()
+      this.#warnings.push(error.message)
+      return { problem: error.message }
+    }
+  }
+
+  /**
+   * A router with a valid rule is kept even if its other labels are invalid. Otherwise its requests would go to a less
+   * specific router, which may not ask for a password.
+   */
+  #router(labels: LabelTree, name: string, balancers: readonly string[]): Router {
+    const rule = labels.read('rule', (text) => text) ?? `Host(\`${this.#defaultName}\`)`
+    const terms = labels.read('rule', parseRule) ?? parseRule(rule)
+    const schemes = this.#schemes(labels)
+    const details = this.#attempt(labels, () => ({
+      priority: labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length,
+      certificates: schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [],
+      middlewares: labels.list('middlewares'),
+      balancer: labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
+      accessLog: labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
+    }))
+    const fallback = { priority: rule.length, certificates: [], middlewares: [], balancer: '', accessLog: false }
+    return { name, rule: rule.replaceAll(/\s+/g, ' '), terms, schemes, problem: '', ...fallback, ...details }
+  }
+
+  /** A router on an unknown entry point gets no requests: that entry point may have been a private one. */
+  #schemes(labels: LabelTree): readonly Scheme[] {
+    const names = labels.list('entrypoints').map((name) => name.toLowerCase())
+    const known = Object.values(ENTRY_POINTS).flat()
+    const possible: readonly Scheme[] = labels.isOn('tls') ? ['https'] : ['http', 'https']
+    const schemes = possible.filter(
+      (scheme) => names.length === 0 || names.some((name) => ENTRY_POINTS[scheme].includes(name)),
+    )
+    const warn = (why: string): unknown => this.#warnings.push(labels.invalid('entrypoints', why).message)
+    if (names.some((name) => !known.includes(name)))
+      warn(`names an entry point that does not exist; use ${known.join(', ')}`)
+    else if (schemes.length === 0) warn('must include https, because the router uses TLS')
+    return schemes
+  }
+}
+
+function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (readonly string[])[] {
+  // The cluster has one certificate authority, which stands for every resolver.
+  tls.text('certresolver')
+  const named = tls
+    .names()
+    .filter((name) => /^domains\[\d+\]$/.test(name))
+    .map((name) => {
+      const domains = [...tls.list(`${name}.main`), ...tls.list(`${name}.sans`)].map((each) => each.toLowerCase())
+      if (domains.every((domain) => /^(\*\.)?[\w-]+(\.[\w-]+)*$/.test(domain))) return domains
+      throw tls.invalid(name, 'must have domain names such as example.org or *.example.org')
+    })
+  // No authority certifies a name without a dot. A name that ends with a digit is an IP address.
+  const sets = named.length > 0 ? named : [hostsOf(terms).filter((host) => /\..*\D$/.test(host))]
+  return sets.filter((domains) => domains.length > 0)
+}
+
+function readBalancer(labels: LabelTree, name: string, ports: readonly number[]): Balancer {
+  return {
+    port:
+      labels.integer('server.port', 1, 65_535) ?? ports.toSorted((a, b) => a - b)[0] ?? labels.missing('server.port'),
+    scheme: labels.choice('server.scheme', ['http', 'https', 'h2c']) ?? 'http',
+    passesHost: labels.flag('passhostheader') ?? true,
+    cookie:
+      (labels.flag('sticky.cookie') ?? labels.isOn('sticky'))
+        ? readCookie(labels.below('sticky.cookie'), name)
+        : undefined,
+    healthCheck: labels.isOn('healthcheck') ? readHealthCheck(labels.below('healthcheck')) : undefined,
+  }
+}
+
+function readCookie(labels: LabelTree, balancer: string): Balancer['cookie'] {
+  const sameSite = labels.choice('samesite', ['none', 'lax', 'strict'])
+  const maxAge = labels.integer('maxage', 0, 2 ** 31)
+  const attributes = [
+    labels.flag('secure') && 'Secure',
+    labels.flag('httponly') && 'HttpOnly',
+    sameSite && `SameSite=${sameSite}`,
+    maxAge && `Max-Age=${maxAge}`,
+  ]
+  const name = labels.token('name') ?? `_${balancer.replaceAll(/\W/g, '_')}`
+  return { name, attributes: attributes.filter((each) => typeof each === 'string') }
+}
+
+/** Every node checks every task, so shorter intervals are raised to this one. */
+const SHORTEST_INTERVAL_MS = 100
+
+function readHealthCheck(labels: LabelTree): HealthCheck {
+  return {
+    method: labels.token('method')?.toUpperCase() ?? 'GET',
+    path: labels.path('path') ?? labels.missing('path'),
+    host: labels.token('hostname') ?? 'localhost',
+    port: labels.integer('port', 1, 65_535),
+    status: labels.integer('status', 100, 599),
+    intervalMs: Math.max(labels.durationMs('interval') ?? 30_000, SHORTEST_INTERVAL_MS),
+    timeoutMs: labels.durationMs('timeout') || 5_000,
+  }
+}

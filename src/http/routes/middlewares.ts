@@ -1,0 +1,206 @@
+/**
+ * Reads middlewares: the steps that change a request or its response.
+ * Source: https://doc.traefik.io/traefik/middlewares/http/overview/
+ *
+ * To add a middleware, add its type and a row of `READERS` here, and its rules in `../haproxy/middlewares.ts`.
+ */
+import { badLabel, HEADER_NAME, isAddressRange, type LabelTree } from './label-tree.ts'
+
+/** Names with their values. An empty value removes the header. */
+export type Headers = readonly (readonly [name: string, value: string])[]
+
+export interface User {
+  readonly name: string
+  readonly hash: string
+}
+
+export type Middleware =
+  | { readonly kind: 'headers'; readonly request: Headers; readonly response: Headers }
+  /** A request with one of `tlsHeaders` counts as encrypted, because another proxy has received it over TLS. */
+  | { readonly kind: 'hsts'; readonly value: string; readonly always: boolean; readonly tlsHeaders: Headers }
+  | { readonly kind: 'cors'; readonly origins: readonly string[]; readonly preflight: Headers }
+  | {
+      readonly kind: 'basicAuth'
+      readonly users: readonly User[]
+      /** Path of a secret with more users, or ''. */
+      readonly usersFile: string
+      readonly realm: string
+      /** Header that tells the application the user's name, or ''. */
+      readonly userHeader: string
+      readonly removesHeader: boolean
+    }
+  | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
+  | {
+      readonly kind: 'redirectScheme'
+      readonly scheme: 'http' | 'https'
+      readonly port: number | undefined
+      readonly permanent: boolean
+    }
+  | { readonly kind: 'redirect'; readonly pattern: string; readonly replacement: string; readonly permanent: boolean }
+  | { readonly kind: 'stripPrefix'; readonly prefixes: readonly string[] }
+  | { readonly kind: 'addPrefix'; readonly prefix: string }
+  | { readonly kind: 'replacePath'; readonly pattern: string; readonly replacement: string }
+  | { readonly kind: 'compress'; readonly included: readonly string[]; readonly excluded: readonly string[] }
+  | {
+      readonly kind: 'errorPage'
+      readonly statuses: readonly (readonly [first: number, last: number])[]
+      /** The name of a Traefik service. `linkRoutes` replaces it with the id of the route to that service. */
+      readonly service: string
+      readonly path: string
+    }
+
+/** A middleware, or the name of one that a chain includes. */
+export type MiddlewareEntry = Middleware | string
+
+type Reader = (labels: LabelTree) => readonly MiddlewareEntry[]
+
+const READERS: Readonly<Record<string, Reader>> = {
+  addprefix: (labels) => [{ kind: 'addPrefix', prefix: labels.path('prefix') ?? labels.missing('prefix') }],
+  basicauth: basicAuth,
+  chain: (labels) => labels.list('middlewares'),
+  compress: (labels) => [
+    { kind: 'compress', included: labels.list('includedcontenttypes'), excluded: labels.list('excludedcontenttypes') },
+  ],
+  errors: errorPage,
+  headers: (labels) => [...tlsRedirect(labels), headers(labels), ...hsts(labels), ...cors(labels)],
+  ipallowlist: allowClients,
+  ipwhitelist: allowClients,
+  redirectregex: (labels) => [{ kind: 'redirect', ...rewrite(labels), permanent: labels.flag('permanent') ?? false }],
+  redirectscheme: (labels) => [
+    {
+      kind: 'redirectScheme',
+      scheme: labels.choice('scheme', ['http', 'https']) ?? labels.missing('scheme'),
+      port: labels.integer('port', 1, 65_535),
+      permanent: labels.flag('permanent') ?? false,
+    },
+  ],
+  replacepath: (labels) => {
+    const path = labels.path('path') ?? labels.missing('path')
+    return [{ kind: 'replacePath', pattern: '^.+$', replacement: path.replaceAll('$', '$$$$') }]
+  },
+  replacepathregex: (labels) => [{ kind: 'replacePath', ...rewrite(labels) }],
+  stripprefix: (labels) => {
+    if (labels.text('prefixes', /^\//, 'paths that start with "/"') === undefined) labels.missing('prefixes')
+    return [{ kind: 'stripPrefix', prefixes: labels.list('prefixes') }]
+  },
+}
+
+/**
+ * Unsupported middlewares that do not decide who has access. A route works without them, and their labels cause
+ * warnings. Any other unknown middleware may be a login, so its routes refuse all requests.
+ */
+const DISPENSABLE = new Set(['buffering', 'circuitbreaker', 'contenttype', 'inflightreq', 'ratelimit', 'retry'])
+
+/** @throws invalid-argument `http-label` */
+export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
+  const [type = '', other] = labels.names()
+  if (other !== undefined) throw labels.invalid(other, `needs a middleware of its own, because this one is ${type}`)
+  if (DISPENSABLE.has(type)) return []
+  const reader = Object.hasOwn(READERS, type) ? READERS[type] : undefined
+  if (reader === undefined) throw labels.invalid(type, `is not one of ${Object.keys(READERS).join(', ')}`)
+  return labels.isOn(type) ? reader(labels.below(type)) : []
+}
+
+function rewrite(labels: LabelTree): { readonly pattern: string; readonly replacement: string } {
+  const pattern = labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex')
+  const allowed = 'text in which "$" is followed by the number of a group, as in ${1}'
+  const replacement = labels.text('replacement', /^([^$]|\$\$|\$\d|\$\{\d\})*$/, allowed) ?? ''
+  return { pattern, replacement }
+}
+
+function allowClients(labels: LabelTree): readonly Middleware[] {
+  const ranges = labels.list('sourcerange')
+  if (ranges.length === 0 || !ranges.every(isAddressRange))
+    throw labels.invalid('sourcerange', 'must be IP addresses or subnets, separated by commas')
+  if (labels.isOn('ipstrategy'))
+    throw labels.invalid('ipstrategy', 'is not supported; use "essaim http enable --trusted-proxy" instead')
+  return [{ kind: 'allowClients', ranges }]
+}
+
+function errorPage(labels: LabelTree): readonly Middleware[] {
+  const allowed = 'status codes or ranges, such as 404,500-599'
+  if (labels.text('status', /^(\d{3}(-\d{3})?(, *|$))+$/, allowed) === undefined) labels.missing('status')
+  const statuses = labels.list('status').map((range) => [Number(range.slice(0, 3)), Number(range.slice(-3))] as const)
+  const service = labels.text('service') ?? labels.missing('service')
+  return [{ kind: 'errorPage', statuses, service, path: labels.path('query') ?? '/' }]
+}
+
+/** The hashes of htpasswd. A bcrypt cost above 12 would stop a thread of the proxy for too long. */
+const HASH = /^(\$(apr1|1|5|6)\$[\w./]{1,16}\$[\w./]{22,86}|\$2[aby]\$(0[4-9]|1[0-2])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
+
+/** Parses `name:hash`. Returns undefined for anything else. */
+export function parseUser(line: string): User | undefined {
+  const [, name, hash = ''] = /^([^:\p{Cc}#][^:\p{Cc}]*):(.*)$/u.exec(line.trim()) ?? []
+  return name !== undefined && HASH.test(hash) ? { name, hash } : undefined
+}
+
+function basicAuth(labels: LabelTree): readonly Middleware[] {
+  const users = labels.list('users').map(parseUser)
+  const usersFile = labels.text('usersfile') ?? ''
+  if (!users.every((user) => user !== undefined) || (users.length === 0 && usersFile === '')) {
+    const hashes = 'MD5, SHA-1, or bcrypt up to cost 12'
+    throw labels.invalid('users', `must be name:hash from htpasswd (${hashes}); in a stack file, write "$$" for "$"`)
+  }
+  const realm = labels.text('realm', /^[^"\\]+$/, 'text without quotes') ?? 'traefik'
+  const userHeader = labels.token('headerfield') ?? ''
+  return [{ kind: 'basicAuth', users, usersFile, realm, userHeader, removesHeader: labels.isOn('removeheader') }]
+}
+
+function headerList(labels: LabelTree): Headers {
+  return labels.keys().map((name) => {
+    if (!HEADER_NAME.test(name)) throw badLabel(`${JSON.stringify(name)} is not the name of a header`)
+    return [name, labels.text(name) ?? '']
+  })
+}
+
+const present = (values: Readonly<Record<string, string | false | undefined>>): Headers =>
+  Object.entries(values).flatMap(([name, value]) => (value ? [[name, value] as const] : []))
+
+function headers(labels: LabelTree): Middleware {
+  const frames = labels.flag('framedeny') && 'DENY'
+  const scripts = labels.flag('browserxssfilter') && '1; mode=block'
+  const standard = present({
+    'x-frame-options': labels.text('customframeoptionsvalue') ?? frames,
+    'x-xss-protection': labels.text('custombrowserxssvalue') ?? scripts,
+    'x-content-type-options': labels.flag('contenttypenosniff') && 'nosniff',
+    'content-security-policy': labels.text('contentsecuritypolicy'),
+    'content-security-policy-report-only': labels.text('contentsecuritypolicyreportonly'),
+    'referrer-policy': labels.text('referrerpolicy'),
+    'permissions-policy': labels.text('permissionspolicy'),
+    'access-control-allow-credentials': labels.flag('accesscontrolallowcredentials') && 'true',
+    'access-control-expose-headers': labels.text('accesscontrolexposeheaders'),
+  })
+  return {
+    kind: 'headers',
+    request: headerList(labels.below('customrequestheaders')),
+    response: [...standard, ...headerList(labels.below('customresponseheaders'))],
+  }
+}
+
+function tlsRedirect(labels: LabelTree): readonly Middleware[] {
+  return labels.flag('sslredirect')
+    ? [{ kind: 'redirectScheme', scheme: 'https', port: undefined, permanent: true }]
+    : []
+}
+
+/** Source: RFC 6797. */
+function hsts(labels: LabelTree): readonly Middleware[] {
+  const seconds = labels.integer('stsseconds', 0, 2 ** 32) ?? 0
+  const subdomains = labels.flag('stsincludesubdomains') ? '; includeSubDomains' : ''
+  const value = `max-age=${seconds}${subdomains}${labels.flag('stspreload') ? '; preload' : ''}`
+  const tlsHeaders = headerList(labels.below('sslproxyheaders'))
+  const always = labels.isOn('forcestsheader')
+  return seconds === 0 ? [] : [{ kind: 'hsts', value, always, tlsHeaders }]
+}
+
+function cors(labels: LabelTree): readonly Middleware[] {
+  const origins = labels.list('accesscontrolalloworiginlist')
+  const preflight = present({
+    'access-control-allow-methods': labels.text('accesscontrolallowmethods'),
+    'access-control-allow-headers': labels.text('accesscontrolallowheaders'),
+    'access-control-max-age': labels.text('accesscontrolmaxage'),
+  })
+  // The response always has `Vary: Origin` if it depends on the origin.
+  labels.flag('addvaryheader')
+  return origins.length + preflight.length === 0 ? [] : [{ kind: 'cors', origins, preflight }]
+}
