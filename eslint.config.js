@@ -13,8 +13,8 @@ const ALLOWED = {
   worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime'],
   build: ['engine', 'engine-api', 'runtime'],
   api: ['build', 'engine', 'engine-api', 'http', 'overlay/contract.ts', 'runtime'],
-  cli: ['engine-api', 'machine'],
-  machine: [],
+  cli: ['engine-api', 'preflight'],
+  preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
 

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { messageOf } from '../../src/base/errors.ts'
-import { examine, thisMachine } from '../../src/machine/index.ts'
+import { examine, thisMachine } from '../../src/preflight/index.ts'
 import { HostNetwork, removeLeftovers, type Host } from '../hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from './demo-image.ts'
 

@@ -42,12 +42,12 @@ export interface AgentFrame {
     | { readonly $case: "description"; readonly value: NodeDescription }
     | { readonly $case: "programmed"; readonly value: ProgrammedAck }
     | { readonly $case: "logs"; readonly value: LogBatch }
-    | { readonly $case: "farewell"; readonly value: Farewell }
+    | { readonly $case: "restartNotice"; readonly value: RestartNotice }
     | { readonly $case: "usage"; readonly value: UsageReport }
     | undefined;
 }
 
-export interface Farewell {
+export interface RestartNotice {
   /** The node counts as alive for so long; the leader bounds it. The manager ends the session once that is committed. */
   readonly graceMs: number;
 }
@@ -322,7 +322,7 @@ export interface RelaySession {
   readonly closed: boolean;
   /** The session ended by a refused or reset connection rather than by silence. */
   readonly suspect: boolean;
-  /** Of a closed session: for so long the agent may be away (see Farewell). */
+  /** Of a closed session: for so long the agent may be away (see RestartNotice). */
   readonly graceMs: number;
 }
 
@@ -397,8 +397,8 @@ export const AgentFrame = {
       case "logs":
         LogBatch.encode(message.frame.value, writer.uint32(42).fork()).ldelim();
         break;
-      case "farewell":
-        Farewell.encode(message.frame.value, writer.uint32(50).fork()).ldelim();
+      case "restartNotice":
+        RestartNotice.encode(message.frame.value, writer.uint32(50).fork()).ldelim();
         break;
       case "usage":
         UsageReport.encode(message.frame.value, writer.uint32(162).fork()).ldelim();
@@ -454,7 +454,7 @@ export const AgentFrame = {
             break;
           }
 
-          message.frame = { $case: "farewell", value: Farewell.decode(reader, reader.uint32()) };
+          message.frame = { $case: "restartNotice", value: RestartNotice.decode(reader, reader.uint32()) };
           continue;
         case 20:
           if (tag !== 162) {
@@ -492,8 +492,8 @@ export const AgentFrame = {
     if (object.frame?.$case === "logs" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "logs", value: LogBatch.fromPartial(object.frame.value) };
     }
-    if (object.frame?.$case === "farewell" && object.frame?.value !== undefined && object.frame?.value !== null) {
-      message.frame = { $case: "farewell", value: Farewell.fromPartial(object.frame.value) };
+    if (object.frame?.$case === "restartNotice" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "restartNotice", value: RestartNotice.fromPartial(object.frame.value) };
     }
     if (object.frame?.$case === "usage" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "usage", value: UsageReport.fromPartial(object.frame.value) };
@@ -502,22 +502,22 @@ export const AgentFrame = {
   },
 };
 
-function createBaseFarewell(): Farewell {
+function createBaseRestartNotice(): RestartNotice {
   return { graceMs: 0 };
 }
 
-export const Farewell = {
-  encode(message: Farewell, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const RestartNotice = {
+  encode(message: RestartNotice, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.graceMs !== 0) {
       writer.uint32(8).int64(message.graceMs);
     }
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): Farewell {
+  decode(input: _m0.Reader | Uint8Array, length?: number): RestartNotice {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseFarewell() as any;
+    const message = createBaseRestartNotice() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -537,11 +537,11 @@ export const Farewell = {
     return message;
   },
 
-  create(base?: DeepPartial<Farewell>): Farewell {
-    return Farewell.fromPartial(base ?? {});
+  create(base?: DeepPartial<RestartNotice>): RestartNotice {
+    return RestartNotice.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<Farewell>): Farewell {
-    const message = createBaseFarewell() as any;
+  fromPartial(object: DeepPartial<RestartNotice>): RestartNotice {
+    const message = createBaseRestartNotice() as any;
     message.graceMs = object.graceMs ?? 0;
     return message;
   },

@@ -15,7 +15,7 @@ import type { BuildCacheRecord } from '../engine-api/system.ts'
 import { treeSize } from '../runtime/snapshot/index.ts'
 import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
 
-export interface CacheWish {
+export interface CacheRequest {
   readonly id: string
   /** `context`: files that a client sent. Default: `mount`. */
   readonly holds?: 'mount' | 'context'
@@ -61,12 +61,15 @@ export class CacheFolders {
   }
 
   /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
-  async take(wish: CacheWish, signal: AbortSignal): Promise<{ readonly folder: string; readonly release: () => void }> {
-    const unlock = wish.sharing === 'locked' ? await this.#lock(wish.id, signal) : () => undefined
-    const isFree = (id: string): boolean => !this.#users.has(nameOf(id, wish.holds))
-    let id = wish.id
-    for (let other = 1; wish.sharing === 'private' && !isFree(id); other += 1) id = `${wish.id} (${other})`
-    const name = nameOf(id, wish.holds)
+  async take(
+    request: CacheRequest,
+    signal: AbortSignal,
+  ): Promise<{ readonly folder: string; readonly release: () => void }> {
+    const unlock = request.sharing === 'locked' ? await this.#lock(request.id, signal) : () => undefined
+    const isFree = (id: string): boolean => !this.#users.has(nameOf(id, request.holds))
+    let id = request.id
+    for (let other = 1; request.sharing === 'private' && !isFree(id); other += 1) id = `${request.id} (${other})`
+    const name = nameOf(id, request.holds)
     this.#users.set(name, (this.#users.get(name) ?? 0) + 1)
     const release = (): void => {
       const left = (this.#users.get(name) ?? 1) - 1
@@ -75,8 +78,8 @@ export class CacheFolders {
       unlock()
     }
     try {
-      this.#make(name, id, wish)
-      if (wish.holds === 'context') await this.#removeOldContexts()
+      this.#make(name, id, request)
+      if (request.holds === 'context') await this.#removeOldContexts()
     } catch (error) {
       release()
       throw error
@@ -123,7 +126,7 @@ export class CacheFolders {
     await rm(join(this.#root, `${name}${GONE}`), { recursive: true, force: true })
   }
 
-  #make(name: string, id: string, { holds, mode, uid, gid }: CacheWish): void {
+  #make(name: string, id: string, { holds, mode, uid, gid }: CacheRequest): void {
     const folder = join(this.#root, name, 'data')
     const known = this.#facts(name)
     if (known === undefined) {
@@ -193,7 +196,7 @@ export class CacheFolders {
  * 25 characters: long enough to be unique, and the length that `docker builder prune` prints. Contexts start with `x`,
  * which is no hex digit, because a Dockerfile chooses the ids of its mounts and must not reach a context.
  */
-function nameOf(id: string, holds?: CacheWish['holds']): string {
+function nameOf(id: string, holds?: CacheRequest['holds']): string {
   const digits = createHash('sha256').update(id).digest('hex')
   return holds === 'context' ? `x${digits.slice(0, 24)}` : digits.slice(0, 25)
 }

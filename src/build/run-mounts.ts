@@ -30,7 +30,7 @@ export interface PreparedMounts {
  * Prepares mounts and secrets. @throws invalid-argument `no-such-source`, `no-such-secret`; not-implemented
  * `needs-session`; the signal's reason if aborted while waiting for a cache
  */
-export async function prepareMounts(wishes: readonly RunMount[], parts: MountParts): Promise<PreparedMounts> {
+export async function prepareMounts(requests: readonly RunMount[], parts: MountParts): Promise<PreparedMounts> {
   const releases: (() => void)[] = []
   const release = (): void => {
     for (const each of releases.splice(0).reverse()) each()
@@ -38,9 +38,9 @@ export async function prepareMounts(wishes: readonly RunMount[], parts: MountPar
   try {
     const mounts: Mount[] = []
     const memoryFiles: MemoryFile[] = []
-    for (const wish of wishes) {
-      if (wish.type === 'secret') memoryFiles.push(...(await secretFile(wish, parts)))
-      else mounts.push(await prepare(wish, parts, releases))
+    for (const requested of requests) {
+      if (requested.type === 'secret') memoryFiles.push(...(await secretFile(requested, parts)))
+      else mounts.push(await prepare(requested, parts, releases))
     }
     return { mounts, memoryFiles, release }
   } catch (error) {
@@ -65,24 +65,31 @@ async function secretFile(
 }
 
 async function prepare(
-  wish: RunMount,
+  requested: RunMount,
   { images, caches, treeOf, signal }: MountParts,
   releases: (() => void)[],
 ): Promise<Mount> {
-  const { type, target } = wish
+  const { type, target } = requested
   if (type === 'tmpfs')
-    return { Type: 'tmpfs', Target: target, ...(wish.size === 0 ? {} : { TmpfsOptions: { SizeBytes: wish.size } }) }
+    return {
+      Type: 'tmpfs',
+      Target: target,
+      ...(requested.size === 0 ? {} : { TmpfsOptions: { SizeBytes: requested.size } }),
+    }
   if (type === 'cache') {
-    const { folder, release } = await caches.take(wish, signal)
+    const { folder, release } = await caches.take(requested, signal)
     releases.push(release)
-    return { Type: 'bind', Source: folder, Target: target, ReadOnly: wish.readOnly }
+    return { Type: 'bind', Source: folder, Target: target, ReadOnly: requested.readOnly }
   }
-  const source = resolveWithin(await treeOf(wish.from, true), wish.source)
+  const source = resolveWithin(await treeOf(requested.from, true), requested.source)
   if (source === undefined)
-    throw invalidArgument('no-such-source', `RUN failed: the source ${wish.source} of a mount does not exist`)
-  if (wish.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }
+    throw invalidArgument('no-such-source', `RUN failed: the source ${requested.source} of a mount does not exist`)
+  if (requested.readOnly) return { Type: 'bind', Source: source, Target: target, ReadOnly: true }
   if (!lstatSync(source).isDirectory())
-    throw invalidArgument('no-such-source', `RUN failed: ${wish.source} is a file and can only be mounted read-only`)
+    throw invalidArgument(
+      'no-such-source',
+      `RUN failed: ${requested.source} is a file and can only be mounted read-only`,
+    )
   // Changes go to a temporary layer, which is discarded.
   const over = await images.openOver(source)
   releases.push(() => over.close())

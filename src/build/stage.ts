@@ -34,7 +34,7 @@ type Run = Extract<Instruction, { readonly is: 'RUN' }>
 type Copy = Extract<Instruction, { readonly is: 'COPY' | 'ADD' }>
 
 /** What a stage needs from its build. */
-export interface StageSurroundings extends BuildParts {
+export interface StageContext extends BuildParts {
   readonly escape: Escape
   readonly arguments: BuildArguments
   /** Returns the tree of another stage or an image. '' means the context. The tree stays until the build ends. */
@@ -44,7 +44,7 @@ export interface StageSurroundings extends BuildParts {
 }
 
 export class StageRun {
-  readonly #surroundings: StageSurroundings
+  readonly #context: StageContext
   readonly #platform: OciPlatform
   #imageId: string
   #config: ImageConfig
@@ -54,14 +54,14 @@ export class StageRun {
   #cacheEnded: boolean
 
   constructor(
-    surroundings: StageSurroundings,
+    context: StageContext,
     base: { readonly imageId: string; readonly config: ImageConfig; readonly platform: OciPlatform },
   ) {
-    this.#surroundings = surroundings
+    this.#context = context
     this.#imageId = base.imageId
     this.#config = base.config
     this.#platform = base.platform
-    this.#cacheEnded = surroundings.request.noCache
+    this.#cacheEnded = context.request.noCache
   }
 
   /** Id of the current image. '' if there is none yet. */
@@ -81,7 +81,7 @@ export class StageRun {
   }
 
   async carryOut(instruction: Instruction): Promise<void> {
-    this.#surroundings.signal.throwIfAborted()
+    this.#context.signal.throwIfAborted()
     if (instruction.is === 'RUN') await this.#run(instruction)
     else if (instruction.is === 'COPY' || instruction.is === 'ADD') await this.#copy(instruction)
     else if (configures(instruction)) await this.#configure(instruction)
@@ -89,13 +89,13 @@ export class StageRun {
 
   /** Looks up variables of the image first, then build arguments. */
   get #lookup(): Lookup {
-    const values = new Map(this.#surroundings.arguments.visible(this.#config.Env ?? []).shown)
+    const values = new Map(this.#context.arguments.visible(this.#config.Env ?? []).shown)
     for (const entry of this.#config.Env ?? []) values.set(...(entry.split(/=(.*)/s, 2) as [string, string]))
     return (name) => values.get(name)
   }
 
   #expand(word: string): string {
-    return expandWord(word, this.#surroundings.escape, this.#lookup)
+    return expandWord(word, this.#context.escape, this.#lookup)
   }
 
   /** @param comment describes a step without a shell command, as in Docker's image history */
@@ -111,27 +111,27 @@ export class StageRun {
   /** Returns whether the step is in the cache. If so, its image becomes the current one. */
   async #isCached(step: BuildStep): Promise<boolean> {
     if (this.#cacheEnded) return false
-    const found = await this.#surroundings.images.findStep(step, this.#surroundings.request.cacheFrom)
+    const found = await this.#context.images.findStep(step, this.#context.request.cacheFrom)
     if (found === undefined) {
       this.#cacheEnded = true
       return false
     }
-    await this.#surroundings.reporter.cached()
+    await this.#context.reporter.cached()
     this.#become(found, step)
     return true
   }
 
   #become(imageId: string, step: BuildStep): void {
-    this.#surroundings.holds.add(imageId)
+    this.#context.holds.add(imageId)
     this.#imageId = imageId
     this.#config = step.config
   }
 
   async #configure(instruction: ConfigInstruction): Promise<void> {
-    const { escape, images, signal } = this.#surroundings
+    const { escape, images, signal } = this.#context
     if (instruction.is === 'ARG')
       for (const { name, value } of instruction.arguments)
-        this.#surroundings.arguments.declare(name, value === undefined ? undefined : this.#expand(value))
+        this.#context.arguments.declare(name, value === undefined ? undefined : this.#expand(value))
     if (instruction.is === 'CMD') this.#commandSet = true
     if (instruction.is === 'MAINTAINER') this.#author = instruction.text
     const { config, comment } = configure(this.#config, instruction, {
@@ -151,7 +151,7 @@ export class StageRun {
 
   /** Changes the image's files, and makes the next image from the result. */
   async #withTree(step: BuildStep, change: (tree: string) => Promise<void>): Promise<void> {
-    const { images, signal } = this.#surroundings
+    const { images, signal } = this.#context
     const tree = await images.openImage(this.#imageId, true)
     try {
       await change(tree.folder)
@@ -163,7 +163,7 @@ export class StageRun {
   }
 
   async #copy(instruction: Copy): Promise<void> {
-    const { signal, treeOf, scratch } = this.#surroundings
+    const { signal, treeOf, scratch } = this.#context
     const name = instruction.is
     const options = {
       instruction: name,
@@ -176,7 +176,7 @@ export class StageRun {
       ...options,
       treeOf,
       scratch,
-      openUrl: this.#surroundings.openUrl,
+      openUrl: this.#context.openUrl,
     })
     const destination = this.#expand(instruction.destination)
     const isFolder = /(?:^|\/)\.?$/.test(destination)
@@ -208,17 +208,17 @@ export class StageRun {
   }
 
   async #run(instruction: Run): Promise<void> {
-    const { images, engine, request, reporter, signal } = this.#surroundings
+    const { images, engine, request, reporter, signal } = this.#context
     const command = commandWords(instruction.command, this.#config)
     if (command.length === 0) throw invalidArgument('no-command', 'RUN requires at least one argument')
-    const { shown, hidden } = this.#surroundings.arguments.visible(this.#config.Env ?? [])
-    const wishes = instruction.mounts
+    const { shown, hidden } = this.#context.arguments.visible(this.#config.Env ?? [])
+    const requests = instruction.mounts
       .map((mount) => readMount(this.#expand(mount)))
       .map((mount) => ({ ...mount, target: joinedPath(this.#config.WorkingDir ?? '/', mount.target) }))
     const values = shown.map(([name, value]) => `${name}=${value}`)
     const flags = [
       ...(instruction.network === '' ? [] : [`--network=${instruction.network}`]),
-      ...(await this.#describe(instruction.mounts, wishes)),
+      ...(await this.#describe(instruction.mounts, requests)),
     ]
     const step = this.#bareStep(
       [...(values.length === 0 ? [] : [`|${values.length}`, ...values]), ...flags, ...command].join(' '),
@@ -226,7 +226,7 @@ export class StageRun {
     if (await this.#isCached(step)) return
     if (this.#imageId === '')
       throw invalidArgument('no-base', 'RUN needs files to run: there are none yet after FROM scratch')
-    const prepared = await prepareMounts(wishes, this.#surroundings)
+    const prepared = await prepareMounts(requests, this.#context)
     const script = this.#scriptMount(instruction)
     try {
       const ran = {
@@ -243,13 +243,13 @@ export class StageRun {
         forceRemove: request.forceRemove,
       }
       const id = await runCommand({ engine, reporter, signal }, ran, async (containerId) => {
-        const rootfs = this.#surroundings.snapshots.find(containerId)
+        const rootfs = this.#context.snapshots.find(containerId)
         if (rootfs !== undefined)
           removeMountPoints(
             rootfs,
-            wishes.map(({ target }) => target),
+            requests.map(({ target }) => target),
           )
-        return await images.addStep(step, await this.#surroundings.snapshots.layerTar(containerId), signal)
+        return await images.addStep(step, await this.#context.snapshots.layerTar(containerId), signal)
       })
       this.#become(id, step)
     } finally {
@@ -261,20 +261,20 @@ export class StageRun {
    * Returns the mounts as the image's history shows them. Bind mounts include a digest of their files, so that changed
    * files are not taken from the cache.
    */
-  async #describe(written: readonly string[], wishes: readonly RunMount[]): Promise<readonly string[]> {
+  async #describe(written: readonly string[], requests: readonly RunMount[]): Promise<readonly string[]> {
     const described: string[] = []
-    for (const [index, wish] of wishes.entries()) {
+    for (const [index, requested] of requests.entries()) {
       const text = `--mount=${written[index] ?? ''}`
-      if (wish.type !== 'bind') {
+      if (requested.type !== 'bind') {
         described.push(text)
         continue
       }
-      const sources = await findSources(await this.#surroundings.treeOf(wish.from), [wish.source], {
+      const sources = await findSources(await this.#context.treeOf(requested.from), [requested.source], {
         instruction: 'RUN',
         excluded: [],
         parents: false,
         owners: true,
-        signal: this.#surroundings.signal,
+        signal: this.#context.signal,
       })
       described.push(`${text} (${digestOfSources(sources)})`)
     }
@@ -284,7 +284,7 @@ export class StageRun {
   /** Mounts a here-document that starts with its own interpreter line as an executable file. */
   #scriptMount({ script }: Run): Mount | undefined {
     if (script === undefined) return undefined
-    const file = join(this.#surroundings.scratch, `script-${digestOf(script.content)}`)
+    const file = join(this.#context.scratch, `script-${digestOf(script.content)}`)
     writeFileSync(file, script.content, { mode: 0o755 })
     return { Type: 'bind', Source: file, Target: `/dev/pipes/${script.name}`, ReadOnly: true }
   }

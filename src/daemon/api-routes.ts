@@ -39,7 +39,7 @@ import type { DiskWatch } from './disk-watch.ts'
 import type { EventBus } from './event-bus.ts'
 import { createImageResolver } from './image-resolver.ts'
 import { systemInfo, versionReply, type ProductVersion } from './info.ts'
-import type { Machine } from './machine.ts'
+import type { HostInfo } from './host-info.ts'
 import { PRODUCT_ROOT } from './paths.ts'
 import type { SwarmNode } from './node/swarm.ts'
 import { swarmHeader, swarmInfo } from './node/info.ts'
@@ -48,7 +48,7 @@ import { toolVersions } from './tool-versions.ts'
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
   readonly configuration: () => Configuration
-  readonly machine: Machine
+  readonly machine: HostInfo
   readonly version: ProductVersion
   readonly runtimes: ReadonlyMap<string, string>
   readonly id: string

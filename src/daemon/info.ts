@@ -5,7 +5,7 @@ import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../engine-api/system.ts'
 import type { BuildFacts } from './build-facts.ts'
 import type { Configuration } from './configuration.ts'
-import { readOr, type Machine } from './machine.ts'
+import { readOr, type HostInfo } from './host-info.ts'
 import type { ToolVersions } from './tool-versions.ts'
 
 /** Version of Essaim and the API versions it serves, which `src/api/router.ts` defines. */
@@ -17,7 +17,7 @@ export interface ProductVersion {
 
 export interface InfoParts {
   readonly id: string
-  readonly machine: Machine
+  readonly machine: HostInfo
   readonly configuration: Configuration
   readonly version: ProductVersion
   readonly runtimes: ReadonlyMap<string, string>
@@ -32,7 +32,7 @@ export interface InfoParts {
 
 export function versionReply(
   version: ProductVersion,
-  machine: Machine,
+  machine: HostInfo,
   build: BuildFacts,
   tools: ToolVersions,
 ): VersionReply {

@@ -13,7 +13,7 @@ import type { Service } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ManagerMetrics } from '../../proto/gen/local.ts'
 import type { ProductVersion } from './info.ts'
-import type { Machine } from './machine.ts'
+import type { HostInfo } from './host-info.ts'
 import { parseMetricsAddress } from './metrics-address.ts'
 
 type Prometheus = typeof import('./prometheus.ts')
@@ -25,7 +25,7 @@ const MAX_CONNECTIONS = 64
 
 export interface MetricsComponents {
   readonly id: string
-  readonly machine: Machine
+  readonly machine: HostInfo
   readonly version: ProductVersion
   readonly clock: Clock
   readonly logger: Logger

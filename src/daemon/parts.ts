@@ -38,7 +38,7 @@ import { engineId } from './engine-id.ts'
 import { createEventBus, type EventBus } from './event-bus.ts'
 import { findRuntimes, productVersion } from './info.ts'
 import { NetworkAttachments } from './node/network-attachments.ts'
-import { readMachine, type Machine } from './machine.ts'
+import { readHostInfo, type HostInfo } from './host-info.ts'
 import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions } from './part-settings.ts'
 import { besideUs, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
@@ -59,7 +59,7 @@ export class Parts {
   readonly clock: Clock
   readonly logger: Logger
   readonly id: string
-  readonly machine: Machine
+  readonly machine: HostInfo
   readonly runtimes: ReadonlyMap<string, string>
   readonly remapping: Remapping | undefined
   readonly bus: EventBus
@@ -85,7 +85,7 @@ export class Parts {
     this.configuration = configuration
     this.clock = clock
     this.logger = logger
-    this.machine = readMachine(logger)
+    this.machine = readHostInfo(logger)
     this.runtimes = findRuntimes(configuration.runtimes)
     checkDefaultRuntime(configuration, this.runtimes)
     this.remapping = remappingOf(configuration)

@@ -4,7 +4,7 @@ import type { Logger } from '../base/logger.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 import type { SnapshotService } from '../runtime/snapshot/contract.ts'
-import type { UlimitWish } from '../runtime/spec/index.ts'
+import type { UlimitRequest } from '../runtime/spec/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
 import type { VolumeService } from '../runtime/volume/contract.ts'
 
@@ -60,7 +60,7 @@ export interface EngineOptions {
   /** A name in `runtimes`. Default: crun. */
   readonly defaultRuntime?: string
   readonly conmon?: string
-  readonly defaultUlimits?: readonly UlimitWish[]
+  readonly defaultUlimits?: readonly UlimitRequest[]
   /** Default: json-file. */
   readonly logDriver?: string
   readonly logOptions?: Readonly<Record<string, string>>

@@ -1,7 +1,7 @@
 /** The data and functions that the engine's parts share. */
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
-import type { MachineFacts } from '../runtime/spec/index.ts'
+import type { KernelFeatures } from '../runtime/spec/index.ts'
 import { Remapping } from '../runtime/userns/index.ts'
 import type { CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
 import type { EngineAction, EngineOptions } from './components.ts'
@@ -18,7 +18,7 @@ export interface EngineContext {
   readonly exits: ExitWatch
   readonly cgroups: Cgroups
   readonly leaving: CgroupLeaving
-  readonly machine: MachineFacts
+  readonly machine: KernelFeatures
   readonly runtimes: readonly OciRuntime[]
   /** @throws invalid-argument `unknown-runtime` */
   runtime(name: string): OciRuntime

@@ -21,7 +21,7 @@ import type { CreateOptions } from './contract.ts'
 import { completeRequest, type WholeRequest } from './create-request.ts'
 import { deviceNumbers, grantedDevices } from './devices.ts'
 import type { ContainerDirectory } from './directory.ts'
-import { mountWishes } from './mount-requests.ts'
+import { mountRequests } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, linksOf, requireNetwork } from './networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from './ports.ts'
 import type { ContainerRecord, MountRecord } from './record.ts'
@@ -193,7 +193,7 @@ async function build(
   let mounts: readonly MountRecord[] = []
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
-    mounts = await adoptVolumes(services.volumes, id, mountWishes(whole.config, whole.hostConfig, inherited))
+    mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
     await services.snapshots.prepareRootfs(id, image.id)
     const record: ContainerRecord = {
       format: 1,

@@ -62,7 +62,7 @@ import { glanceAt, inspectContainer, statusOf } from './inspect.ts'
 import { Lifecycle } from './lifecycle.ts'
 import { LogForwarding } from './log-forwarding.ts'
 import { Listing, prune, type ListOptions } from './listing.ts'
-import { readMachine } from './machine.ts'
+import { readKernelFeatures } from './kernel-features.ts'
 import { networkKind } from './networks.ts'
 import { attach, LogRotation, openLog } from './output.ts'
 import { pause, unpause } from './pausing.ts'
@@ -126,7 +126,7 @@ export class Engine implements ContainerEngine {
       exits,
       cgroups,
       leaving,
-      machine: readMachine(cgroups, options.apparmor ?? false),
+      machine: readKernelFeatures(cgroups, options.apparmor ?? false),
       runtimes: [...runtimes.values()],
       runtime(name) {
         const found = runtimes.get(name)

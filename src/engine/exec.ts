@@ -199,7 +199,7 @@ export class ExecTable {
     )
     const tty = request.Tty ?? false
     const linked = linkEnvironment(container, this.#context.options.plane, this.#context.directory)
-    const wishes = {
+    const requested = {
       privileged: container.facts.hostConfig.Privileged || (request.Privileged ?? false),
       add: container.facts.hostConfig.CapAdd ?? [],
       drop: container.facts.hostConfig.CapDrop ?? [],
@@ -224,7 +224,7 @@ export class ExecTable {
         user.home,
       ),
       cwd: request.WorkingDir || config.WorkingDir || '/',
-      capabilities: processCapabilities(planCapabilities(wishes, this.#context.machine.capabilities), user.uid),
+      capabilities: processCapabilities(planCapabilities(requested, this.#context.machine.capabilities), user.uid),
       rlimits: spec.process.rlimits ?? [],
       noNewPrivileges: spec.process.noNewPrivileges ?? false,
       oomScoreAdj: spec.process.oomScoreAdj ?? 0,

@@ -3,7 +3,7 @@ import { invalidArgument, notImplemented } from '../base/errors.ts'
 import type { ContainerConfig, HostConfig, Mount } from '../engine-api/containers.ts'
 import type { MountRecord } from './record.ts'
 
-export interface MountWish extends MountRecord {
+export interface MountRequest extends MountRecord {
   /** For a bind: create a missing source folder. `-v` does this, `--mount` does not. */
   readonly createSource?: boolean
   readonly driverOptions?: Readonly<Record<string, string>>
@@ -16,26 +16,26 @@ const PROPAGATIONS = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rsla
  * Returns all mounts. For the same destination, a later source takes precedence: image, volumes-from, then `-v`,
  * `--mount` and `--tmpfs`.
  */
-export function mountWishes(
+export function mountRequests(
   config: ContainerConfig,
   hostConfig: HostConfig,
   inherited: readonly MountRecord[],
-): readonly MountWish[] {
+): readonly MountRequest[] {
   const explicit = [
     ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
     ...(hostConfig.Mounts ?? []).map((mount) => parseMount(mount, hostConfig.VolumeDriver)),
-    ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsWish(target, options)),
+    ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsRequest(target, options)),
   ]
   const seen = new Set<string>()
-  for (const wish of explicit) {
-    if (seen.has(wish.destination))
-      throw invalidArgument('duplicate-mount', `Duplicate mount point: ${wish.destination}`)
-    seen.add(wish.destination)
+  for (const request of explicit) {
+    if (seen.has(request.destination))
+      throw invalidArgument('duplicate-mount', `Duplicate mount point: ${request.destination}`)
+    seen.add(request.destination)
   }
-  const wishes = new Map<string, MountWish>()
+  const requested = new Map<string, MountRequest>()
   for (const target of Object.keys(config.Volumes ?? {})) {
     const destination = cleanDestination(target)
-    wishes.set(destination, {
+    requested.set(destination, {
       kind: 'volume',
       source: '',
       destination,
@@ -45,9 +45,9 @@ export function mountWishes(
       anonymous: true,
     })
   }
-  for (const mount of inherited) wishes.set(mount.destination, { ...mount, anonymous: false })
-  for (const wish of explicit) wishes.set(wish.destination, wish)
-  return [...wishes.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
+  for (const mount of inherited) requested.set(mount.destination, { ...mount, anonymous: false })
+  for (const request of explicit) requested.set(request.destination, request)
+  return [...requested.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
 }
 
 /** Normalises a path: `/a/../b/` becomes `/b`. @throws invalid-argument for relative paths and for `/` */
@@ -64,7 +64,7 @@ export function cleanDestination(path: string): string {
 }
 
 /** Parses `src:dst[:mode]` or `dst`. */
-function parseBind(text: string, driver: string): MountWish {
+function parseBind(text: string, driver: string): MountRequest {
   const parts = text.split(':')
   const malformed = (): never => {
     throw invalidArgument('bad-mount', `invalid volume specification: '${text}'`)
@@ -142,7 +142,7 @@ function parseMode(
   }
 }
 
-function parseMount(mount: Mount, driver: string): MountWish {
+function parseMount(mount: Mount, driver: string): MountRequest {
   const destination = cleanDestination(mount.Target ?? '')
   const refuse = (reason: string): never => {
     throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
@@ -205,7 +205,7 @@ function parseMount(mount: Mount, driver: string): MountWish {
   }
 }
 
-function tmpfsWish(target: string, options: string): MountWish {
+function tmpfsRequest(target: string, options: string): MountRequest {
   const texts = options.split(',').filter((text) => text !== '')
   return {
     kind: 'tmpfs',

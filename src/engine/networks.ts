@@ -152,17 +152,17 @@ export function checkNotIngress(network: NetworkDefinition): void {
 
 function endpointSettings(
   network: NetworkDefinition | undefined,
-  wishes: EndpointSettings,
+  requested: EndpointSettings,
   state: EndpointState | undefined,
 ): EndpointSettings {
   return {
-    IPAMConfig: wishes.IPAMConfig ?? null,
-    Links: wishes.Links ?? null,
-    Aliases: wishes.Aliases ?? null,
-    DriverOpts: wishes.DriverOpts ?? null,
-    GwPriority: wishes.GwPriority ?? 0,
-    NetworkID: network?.id ?? wishes.NetworkID ?? '',
-    MacAddress: state?.macAddress ?? wishes.MacAddress ?? '',
+    IPAMConfig: requested.IPAMConfig ?? null,
+    Links: requested.Links ?? null,
+    Aliases: requested.Aliases ?? null,
+    DriverOpts: requested.DriverOpts ?? null,
+    GwPriority: requested.GwPriority ?? 0,
+    NetworkID: network?.id ?? requested.NetworkID ?? '',
+    MacAddress: state?.macAddress ?? requested.MacAddress ?? '',
     EndpointID: state?.endpointId ?? '',
     Gateway: state?.gateway ?? '',
     IPAddress: state?.address ?? '',

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { failedPrecondition } from '../base/errors.ts'
 import type { OciIdMapping, OciNamespace, OciNamespaceType } from '../runtime/oci/runtime-spec.ts'
-import { resolveUser, type PlannedMount, type SpecInput, type UlimitWish } from '../runtime/spec/index.ts'
+import { resolveUser, type PlannedMount, type SpecInput, type UlimitRequest } from '../runtime/spec/index.ts'
 import { readAccounts, statInRoot, withRoot } from '../runtime/tree/index.ts'
 import type { IdRange, Remapping } from '../runtime/userns/index.ts'
 import type { Container } from './container.ts'
@@ -56,7 +56,7 @@ export interface Prepared {
   /** Returns the pid of another container's first process, for `--pid` and `--ipc container:`. */
   readonly pidOf: (reference: string) => number
   readonly defaults: {
-    readonly ulimits: readonly UlimitWish[]
+    readonly ulimits: readonly UlimitRequest[]
     readonly seccomp: string | undefined
     readonly noNewPrivileges: boolean
     readonly initPath: string | undefined

@@ -1,7 +1,7 @@
 /** Refuses invalid create requests, with Docker's messages. Pure. Each check names the wrong field. */
 import { invalidArgument } from '../base/errors.ts'
 import type { ContainerConfig, HostConfig, Resources } from '../engine-api/containers.ts'
-import type { MachineFacts } from '../runtime/spec/index.ts'
+import type { KernelFeatures } from '../runtime/spec/index.ts'
 import { securityOptions } from './spec-input.ts'
 
 type Check = (hostConfig: HostConfig, config: ContainerConfig) => string | undefined
@@ -118,7 +118,7 @@ export function validateRemapped({ UsernsMode, Privileged, NetworkMode, PidMode,
  * Refuses an AppArmor profile if AppArmor is not enabled. Docker ignores the profile, but the user would then think
  * that the container is confined. @throws invalid-argument `bad-container`
  */
-export function validateAppArmor({ SecurityOpt }: HostConfig, { apparmor }: Pick<MachineFacts, 'apparmor'>): void {
+export function validateAppArmor({ SecurityOpt }: HostConfig, { apparmor }: Pick<KernelFeatures, 'apparmor'>): void {
   const profile = securityOptions(SecurityOpt ?? []).apparmor
   if (apparmor || profile === undefined || profile === 'unconfined') return
   throw invalidArgument(
@@ -127,7 +127,7 @@ export function validateAppArmor({ SecurityOpt }: HostConfig, { apparmor }: Pick
   )
 }
 
-type Processors = Pick<MachineFacts, 'processors' | 'processorSet' | 'memoryNodes'>
+type Processors = Pick<KernelFeatures, 'processors' | 'processorSet' | 'memoryNodes'>
 
 /** Refuses processors and memory nodes that this machine does not have. @throws invalid-argument `bad-container` */
 export function validateProcessors(

@@ -8,7 +8,7 @@ import type { Remapping } from '../runtime/userns/index.ts'
 import type { VolumeService } from '../runtime/volume/contract.ts'
 import type { Container } from './container.ts'
 import type { MemoryFile } from './contract.ts'
-import type { MountWish } from './mount-requests.ts'
+import type { MountRequest } from './mount-requests.ts'
 import type { MountRecord } from './record.ts'
 import { refuseSystemFolder } from './system-folders.ts'
 import type { VolumeParts } from './volume-parts.ts'
@@ -21,11 +21,11 @@ const MS_NOEXEC = 8
 export async function adoptVolumes(
   volumes: VolumeService,
   containerId: string,
-  wishes: readonly MountWish[],
+  requests: readonly MountRequest[],
 ): Promise<readonly MountRecord[]> {
   const records: MountRecord[] = []
   try {
-    for (const wish of wishes) records.push(await adoptVolume(volumes, containerId, wish))
+    for (const requested of requests) records.push(await adoptVolume(volumes, containerId, requested))
     return records
   } catch (error) {
     await abandonVolumes(volumes, containerId, records)
@@ -47,13 +47,13 @@ export async function abandonVolumes(
   }
 }
 
-async function adoptVolume(volumes: VolumeService, containerId: string, wish: MountWish): Promise<MountRecord> {
-  const { createSource, driverOptions, labels, ...record } = wish
-  if (wish.kind === 'bind') checkBindSource(wish.source, createSource ?? false)
-  if (wish.kind !== 'volume') return record
+async function adoptVolume(volumes: VolumeService, containerId: string, requested: MountRequest): Promise<MountRecord> {
+  const { createSource, driverOptions, labels, ...record } = requested
+  if (requested.kind === 'bind') checkBindSource(requested.source, createSource ?? false)
+  if (requested.kind !== 'volume') return record
   const request = {
-    ...(wish.name === undefined ? {} : { Name: wish.name }),
-    ...(wish.driver === undefined ? {} : { Driver: wish.driver }),
+    ...(requested.name === undefined ? {} : { Name: requested.name }),
+    ...(requested.driver === undefined ? {} : { Driver: requested.driver }),
     ...(driverOptions ? { DriverOpts: driverOptions } : {}),
     ...(labels ? { Labels: labels } : {}),
   }
@@ -74,7 +74,7 @@ export function releaseVolumes(volumes: VolumeService, containerId: string, moun
   for (const mount of mounts) if (mount.name !== undefined) volumes.unrefer(mount.name, containerId)
 }
 
-interface Surroundings {
+interface MountContext {
   /** The mounted root file system of the container. */
   readonly rootfs: string
   readonly remapping: Remapping | undefined
@@ -85,14 +85,14 @@ interface Surroundings {
 export async function mountSources(
   volumes: VolumeService,
   container: Container,
-  surroundings: Surroundings,
+  context: MountContext,
 ): Promise<readonly PlannedMount[]> {
-  const { remapping } = surroundings
+  const { remapping } = context
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
-    if (mount.kind === 'volume') refuseSystemFolder(surroundings.rootfs, mount.destination)
-    const source = await sourceOf(volumes, container.id, mount, surroundings)
+    if (mount.kind === 'volume') refuseSystemFolder(context.rootfs, mount.destination)
+    const source = await sourceOf(volumes, container.id, mount, context)
     sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
     planned.push({
       kind: mount.kind,
@@ -118,7 +118,7 @@ async function sourceOf(
   volumes: VolumeService,
   containerId: string,
   mount: MountRecord,
-  { rootfs, remapping, parts }: Surroundings,
+  { rootfs, remapping, parts }: MountContext,
 ): Promise<string> {
   if (mount.kind === 'tmpfs') return ''
   if (mount.kind === 'bind' || mount.name === undefined) {

@@ -57,16 +57,17 @@ export class AddressBook {
    * @throws conflict `address-in-use`; invalid-argument `address-outside`; resource-exhausted `addresses-exhausted`
    */
   assign(network: NetworkDefinition, asked: string | undefined, asked6?: string): Assigned {
-    const wished = asked6 === undefined || asked6 === '' ? undefined : addressPart(asked6)
+    const requested = asked6 === undefined || asked6 === '' ? undefined : addressPart(asked6)
     const pair = network.ipv6 ? pairOf(network.subnets) : undefined
     if (pair === undefined) {
-      if (wished !== undefined) throw outside(wished)
+      if (requested !== undefined) throw outside(requested)
       return this.#assign4(network, asked)
     }
     const used = this.#used6.get(network.id) ?? new Set(reservedOf(network))
     this.#used6.set(network.id, used)
-    const value = wished === undefined ? undefined : parseAddress6(wished)
-    if (wished !== undefined && (value === undefined || !containsAddress6(pair.subnet6, value))) throw outside(wished)
+    const value = requested === undefined ? undefined : parseAddress6(requested)
+    if (requested !== undefined && (value === undefined || !containsAddress6(pair.subnet6, value)))
+      throw outside(requested)
     const exact = value === undefined ? undefined : formatAddress6(value)
     if (exact !== undefined && used.has(exact))
       throw conflict('address-in-use', 'Address already in use', { facts: { address: exact } })

@@ -2,7 +2,7 @@
 import type { EssaimError } from '../base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './linux/links.ts'
-import type { Step } from './linux/steps.ts'
+import type { KernelStep } from './linux/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -50,7 +50,7 @@ interface AppliedContainer {
  * containers, retractions.
  */
 export interface HostProgramme extends LinkProgramme {
-  readonly rules: readonly Step[]
+  readonly rules: readonly KernelStep[]
   readonly tables: Omit<Applied, 'links'>
   /** Records the new state. Call this when all steps have succeeded. */
   commit(): void
@@ -83,7 +83,7 @@ export interface ProgrammerOptions {
 export type ContainerFailures = ReadonlyMap<string, EssaimError>
 
 export interface ContainerProgramme {
-  readonly steps: readonly Step[]
+  readonly steps: readonly KernelStep[]
   commit(): void
 }
 
@@ -100,7 +100,10 @@ const NOTHING_APPLIED: Applied = { links: NO_LINKS, host: undefined, bridge: und
 const FRESH_CONTAINER: AppliedContainer = { rules: undefined, meshRoutes: new Map() }
 const UNKNOWN_CONTAINER: AppliedContainer = { rules: 'unknown', meshRoutes: new Map() }
 
-const openFirewall = ({ bridges }: HostLinks): Step => ({ do: 'firewall.open', bridges: [...bridges.keys()].sort() })
+const openFirewall = ({ bridges }: HostLinks): KernelStep => ({
+  do: 'firewall.open',
+  bridges: [...bridges.keys()].sort(),
+})
 
 export class Programmer {
   readonly #kernel: Kernel
@@ -202,7 +205,7 @@ export class Programmer {
     if (state === 'same') return false
     const tables = [applied.host, applied.bridge, applied.host6].filter((table) => table !== undefined)
     for (let round = 0; round < REPAIR_ROUNDS; round += 1) {
-      const looking = tables.map(({ family, table }): Step => ({ do: 'nft.describe', ns: '', family, table }))
+      const looking = tables.map(({ family, table }): KernelStep => ({ do: 'nft.describe', ns: '', family, table }))
       const [generation, ...found] = (await this.#kernel.run([{ do: 'nft.generation', ns: '' }, ...looking])) as [
         number,
         ...string[],
@@ -240,7 +243,7 @@ export class Programmer {
     return names
   }
 
-  #hostRulesSteps(changes: readonly TableChange[], whole: boolean): readonly Step[] {
+  #hostRulesSteps(changes: readonly TableChange[], whole: boolean): readonly KernelStep[] {
     return changes.length === 0 ? [] : [{ do: 'nft', ns: '', changes, whole, owned: this.#ownsRules }]
   }
 
@@ -305,7 +308,7 @@ export class Programmer {
     const meshRoutes = new Map(
       ingress === undefined ? [] : ingressGateways(model).map((gateway) => [gateway.ordinal, gateway.address]),
     )
-    const steps: Step[] = [
+    const steps: KernelStep[] = [
       ...meshRouteSteps(record.netnsPath, ingress?.interfaceName ?? '', before.meshRoutes, meshRoutes),
     ]
     const changes = [
@@ -453,12 +456,12 @@ function containerChange(
 }
 
 /** Returns one transaction, or nothing when there is no change. */
-function rulesSteps(ns: string, changes: readonly TableChange[], whole: boolean): readonly Step[] {
+function rulesSteps(ns: string, changes: readonly TableChange[], whole: boolean): readonly KernelStep[] {
   return changes.length === 0 ? [] : [{ do: 'nft', ns, changes, whole }]
 }
 
 /** Replaces equal changes with one object. It is sent to the kernel thread only once and encoded only once. */
-function sharing(): (step: Step) => Step {
+function sharing(): (step: KernelStep) => KernelStep {
   const known = new Map<string, readonly TableChange[]>()
   return (step) => {
     if (step.do !== 'nft') return step

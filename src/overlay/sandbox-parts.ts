@@ -5,7 +5,7 @@ import { systemRandom } from '../base/ids.ts'
 import type { Ipv6State, NetworkDefinition, PortBinding } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { Step } from './linux/steps.ts'
+import type { KernelStep } from './linux/steps.ts'
 import { selfPeer } from './plan/desired.ts'
 import { isEncrypted, isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'
@@ -47,7 +47,7 @@ export function randomResolver(): { udpPort: number; tcpPort: number } {
  * Returns the steps that open the DNS sockets. They are the last two steps when a sandbox is created. The ports are
  * free, because a new namespace has no other sockets.
  */
-export function resolverSteps(record: SandboxRecord): readonly Step[] {
+export function resolverSteps(record: SandboxRecord): readonly KernelStep[] {
   if (record.resolver === undefined) return []
   const { udpPort, tcpPort } = record.resolver
   return [

@@ -1,7 +1,7 @@
 /** Checks the namespaces of containers and restores what is missing. Runs in the plane's queue. */
 import type { Logger } from '../base/logger.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { Observation, Step } from './linux/steps.ts'
+import type { Observation, KernelStep } from './linux/steps.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX } from './plan/names.ts'
 import { planSandboxRepair, type SandboxRepairPlan } from './plan/repair.ts'
@@ -16,7 +16,7 @@ export interface SandboxRepairOptions {
   readonly logger: Logger
   readonly owner: string
   /** Returns the steps that create an endpoint. */
-  readonly endpointSteps: (model: Model, record: SandboxRecord, endpoint: EndpointRecord) => readonly Step[]
+  readonly endpointSteps: (model: Model, record: SandboxRecord, endpoint: EndpointRecord) => readonly KernelStep[]
 }
 
 export class SandboxRepair {
@@ -87,10 +87,10 @@ export class SandboxRepair {
     return plan.lost.length > 0
   }
 
-  #steps(model: Model, record: SandboxRecord, plan: SandboxRepairPlan): readonly Step[] {
-    const remade = plan.lost.flatMap((endpoint): Step[] => {
+  #steps(model: Model, record: SandboxRecord, plan: SandboxRepairPlan): readonly KernelStep[] {
+    const remade = plan.lost.flatMap((endpoint): KernelStep[] => {
       const tolerate = ['ENODEV']
-      const remove: Step =
+      const remove: KernelStep =
         endpoint.hostInterface === ''
           ? { do: 'link.delete', ns: record.netnsPath, name: endpoint.interfaceName, tolerate }
           : { do: 'link.delete', ns: '', name: endpoint.hostInterface, tolerate }

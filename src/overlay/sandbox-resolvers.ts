@@ -8,7 +8,7 @@ import type { DnsServer } from './dns/server.ts'
 import type { HeldSockets } from './linux/held-sockets.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { OpenedSocket } from './linux/sockets.ts'
-import type { Step } from './linux/steps.ts'
+import type { KernelStep } from './linux/steps.ts'
 import type { SandboxRecord } from './plan/model.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
 
@@ -33,7 +33,13 @@ export class SandboxResolvers {
 
   /** Opens new sockets. The kernel chooses their ports. */
   async open(ns: string): Promise<ResolverSockets> {
-    const open = (protocol: 'udp' | 'tcp'): Step => ({ do: 'socket.open', ns, protocol, address: DNS_ADDRESS, port: 0 })
+    const open = (protocol: 'udp' | 'tcp'): KernelStep => ({
+      do: 'socket.open',
+      ns,
+      protocol,
+      address: DNS_ADDRESS,
+      port: 0,
+    })
     const [udp, tcp] = await this.#o.kernel.run([open('udp'), open('tcp')])
     return { udp: udp as OpenedSocket, tcp: tcp as OpenedSocket }
   }

@@ -9,7 +9,7 @@ import { namesOf } from './dns/names.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { OpenedSocket } from './linux/sockets.ts'
-import type { Step, StepResult } from './linux/steps.ts'
+import type { KernelStep, StepResult } from './linux/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
 import {
   mtuOf,
@@ -199,19 +199,19 @@ export class Sandboxes {
 
   async #build(
     record: SandboxRecord,
-    wishes: { readonly sysctls: Readonly<Record<string, string>>; readonly userNamespace: string | undefined },
+    requested: { readonly sysctls: Readonly<Record<string, string>>; readonly userNamespace: string | undefined },
   ): Promise<void> {
     if (record.netnsPath === '') return
     await this.#o.programmer.ensureKnown()
     const model = this.#o.state.model()
     const host = this.#o.programmer.planHost(model, this.#vanishing)
     const container = this.#o.programmer.planContainer(model, record, true)
-    const steps: Step[] = [
+    const steps: KernelStep[] = [
       ...host.removals,
       ...host.links,
       ...namespaceSteps(record.netnsPath, {
         onIngress: record.endpoints.some((endpoint) => endpoint.ingress),
-        ...wishes,
+        ...requested,
       }),
       ...record.endpoints.flatMap((endpoint) => this.endpointSteps(model, record, endpoint)),
       ...defaultRouteSteps(record.netnsPath, [], record.endpoints, nodeGateway(model)),
@@ -221,11 +221,11 @@ export class Sandboxes {
       ...host.retractions,
       ...resolverSteps(record),
     ]
-    const undo: Step[] = [
+    const undo: KernelStep[] = [
       { do: 'namespace.remove', path: record.netnsPath },
       ...record.endpoints
         .filter((endpoint) => endpoint.hostInterface !== '')
-        .map((endpoint): Step => ({ do: 'link.delete', ns: '', name: endpoint.hostInterface })),
+        .map((endpoint): KernelStep => ({ do: 'link.delete', ns: '', name: endpoint.hostInterface })),
     ]
     const results = await this.#o.kernel.run(steps, { undo })
     host.commit()
@@ -240,7 +240,7 @@ export class Sandboxes {
   }
 
   /** Returns the steps that create one endpoint in the namespace and on the host. */
-  endpointSteps(model: Model, record: SandboxRecord, endpoint: EndpointRecord): readonly Step[] {
+  endpointSteps(model: Model, record: SandboxRecord, endpoint: EndpointRecord): readonly KernelStep[] {
     const network = this.#o.state.find(endpoint.networkId)
     if (network === undefined || endpoint.interfaceName === '') return []
     const site = {
@@ -331,8 +331,8 @@ export class Sandboxes {
     const container = this.#o.programmer.planContainer(model, after)
     const undo = fresh
       .filter((endpoint) => endpoint.hostInterface !== '')
-      .map((endpoint): Step => ({ do: 'link.delete', ns: '', name: endpoint.hostInterface }))
-    const steps: Step[] = [
+      .map((endpoint): KernelStep => ({ do: 'link.delete', ns: '', name: endpoint.hostInterface }))
+    const steps: KernelStep[] = [
       ...host.removals,
       ...host.links,
       ...fresh.flatMap((endpoint) => this.endpointSteps(model, after, endpoint)),
@@ -396,7 +396,7 @@ export class Sandboxes {
     this.#o.state.dropSandbox(record.containerId)
     this.#o.programmer.forgetContainer(record.containerId)
     if (record.netnsPath === '') return
-    const remove: Step = { do: 'namespace.remove', path: record.netnsPath }
+    const remove: KernelStep = { do: 'namespace.remove', path: record.netnsPath }
     try {
       await this.#o.programmer.ensureKnown()
       const host = this.#o.programmer.planHost(this.#o.state.model(), this.#vanishing)
@@ -405,7 +405,7 @@ export class Sandboxes {
         ipv6 === undefined ? [address] : [address, ipv6.address],
       )
       // A client that keeps sending would keep its flow to the removed container forever.
-      const flows: Step[] = published ? [{ do: 'flows.reset', ns: '', dead: [], moved: dead }] : []
+      const flows: KernelStep[] = published ? [{ do: 'flows.reset', ns: '', dead: [], moved: dead }] : []
       await this.#o.kernel.run([
         ...host.rules,
         ...host.removals,

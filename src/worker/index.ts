@@ -26,7 +26,7 @@ export type { Executor, TaskController, TaskFacts, TaskLogEntry } from './execut
 export type { TrafficSource } from './usage-reporter.ts'
 export {
   createWorker,
-  type ExecutorSurroundings,
+  type ExecutorContext,
   type NodeWorker,
   type WorkerComponents,
   type WorkerOptions,

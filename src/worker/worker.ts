@@ -14,7 +14,7 @@ import { StatusReporter } from './agent/reporter.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { Executor } from './executor/contract.ts'
 import { LogPublisher } from './log-publisher.ts'
-import { NetworkDriver, type ClusterPlane } from './network/network-driver.ts'
+import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import type { AgentDatabase } from './state/level-database.ts'
@@ -25,7 +25,7 @@ import { TaskSet } from './tasks/task-set.ts'
 import { UsageReporter, type TrafficSource } from './usage-reporter.ts'
 
 /** What an executor needs from the worker. */
-export interface ExecutorSurroundings {
+export interface ExecutorContext {
   readonly dependencies: DependencyStore
   /** Returns the facts about this node that templates use. */
   node(): { readonly id: string; readonly hostname: string; readonly os: string; readonly architecture: string }
@@ -42,11 +42,11 @@ export interface WorkerComponents {
   readonly logger: Logger
   readonly traffic?: TrafficSource
   /** Production uses `containerExecutor`. */
-  executor(surroundings: ExecutorSurroundings): Executor
+  executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */
   describeNode(): Promise<NodeDescription>
   /** Replacements for gRPC, the heartbeat thread and `level` in simulations. */
-  readonly surroundings?: {
+  readonly overrides?: {
     readonly connect: ConnectDispatcher
     readonly heartbeats: Heartbeats
     readonly database: AgentDatabase
@@ -106,7 +106,7 @@ export interface NodeWorker extends Service {
    * Tells the managers that the process will be back within `graceMs`, so that its tasks are not moved. Call `stop`
    * afterwards.
    */
-  farewell(graceMs: number): Promise<void>
+  announceRestart(graceMs: number): Promise<void>
   /**
    * Ends all tasks, removes their containers and the cluster's networks. Call this when the node has left the cluster,
    * and `stop` afterwards.
@@ -120,15 +120,15 @@ const DEFAULT_STATUS_MERGE_MS = 20
 const STORE_RETRY_MS = 5_000
 
 export function createWorker(components: WorkerComponents, options: WorkerOptions): NodeWorker {
-  return new ClusterWorker(components, options)
+  return new TaskWorker(components, options)
 }
 
-class ClusterWorker implements NodeWorker {
+class TaskWorker implements NodeWorker {
   readonly #components: WorkerComponents
   readonly #options: WorkerOptions
   readonly #store: AgentStore
   readonly #dependencies = new DependencyStore()
-  readonly #network: NetworkDriver
+  readonly #network: NetworkSync
   readonly #reporter: StatusReporter
   readonly #keeper: StatusKeeper
   readonly #tasks: TaskSet
@@ -148,8 +148,8 @@ class ClusterWorker implements NodeWorker {
     this.#components = components
     this.#options = options
     this.#managers = options.managers
-    this.#store = new AgentStore(components.surroundings?.database ?? join(options.dataRoot, 'worker'))
-    this.#network = new NetworkDriver(
+    this.#store = new AgentStore(components.overrides?.database ?? join(options.dataRoot, 'worker'))
+    this.#network = new NetworkSync(
       components.plane,
       components.clock,
       Math.floor(components.clock.monotonicMs()),
@@ -218,12 +218,12 @@ class ClusterWorker implements NodeWorker {
   }
 
   #makeAgent(): Agent {
-    const { clock, random, logger, credentials, surroundings } = this.#components
+    const { clock, random, logger, credentials, overrides } = this.#components
     const thread = this.#options.heartbeatThread
     const own = (): Heartbeats =>
       thread === undefined ? inlineHeartbeats(clock) : threadedHeartbeats({ clock, logger }, thread)
-    const heartbeats = surroundings?.heartbeats ?? own()
-    const connect = surroundings?.connect ?? connectDispatcher
+    const heartbeats = overrides?.heartbeats ?? own()
+    const connect = overrides?.connect ?? connectDispatcher
     const dial = (address: string): string => this.#components.dialAddress?.(address) ?? address
     return new Agent(
       {
@@ -308,8 +308,8 @@ class ClusterWorker implements NodeWorker {
     return this.#tasks.liveCount()
   }
 
-  async farewell(graceMs: number): Promise<void> {
-    await this.#agent?.farewell(graceMs)
+  async announceRestart(graceMs: number): Promise<void> {
+    await this.#agent?.announceRestart(graceMs)
   }
 
   async leave(): Promise<void> {

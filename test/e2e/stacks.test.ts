@@ -39,13 +39,13 @@ after(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
-interface Wishes {
+interface StackOptions {
   readonly replicas: number
   readonly greeting: string
   readonly extra?: boolean
 }
 
-function write({ replicas, greeting, extra = false }: Wishes): void {
+function write({ replicas, greeting, extra = false }: StackOptions): void {
   writeFileSync(
     file,
     `version: "3.9"

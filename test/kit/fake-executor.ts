@@ -2,7 +2,7 @@
 import type { LogOptions } from '../../proto/gen/dispatcher.ts'
 import type { Task } from '../../proto/gen/objects.ts'
 import type { Executor, TaskController, TaskFacts, TaskLogEntry } from '../../src/worker/executor/contract.ts'
-import type { Exit } from '../../src/worker/tasks/machine.ts'
+import type { Exit } from '../../src/worker/tasks/transitions.ts'
 
 export interface FakeBehaviour {
   /** Throws to fail the step. */

@@ -20,7 +20,7 @@ interface KnownTask {
 export class ClusterCheckers {
   readonly violations: string[] = []
   readonly counts: Record<string, number> = { elections: 0, tasksStarted: 0, setsTaken: 0, looks: 0 }
-  /** Nodes whose agent said farewell, which some manager has heard, and is not back yet. */
+  /** Nodes whose agent announced a restart, which some manager has heard, and is not back yet. */
   readonly away = new Set<string>()
   readonly #leaders = new Map<number, string>()
   /** What was committed at each index, by whoever applied it first. */

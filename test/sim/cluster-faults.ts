@@ -122,12 +122,12 @@ export class ClusterFaults {
     return worker && (power ? 'workerLostPower' : 'agentKilled')
   }
 
-  /** As for an upgrade: the agent says farewell, and the next one comes within the grace that it asked for. */
+  /** As for an upgrade: the agent announces a restart, and the next one comes within the grace that it asked for. */
   async #restartAgent(): Promise<string | undefined> {
     const worker = this.#scene.pick(this.#scene.workers.filter(({ place }) => place.isUp))
     if (worker?.worker === undefined) return undefined
     const { nodeId } = worker
-    await this.#scene.drive(worker.worker.farewell(GRACE_MS))
+    await this.#scene.drive(worker.worker.announceRestart(GRACE_MS))
     const isAway = (manager: SimManager): boolean =>
       manager.manager?.store.view((view) => (view.get('node', nodeId)?.status?.restartGraceMs ?? 0) > 0) === true
     const heard = this.#scene.up().some(isAway)

@@ -29,7 +29,7 @@ const FORWARD_MS = 10_000
 /** A removed manager's process is gone after so long. */
 const REMOVED_MS = 300
 
-export interface ManagerSurroundings {
+export interface ManagerOverrides {
   readonly clock: SimClock
   readonly random: Random
   readonly raftNetwork: MemoryNetwork
@@ -58,9 +58,9 @@ export class SimManager {
   recoveredAtMs = 0
   /** The configuration that the checkers have looked at. */
   seenMembers: Configuration | undefined
-  readonly #around: ManagerSurroundings
+  readonly #around: ManagerOverrides
 
-  constructor(around: ManagerSurroundings, member: Member) {
+  constructor(around: ManagerOverrides, member: Member) {
     this.#around = around
     this.member = member
     this.place = new Place(member.nodeId)

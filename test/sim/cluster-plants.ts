@@ -1,10 +1,10 @@
 /** What goes between agents and managers, as it is or with a planted mistake. */
 import type { AgentFrame, DispatcherFrame } from '../../proto/gen/dispatcher.ts'
-import type { WorkerSurroundings } from './cluster-worker.ts'
+import type { WorkerContext } from './cluster-worker.ts'
 import type { Plant } from './plants.ts'
 
 /** With `stale-assignments` no manager learns what the agent has seen, and no set looks older than one before it. */
-export function assignmentsTamper(plant: Plant | undefined): WorkerSurroundings['tamper'] {
+export function assignmentsTamper(plant: Plant | undefined): WorkerContext['tamper'] {
   if (plant !== 'stale-assignments') return { hello: (frame) => frame, assignments: (_nodeId, frame) => frame }
   const newest = new Map<string, number>()
   return {

@@ -4,7 +4,7 @@ import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import type { Random } from '../../src/base/random.ts'
 import { openBackup, sealBackup, writeRestoredSnapshot } from '../../src/manager/backup/index.ts'
 import { newFirstNode } from '../../src/manager/membership/index.ts'
-import { KEY, SimManager, type ManagerSurroundings } from './cluster-manager.ts'
+import { KEY, SimManager, type ManagerOverrides } from './cluster-manager.ts'
 
 export interface SimBackup {
   readonly parts: readonly Uint8Array[]
@@ -32,7 +32,7 @@ export async function takeBackup({ manager, driver }: SimManager, random: Random
 /** As `essaim swarm restore` on a new machine that has the address of `lost`. */
 export async function restoreFrom(
   backup: SimBackup,
-  around: ManagerSurroundings,
+  around: ManagerOverrides,
   lost: SimManager,
   nowMs: number,
 ): Promise<SimManager> {

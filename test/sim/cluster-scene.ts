@@ -9,10 +9,10 @@ import { completeSpec, newCluster, newFirstNode } from '../../src/manager/member
 import type { Member } from '../../src/manager/raft/contract.ts'
 import { MemoryNetwork } from '../../src/manager/raft/transport/memory.ts'
 import type { ClusterCheckers } from './cluster-checkers.ts'
-import { addressOf, SimManager, type ManagerSurroundings } from './cluster-manager.ts'
+import { addressOf, SimManager, type ManagerOverrides } from './cluster-manager.ts'
 import { assignmentsTamper } from './cluster-plants.ts'
 import type { SimBackup } from './cluster-recovery.ts'
-import { SimWorker, type WorkerSurroundings } from './cluster-worker.ts'
+import { SimWorker, type WorkerContext } from './cluster-worker.ts'
 import { SimClock } from './clock.ts'
 import type { Plant } from './plants.ts'
 import { ROOT_CERTIFICATE } from './root.ts'
@@ -26,7 +26,7 @@ export class ClusterScene {
   readonly clock = new SimClock({ quick: true })
   readonly managers = new Map<string, SimManager>()
   readonly workers: readonly SimWorker[]
-  readonly around: ManagerSurroundings & WorkerSurroundings
+  readonly around: ManagerOverrides & WorkerContext
   /** Pairs `from>to` that let nothing through. */
   readonly cut = new Set<string>()
   readonly slowDisks = new Set<number>()

@@ -18,7 +18,7 @@ import type { SimClock } from './clock.ts'
 import type { SimManager } from './cluster-manager.ts'
 import { Place, type SimChannel, type Wires } from './wires.ts'
 
-export interface WorkerSurroundings {
+export interface WorkerContext {
   readonly clock: SimClock
   readonly random: Random
   readonly wires: Wires
@@ -38,10 +38,10 @@ export class SimWorker {
   /** The machine's containers: they outlive the process, and lie there after a loss of power. */
   readonly containers = new FakeExecutor()
   worker: NodeWorker | undefined
-  readonly #around: WorkerSurroundings
+  readonly #around: WorkerContext
   readonly #kept = new Map<string, Uint8Array>()
 
-  constructor(around: WorkerSurroundings, nodeId: string) {
+  constructor(around: WorkerContext, nodeId: string) {
     this.#around = around
     this.place = new Place(nodeId)
   }
@@ -68,7 +68,7 @@ export class SimWorker {
         logger: silentLogger,
         executor: () => this.#executor(life, clock),
         describeNode: () => Promise.resolve(this.#description()),
-        surroundings: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
+        overrides: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
       },
       { nodeId: place.name, dataRoot: '', managers: managers() },
     )

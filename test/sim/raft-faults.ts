@@ -4,11 +4,11 @@ import { memberNumber, type SimCluster, type SimNode } from './cluster.ts'
 import type { RaftClients } from './raft-clients.ts'
 import { endInSnapshot } from './raft-endings.ts'
 import type { Membership } from './raft-members.ts'
-import type { Surroundings } from './surroundings.ts'
+import type { Environment } from './environment.ts'
 
 export interface Scene {
   readonly cluster: SimCluster
-  readonly surroundings: Surroundings
+  readonly environment: Environment
   readonly membership: Membership
   readonly clients: RaftClients
 }
@@ -16,15 +16,15 @@ export interface Scene {
 export class RaftFaults {
   readonly #random: Random
   readonly #cluster: SimCluster
-  readonly #surroundings: Surroundings
+  readonly #environment: Environment
   readonly #membership: Membership
   readonly #clients: RaftClients
   readonly #members: ReadonlySet<number>
 
-  constructor({ cluster, surroundings, membership, clients }: Scene, random: Random) {
+  constructor({ cluster, environment, membership, clients }: Scene, random: Random) {
     this.#random = random
     this.#cluster = cluster
-    this.#surroundings = surroundings
+    this.#environment = environment
     this.#membership = membership
     this.#clients = clients
     this.#members = membership.members
@@ -98,7 +98,7 @@ export class RaftFaults {
   async #voteCut(): Promise<string> {
     const { clock } = this.#cluster
     for (const from of this.#members)
-      for (const to of this.#members) this.#surroundings.slowLinks.set(`${from}>${to}`, this.#random.below(120))
+      for (const to of this.#members) this.#environment.slowLinks.set(`${from}>${to}`, this.#random.below(120))
     for (let round = 0; round < 3; round += 1) {
       for (const node of this.#cluster.alive()) this.#cluster.crash(node.member.raftId, true)
       await this.#membership.restartAll()
@@ -114,7 +114,7 @@ export class RaftFaults {
       await this.#membership.restart(voter.member.raftId)
       await clock.run(2000)
     }
-    this.#surroundings.slowLinks.clear()
+    this.#environment.slowLinks.clear()
     return 'voterLosesPower'
   }
 
@@ -129,12 +129,12 @@ export class RaftFaults {
         // What it takes in now reaches nobody.
         for (const to of this.#members)
           if (to !== old.member.raftId && this.#random.below(3) > 0)
-            this.#surroundings.cut.add(`${old.member.raftId}>${to}`)
+            this.#environment.cut.add(`${old.member.raftId}>${to}`)
         for (let count = this.#random.below(4); count >= 0; count -= 1) void this.#clients.append(old)
         await clock.run(this.#random.below(60))
         this.#cluster.crash(old.member.raftId, false)
       }
-      this.#surroundings.cut.clear()
+      this.#environment.cut.clear()
       const leads = (): SimNode | undefined => this.#cluster.alive().find((node) => node.driver.core.role === 'leader')
       await clock.runUntil(() => leads() !== undefined, 4000)
       await clock.run(this.#random.below(12))
@@ -175,7 +175,7 @@ export class RaftFaults {
     if (!leader.alive || driver.core.role !== 'leader') return 'leaderLostBeforeSplit'
     const others = [...this.#members].filter((raftId) => raftId !== leader.member.raftId && !added.includes(raftId))
     const lastIndex = driver.core.log.lastIndex + added.length
-    for (const from of others) this.#surroundings.slowLinks.set(`${from}>${leader.member.raftId}`, 80)
+    for (const from of others) this.#environment.slowLinks.set(`${from}>${leader.member.raftId}`, 80)
     const promoted = Promise.allSettled(added.map((raftId) => driver.promote(raftId)))
     const isStored = (): boolean =>
       this.#cluster
@@ -183,11 +183,11 @@ export class RaftFaults {
         .some(({ member, driver: { core } }) => others.includes(member.raftId) && core.log.lastIndex >= lastIndex)
     await clock.runUntil(isStored, 300)
     // The answers, which are on their way, still arrive, and the news of what they commit does not.
-    for (const to of others) this.#surroundings.cut.add(`${leader.member.raftId}>${to}`)
+    for (const to of others) this.#environment.cut.add(`${leader.member.raftId}>${to}`)
     await clock.run(120)
-    for (const from of others) this.#surroundings.slowLinks.delete(`${from}>${leader.member.raftId}`)
+    for (const from of others) this.#environment.slowLinks.delete(`${from}>${leader.member.raftId}`)
     const side = new Set([leader.member.raftId, ...added])
-    this.#surroundings.part(this.#members, side)
+    this.#environment.part(this.#members, side)
     for (let count = 0; count < 3; count += 1) void this.#clients.append(leader)
     const isLed = (): boolean =>
       this.#cluster
@@ -195,7 +195,7 @@ export class RaftFaults {
         .some(({ member, driver: { core } }) => others.includes(member.raftId) && core.role === 'leader')
     await clock.runUntil(isLed, 2000 + this.#random.below(4000))
     await clock.run(this.#random.below(1000))
-    this.#surroundings.cut.clear()
+    this.#environment.cut.clear()
     await this.#membership.drive(promoted)
     return 'grownAndSplit'
   }
@@ -231,10 +231,10 @@ export class RaftFaults {
   }
 
   async #partition(): Promise<string> {
-    this.#surroundings.cut.clear()
+    this.#environment.cut.clear()
     const ids = [...this.#cluster.nodes.keys()]
     const side = new Set(ids.filter(() => this.#random.below(2) === 0))
-    this.#surroundings.part(ids, side)
+    this.#environment.part(ids, side)
     return 'partitioned'
   }
 
@@ -242,23 +242,23 @@ export class RaftFaults {
     const from = this.#membership.pick([...this.#members])
     if (from === undefined) return undefined
     for (const to of this.#members)
-      if (to !== from && this.#random.below(2) === 0) this.#surroundings.cut.add(`${from}>${to}`)
+      if (to !== from && this.#random.below(2) === 0) this.#environment.cut.add(`${from}>${to}`)
     return 'cutOneWay'
   }
 
   async healNetwork(): Promise<string> {
-    this.#surroundings.heal()
+    this.#environment.heal()
     for (const node of this.#cluster.nodes.values()) node.disk.full = false
     return 'healed'
   }
 
   async #lossy(): Promise<string> {
-    this.#surroundings.lossPercent = 5 + this.#random.below(25)
+    this.#environment.lossPercent = 5 + this.#random.below(25)
     return 'lossy'
   }
 
   async #slow(): Promise<string> {
-    for (const raftId of this.#members) if (this.#random.below(2) === 0) this.#surroundings.slowDisks.add(raftId)
+    for (const raftId of this.#members) if (this.#random.below(2) === 0) this.#environment.slowDisks.add(raftId)
     return 'slowDisk'
   }
 

@@ -8,7 +8,7 @@ import { RaftClients } from './raft-clients.ts'
 import { recoverFromOne } from './raft-endings.ts'
 import { RaftFaults } from './raft-faults.ts'
 import { Membership } from './raft-members.ts'
-import { Surroundings } from './surroundings.ts'
+import { Environment } from './environment.ts'
 
 export interface RunResult {
   readonly seed: number
@@ -47,7 +47,7 @@ class RaftRun {
   readonly #checkers = new SafetyCheckers()
   readonly #covered: Record<string, number> = {}
   readonly #violations: string[] = []
-  readonly #surroundings = new Surroundings()
+  readonly #environment = new Environment()
   readonly #membership: Membership
   readonly #clients: RaftClients
   readonly #faults: RaftFaults
@@ -60,8 +60,8 @@ class RaftRun {
     const network = seededRandom(seed ^ 0x5eed)
     this.#cluster = new SimCluster({
       seed,
-      conditions: (from, to) => this.#surroundings.conditions(network, from, to),
-      diskLatencyMs: (random, raftId) => this.#surroundings.diskLatencyMs(random, raftId),
+      conditions: (from, to) => this.#environment.conditions(network, from, to),
+      diskLatencyMs: (random, raftId) => this.#environment.diskLatencyMs(random, raftId),
       clockRate: (raftId) => {
         const rate = rates.get(raftId) ?? 0.9 + this.#random.below(21) / 100
         rates.set(raftId, rate)
@@ -80,7 +80,7 @@ class RaftRun {
     this.#faults = new RaftFaults(
       {
         cluster: this.#cluster,
-        surroundings: this.#surroundings,
+        environment: this.#environment,
         membership: this.#membership,
         clients: this.#clients,
       },

@@ -24,7 +24,7 @@ import { Packet, Packet_Type } from '../../../proto/gen/buildkit_session.ts'
 import { internalError, invalidArgument, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
-export interface FolderWish {
+export interface FolderRequest {
   /** The client's name for the folder: `context` or `dockerfile`. */
   readonly folder: string
   /** Only these paths, and the targets of their links. If absent, all paths. */
@@ -71,23 +71,23 @@ const has = (mode: number, bit: number): boolean => Math.floor(mode / bit) % 2 =
  * @returns the number of bytes received. @throws invalid-argument `bad-context`; resource-exhausted `no-space`;
  * not-found for a folder that the client does not share
  */
-export async function receiveFolder(session: Session, wish: FolderWish): Promise<number> {
+export async function receiveFolder(session: Session, request: FolderRequest): Promise<number> {
   const metadata = encoded({
-    'dir-name': [wish.folder],
-    ...(wish.paths === undefined ? {} : { followpaths: wish.paths }),
-    ...(wish.excluded === undefined ? {} : { 'exclude-patterns': wish.excluded }),
+    'dir-name': [request.folder],
+    ...(request.paths === undefined ? {} : { followpaths: request.paths }),
+    ...(request.excluded === undefined ? {} : { 'exclude-patterns': request.excluded }),
   })
-  const kept = wish.keep === true ? await takeEntries(wish.destination) : new Map<string, FileStat>()
-  const call = session.open('/moby.filesync.v1.FileSync/DiffCopy', metadata, wish.signal)
-  const receiver = new Receiver(call, wish, kept)
+  const kept = request.keep === true ? await takeEntries(request.destination) : new Map<string, FileStat>()
+  const call = session.open('/moby.filesync.v1.FileSync/DiffCopy', metadata, request.signal)
+  const receiver = new Receiver(call, request, kept)
   try {
     for await (const message of call.messages) await receiver.take(Packet.decode(message))
     const bytes = await receiver.finish()
-    if (wish.keep === true) noteEntries(wish.destination, receiver.entries)
+    if (request.keep === true) noteEntries(request.destination, receiver.entries)
     return bytes
   } catch (cause) {
     throw systemErrorCode(cause) === 'ENOSPC'
-      ? resourceExhausted('no-space', `write ${wish.destination}: no space left on device`, { cause })
+      ? resourceExhausted('no-space', `write ${request.destination}: no space left on device`, { cause })
       : cause
   } finally {
     await receiver.close()
@@ -139,7 +139,7 @@ const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fro
 
 class Receiver {
   readonly #call: SessionCall
-  readonly #wish: FolderWish
+  readonly #request: FolderRequest
   /** Files of an earlier transfer that the client has not announced again yet, by path. */
   readonly #kept: Map<string, FileStat>
   /** All entries that the destination will hold at the end. */
@@ -157,9 +157,9 @@ class Receiver {
   /** Files whose content is still arriving, by entry number. */
   readonly #expected = new Map<number, { readonly stat: FileStat; handle?: FileHandle }>()
 
-  constructor(call: SessionCall, wish: FolderWish, kept: Map<string, FileStat>) {
+  constructor(call: SessionCall, request: FolderRequest, kept: Map<string, FileStat>) {
     this.#call = call
-    this.#wish = wish
+    this.#request = request
     this.#kept = kept
   }
 
@@ -168,7 +168,7 @@ class Receiver {
     else if (type === Packet_Type.STAT) this.#announced = true
     else if (type === Packet_Type.DATA) await this.#write(id, data)
     else if (type === Packet_Type.ERROR)
-      throw invalidArgument('bad-context', `the client could not send ${this.#wish.folder}: ${data.toString()}`)
+      throw invalidArgument('bad-context', `the client could not send ${this.#request.folder}: ${data.toString()}`)
     if (!this.#announced || this.#finished || this.#expected.size > 0) return
     this.#finished = true
     this.#call.send(packet({ type: Packet_Type.FINISHED }))
@@ -177,13 +177,13 @@ class Receiver {
 
   async finish(): Promise<number> {
     if (!this.#finished)
-      throw internalError('transfer-cut', `the client ended the transfer of ${this.#wish.folder} before its end`)
+      throw internalError('transfer-cut', `the client ended the transfer of ${this.#request.folder} before its end`)
     // Remove files that the client no longer has. If the parent folder was removed or replaced, they are already gone.
     for (const path of this.#kept.keys())
       if (this.#folders.has(dirname(path)))
-        await rm(join(this.#wish.destination, path), { recursive: true, force: true })
+        await rm(join(this.#request.destination, path), { recursive: true, force: true })
     for (const { path, original } of this.#links)
-      linkSync(join(this.#wish.destination, original), join(this.#wish.destination, path))
+      linkSync(join(this.#request.destination, original), join(this.#request.destination, path))
     // Adding files changes a folder's modification time, so set it last. Inner folders come first.
     for (const stat of [...this.#folders.values()].reverse()) if (stat !== undefined) this.#dress(stat)
     return this.#bytes
@@ -210,7 +210,7 @@ class Receiver {
     )
       throw bad('which is no path within a folder')
     if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
-    const target = join(this.#wish.destination, path)
+    const target = join(this.#request.destination, path)
     const isThere = this.#isKept(stat)
     this.entries.push(stat)
     if (has(mode, MODE.folder)) {
@@ -248,7 +248,7 @@ class Receiver {
       kept.modifiedNs === stat.modifiedNs &&
       kept.linkName === stat.linkName
     if (isSame && !isHardLink) return true
-    rmSync(join(this.#wish.destination, stat.path), { recursive: true, force: true })
+    rmSync(join(this.#request.destination, stat.path), { recursive: true, force: true })
     return false
   }
 
@@ -256,11 +256,11 @@ class Receiver {
   async #write(id: number, data: Buffer): Promise<void> {
     const file = this.#expected.get(id)
     if (file === undefined) throw invalidArgument('bad-context', `the client sent file ${id}, which was not asked for`)
-    file.handle ??= await open(join(this.#wish.destination, file.stat.path), 'wx', 0o600)
+    file.handle ??= await open(join(this.#request.destination, file.stat.path), 'wx', 0o600)
     if (data.length > 0) {
       for (let at = 0; at < data.length;) at += (await file.handle.write(data, at)).bytesWritten
       this.#bytes += data.length
-      this.#wish.progress?.(this.#bytes)
+      this.#request.progress?.(this.#bytes)
       return
     }
     this.#expected.delete(id)
@@ -270,7 +270,7 @@ class Receiver {
 
   /** Sets mode and modification time. The owner is root, as in every build context. */
   #dress({ path, mode, modifiedNs }: FileStat): void {
-    const target = join(this.#wish.destination, path)
+    const target = join(this.#request.destination, path)
     const special =
       (has(mode, MODE.setUser) ? 0o4000 : 0) |
       (has(mode, MODE.setGroup) ? 0o2000 : 0) |

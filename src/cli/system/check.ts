@@ -1,5 +1,5 @@
 /** The command `essaim system check`, which checks whether this machine can be a node. It needs no engine. */
-import type { Finding, Verdict } from '../../machine/index.ts'
+import type { Finding, Verdict } from '../../preflight/index.ts'
 import type { CommandSpec } from '../command.ts'
 import { jsonOf } from '../template/functions.ts'
 
@@ -34,7 +34,7 @@ export const check: CommandSpec = {
     { flags: '-q, --quiet', help: 'Print only what is missing' },
   ],
   async run({ stdout }, _args, options) {
-    const { examine, thisMachine } = await import('../../machine/index.ts')
+    const { examine, thisMachine } = await import('../../preflight/index.ts')
     const findings = await examine(thisMachine)
     const unfit = findings.filter(({ verdict }) => verdict === 'unfit')
     if (options['format'] === 'json') stdout.write(`${jsonOf(findings)}\n`)

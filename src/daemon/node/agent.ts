@@ -5,7 +5,7 @@ import { hasCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
-import type { ExecutorSurroundings, Executor, NodeWorker, WorkerComponents } from '../../worker/index.ts'
+import type { ExecutorContext, Executor, NodeWorker, WorkerComponents } from '../../worker/index.ts'
 import { createWorker } from '../../worker/index.ts'
 import type { BlobExchange } from './exchange.ts'
 import { planAgent, type AgentIdentity } from './agent-plan.ts'
@@ -45,7 +45,7 @@ export interface ClusterWorkerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  executor(surroundings: ExecutorSurroundings): Executor
+  executor(context: ExecutorContext): Executor
   readonly describeNode: WorkerComponents['describeNode']
   /** Receives each new identity before the worker does. */
   readonly blobs: Pick<BlobExchange, 'become'>
@@ -119,7 +119,7 @@ export class ClusterWorker {
   async stop(options: { readonly returning: boolean }): Promise<void> {
     this.#unsubscribe?.()
     await Promise.all([this.#loop.stop(), this.#description.stop()])
-    if (options.returning) await this.#worker?.farewell(RESTART_GRACE_MS)
+    if (options.returning) await this.#worker?.announceRestart(RESTART_GRACE_MS)
     await this.#worker?.stop()
   }
 

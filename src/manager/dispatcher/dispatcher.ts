@@ -78,7 +78,7 @@ class ManagerDispatcher implements Dispatcher {
   readonly #link: RelayLink
   readonly #sessions = new Map<string, AgentSession>()
   readonly #byNode = new Map<string, AgentSession>()
-  readonly #hearts = new Set<Channel<HeartbeatRequest, HeartbeatReply>>()
+  readonly #heartbeatStreams = new Set<Channel<HeartbeatRequest, HeartbeatReply>>()
   readonly #programmedListeners = new Set<() => void>()
   #timings: HeartbeatTimings
   #board: AssignmentBoard | undefined
@@ -221,7 +221,7 @@ class ManagerDispatcher implements Dispatcher {
     if (timings.heartbeatMs === this.#timings.heartbeatMs) return
     this.#timings = timings
     this.#link.hub?.retime(timings)
-    for (const heart of this.#hearts) this.#answer(heart, this.#trouble())
+    for (const stream of this.#heartbeatStreams) this.#answer(stream, this.#trouble())
   }
 
   #timingsNow(): HeartbeatTimings {
@@ -389,7 +389,7 @@ class ManagerDispatcher implements Dispatcher {
   #receive(session: AgentSession, { frame }: AgentFrame): void {
     if (session.closed) return
     // Any frame shows that the node is alive, even if its heartbeats are lost.
-    if (frame?.$case !== 'farewell') this.#heard(session, 0)
+    if (frame?.$case !== 'restartNotice') this.#heard(session, 0)
     switch (frame?.$case) {
       case 'statuses':
         this.#outbox.statuses(session, frame.value)
@@ -407,7 +407,7 @@ class ManagerDispatcher implements Dispatcher {
       case 'usage':
         if (isPlausible(frame.value)) this.#outbox.usage(session, frame.value)
         break
-      case 'farewell':
+      case 'restartNotice':
         session.graceMs = frame.value.graceMs
         this.#outbox.closed(session, false)
         break
@@ -450,13 +450,13 @@ class ManagerDispatcher implements Dispatcher {
   // Heartbeats and relays.
 
   heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: Caller): void {
-    this.#hearts.add(channel)
+    this.#heartbeatStreams.add(channel)
     channel.onFrame((request) => this.#answer(channel, this.#beat(request, caller)))
-    channel.onClosed(() => this.#hearts.delete(channel))
+    channel.onClosed(() => this.#heartbeatStreams.delete(channel))
   }
 
-  #answer(heart: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
-    heart.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
+  #answer(stream: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
+    stream.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
   }
 
   /** Returns why the agent should choose another manager; '' if there is no reason. */

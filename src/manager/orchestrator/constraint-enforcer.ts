@@ -13,7 +13,7 @@ import type { LeaderLoop, ReadView } from '../store/index.ts'
 import { isRelevant } from './eligibility.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
-import type { Step } from './steps.ts'
+import type { StoreStep } from './steps.ts'
 import { isDrained, isWanted, mayRun } from './task-life.ts'
 
 export interface PlacedTask {
@@ -22,10 +22,10 @@ export interface PlacedTask {
 }
 
 /** Returns the steps that reject tasks on `node`. The orchestrators replace rejected tasks on other nodes. */
-export function decideEviction(node: Node, tasks: readonly PlacedTask[], nowMs: number): readonly Step[] {
+export function decideEviction(node: Node, tasks: readonly PlacedTask[], nowMs: number): readonly StoreStep[] {
   if (node.status?.state === NodeState.DOWN || isDrained(node)) return []
   const left = { ...(node.description?.resources ?? NOTHING_KNOWN) }
-  const evicted: Step[] = []
+  const evicted: StoreStep[] = []
   for (const { task, service } of tasks) {
     if (!isWanted(task) || !mayRun(task)) continue
     const needs = task.spec?.resources?.reservations
@@ -59,7 +59,7 @@ function satisfies(node: Node, placement: Placement | undefined): boolean {
   return nodeMatches(parseConstraints(placement?.constraints ?? []), node)
 }
 
-function reject(task: Task, nowMs: number): Step {
+function reject(task: Task, nowMs: number): StoreStep {
   return {
     type: 'declare',
     taskId: task.id,

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { nodeMatches, parseConstraints } from '../constraint/index.ts'
-import { stopStep, type Step } from './steps.ts'
+import { stopStep, type StoreStep } from './steps.ts'
 import { isDrained, isLost, isWanted, takesTasks } from './task-life.ts'
 
 export type Eligibility =
@@ -36,10 +36,10 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
 }
 
 /** Returns the steps that stop the tasks of a slot whose node may not have one. */
-export function leaveNode(tasks: readonly Task[], fate: 'excludes' | 'lost', nowMs: number): readonly Step[] {
+export function leaveNode(tasks: readonly Task[], fate: 'excludes' | 'lost', nowMs: number): readonly StoreStep[] {
   return tasks
     .filter((task) => isWanted(task))
-    .map((task): Step =>
+    .map((task): StoreStep =>
       fate === 'lost'
         ? { type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }
         : stopStep(task, TaskState.SHUTDOWN, nowMs),

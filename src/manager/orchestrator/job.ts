@@ -2,7 +2,7 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { decideSlot, type SlotInput } from './slot.ts'
 import type { KeyDecision } from './service-mode.ts'
-import { stopStep, type Step } from './steps.ts'
+import { stopStep, type StoreStep } from './steps.ts'
 import { stateOf } from './task-life.ts'
 
 export function iterationOf(service: Service): number {
@@ -35,7 +35,7 @@ const DONE: KeyDecision = {
   active: false,
 }
 
-function hasActive(tasks: readonly Task[], steps: readonly Step[]): boolean {
+function hasActive(tasks: readonly Task[], steps: readonly StoreStep[]): boolean {
   const stopped = new Set(
     steps.map((step) => (step.type === 'desire' && step.state > TaskState.COMPLETE ? step.taskId : '')),
   )
@@ -44,6 +44,6 @@ function hasActive(tasks: readonly Task[], steps: readonly Step[]): boolean {
   return steps.some(({ type }) => type === 'create') || tasks.some(runs)
 }
 
-function clear(task: Task, nowMs: number): Step {
+function clear(task: Task, nowMs: number): StoreStep {
   return stopStep(task, TaskState.REMOVE, nowMs)
 }

@@ -5,7 +5,7 @@
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView, Store } from '../store/index.ts'
 import type { LoopComponents } from './service-loop.ts'
-import { applySteps, type Step } from './steps.ts'
+import { applySteps, type StoreStep } from './steps.ts'
 import { TimerQueue } from './timer-queue.ts'
 
 /** Limit of changes per transaction, below the store's limit of 200. */
@@ -15,7 +15,7 @@ const CHANGE_BUDGET = 150
 const KEY_BUDGET = 1_000
 
 export interface KeyedDecision {
-  readonly steps: readonly Step[]
+  readonly steps: readonly StoreStep[]
   readonly wakeAtMs?: number | undefined
 }
 

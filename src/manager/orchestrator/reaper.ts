@@ -7,7 +7,7 @@ import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
-import type { Step } from './steps.ts'
+import type { StoreStep } from './steps.ts'
 import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 /** Docker's default for `--task-history-limit`. */
@@ -22,7 +22,7 @@ export function decideTask(
   service: Service | undefined,
   node: Node | undefined,
   nowMs: number,
-): readonly Step[] {
+): readonly StoreStep[] {
   const orphanOfService = task.serviceId !== '' && service === undefined
   const useless = task.serviceId === '' ? isDead(task) : false
   if (orphanOfService || useless || task.desiredState === TaskState.REMOVE) {
@@ -44,7 +44,7 @@ export function mayStillTalk(task: Task, node: Node | undefined): boolean {
   return node !== undefined && isLost(node) && (mayRun(task) || stateOf(task) === TaskState.ORPHANED)
 }
 
-export function orphan(task: Task, nowMs: number): Step {
+export function orphan(task: Task, nowMs: number): StoreStep {
   return { type: 'declare', taskId: task.id, state: TaskState.ORPHANED, message: 'task orphaned', error: '', nowMs }
 }
 
@@ -57,7 +57,7 @@ export function decideHistory(
   tasks: readonly Task[],
   limit: number,
   nodeOf: (task: Task) => Node | undefined,
-): readonly Step[] {
+): readonly StoreStep[] {
   if (limit < 0 || tasks.length <= limit) return []
   const oldestFirst = [...tasks].sort(newestFirst).reverse()
   const ended = oldestFirst
@@ -66,7 +66,7 @@ export function decideHistory(
   return ended
     .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillTalk(task, nodeOf(task)))
     .slice(0, tasks.length - limit)
-    .map((task): Step => ({ type: 'remove', taskId: task.id }))
+    .map((task): StoreStep => ({ type: 'remove', taskId: task.id }))
 }
 
 /**

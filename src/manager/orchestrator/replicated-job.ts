@@ -7,7 +7,7 @@ import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { ModeContext, ServiceMode } from './service-mode.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, type SlotInput } from './slot.ts'
-import type { Step } from './steps.ts'
+import type { StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 
 const mode: ServiceMode = {
@@ -29,7 +29,7 @@ const mode: ServiceMode = {
       book.occupied.add(slot)
       book.active.add(slot)
     }
-    const steps = slots.map((slot): Step => ({ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }))
+    const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }))
     return { steps, done: slots.length === missing }
   },
 }

@@ -7,7 +7,7 @@ import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { ModeContext, ServiceMode, SlotBook } from './service-mode.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot, type SlotInput } from './slot.ts'
-import { stopStep, type Step } from './steps.ts'
+import { stopStep, type StoreStep } from './steps.ts'
 import { isWanted } from './task-life.ts'
 import type { SlotKey } from './update.ts'
 import { isRollingBack, isStartFirst } from './update-status.ts'
@@ -72,7 +72,7 @@ function scaleUp(
   const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
   for (const slot of slots) book.occupied.add(slot)
   book.lowestFree = (slots.at(-1) ?? book.lowestFree - 1) + 1
-  const steps = slots.map((slot): Step => ({ type: 'create', task: make(slot, TaskState.RUNNING, 0) }))
+  const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.RUNNING, 0) }))
   return { steps, done: slots.length === missing }
 }
 
@@ -82,7 +82,7 @@ function scaleDown(
   replicas: number,
   limit: number,
 ): ReturnType<ServiceMode['balance']> {
-  const steps: Step[] = []
+  const steps: StoreStep[] = []
   if (book.removals.length === 0)
     book.removals = [...removalOrder(book.occupied as ReadonlySet<number>, (slot) => book.places.get(slot))].reverse()
   while (book.occupied.size > replicas && steps.length < limit) {
@@ -100,7 +100,7 @@ function scaleDown(
 }
 
 /** Returns the steps that remove all tasks of a slot, including its history. */
-function removeSlot(tasks: readonly Task[], nowMs: number): readonly Step[] {
+function removeSlot(tasks: readonly Task[], nowMs: number): readonly StoreStep[] {
   return tasks
     .filter((task) => task.desiredState !== TaskState.REMOVE)
     .map((task) => stopStep(task, TaskState.REMOVE, nowMs))

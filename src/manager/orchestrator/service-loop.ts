@@ -12,7 +12,7 @@ import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import type { ServiceMode, SlotBook } from './service-mode.ts'
-import { applySteps, type Step } from './steps.ts'
+import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
@@ -246,7 +246,7 @@ class ServiceLoop extends RoundLoop {
     this.#apply(view, [step], budget)
   }
 
-  #apply(view: WriteView, steps: readonly Step[], budget: Budget): void {
+  #apply(view: WriteView, steps: readonly StoreStep[], budget: Budget): void {
     budget.changes -= steps.length
     applySteps(view, steps)
   }

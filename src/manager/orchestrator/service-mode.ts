@@ -3,7 +3,7 @@ import type { Service, Task } from '../../../proto/gen/objects.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import type { Place } from './scale.ts'
 import type { SlotDecision } from './slot.ts'
-import type { Step } from './steps.ts'
+import type { StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 
 /** The leader's in-memory state of one service. */
@@ -48,11 +48,11 @@ export interface ServiceMode {
   followsNode(change: Change<'node'>): boolean
   decide(context: ModeContext, key: SlotKey): KeyDecision
   /** Creates a task with the current spec for a slot whose task is outdated. */
-  replace(context: ModeContext, key: SlotKey): Extract<Step, { type: 'create' }>
+  replace(context: ModeContext, key: SlotKey): Extract<StoreStep, { type: 'create' }>
   /** Adds or removes slots with at most `limit` changes. `done` is false when there is more to do. */
   balance(
     context: ModeContext,
     book: SlotBook,
     limit: number,
-  ): { readonly steps: readonly Step[]; readonly done: boolean }
+  ): { readonly steps: readonly StoreStep[]; readonly done: boolean }
 }

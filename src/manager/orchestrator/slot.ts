@@ -17,7 +17,7 @@ import { nodeMatches, parseConstraints } from '../constraint/index.ts'
 import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
 import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { Place } from './scale.ts'
-import { stopStep, type Step } from './steps.ts'
+import { stopStep, type StoreStep } from './steps.ts'
 import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf, takesTasks } from './task-life.ts'
 
 export interface SlotInput {
@@ -34,7 +34,7 @@ export interface SlotInput {
 }
 
 export interface SlotDecision {
-  readonly steps: readonly Step[]
+  readonly steps: readonly StoreStep[]
   /** The slot needs no new task: one stays, or the last one ended and is not restarted. */
   readonly occupied: boolean
   /** The task that occupies the slot does not match the service's spec. */
@@ -63,7 +63,7 @@ interface Classes {
 export function decideSlot(input: SlotInput): SlotDecision {
   const classes = classify(input)
   const gone = [...classes.failed, ...classes.lost]
-  const stops: Step[] = gone.map((task) => ({ type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }))
+  const stops: StoreStep[] = gone.map((task) => ({ type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }))
   const cause = classes.held.length > 0 ? undefined : causeOfReplacement(input, classes)
   if (cause === undefined) {
     const kept = classes.fit[0]
@@ -87,7 +87,7 @@ const STANDING: SlotDecision = {
 }
 
 /** Returns the step that creates a replacement. Its desired state is READY while it must wait. */
-export function createReplacement(input: SlotInput, delayMs: number): Extract<Step, { type: 'create' }> {
+export function createReplacement(input: SlotInput, delayMs: number): Extract<StoreStep, { type: 'create' }> {
   const { tasks, nowMs, startFirst } = input
   const waits = delayMs > 0 || (!startFirst && tasks.some((task) => isInTheWay(task, input)))
   const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
@@ -130,7 +130,7 @@ function causeOfReplacement({ isDirty }: SlotInput, { fit, leaving, failed, lost
 }
 
 /** Decides on a slot without a task that is meant to run. */
-function decideEmpty({ tasks, isDirty, job }: SlotInput, { held }: Classes, steps: readonly Step[]): SlotDecision {
+function decideEmpty({ tasks, isDirty, job }: SlotInput, { held }: Classes, steps: readonly StoreStep[]): SlotDecision {
   if (held.length > 0) return { ...STANDING, steps, outdated: held.every(isDirty) }
   const last = tasks.filter((task) => task.desiredState < TaskState.REMOVE && !task.draining).sort(newestFirst)[0]
   const ended = last !== undefined && !shouldRestart(last, tasks, job)
@@ -142,13 +142,13 @@ function decideUnrestarted(
   input: SlotInput,
   { fit, leaving }: Classes,
   cause: Task,
-  stops: readonly Step[],
+  stops: readonly StoreStep[],
 ): SlotDecision {
   const departing = fit.length > 0 ? [] : leaving.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   return { ...STANDING, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
 }
 
-function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: readonly Step[]): SlotDecision {
+function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: readonly StoreStep[]): SlotDecision {
   const { fit, leaving } = classes
   const outgoing = [...fit.slice(1), ...leaving]
   const retirements = outgoing
@@ -219,7 +219,7 @@ function hostPortsOf({ endpoint }: Task): readonly string[] {
 function decideStart(
   input: SlotInput,
   kept: Task,
-): { readonly step: readonly Step[]; readonly wakeAtMs: number | undefined } {
+): { readonly step: readonly StoreStep[]; readonly wakeAtMs: number | undefined } {
   if (kept.desiredState !== TaskState.READY) return { step: [], wakeAtMs: undefined }
   if (kept.startAfterMs > input.nowMs) return { step: [], wakeAtMs: kept.startAfterMs }
   const inTheWay = input.startFirst ? [] : input.tasks.filter((task) => task !== kept && isInTheWay(task, input))

@@ -3,7 +3,7 @@ import { TaskState, type Service, type Task } from '../../../proto/gen/objects.t
 import type { WriteView } from '../store/index.ts'
 import { isServing } from './task-life.ts'
 
-export type Step =
+export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
   /** Sets a new desired state at once. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
@@ -22,7 +22,7 @@ export type Step =
   /** Updates the service: its update status, or its spec in a rollback. */
   | { readonly type: 'service'; readonly service: Service }
 
-type Executors = { readonly [T in Step['type']]: (view: WriteView, step: Extract<Step, { type: T }>) => void }
+type Executors = { readonly [T in StoreStep['type']]: (view: WriteView, step: Extract<StoreStep, { type: T }>) => void }
 
 const EXECUTORS: Executors = {
   create: (view, { task }) => view.create('task', task),
@@ -80,12 +80,12 @@ function changeTask(view: WriteView, taskId: string, change: (task: Task) => Tas
 /**
  * Executes steps in the transaction in which they were decided. Steps for objects that no longer exist have no effect.
  */
-export function applySteps(view: WriteView, steps: readonly Step[]): void {
-  for (const step of steps) (EXECUTORS[step.type] as (view: WriteView, step: Step) => void)(view, step)
+export function applySteps(view: WriteView, steps: readonly StoreStep[]): void {
+  for (const step of steps) (EXECUTORS[step.type] as (view: WriteView, step: StoreStep) => void)(view, step)
 }
 
 /** Returns the step that stops a task. A task that may receive connections is drained first. */
-export function stopStep(task: Task, to: TaskState, nowMs: number): Step {
+export function stopStep(task: Task, to: TaskState, nowMs: number): StoreStep {
   return isServing(task)
     ? { type: 'drain', taskId: task.id, to, nowMs }
     : { type: 'desire', taskId: task.id, state: to }

@@ -7,9 +7,9 @@
 import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
 import { NO_STOCKS, stocksOf, type Stocks } from './generic-resources.ts'
 import type { Requirement } from './requirement.ts'
-import type { NodeFacts } from './strategies.ts'
+import type { NodeLoad } from './strategies.ts'
 
-export class NodeEntry implements NodeFacts {
+export class NodeEntry implements NodeLoad {
   readonly slot: number
   node: Node
   /** The node is up and accepts tasks. */

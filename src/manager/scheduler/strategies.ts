@@ -1,7 +1,7 @@
 /** Placement strategies. Each ranks the nodes that passed the filters. */
 
 /** Facts about a node. All amounts are reservations: CPU in nanocores (10⁻⁹ of a core), memory in bytes. */
-export interface NodeFacts {
+export interface NodeLoad {
   readonly totalCpu: number
   readonly totalMemory: number
   readonly freeCpu: number
@@ -29,7 +29,7 @@ export interface ServiceFacts {
  * groups are compared with the current value. The order of nodes without a task must not depend on `replicas` either,
  * because services of different sizes share it.
  */
-export type Strategy = (node: NodeFacts, tasksOfService: number, service: ServiceFacts) => number
+export type Strategy = (node: NodeLoad, tasksOfService: number, service: ServiceFacts) => number
 
 /**
  * Distance between the tiers of a ranking. Higher than any count of tasks, and low enough that a double keeps 19
@@ -41,7 +41,7 @@ const TIER = 2 ** 32
  * Returns the share of the node's CPU plus the share of its memory that would remain free. The lower, the better the
  * fit.
  */
-function remainingShare(node: NodeFacts, service: ServiceFacts): number {
+function remainingShare(node: NodeLoad, service: ServiceFacts): number {
   const cpu = node.totalCpu > 0 ? (node.freeCpu - service.cpu) / node.totalCpu : 0
   const memory = node.totalMemory > 0 ? (node.freeMemory - service.memory) / node.totalMemory : 0
   return cpu + memory

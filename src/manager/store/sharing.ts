@@ -105,7 +105,7 @@ const NO_LABELS: Annotations['labels'] = Object.freeze({})
 const NO_PORTS: TaskStatus['ports'] = Object.freeze([])
 
 /** Other objects in the state that a task refers to. */
-export interface Surroundings {
+export interface SharingContext {
   readonly previous: Task | undefined
   readonly node: Node | undefined
   /** Returns the service. Called only if the previous version of the task does not have all parts. */
@@ -117,7 +117,7 @@ export interface Surroundings {
  * three quarters of its size. It also makes map look-ups faster, because identical strings need no comparison. Every
  * manager does the same, and no value changes.
  */
-export function intern(task: Task, { previous, serviceOf, node }: Surroundings): void {
+export function intern(task: Task, { previous, serviceOf, node }: SharingContext): void {
   const interned = task as Mutable<Task>
   if (task.networks.length === 0) interned.networks = NO_NETWORKS
   if (task.assignedGenericResources.length === 0) interned.assignedGenericResources = NO_GENERIC_RESOURCES

@@ -14,7 +14,7 @@ const SERVER_LIMIT = 3
 const CONCURRENCY_LIMIT = 1_024
 const DNS_PORT = 53
 
-export type Transport = 'udp' | 'tcp'
+export type DnsTransport = 'udp' | 'tcp'
 
 export class Forwarder {
   readonly #clock: Clock
@@ -36,7 +36,7 @@ export class Forwarder {
     client: string,
     query: Buffer,
     servers: readonly string[],
-    transport: Transport,
+    transport: DnsTransport,
   ): Promise<Buffer | undefined> {
     if (this.#active >= CONCURRENCY_LIMIT && !this.#makeRoom(client)) return undefined
     const ending = this.#enter(client)
@@ -82,7 +82,7 @@ export class Forwarder {
     return true
   }
 
-  #ask(query: Buffer, server: string, transport: Transport, signal: AbortSignal): Promise<Buffer | undefined> {
+  #ask(query: Buffer, server: string, transport: DnsTransport, signal: AbortSignal): Promise<Buffer | undefined> {
     const { address, port } = parseServer(server)
     return transport === 'udp' ? this.#askUdp(query, address, port, signal) : this.#askTcp(query, address, port, signal)
   }
@@ -114,7 +114,7 @@ export class Forwarder {
   #askTcp(query: Buffer, address: string, port: number, signal: AbortSignal): Promise<Buffer | undefined> {
     return new Promise((resolve) => {
       const socket = connect({ host: address, port })
-      const parts = new FrameReader()
+      const parts = new DnsFrameReader()
       const settle = (answer: Buffer | undefined): void => {
         timer.clear()
         socket.destroy()
@@ -146,7 +146,7 @@ export function frameOf(message: Buffer): Buffer {
 }
 
 /** Splits a TCP stream into messages. Holds at most one incomplete message of 64 KiB. */
-export class FrameReader {
+export class DnsFrameReader {
   #held = Buffer.alloc(0)
 
   push(chunk: Buffer): readonly Buffer[] {

@@ -13,7 +13,7 @@ import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { SandboxRecord } from '../plan/model.ts'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from './answer.ts'
-import { Forwarder, frameOf, FrameReader, type Transport } from './forwarder.ts'
+import { Forwarder, frameOf, DnsFrameReader, type DnsTransport } from './forwarder.ts'
 import type { NameTable } from './names.ts'
 
 /** Maximum number of open TCP connections per container. */
@@ -101,7 +101,7 @@ export class DnsServer {
   }
 
   #accept(containerId: string, socket: TcpSocket, connections: Set<TcpSocket>): void {
-    const frames = new FrameReader()
+    const frames = new DnsFrameReader()
     connections.add(socket)
     socket.on('close', () => connections.delete(socket))
     socket.on('error', () => socket.destroy())
@@ -131,7 +131,7 @@ export class DnsServer {
   async #answer(
     containerId: string,
     message: Buffer,
-    transport: Transport,
+    transport: DnsTransport,
     send: (answer: Buffer) => void,
   ): Promise<void> {
     try {

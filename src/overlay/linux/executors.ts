@@ -10,10 +10,10 @@ import { AF_INET, libc } from './libc.ts'
 import { openForward } from './host-firewall.ts'
 import { HOME, type Namespaces } from './namespaces.ts'
 import { openBoundSocket } from './sockets.ts'
-import type { Batch, BatchAnswer, FailureRecord, Observation, Step, StepResult } from './steps.ts'
+import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from './steps.ts'
 
-type StepOf<Kind extends Step['do']> = Extract<Step, { readonly do: Kind }>
-type Executors = { readonly [Kind in Step['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }
+type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: Kind }>
+type Executors = { readonly [Kind in KernelStep['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }
 
 const executors: Executors = {
   'namespace.create': (spaces, step) => spaces.create(step.path, step.owner),
@@ -188,8 +188,8 @@ function hasFlows(spaces: Namespaces, ns: string): boolean {
   }
 }
 
-function execute(namespaces: Namespaces, step: Step): StepResult {
-  const run = executors[step.do] as (namespaces: Namespaces, step: Step) => unknown
+function execute(namespaces: Namespaces, step: KernelStep): StepResult {
+  const run = executors[step.do] as (namespaces: Namespaces, step: KernelStep) => unknown
   try {
     // steps.ts documents the result of each step. Most steps have none.
     return run(namespaces, step) as StepResult
@@ -247,7 +247,7 @@ export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
   return { id: batch.id, results, failures }
 }
 
-function attempt(namespaces: Namespaces, step: Step): void {
+function attempt(namespaces: Namespaces, step: KernelStep): void {
   try {
     execute(namespaces, step)
   } catch {

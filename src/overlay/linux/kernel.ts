@@ -1,11 +1,19 @@
 /** Sends steps from the main thread to the kernel thread. */
 import { Worker } from 'node:worker_threads'
 import { EssaimError, unavailable, type ErrorClass } from '../../base/errors.ts'
-import type { Batch, BatchAnswer, FailureRecord, Observation, ObservationDepth, Step, StepResult } from './steps.ts'
+import type {
+  Batch,
+  BatchAnswer,
+  FailureRecord,
+  Observation,
+  ObservationDepth,
+  KernelStep,
+  StepResult,
+} from './steps.ts'
 
 export interface BatchOptions {
   /** Steps to run in order after a failure. Their own failures are ignored. */
-  readonly undo?: readonly Step[]
+  readonly undo?: readonly KernelStep[]
   /** Continue after a failure. The first failure is thrown at the end. */
   readonly carryOn?: boolean
 }
@@ -33,7 +41,7 @@ export class Kernel {
   }
 
   /** Runs the steps in order. After a failure, it runs the undo steps and rejects with the failure. */
-  async run(steps: readonly Step[], options: BatchOptions = {}): Promise<readonly StepResult[]> {
+  async run(steps: readonly KernelStep[], options: BatchOptions = {}): Promise<readonly StepResult[]> {
     if (steps.length === 0) return []
     const answer = await this.#send(
       options.carryOn === true ? steps.map((step) => [step]) : [steps],
@@ -49,14 +57,14 @@ export class Kernel {
    *
    * @returns the failure of each group, or undefined
    */
-  async runGroups(groups: readonly (readonly Step[])[]): Promise<readonly (EssaimError | undefined)[]> {
+  async runGroups(groups: readonly (readonly KernelStep[])[]): Promise<readonly (EssaimError | undefined)[]> {
     if (groups.length === 0) return []
     const { failures } = await this.#send(groups, [])
     const byGroup = new Map(failures.map((failure) => [failure.group, revive(failure)]))
     return groups.map((_, index) => byGroup.get(index))
   }
 
-  #send(groups: Batch['groups'], undo: readonly Step[]): Promise<BatchAnswer> {
+  #send(groups: Batch['groups'], undo: readonly KernelStep[]): Promise<BatchAnswer> {
     if (this.#ended) return Promise.reject(unavailable('kernel-thread-ended', 'the kernel thread has ended'))
     const batch: Batch = { id: this.#next, groups, undo }
     this.#next += 1

@@ -25,7 +25,7 @@ interface Tolerant {
   readonly tolerate?: readonly string[]
 }
 
-export type Step = Tolerant &
+export type KernelStep = Tolerant &
   /** `owner` is the path of the user namespace that owns the new namespace. */
   (
     | { readonly do: 'namespace.create'; readonly path: string; readonly owner?: string }
@@ -259,9 +259,9 @@ export interface FailureRecord {
 export interface Batch {
   readonly id: number
   /** Groups of steps. A failed step ends its group, and the next group starts. */
-  readonly groups: readonly (readonly Step[])[]
+  readonly groups: readonly (readonly KernelStep[])[]
   /** Steps to run after a failure. Their own failures are ignored. */
-  readonly undo: readonly Step[]
+  readonly undo: readonly KernelStep[]
 }
 
 export interface BatchAnswer {

@@ -1,6 +1,6 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
 import type { ObservedLink } from '../linux/links.ts'
-import type { Observation, Step } from '../linux/steps.ts'
+import type { Observation, KernelStep } from '../linux/steps.ts'
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { WIREGUARD_LINK, type WireguardPlan } from './encryption.ts'
 
@@ -71,8 +71,8 @@ function addressOf(cidr: string): { address: string; prefixLength: number } {
   return { address: cidr.slice(0, slash), prefixLength: Number(cidr.slice(slash + 1)) }
 }
 
-function bridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): Step[] {
-  const steps: Step[] = []
+function bridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
+  const steps: KernelStep[] = []
   const { macAddress, mtu, alias } = after
   if (before === undefined) steps.push({ do: 'link.bridge', ns: NS, name, ...after })
   // A bridge without the plane's alias is incomplete, or was left by another engine.
@@ -115,9 +115,9 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
 /** Link-local address of each bridge. Without one, it could not send neighbour solicitations. */
 export const ROUTER_ADDRESS = 'fe80::1'
 
-function ipv6Steps(name: string, before: string, after: string): Step[] {
+function ipv6Steps(name: string, before: string, after: string): KernelStep[] {
   if (before === after) return []
-  const steps: Step[] =
+  const steps: KernelStep[] =
     before === ''
       ? []
       : [{ do: 'address.delete', ns: NS, link: name, ...addressOf(before), tolerate: ['EADDRNOTAVAIL'] }]
@@ -141,7 +141,7 @@ const TUNNEL_PORT = {
   broadcastFlood: false,
 } as const
 
-function tunnelSteps(name: string, after: TunnelPlan): Step[] {
+function tunnelSteps(name: string, after: TunnelPlan): KernelStep[] {
   return [
     {
       do: 'link.vxlan',
@@ -176,11 +176,11 @@ function tunnelEnd(value: string): { readonly vtep: string; readonly via?: strin
 }
 
 /** Returns the steps for the WireGuard device. It must be up before any entry refers to it. */
-function wireguardSteps(before: WireguardPlan | undefined, after: WireguardPlan | undefined): Step[] {
+function wireguardSteps(before: WireguardPlan | undefined, after: WireguardPlan | undefined): KernelStep[] {
   const name = WIREGUARD_LINK
   if (after === undefined) return []
   const { mtu, alias, privateKey, port } = after
-  const steps: Step[] = []
+  const steps: KernelStep[] = []
   if (before === undefined) steps.push({ do: 'link.wireguard', name, mtu })
   if (before?.publicKey !== after.publicKey || before.port !== port)
     steps.push({ do: 'wireguard.keys', name, privateKey, port })
@@ -209,13 +209,13 @@ function peersMissing(
 
 export interface LinkProgramme {
   /** Deletions of links. */
-  readonly removals: readonly Step[]
+  readonly removals: readonly KernelStep[]
   /** New and changed bridges and tunnels. */
-  readonly links: readonly Step[]
+  readonly links: readonly KernelStep[]
   /** New entries. Some belong to ports of sandboxes, which must be created first. */
-  readonly entries: readonly Step[]
+  readonly entries: readonly KernelStep[]
   /** Deletions of entries. They run when no rule leads to these addresses any more. */
-  readonly retractions: readonly Step[]
+  readonly retractions: readonly KernelStep[]
 }
 
 /**
@@ -236,7 +236,7 @@ export function planLinks(
   const dead = new Set<string>(removedTunnels.map(([name]) => name))
   for (const name of before.bridges.keys()) if (!after.bridges.has(name)) dead.add(name)
   for (const name of before.ports.keys()) if (!after.ports.has(name)) dead.add(name)
-  const removals: Step[] = []
+  const removals: KernelStep[] = []
   const remove = (name: string): void => {
     removals.push({ do: 'link.delete', ns: NS, name, tolerate: GONE })
   }
@@ -244,7 +244,7 @@ export function planLinks(
   for (const [name] of removedTunnels) remove(name)
   for (const name of before.bridges.keys()) if (!after.bridges.has(name)) remove(name)
   if (before.wireguard !== undefined && after.wireguard === undefined) remove(WIREGUARD_LINK)
-  const links: Step[] = wireguardSteps(before.wireguard, after.wireguard)
+  const links: KernelStep[] = wireguardSteps(before.wireguard, after.wireguard)
   for (const [name, bridge] of after.bridges) links.push(...bridgeSteps(name, before.bridges.get(name), bridge))
   for (const [name, tunnel] of after.tunnels) {
     const old = before.tunnels.get(name)
@@ -281,8 +281,8 @@ function* missing(
 
 const NO_NAMES: ReadonlySet<string> = new Set()
 
-function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): Step[] {
-  const steps: Step[] = []
+function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
+  const steps: KernelStep[] = []
   for (const [link, macAddress] of missing(before.forwards, after.forwards, dead)) {
     steps.push({ do: 'forward.bridge.delete', ns: NS, link, macAddress, tolerate: GONE })
   }
@@ -302,8 +302,8 @@ function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<st
 }
 
 /** Returns the steps that add entries. All entries of a newly created link are written. */
-function entryAdditions(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): Step[] {
-  const steps: Step[] = []
+function entryAdditions(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
+  const steps: KernelStep[] = []
   const kept = (entries: ReadonlyMap<string, string>): ReadonlyMap<string, string> =>
     dead.size === 0 ? entries : new Map([...entries].filter(([entry]) => !dead.has(split(entry)[0])))
   for (const [link, macAddress] of missing(after.forwards, kept(before.forwards), NO_NAMES)) {

@@ -5,7 +5,7 @@
  * it has added. A default route through its own link, such as a VPN, also stays.
  */
 import type { ObservedLink, ObservedRoute } from '../linux/links.ts'
-import type { Observation, Step } from '../linux/steps.ts'
+import type { Observation, KernelStep } from '../linux/steps.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord, type SandboxRecord } from './model.ts'
 import { INGRESS_METRIC, MESH_TABLE_BASE } from './sandbox.ts'
 
@@ -15,9 +15,9 @@ export interface SandboxRepairPlan {
   /** Endpoints whose interface is missing or incomplete. */
   readonly lost: readonly EndpointRecord[]
   /** Steps that restore addresses and set links up. */
-  readonly endpoints: readonly Step[]
+  readonly endpoints: readonly KernelStep[]
   /** Steps that restore routes. They run after the lost endpoints are created. */
-  readonly routes: readonly Step[]
+  readonly routes: readonly KernelStep[]
   /** Existing routes of the mesh: ordinal to gateway, or '' when the rule has no route. */
   readonly meshRoutes: ReadonlyMap<number, string>
 }
@@ -46,7 +46,7 @@ export function planSandboxRepair(
   }
   const wanted = record.endpoints.filter((endpoint) => endpoint.interfaceName !== '')
   const lost = wanted.filter(isLost)
-  const endpoints: Step[] = []
+  const endpoints: KernelStep[] = []
   for (const endpoint of wanted) {
     const link = links.get(endpoint.interfaceName)
     if (link !== undefined && !lost.includes(endpoint))
@@ -68,9 +68,9 @@ function endpointRepair(
   endpoint: EndpointRecord,
   link: ObservedLink,
   observation: Observation,
-): readonly Step[] {
+): readonly KernelStep[] {
   const { interfaceName: name, ipv6 } = endpoint
-  const steps: Step[] = []
+  const steps: KernelStep[] = []
   for (const { address, prefixLength } of [endpoint, ...(ipv6 === undefined ? [] : [ipv6])]) {
     const present = observation.addresses.some(
       (entry) => entry.index === link.index && entry.address === address && entry.prefixLength === prefixLength,
@@ -86,8 +86,8 @@ function routeRepair(
   routes: readonly ObservedRoute[],
   links: ReadonlyMap<string, ObservedLink>,
   nodeGateway: string,
-): readonly Step[] {
-  const steps: Step[] = []
+): readonly KernelStep[] {
+  const steps: KernelStep[] = []
   const mains = routes.filter((route) => route.destination === '' && route.table === MAIN_TABLE)
   const defaults = mains.filter((route) => !route.ipv6)
   const stands = (link: string, gateway: string, metric: number): boolean =>

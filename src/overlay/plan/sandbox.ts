@@ -1,7 +1,7 @@
 /** Plans the steps that create a container's namespace and its endpoints. */
 import type { NetworkDefinition } from '../contract.ts'
 import type { RouteOptions } from '../linux/links.ts'
-import type { Step } from '../linux/steps.ts'
+import type { KernelStep } from '../linux/steps.ts'
 import { aliasOf } from './names.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 
@@ -20,8 +20,8 @@ export function namespaceSteps(
     readonly sysctls: Readonly<Record<string, string>>
     readonly userNamespace?: string | undefined
   },
-): Step[] {
-  const steps: Step[] = [
+): KernelStep[] {
+  const steps: KernelStep[] = [
     { do: 'namespace.create', path, ...(options.userNamespace === undefined ? {} : { owner: options.userNamespace }) },
     { do: 'link.change', ns: path, change: { name: LOOPBACK, up: true } },
   ]
@@ -54,10 +54,10 @@ export interface EndpointSite {
  * Returns the steps for one endpoint: interface and addresses. On overlays, connections to missing addresses also fail
  * quickly.
  */
-export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Step[] {
+export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): KernelStep[] {
   const { path } = site
   const name = endpoint.interfaceName
-  const steps: Step[] = [...interfaceSteps(site, endpoint)]
+  const steps: KernelStep[] = [...interfaceSteps(site, endpoint)]
   steps.push(...ipv6Steps(path, endpoint))
   steps.push({
     do: 'address.add',
@@ -77,8 +77,8 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ste
   return steps
 }
 
-function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: EndpointRecord): Step[] {
-  const disabling = (value: string): Step => ({
+function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: EndpointRecord): KernelStep[] {
+  const disabling = (value: string): KernelStep => ({
     do: 'sysctl',
     ns: path,
     key: `net/ipv6/conf/${name}/disable_ipv6`,
@@ -87,7 +87,7 @@ function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: Endpoint
   })
   // Docker disables IPv6 when the network has none.
   if (ipv6 === undefined) return [disabling('1')]
-  const steps: Step[] = [
+  const steps: KernelStep[] = [
     disabling('0'),
     { do: 'address.add', ns: path, link: name, address: ipv6.address, prefixLength: ipv6.prefixLength },
   ]
@@ -96,7 +96,7 @@ function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: Endpoint
   return steps
 }
 
-function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): Step[] {
+function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): KernelStep[] {
   const { path, network } = site
   if (endpoint.driver === 'macvlan' || endpoint.driver === 'ipvlan') {
     const kind = endpoint.driver
@@ -106,7 +106,7 @@ function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): Step[] {
     return [{ do: 'link.sub', ns: '', kind, name: subName, parent, mode, macAddress, peerNs: path }]
   }
   const { hostInterface: host, interfaceName: peerName, macAddress: peerMacAddress } = endpoint
-  const steps: Step[] = [
+  const steps: KernelStep[] = [
     { do: 'link.veth', ns: '', name: host, mtu: site.mtu, master: site.bridge, peerNs: path, peerName, peerMacAddress },
     // The peer is still down, so this link has no carrier. The kernel therefore adds no address before it reads this
     // setting.
@@ -125,8 +125,8 @@ export function defaultRouteSteps(
   before: readonly EndpointRecord[],
   after: readonly EndpointRecord[],
   nodeGateway: string,
-): Step[] {
-  const steps: Step[] = []
+): KernelStep[] {
+  const steps: KernelStep[] = []
   const old = gatewayEndpoint(before)
   const now = gatewayEndpoint(after)
   if (old?.endpointId !== now?.endpointId) {
@@ -169,8 +169,8 @@ export function meshRouteSteps(
   interfaceName: string,
   before: ReadonlyMap<number, string>,
   after: ReadonlyMap<number, string>,
-): Step[] {
-  const steps: Step[] = []
+): KernelStep[] {
+  const steps: KernelStep[] = []
   const gone = ['ENOENT', 'ESRCH', 'ENODEV', 'ENETUNREACH']
   const route = (
     ordinal: number,

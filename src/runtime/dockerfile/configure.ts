@@ -31,7 +31,7 @@ export function configures(instruction: Instruction): instruction is ConfigInstr
   return (CONFIGURING as readonly string[]).includes(instruction.is)
 }
 
-export interface Surroundings {
+export interface ConfigureContext {
   readonly escape: Escape
   readonly lookup: Lookup
   /** Whether this Dockerfile has already set CMD. If not, an ENTRYPOINT removes the CMD of the base image. */
@@ -50,7 +50,7 @@ const bad = (message: string): Error => invalidArgument('bad-instruction', messa
 export function configure(
   config: ImageConfig,
   instruction: ConfigInstruction,
-  { escape, lookup, commandSet }: Surroundings,
+  { escape, lookup, commandSet }: ConfigureContext,
 ): Configured {
   const expand = (word: string): string => expandWord(word, escape, lookup)
   const pairs = (given: readonly Pair[]): readonly Pair[] => given.map(([name, value]) => [expand(name), expand(value)])

@@ -6,11 +6,11 @@ import { planDevices, type GrantedDevice } from './devices.ts'
 import { planMounts, type MountPlan } from './mounts.ts'
 import { planResources, type CgroupFeatures, type DeviceNumbers } from './resources.ts'
 import { customSeccomp, defaultSeccomp } from './seccomp.ts'
-import { planUlimits, type UlimitWish } from './ulimits.ts'
+import { planUlimits, type UlimitRequest } from './ulimits.ts'
 import type { ResolvedUser } from './user.ts'
 
 /** Features and limits of this machine and daemon. */
-export interface MachineFacts {
+export interface KernelFeatures {
   readonly cgroups: CgroupFeatures
   /** Capabilities in the daemon's bounding set. */
   readonly capabilities: readonly string[]
@@ -66,8 +66,8 @@ export interface SpecInput {
   readonly deviceNumbers: DeviceNumbers
   readonly resources: { readonly [Key in keyof Resources]?: Resources[Key] | null }
   readonly cgroupsPath: string
-  readonly ulimits: readonly UlimitWish[]
-  readonly defaultUlimits: readonly UlimitWish[]
+  readonly ulimits: readonly UlimitRequest[]
+  readonly defaultUlimits: readonly UlimitRequest[]
   readonly oomScoreAdj: number
   readonly sysctls: Readonly<Record<string, string>>
   readonly annotations: Readonly<Record<string, string>>
@@ -100,7 +100,7 @@ export const DEFAULT_READONLY_PATHS: readonly string[] = READONLY_PATHS
  */
 export function buildSpec(
   input: SpecInput,
-  machine: MachineFacts,
+  machine: KernelFeatures,
 ): { readonly spec: OciSpec; readonly warnings: readonly string[] } {
   const capabilities = planCapabilities(
     { privileged: input.privileged, add: input.capAdd, drop: input.capDrop },
@@ -171,7 +171,7 @@ export function buildSpec(
 
 function chooseSeccomp(
   input: SpecInput,
-  machine: MachineFacts,
+  machine: KernelFeatures,
   capabilities: readonly string[],
 ): OciSeccomp | undefined {
   if (!machine.seccomp || input.seccomp === 'unconfined') return undefined
@@ -189,14 +189,14 @@ export const DEFAULT_APPARMOR_PROFILE = 'docker-default'
  */
 export function chooseAppArmor(
   { apparmor, privileged }: Pick<SpecInput, 'apparmor' | 'privileged'>,
-  machine: Pick<MachineFacts, 'apparmor'>,
+  machine: Pick<KernelFeatures, 'apparmor'>,
 ): string | undefined {
   if (!machine.apparmor) return undefined
   return apparmor ?? (privileged ? 'unconfined' : DEFAULT_APPARMOR_PROFILE)
 }
 
 /** Returns whether the kernel can make a tree of mounts read-only (Linux 5.12 and later). */
-export function hasRecursiveReadOnly({ kernel }: Pick<MachineFacts, 'kernel'>): boolean {
+export function hasRecursiveReadOnly({ kernel }: Pick<KernelFeatures, 'kernel'>): boolean {
   const [major = 0, minor = 0] = kernel.split('.').map(Number)
   return major > 5 || (major === 5 && minor >= 12)
 }

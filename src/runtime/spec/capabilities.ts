@@ -27,7 +27,7 @@ export function capabilitiesOfMask(mask: string): readonly string[] {
   return ALL_CAPABILITIES.filter((_, bit) => ((bits >> BigInt(bit)) & 1n) === 1n)
 }
 
-export interface CapabilityWishes {
+export interface CapabilityRequest {
   readonly privileged: boolean
   readonly add: readonly string[]
   readonly drop: readonly string[]
@@ -39,11 +39,11 @@ export interface CapabilityWishes {
  * @param available capabilities that this machine can grant: the daemon's bounding set
  * @throws invalid-argument `unknown-capability`, `capability-unavailable`
  */
-export function planCapabilities(wishes: CapabilityWishes, available: readonly string[]): readonly string[] {
-  const add = wishes.add.map((name) => normaliseCapability(name, available))
-  const drop = new Set(wishes.drop.map((name) => normaliseCapability(name, ALL_CAPABILITIES)))
+export function planCapabilities(requested: CapabilityRequest, available: readonly string[]): readonly string[] {
+  const add = requested.add.map((name) => normaliseCapability(name, available))
+  const drop = new Set(requested.drop.map((name) => normaliseCapability(name, ALL_CAPABILITIES)))
   const granted = (names: readonly string[]): readonly string[] => names.filter((name) => available.includes(name))
-  if (wishes.privileged) return granted(ALL_CAPABILITIES)
+  if (requested.privileged) return granted(ALL_CAPABILITIES)
   if (add.includes('ALL')) return granted(ALL_CAPABILITIES.filter((name) => !drop.has(name)))
   const base = drop.has('ALL') ? [] : DEFAULT_CAPABILITIES.filter((name) => !drop.has(name))
   return granted([...new Set([...base, ...add])])

@@ -4,7 +4,7 @@
  * Promises: a limit that the machine's cgroups do not support is left out, with a warning. A container never has more
  * capabilities than the daemon. It has the default seccomp profile unless the user has chosen another.
  *
- * Callers read the machine's features once (`MachineFacts`), and resolve mount sources, devices and namespaces. They
+ * Callers read the machine's features once (`KernelFeatures`), and resolve mount sources, devices and namespaces. They
  * write the spec with `specJson`, because `JSON.stringify` cannot write RLIM_INFINITY.
  */
 export {
@@ -21,7 +21,7 @@ export {
   hasRecursiveReadOnly,
   DEFAULT_MASKED_PATHS,
   DEFAULT_READONLY_PATHS,
-  type MachineFacts,
+  type KernelFeatures,
   type SpecInput,
 } from './build.ts'
 export { parseDeviceRule, type GrantedDevice, type HostDevice } from './devices.ts'
@@ -29,5 +29,5 @@ export { version1Writes, version2Writes, type LimitWrite } from './limit-writes.
 export type { PlannedMount } from './mounts.ts'
 export { planResources, type CgroupFeatures, type DeviceNumbers } from './resources.ts'
 export { customSeccomp, defaultSeccomp } from './seccomp.ts'
-export { planUlimits, specJson, type UlimitWish } from './ulimits.ts'
+export { planUlimits, specJson, type UlimitRequest } from './ulimits.ts'
 export { resolveUser, type AccountFiles, type ResolvedUser } from './user.ts'

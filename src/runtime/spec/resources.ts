@@ -22,13 +22,13 @@ export type DeviceNumbers = (path: string) => {
   readonly minor: number
 }
 
-type Wish = { readonly [Key in keyof Resources]?: Resources[Key] | null }
+type ResourceRequest = { readonly [Key in keyof Resources]?: Resources[Key] | null }
 
 /** CFS period for `--cpus`: 100 ms, in microseconds. */
 const DEFAULT_CPU_PERIOD_US = 100_000
 
 export function planResources(
-  wish: Wish,
+  request: ResourceRequest,
   deviceRules: readonly OciDeviceRule[],
   features: CgroupFeatures,
   deviceNumbers: DeviceNumbers,
@@ -38,10 +38,10 @@ export function planResources(
     if (condition) warnings.push(warning)
     return condition
   }
-  const memory = planMemory(wish, features, drop)
-  const cpu = planCpu(wish, features, drop)
-  const blockIo = planBlockIo(wish, features, deviceNumbers, drop)
-  const pidsLimit = wish.PidsLimit ?? 0
+  const memory = planMemory(request, features, drop)
+  const cpu = planCpu(request, features, drop)
+  const blockIo = planBlockIo(request, features, deviceNumbers, drop)
+  const pidsLimit = request.PidsLimit ?? 0
   const noPids =
     pidsLimit > 0 &&
     drop(
@@ -62,12 +62,16 @@ export function planResources(
 
 type Drop = (condition: boolean, warning: string) => boolean
 
-function planMemory(wish: Wish, features: CgroupFeatures, drop: Drop): OciResources['memory'] {
-  const limit = wish.Memory ?? 0
-  const reservation = wish.MemoryReservation ?? 0
-  const swappiness = wish.MemorySwappiness ?? -1
+function planMemory(request: ResourceRequest, features: CgroupFeatures, drop: Drop): OciResources['memory'] {
+  const limit = request.Memory ?? 0
+  const reservation = request.MemoryReservation ?? 0
+  const swappiness = request.MemorySwappiness ?? -1
   const asks =
-    limit > 0 || reservation > 0 || swappiness >= 0 || wish.OomKillDisable === true || (wish.KernelMemoryTCP ?? 0) > 0
+    limit > 0 ||
+    reservation > 0 ||
+    swappiness >= 0 ||
+    request.OomKillDisable === true ||
+    (request.KernelMemoryTCP ?? 0) > 0
   if (!asks) return undefined
   if (
     drop(
@@ -76,7 +80,7 @@ function planMemory(wish: Wish, features: CgroupFeatures, drop: Drop): OciResour
     )
   )
     return undefined
-  const swap = planSwap(limit, wish.MemorySwap ?? 0)
+  const swap = planSwap(limit, request.MemorySwap ?? 0)
   const noSwap =
     swap !== undefined &&
     drop(
@@ -90,9 +94,9 @@ function planMemory(wish: Wish, features: CgroupFeatures, drop: Drop): OciResour
       'Your kernel does not support memory swappiness capabilities or the cgroup is not mounted. Memory swappiness discarded.',
     )
   const noOom =
-    wish.OomKillDisable === true &&
+    request.OomKillDisable === true &&
     drop(features.version === 2, 'Your kernel does not support OomKillDisable. OomKillDisable discarded.')
-  const tcp = wish.KernelMemoryTCP ?? 0
+  const tcp = request.KernelMemoryTCP ?? 0
   const noTcp =
     tcp > 0 &&
     drop(
@@ -105,7 +109,7 @@ function planMemory(wish: Wish, features: CgroupFeatures, drop: Drop): OciResour
     ...(swap === undefined || noSwap ? {} : { swap }),
     ...(swappiness >= 0 && !noSwappiness ? { swappiness } : {}),
     ...(tcp > 0 && !noTcp ? { kernelTCP: tcp } : {}),
-    ...(wish.OomKillDisable === true && !noOom ? { disableOOMKiller: true } : {}),
+    ...(request.OomKillDisable === true && !noOom ? { disableOOMKiller: true } : {}),
   }
 }
 
@@ -118,13 +122,13 @@ function planSwap(limit: number, memorySwap: number): number | undefined {
   return limit > 0 ? limit * 2 : undefined
 }
 
-function planCpu(wish: Wish, features: CgroupFeatures, drop: Drop): OciResources['cpu'] {
-  const nano = wish.NanoCpus ?? 0
-  const period = nano > 0 ? DEFAULT_CPU_PERIOD_US : (wish.CpuPeriod ?? 0)
-  const quota = nano > 0 ? Math.round((nano * DEFAULT_CPU_PERIOD_US) / 1e9) : (wish.CpuQuota ?? 0)
-  const shares = wish.CpuShares ?? 0
-  const [cpus, mems] = [wish.CpusetCpus ?? '', wish.CpusetMems ?? '']
-  const [rtRuntime, rtPeriod] = [wish.CpuRealtimeRuntime ?? 0, wish.CpuRealtimePeriod ?? 0]
+function planCpu(request: ResourceRequest, features: CgroupFeatures, drop: Drop): OciResources['cpu'] {
+  const nano = request.NanoCpus ?? 0
+  const period = nano > 0 ? DEFAULT_CPU_PERIOD_US : (request.CpuPeriod ?? 0)
+  const quota = nano > 0 ? Math.round((nano * DEFAULT_CPU_PERIOD_US) / 1e9) : (request.CpuQuota ?? 0)
+  const shares = request.CpuShares ?? 0
+  const [cpus, mems] = [request.CpusetCpus ?? '', request.CpusetMems ?? '']
+  const [rtRuntime, rtPeriod] = [request.CpuRealtimeRuntime ?? 0, request.CpuRealtimePeriod ?? 0]
   const wantsCpu = period > 0 || quota !== 0 || shares > 0
   const noCpu =
     wantsCpu &&
@@ -156,18 +160,18 @@ function planCpu(wish: Wish, features: CgroupFeatures, drop: Drop): OciResources
 }
 
 function planBlockIo(
-  wish: Wish,
+  request: ResourceRequest,
   features: CgroupFeatures,
   deviceNumbers: DeviceNumbers,
   drop: Drop,
 ): OciResources['blockIO'] {
-  const weight = wish.BlkioWeight ?? 0
-  const weightDevices = wish.BlkioWeightDevice ?? []
+  const weight = request.BlkioWeight ?? 0
+  const weightDevices = request.BlkioWeightDevice ?? []
   const throttles = {
-    throttleReadBpsDevice: wish.BlkioDeviceReadBps ?? [],
-    throttleWriteBpsDevice: wish.BlkioDeviceWriteBps ?? [],
-    throttleReadIOPSDevice: wish.BlkioDeviceReadIOps ?? [],
-    throttleWriteIOPSDevice: wish.BlkioDeviceWriteIOps ?? [],
+    throttleReadBpsDevice: request.BlkioDeviceReadBps ?? [],
+    throttleWriteBpsDevice: request.BlkioDeviceWriteBps ?? [],
+    throttleReadIOPSDevice: request.BlkioDeviceReadIOps ?? [],
+    throttleWriteIOPSDevice: request.BlkioDeviceWriteIOps ?? [],
   }
   const asksWeight = weight > 0 || weightDevices.length > 0
   const asksThrottle = Object.values(throttles).some((list) => list.length > 0)

@@ -2,7 +2,7 @@
 import { invalidArgument } from '../../base/errors.ts'
 import type { OciRlimit } from '../oci/runtime-spec.ts'
 
-export interface UlimitWish {
+export interface UlimitRequest {
   readonly Name: string
   readonly Soft: number
   readonly Hard: number
@@ -39,20 +39,20 @@ const INFINITY = 2 ** 64
  * @param hardCeiling the daemon's own hard limits by name, if it cannot raise them because it lacks CAP_SYS_RESOURCE
  */
 export function planUlimits(
-  wishes: readonly UlimitWish[],
-  defaults: readonly UlimitWish[],
+  requested: readonly UlimitRequest[],
+  defaults: readonly UlimitRequest[],
   hardCeiling: Readonly<Record<string, number>> | undefined,
 ): { readonly rlimits: readonly OciRlimit[]; readonly warnings: readonly string[] } {
-  const merged = new Map<string, UlimitWish>()
-  for (const wish of [...defaults, ...wishes]) merged.set(checkedName(wish), wish)
+  const merged = new Map<string, UlimitRequest>()
+  for (const request of [...defaults, ...requested]) merged.set(checkedName(request), request)
   const warnings: string[] = []
-  const rlimits = [...merged].map(([name, wish]) => {
-    const hard = wish.Hard < 0 ? INFINITY : wish.Hard
-    const soft = wish.Soft < 0 ? INFINITY : wish.Soft
+  const rlimits = [...merged].map(([name, request]) => {
+    const hard = request.Hard < 0 ? INFINITY : request.Hard
+    const soft = request.Soft < 0 ? INFINITY : request.Soft
     if (soft > hard)
       throw invalidArgument(
         'bad-ulimit',
-        `ulimit soft limit must be less than or equal to hard limit: ${name}=${wish.Soft}:${wish.Hard}`,
+        `ulimit soft limit must be less than or equal to hard limit: ${name}=${request.Soft}:${request.Hard}`,
       )
     const ceiling = hardCeiling?.[name] ?? INFINITY
     if (hard > ceiling)
@@ -62,9 +62,9 @@ export function planUlimits(
   return { rlimits, warnings }
 }
 
-function checkedName(wish: UlimitWish): string {
-  const name = wish.Name.toLowerCase()
-  if (!NAMES.includes(name)) throw invalidArgument('bad-ulimit', `invalid ulimit type: ${wish.Name}`)
+function checkedName(request: UlimitRequest): string {
+  const name = request.Name.toLowerCase()
+  if (!NAMES.includes(name)) throw invalidArgument('bad-ulimit', `invalid ulimit type: ${request.Name}`)
   return name
 }
 

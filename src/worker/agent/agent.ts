@@ -74,7 +74,7 @@ const NO_MANAGER_PAUSE_MS = 1_000
 const FIRST_PATIENCE_MS = 3_000
 const LAST_PATIENCE_MS = 24_000
 /** Time limit for the managers to store that this node restarts. */
-const FAREWELL_MS = 2_000
+const RESTART_NOTICE_MS = 2_000
 
 export class Agent {
   readonly #components: AgentComponents
@@ -91,7 +91,7 @@ export class Agent {
   /** Shortest pause before the next session. */
   #restMs = 0
   /** Shows in the session that this node is alive, until the first heartbeat is answered. */
-  #voice: Timer | undefined
+  #keepAliveTimer: Timer | undefined
   #frames: Promise<void> = Promise.resolve()
 
   constructor(components: AgentComponents, worker: AgentWorker, managers: readonly ManagerAddress[]) {
@@ -109,13 +109,16 @@ export class Agent {
    * Tells the managers that the process ends and will be back within `graceMs`. Resolves when they have stored this, or
    * after a time limit. Call `stop` afterwards.
    */
-  async farewell(graceMs: number): Promise<void> {
+  async announceRestart(graceMs: number): Promise<void> {
     const session = this.#session
     if (session === undefined || session.sessionId === '') return
     this.#stopped.abort(new Error('the agent stops'))
-    session.send({ $case: 'farewell', value: { graceMs } })
+    session.send({ $case: 'restartNotice', value: { graceMs } })
     const over = new AbortController()
-    await Promise.race([this.#loop, sleep(this.#components.clock, FAREWELL_MS, over.signal).catch(() => undefined)])
+    await Promise.race([
+      this.#loop,
+      sleep(this.#components.clock, RESTART_NOTICE_MS, over.signal).catch(() => undefined),
+    ])
     over.abort()
   }
 
@@ -237,8 +240,8 @@ export class Agent {
       credentials: credentials.current(),
     })
     this.#unheard += 1
-    this.#voice?.clear()
-    this.#voice = clock.every(welcome.heartbeatPeriodMs, () =>
+    this.#keepAliveTimer?.clear()
+    this.#keepAliveTimer = clock.every(welcome.heartbeatPeriodMs, () =>
       session.send({ $case: 'programmed', value: { assignmentSequence: this.#programmedSequence } }),
     )
     // The role or the root CA may have changed while there was no session.
@@ -250,7 +253,7 @@ export class Agent {
 
   #ended(): void {
     this.#session = undefined
-    this.#voice?.clear()
+    this.#keepAliveTimer?.clear()
     this.#worker.ledChanged(false)
     this.#components.reporter.detach()
     this.#components.heartbeats.pause()
@@ -309,7 +312,7 @@ export class Agent {
     this.#worker.ledChanged(kind === 'healthy')
     if (kind !== 'lost') {
       this.#unheard = 0
-      this.#voice?.clear()
+      this.#keepAliveTimer?.clear()
     }
     if (kind === 'healthy') return
     if (kind === 'lost' || reason === 'unknown-session') session.end(`heartbeat: ${reason}`)

@@ -9,7 +9,7 @@ import type { AuthConfig } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
-import { exitText, type Exit } from '../tasks/machine.ts'
+import { exitText, type Exit } from '../tasks/transitions.ts'
 import {
   clusterAddresses,
   containerName,
@@ -19,7 +19,7 @@ import {
   portKey,
   taskEnvironment,
   templateContext,
-  type NodeFacts,
+  type TaskNode,
   type TaskNetworks,
 } from './container-request.ts'
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
@@ -64,7 +64,7 @@ export interface ControllerComponents {
    * while the last are created.
    */
   readonly creations: Semaphore
-  node(): NodeFacts
+  node(): TaskNode
   networks(): TaskNetworks
   dependenciesOf(task: Task, signal: AbortSignal): Promise<TaskDependencies>
   registryAuthKnown(taskId: string, signal: AbortSignal): Promise<void>

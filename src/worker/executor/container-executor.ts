@@ -2,7 +2,7 @@
 import { availableParallelism } from 'node:os'
 import { Semaphore } from '../../base/lifecycle.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
-import type { ExecutorSurroundings } from '../worker.ts'
+import type { ExecutorContext } from '../worker.ts'
 import {
   containerController,
   removeContainer,
@@ -38,21 +38,21 @@ export interface ContainerExecutorOptions {
 export function containerExecutor(
   components: ContainerExecutorComponents,
   options: ContainerExecutorOptions = {},
-): (surroundings: ExecutorSurroundings) => Executor {
-  return (surroundings) => {
+): (context: ExecutorContext) => Executor {
+  return (context) => {
     const controllers: ControllerComponents = {
       engine: components.engine,
       images: components.images,
       creations: new Semaphore(CREATIONS_AT_ONCE),
       starts: new Semaphore(options.startsAtOnce ?? availableParallelism() + 2),
-      node: () => surroundings.node(),
-      networks: () => surroundings.assigned().networks,
-      dependenciesOf: (task, signal) => surroundings.dependencies.dependenciesOf(task, signal),
-      registryAuthKnown: (taskId, signal) => surroundings.dependencies.authKnown(taskId, signal),
-      networkSettled: (signal) => surroundings.networkSettled(signal),
+      node: () => context.node(),
+      networks: () => context.assigned().networks,
+      dependenciesOf: (task, signal) => context.dependencies.dependenciesOf(task, signal),
+      registryAuthKnown: (taskId, signal) => context.dependencies.authKnown(taskId, signal),
+      networkSettled: (signal) => context.networkSettled(signal),
       peers: (reference) => {
-        const ticket = surroundings.assigned().tickets.get(reference.split('@')[1] ?? '') ?? ''
-        return components.peers?.(blobPeers(surroundings), ticket) ?? []
+        const ticket = context.assigned().tickets.get(reference.split('@')[1] ?? '') ?? ''
+        return components.peers?.(blobPeers(context), ticket) ?? []
       },
     }
     return {
@@ -69,11 +69,9 @@ export function containerExecutor(
   }
 }
 
-function blobPeers(
-  surroundings: ExecutorSurroundings,
-): readonly { readonly nodeId: string; readonly address: string }[] {
-  const own = surroundings.node().id
-  return [...surroundings.assigned().peers.values()]
+function blobPeers(context: ExecutorContext): readonly { readonly nodeId: string; readonly address: string }[] {
+  const own = context.node().id
+  return [...context.assigned().peers.values()]
     .filter((peer) => peer.nodeId !== own)
     .map((peer) => ({ nodeId: peer.nodeId, address: peer.blobAddress }))
 }

@@ -24,7 +24,7 @@ import type {
 } from '../../engine-api/containers.ts'
 import { expandTemplate, type TemplateContext } from './templates.ts'
 
-export interface NodeFacts {
+export interface TaskNode {
   readonly id: string
   readonly hostname: string
   readonly os: string
@@ -37,7 +37,7 @@ export function containerName(task: Task): string {
   return `${task.serviceAnnotations?.name ?? ''}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
 }
 
-export function templateContext(task: Task, node: NodeFacts): TemplateContext {
+export function templateContext(task: Task, node: TaskNode): TemplateContext {
   return {
     service: {
       id: task.serviceId,
@@ -75,7 +75,7 @@ export interface TaskNetworks {
   get(networkId: string): Network | undefined
 }
 
-export function containerRequest(task: Task, node: NodeFacts, networks: TaskNetworks): ContainerCreateRequest {
+export function containerRequest(task: Task, node: TaskNode, networks: TaskNetworks): ContainerCreateRequest {
   const spec = containerSpec(task)
   const context = templateContext(task, node)
   const ports = hostPorts(task)

@@ -4,7 +4,7 @@
  */
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import type { ContainerStatus, PortConfig, Task } from '../../../proto/gen/objects.ts'
-import type { Exit } from '../tasks/machine.ts'
+import type { Exit } from '../tasks/transitions.ts'
 
 export interface TaskLogEntry {
   readonly stream: 'stdout' | 'stderr'

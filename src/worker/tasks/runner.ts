@@ -5,7 +5,15 @@ import { sleep } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { TaskController } from '../executor/contract.ts'
-import { afterExit, afterFailure, afterSuccess, interrupts, nextStep, type Outcome, type Step } from './machine.ts'
+import {
+  afterExit,
+  afterFailure,
+  afterSuccess,
+  interrupts,
+  nextStep,
+  type Outcome,
+  type TaskStep,
+} from './transitions.ts'
 
 export interface RunnerComponents {
   readonly clock: Clock
@@ -27,7 +35,7 @@ export class TaskRunner {
   readonly #closed = new AbortController()
   #task: Task
   #status: TaskStatus
-  #step: Step['kind'] = 'idle'
+  #step: TaskStep['kind'] = 'idle'
   #operation: AbortController | undefined
   #wake: (() => void) | undefined
   #loop: Promise<void> | undefined

@@ -19,7 +19,7 @@ const programs = join(machine.folder, 'programs')
 const env = { PATH: `${programs}:${process.env['PATH'] ?? ''}` }
 
 /** Says at its end how it ends; the first process of a container gets no signal that it does not handle. */
-const ENDS_WHEN_TOLD = ['sh', '-c', 'trap "sleep 0.3; echo farewell; exit 0" TERM; while true; do sleep 0.1; done']
+const ENDS_WHEN_TOLD = ['sh', '-c', 'trap "sleep 0.3; echo goodbye; exit 0" TERM; while true; do sleep 0.1; done']
 const DEAF = ['sleep', '1000']
 
 before(async () => {
@@ -86,7 +86,7 @@ test('containers end with the machine, and start again with it as their restart 
   await eventually('the containers to start', async () =>
     (await Promise.all(['polite', 'deaf', 'paused'].map(stateOf))).every(({ Running }) => Running),
   )
-  assert.match((await daemon.call('GET', '/containers/polite/logs?stdout=1')).text, /farewell/)
+  assert.match((await daemon.call('GET', '/containers/polite/logs?stdout=1')).text, /goodbye/)
   const { Status: status, ExitCode: exitCode } = await stateOf('plain')
   assert.deepEqual([status, exitCode], ['exited', 0])
   assert.equal((await stateOf('stopped')).Status, 'exited')

@@ -7,7 +7,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Finding } from '../../../src/machine/index.ts'
+import type { Finding } from '../../../src/preflight/index.ts'
 
 const ROOT = join(import.meta.dirname, '../../..')
 const ESSAIM = join(ROOT, 'bin/essaim')

@@ -6,13 +6,13 @@ import { parentPort } from 'node:worker_threads'
 import { runBatch } from '../../../src/overlay/linux/executors.ts'
 import { blockSignals } from '../../../src/overlay/linux/libc.ts'
 import { Namespaces } from '../../../src/overlay/linux/namespaces.ts'
-import type { Batch, Step } from '../../../src/overlay/linux/steps.ts'
+import type { Batch, KernelStep } from '../../../src/overlay/linux/steps.ts'
 
 let left = Number(process.env['DIE_AFTER'] ?? Infinity)
 const last = process.env['DIE_BEFORE']
 
 /** Steps that only look leave nothing half done. */
-const LOOKING: readonly Step['do'][] = [
+const LOOKING: readonly KernelStep['do'][] = [
   'observe',
   'nft.describe',
   'firewall.open',
@@ -23,8 +23,8 @@ const LOOKING: readonly Step['do'][] = [
 ]
 
 /** Counts as they are run. */
-class MortalSteps extends Array<Step> {
-  override *[Symbol.iterator](): ArrayIterator<Step> {
+class MortalSteps extends Array<KernelStep> {
+  override *[Symbol.iterator](): ArrayIterator<KernelStep> {
     for (let index = 0; index < this.length; index += 1) {
       const step = this[index]
       if (step === undefined) return undefined

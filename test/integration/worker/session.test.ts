@@ -111,7 +111,7 @@ test('a silent node is down after its time, and ready again when it speaks', LIM
 })
 
 test(
-  'a node whose agent says farewell is not down while it restarts, whoever leads; one that does not is',
+  'a node whose agent announces a restart is not down while it restarts, whoever leads; one that does not is',
   LIMIT,
   async () => {
     await using group = await ManagerGroup.start(3, {
@@ -126,7 +126,7 @@ test(
     await using third = await TestAgent.start(group, 'w3', { managers: [3] })
     for (const { nodeId } of [first, second, third])
       await group.node(nodeId, (node) => node?.status?.state === NodeState.READY)
-    await first.worker.farewell(30_000)
+    await first.worker.announceRestart(30_000)
     await first[Symbol.asyncDispose]()
     const away = await group.node('w1', (node) => node?.status?.message === 'restarting')
     assert.deepEqual(away?.status, {
@@ -157,7 +157,7 @@ test(
     await group.addNode('w1')
     const agent = await TestAgent.start(group, 'w1')
     await group.node('w1', (node) => node?.status?.state === NodeState.READY)
-    await agent.worker.farewell(1)
+    await agent.worker.announceRestart(1)
     await agent[Symbol.asyncDispose]()
     await group.node('w1', (node) => node?.status?.state === NodeState.DOWN)
   },

@@ -9,7 +9,7 @@ import {
   type CoreMember,
   type Entry,
   type HardState,
-  type MembershipChange,
+  type ConfigurationChange,
   type Message,
   type SnapshotMeta,
 } from '../../../src/manager/raft/core/index.ts'
@@ -270,7 +270,7 @@ export class World {
   }
 }
 
-function changeOf(kind: string | undefined, raftId: number): MembershipChange {
+function changeOf(kind: string | undefined, raftId: number): ConfigurationChange {
   if (kind === 'add-learner') {
     const { nodeId, address, raftPort } = member(raftId, true)
     return { kind, member: { raftId, nodeId, address, raftPort } }

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import protobuf from 'protobufjs/minimal.js'
 import { Packet, Packet_Type } from '../../../proto/gen/buildkit_session.ts'
-import { receiveFolder, type FolderWish } from '../../../src/build/buildkit/file-sync.ts'
+import { receiveFolder, type FolderRequest } from '../../../src/build/buildkit/file-sync.ts'
 import { clientSession, type ServedStream } from './client-session.ts'
 
 const FOLDER = 2 ** 31
@@ -62,7 +62,7 @@ async function send(stream: ServedStream, entries: readonly Entry[]): Promise<vo
 
 async function receive(
   serve: (stream: ServedStream) => Promise<void>,
-  wish: Partial<FolderWish> = {},
+  requested: Partial<FolderRequest> = {},
 ): Promise<{ readonly destination: string; readonly bytes: number }> {
   const destination = mkdtempSync(join(root, 'to-'))
   await using client = await clientSession(serve)
@@ -72,7 +72,7 @@ async function receive(
       folder: 'context',
       destination,
       signal: new AbortController().signal,
-      ...wish,
+      ...requested,
     }),
   }
 }
@@ -207,8 +207,8 @@ test('the next transfer of a kept folder brings what has changed, and removes wh
 test('after an interrupted transfer, everything is sent again', async () => {
   const destination = mkdtempSync(join(root, 'cut-'))
   const entries = [{ path: 'a', content: 'one' }]
-  const wish = { destination, keep: true }
-  await receive((stream) => send(stream, entries), wish)
-  await assert.rejects(receive(async (stream) => stream.end(), wish))
-  assert.equal((await receive((stream) => send(stream, entries), wish)).bytes, 3)
+  const requested = { destination, keep: true }
+  await receive((stream) => send(stream, entries), requested)
+  await assert.rejects(receive(async (stream) => stream.end(), requested))
+  assert.equal((await receive((stream) => send(stream, entries), requested)).bytes, 3)
 })

@@ -2,15 +2,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hasCode } from '../../../src/base/errors.ts'
 import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
-import { mountWishes, type MountWish } from '../../../src/engine/mount-requests.ts'
+import { mountRequests, type MountRequest } from '../../../src/engine/mount-requests.ts'
 import { whole } from './whole-request.ts'
 
-function wishes(request: ContainerCreateRequest): readonly MountWish[] {
+function mountsOf(request: ContainerCreateRequest): readonly MountRequest[] {
   const { config, hostConfig } = whole(request)
-  return mountWishes(config, hostConfig, [])
+  return mountRequests(config, hostConfig, [])
 }
 
-const TABLE: readonly (readonly [string, ContainerCreateRequest, Partial<MountWish>])[] = [
+const TABLE: readonly (readonly [string, ContainerCreateRequest, Partial<MountRequest>])[] = [
   [
     'a folder of the host',
     { HostConfig: { Binds: ['/a:/b:ro,rslave'] } },
@@ -89,8 +89,9 @@ const TABLE: readonly (readonly [string, ContainerCreateRequest, Partial<MountWi
 
 for (const [name, request, expected] of TABLE) {
   test(name, () => {
-    const [wish] = wishes(request)
-    for (const [key, value] of Object.entries(expected)) assert.deepEqual(wish?.[key as keyof MountWish], value, key)
+    const [mount] = mountsOf(request)
+    for (const [key, value] of Object.entries(expected))
+      assert.deepEqual(mount?.[key as keyof MountRequest], value, key)
   })
 }
 
@@ -109,9 +110,9 @@ test("a mount of one's own replaces the image's volume and what is inherited", (
       anonymous: true,
     },
   ]
-  const found = mountWishes(config, hostConfig, inherited)
+  const found = mountRequests(config, hostConfig, inherited)
   assert.deepEqual(
-    found.map((wish) => [wish.destination, wish.kind, wish.anonymous ?? false]),
+    found.map((mount) => [mount.destination, mount.kind, mount.anonymous ?? false]),
     [
       ['/b', 'bind', false],
       ['/c', 'volume', false],
@@ -143,13 +144,13 @@ const REFUSED: readonly (readonly [string, ContainerCreateRequest])[] = [
 for (const [name, request] of REFUSED)
   test(`${name} is refused`, () =>
     assert.throws(
-      () => wishes(request),
+      () => mountsOf(request),
       (error) => hasCode(error, 'bad-mount') || hasCode(error, 'duplicate-mount'),
     ))
 
 test('mounts of other kinds are not there', () => {
   assert.throws(
-    () => wishes({ HostConfig: { Mounts: [{ Type: 'image', Source: 'x', Target: '/b' }] } }),
+    () => mountsOf({ HostConfig: { Mounts: [{ Type: 'image', Source: 'x', Target: '/b' }] } }),
     (error) => hasCode(error, 'mount-type'),
   )
 })

@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { decode, encode, type DecodedPacket } from 'dns-packet'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
 import { DnsServer } from '../../../src/overlay/dns/server.ts'
-import { frameOf, FrameReader } from '../../../src/overlay/dns/forwarder.ts'
+import { frameOf, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
 import {
   parseResolvConf,
@@ -317,7 +317,7 @@ describe('the wire', () => {
     const client = connect({ host: '127.0.0.1', port: tcp.port })
     try {
       client.write(frameOf(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'crowd' }] })))
-      const reader = new FrameReader()
+      const reader = new DnsFrameReader()
       let frames: readonly Buffer[] = []
       while (frames.length === 0) frames = reader.push(((await once(client, 'data')) as [Buffer])[0])
       const answer = decode(frames[0]!)
@@ -354,7 +354,7 @@ describe('the wire', () => {
   it('takes framed messages apart however they are cut', () => {
     const bytes = Buffer.concat([frameOf(Buffer.from('one')), frameOf(Buffer.from('two'))])
     for (let cut = 0; cut <= bytes.length; cut += 1) {
-      const reader = new FrameReader()
+      const reader = new DnsFrameReader()
       const frames = [...reader.push(bytes.subarray(0, cut)), ...reader.push(bytes.subarray(cut))]
       assert.deepEqual(frames.map(String), ['one', 'two'])
     }
@@ -375,7 +375,7 @@ describe('resolv.conf', () => {
     assert.deepEqual(upstreamsOf(host, none), ['127.0.0.53', '192.0.2.53'], 'but we ask it from the host')
   })
 
-  it('takes the wishes of the container instead', () => {
+  it('takes the settings of the container instead', () => {
     const asked = { nameservers: ['192.0.2.1'], search: ['.'], options: ['ndots:2'] }
     assert.equal(resolvConfOfDefaultBridge(host, asked), 'nameserver 192.0.2.1\noptions ndots:2\n')
     assert.equal(resolvConfWithResolver(host, asked), 'nameserver 127.0.0.11\noptions ndots:2\n')

@@ -9,7 +9,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { it } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/contract.ts'
-import type { Step } from '../../../src/overlay/linux/steps.ts'
+import type { KernelStep } from '../../../src/overlay/linux/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -292,7 +292,7 @@ function network(
   return definition
 }
 
-function stepText(step: Step): string {
+function stepText(step: KernelStep): string {
   const { do: kind, ...rest } = step
   const flat = (value: unknown): string =>
     typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -6,7 +6,7 @@ import { seededRandom } from '../../../src/base/random.ts'
 import { ManagerPicker } from '../../../src/worker/agent/managers.ts'
 import { StatusReporter } from '../../../src/worker/agent/reporter.ts'
 import { DependencyStore } from '../../../src/worker/dependencies/index.ts'
-import { NetworkDriver } from '../../../src/worker/network/network-driver.ts'
+import { NetworkSync } from '../../../src/worker/network/network-sync.ts'
 import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 import { FakePlane } from '../../kit/fake-plane.ts'
@@ -142,7 +142,7 @@ test('a sequence is programmed with the last state that the kernel had to take f
   const plane = new FakePlane()
   plane.immediate = false
   const seen: number[] = []
-  const driver = new NetworkDriver(plane, new ManualClock(), 100, (sequence) => void seen.push(sequence))
+  const driver = new NetworkSync(plane, new ManualClock(), 100, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '192.0.2.1' }
   const items = new AssignmentSet().items
   driver.apply(items, facts, 1, true)
@@ -166,7 +166,7 @@ test('sequences of an earlier session are not reported to the next', () => {
   const plane = new FakePlane()
   plane.immediate = false
   const seen: number[] = []
-  const driver = new NetworkDriver(plane, new ManualClock(), 0, (sequence) => void seen.push(sequence))
+  const driver = new NetworkSync(plane, new ManualClock(), 0, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }
   const items = new AssignmentSet().items
   driver.apply(items, facts, 50, true)

@@ -9,7 +9,7 @@ import type { Network, Node, Service, Task } from '../../../../proto/gen/objects
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
 import { isDown, meshPorts, networksOfService, peerOf, samePeer } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
-import { NodeFeed, type FeedSurroundings } from './node-feed.ts'
+import { NodeFeed, type FeedContext } from './node-feed.ts'
 
 export interface BoardStore {
   view<T>(read: (view: ReadView) => T): T
@@ -30,12 +30,12 @@ export class AssignmentBoard {
   readonly #dirty = new Set<NodeFeed>()
   readonly #dirtyChannels = new Set<NetworkChannel>()
   readonly #onDirty: () => void
-  readonly #issueTicket: FeedSurroundings['issueTicket']
+  readonly #issueTicket: FeedContext['issueTicket']
   #ingressId: string | undefined
   #ingressWanted = false
 
   /** `onDirty` is called at least once when changes wait for `flush`. */
-  constructor(store: BoardStore, onDirty: () => void, issueTicket: FeedSurroundings['issueTicket']) {
+  constructor(store: BoardStore, onDirty: () => void, issueTicket: FeedContext['issueTicket']) {
     this.#store = store
     this.#onDirty = onDirty
     this.#issueTicket = issueTicket
@@ -57,7 +57,7 @@ export class AssignmentBoard {
    */
   open(nodeId: string): NodeFeed {
     this.#feeds.get(nodeId)?.close()
-    const feed = new NodeFeed(nodeId, this.#surroundings())
+    const feed = new NodeFeed(nodeId, this.#context())
     this.#feeds.set(nodeId, feed)
     for (const managerId of this.#managers) feed.acquirePeer(managerId)
     this.#store.view((view) => {
@@ -73,7 +73,7 @@ export class AssignmentBoard {
     if (this.#feeds.get(feed.nodeId) === feed) this.#feeds.delete(feed.nodeId)
   }
 
-  #surroundings(): FeedSurroundings {
+  #context(): FeedContext {
     return {
       view: (read) => this.#store.view(read),
       openChannel: (networkId) => this.#openChannel(networkId),

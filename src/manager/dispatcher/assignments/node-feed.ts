@@ -30,7 +30,7 @@ import {
 import type { NetworkChannel } from './network-channel.ts'
 
 /** The functions of the board that a feed uses. */
-export interface FeedSurroundings {
+export interface FeedContext {
   view<T>(read: (view: ReadView) => T): T
   /** Returns undefined if the network is not in the store. */
   openChannel(networkId: string): NetworkChannel | undefined
@@ -45,22 +45,22 @@ export interface FeedSurroundings {
 export class NodeFeed {
   readonly nodeId: string
   readonly pending = new Map<string, AssignmentChange>()
-  readonly #surroundings: FeedSurroundings
+  readonly #context: FeedContext
   readonly #tasks = new Map<string, { readonly task: Task; readonly uses: TaskUses }>()
   readonly #counts = new Map<string, number>()
   readonly #channels = new Map<string, NetworkChannel>()
   readonly #peers = new Map<string, number>()
   #allPeers = false
 
-  constructor(nodeId: string, surroundings: FeedSurroundings) {
+  constructor(nodeId: string, context: FeedContext) {
     this.nodeId = nodeId
-    this.#surroundings = surroundings
+    this.#context = context
     this.acquirePeer(nodeId)
   }
 
   put(key: string, change: AssignmentChange): void {
     this.pending.set(key, change)
-    this.#surroundings.markDirty(this)
+    this.#context.markDirty(this)
   }
 
   /** Sets a task, or removes it if it is undefined or on another node. */
@@ -125,17 +125,17 @@ export class NodeFeed {
   }
 
   #sendSecret(id: string): void {
-    const secret = this.#surroundings.view((view) => view.get('secret', id))
+    const secret = this.#context.view((view) => view.get('secret', id))
     if (secret !== undefined) this.put(secretKey(id), upsert({ $case: 'secret', value: secret }))
   }
 
   #sendTicket(digest: string): void {
-    const ticket = this.#surroundings.issueTicket(this.nodeId, digest)
+    const ticket = this.#context.issueTicket(this.nodeId, digest)
     this.put(imageKey(digest), upsert({ $case: 'image', value: { digest, ticket } }))
   }
 
   #sendConfig(id: string): void {
-    const config = this.#surroundings.view((view) => view.get('config', id))
+    const config = this.#context.view((view) => view.get('config', id))
     if (config !== undefined) this.put(configKey(id), upsert({ $case: 'config', value: config }))
   }
 
@@ -152,7 +152,7 @@ export class NodeFeed {
   }
 
   #subscribe(networkId: string): void {
-    const channel = this.#surroundings.openChannel(networkId)
+    const channel = this.#context.openChannel(networkId)
     if (channel === undefined) return
     this.#channels.set(networkId, channel)
     for (const [key, change] of channel.items(this.nodeId)) this.put(key, change)
@@ -171,7 +171,7 @@ export class NodeFeed {
     this.put(networkRemovalKey(networkId), removedNetwork(networkId))
     if (channel.ingress) this.#releaseAllPeers()
     else for (const nodeId of channel.nodes.keys()) this.releasePeer(nodeId)
-    this.#surroundings.closeChannel(channel)
+    this.#context.closeChannel(channel)
   }
 
   /**
@@ -193,17 +193,17 @@ export class NodeFeed {
 
   #acquireAllPeers(): void {
     this.#allPeers = true
-    for (const nodeId of this.#surroundings.peerIds()) if (!this.#peers.has(nodeId)) this.#sendPeer(nodeId)
+    for (const nodeId of this.#context.peerIds()) if (!this.#peers.has(nodeId)) this.#sendPeer(nodeId)
   }
 
   #releaseAllPeers(): void {
     this.#allPeers = false
-    for (const nodeId of this.#surroundings.peerIds())
+    for (const nodeId of this.#context.peerIds())
       if (!this.#peers.has(nodeId)) this.put(peerKey(nodeId), removedPeer(nodeId))
   }
 
   #sendPeer(nodeId: string): void {
-    const peer = this.#surroundings.peer(nodeId)
+    const peer = this.#context.peer(nodeId)
     if (peer !== undefined) this.put(peerKey(nodeId), upsert({ $case: 'peer', value: peer }))
   }
 
@@ -216,7 +216,7 @@ export class NodeFeed {
   close(): void {
     for (const channel of this.#channels.values()) {
       channel.subscribers.delete(this)
-      this.#surroundings.closeChannel(channel)
+      this.#context.closeChannel(channel)
     }
     this.#channels.clear()
     this.pending.clear()

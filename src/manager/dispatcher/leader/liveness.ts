@@ -11,7 +11,7 @@ export interface LivenessTimings extends Omit<HeartbeatTimings, 'heartbeatMs'> {
   readonly tickMs: number
 }
 
-export interface Verdicts {
+export interface LivenessVerdicts {
   readonly unknown: readonly string[]
   readonly down: readonly string[]
 }
@@ -147,7 +147,7 @@ export class Liveness {
   }
 
   /** Returns the nodes that have become unknown or down. Nodes that are down are no longer tracked. */
-  verdicts(): Verdicts {
+  verdicts(): LivenessVerdicts {
     const { downAfterMs, massDownAfterMs, unknownAfterMs } = this.#timings
     const silent: [string, Tracked, number][] = []
     const silentFromMs = Math.min(unknownAfterMs, downAfterMs / 2)

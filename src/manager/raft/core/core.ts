@@ -6,7 +6,14 @@
  */
 import { CatchUp } from './catch-up.ts'
 import { RaftLog } from './log.ts'
-import { applyChange, decodeChange, encodeChange, memberOf, votersOf, type MembershipChange } from './membership.ts'
+import {
+  applyChange,
+  decodeChange,
+  encodeChange,
+  memberOf,
+  votersOf,
+  type ConfigurationChange,
+} from './configuration.ts'
 import { Progress } from './progress.ts'
 import { committedIndex, majorityOf, voteResult, type Vote } from './quorum.ts'
 import { ReadRounds } from './read-rounds.ts'
@@ -161,7 +168,7 @@ export class RaftCore {
     return { index: first, term: this.term }
   }
 
-  proposeChange(change: MembershipChange): Proposed | ProposalRefusal {
+  proposeChange(change: ConfigurationChange): Proposed | ProposalRefusal {
     const refusal = this.#refusal()
     if (refusal !== undefined) return refusal
     if (this.log.applied < this.pendingChangeIndex || !this.hasCommittedInTerm()) return 'change-pending'

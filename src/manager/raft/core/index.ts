@@ -56,6 +56,13 @@
  * message only when the snapshot's bytes are on the receiver's disk.
  */
 export { RaftCore, type Proposed } from './core.ts'
-export { applyChange, decodeChange, encodeChange, memberOf, votersOf, type MembershipChange } from './membership.ts'
+export {
+  applyChange,
+  decodeChange,
+  encodeChange,
+  memberOf,
+  votersOf,
+  type ConfigurationChange,
+} from './configuration.ts'
 export { implausible } from './plausible.ts'
 export * from './types.ts'

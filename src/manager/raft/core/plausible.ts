@@ -6,7 +6,7 @@
  * conditions). A manager with a valid certificate can depose leaders, become leader itself and replace uncommitted
  * entries. But it must not crash another manager, nor make it lose or miscount stored entries.
  */
-import { decodeChange } from './membership.ts'
+import { decodeChange } from './configuration.ts'
 import type { Entry, Message, SnapshotMeta } from './types.ts'
 import type { RaftCore } from './core.ts'
 

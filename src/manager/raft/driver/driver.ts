@@ -6,7 +6,7 @@ import { RaftCore, type Configuration, type Entry, type Message, type Proposed, 
 import { openRaftLog, type LogStore } from '../log/index.ts'
 import { Application } from './application.ts'
 import { diskFull, notLeader, overloaded, proposalDropped, refuseImplausible, stopped, tooLarge } from './errors.ts'
-import { Membership } from './membership.ts'
+import { MemberChanges } from './member-changes.ts'
 import {
   ALONE_TICK_MS,
   COMMIT_NEWS_MS,
@@ -34,7 +34,7 @@ export class RaftDriver implements RaftNode {
   readonly waits: Waits
   readonly #proposals: Proposals
   readonly #reads: Reads
-  readonly #membership: Membership
+  readonly #membership: MemberChanges
   readonly #application: Application
   readonly #peers: Peers
   #snapshots: Snapshots | undefined
@@ -62,7 +62,7 @@ export class RaftDriver implements RaftNode {
     this.#proposals = new Proposals(components.clock)
     const firstContext = components.random.below(2 ** 31) * 2 ** 20
     this.#reads = new Reads(components.clock, 2 * this.settings.timings.heartbeatMs, firstContext)
-    this.#membership = new Membership(this)
+    this.#membership = new MemberChanges(this)
     this.#application = new Application(this)
     this.#peers = new Peers(this)
   }

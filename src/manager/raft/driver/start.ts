@@ -1,7 +1,7 @@
 /** Plans the initial state of a node for each start mode. */
 import { conflict, failedPrecondition } from '../../../base/errors.ts'
 import type { Member, RaftStart } from '../contract.ts'
-import { encodeChange, type Entry, type InitialState, type MembershipChange } from '../core/index.ts'
+import { encodeChange, type Entry, type InitialState, type ConfigurationChange } from '../core/index.ts'
 
 export interface StartState {
   readonly initial: InitialState
@@ -49,7 +49,7 @@ function memberFields({ raftId, nodeId, address, raftPort }: Member): Member {
   return { raftId, nodeId, address, raftPort }
 }
 
-function withCommitted(found: InitialState, changes: readonly MembershipChange[]): StartState {
+function withCommitted(found: InitialState, changes: readonly ConfigurationChange[]): StartState {
   const term = found.hardState.term + 1
   const last = found.entries.at(-1)?.index ?? found.snapshot.index
   const added = changes.map((change, at): Entry => ({

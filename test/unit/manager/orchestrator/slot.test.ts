@@ -10,7 +10,7 @@ import {
   type Task,
 } from '../../../../proto/gen/objects.ts'
 import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot.ts'
-import type { Step } from '../../../../src/manager/orchestrator/steps.ts'
+import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
 import { node, NOW_MS, task } from './builders.ts'
 
 const { NEW, PENDING, READY, RUNNING, COMPLETE, SHUTDOWN, FAILED, REMOVE } = TaskState
@@ -304,7 +304,7 @@ const cases: readonly Case[] = [
 const stateName = (state: number): string =>
   Object.entries(TaskState).find(([, value]) => value === state)?.[0] ?? String(state)
 
-function told(step: Step): string {
+function told(step: StoreStep): string {
   if (step.type === 'desire') return `${step.taskId} → ${stateName(step.state)}`
   if (step.type === 'drain') return `${step.taskId} drains to ${stateName(step.to)}`
   if (step.type !== 'create') return step.type

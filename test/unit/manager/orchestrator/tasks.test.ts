@@ -9,12 +9,12 @@ import { decideDrain } from '../../../../src/manager/orchestrator/drain.ts'
 import { eligibility } from '../../../../src/manager/orchestrator/eligibility.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
 import { decideHistory, decideTask, historyLimit } from '../../../../src/manager/orchestrator/reaper.ts'
-import type { Step } from '../../../../src/manager/orchestrator/steps.ts'
+import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
 import { node, NOW_MS, service, task } from './builders.ts'
 
 const { NEW, ASSIGNED, RUNNING, SHUTDOWN, FAILED, REMOVE } = TaskState
 
-const say = (steps: readonly Step[]): string =>
+const say = (steps: readonly StoreStep[]): string =>
   steps
     .map((step) => (step.type === 'create' || step.type === 'service' ? step.type : `${step.type} ${step.taskId}`))
     .join(', ')

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
 import { nodeAttribute, nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
-import { strategyNamed, type NodeFacts } from '../../../../src/manager/scheduler/strategies.ts'
+import { strategyNamed, type NodeLoad } from '../../../../src/manager/scheduler/strategies.ts'
 import { makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
 
 class Model {
@@ -42,7 +42,7 @@ class Model {
     return [...this.placed.values()].filter((task) => task.serviceId === serviceId && task.nodeId === node.id).length
   }
 
-  #facts(node: Node): NodeFacts {
+  #facts(node: Node): NodeLoad {
     const here = [...this.placed.values()].filter((task) => task.nodeId === node.id)
     const sum = (amount: (task: Task) => number): number => here.reduce((total, task) => total + amount(task), 0)
     const total = node.description?.resources

@@ -4,8 +4,8 @@ import { planResources } from '../../../../src/runtime/spec/index.ts'
 import { MACHINE } from './spec-input.ts'
 
 const disk = () => ({ type: 'b' as const, major: 8, minor: 16 })
-const plan = (wish: Parameters<typeof planResources>[0], features = MACHINE.cgroups) =>
-  planResources(wish, [], features, disk)
+const plan = (requested: Parameters<typeof planResources>[0], features = MACHINE.cgroups) =>
+  planResources(requested, [], features, disk)
 
 const EFFECTS: readonly (readonly [string, Parameters<typeof planResources>[0], object])[] = [
   ['memory allows as much swap again', { Memory: 100 }, { memory: { limit: 100, swap: 200 } }],
@@ -54,9 +54,9 @@ const EFFECTS: readonly (readonly [string, Parameters<typeof planResources>[0], 
   ],
 ]
 
-for (const [name, wish, expected] of EFFECTS) {
+for (const [name, requested, expected] of EFFECTS) {
   test(name, () => {
-    const { resources, warnings } = plan(wish)
+    const { resources, warnings } = plan(requested)
     assert.deepEqual(resources, { devices: [], ...expected })
     assert.deepEqual(warnings, [])
   })

@@ -1,8 +1,8 @@
 /** A plain container and a plain machine, for the tables of this folder. */
-import type { MachineFacts, SpecInput } from '../../../../src/runtime/spec/index.ts'
+import type { KernelFeatures, SpecInput } from '../../../../src/runtime/spec/index.ts'
 import { ALL_CAPABILITIES } from '../../../../src/runtime/spec/index.ts'
 
-export const MACHINE: MachineFacts = {
+export const MACHINE: KernelFeatures = {
   cgroups: {
     version: 1,
     controllers: new Set(['memory', 'cpu', 'cpuset', 'pids', 'blkio', 'devices']),

@@ -25,12 +25,12 @@ test('a limit that the daemon may not raise is lowered, and said', () => {
 })
 
 test('an unknown name and a soft limit above the hard one are refused', () => {
-  for (const wish of [
+  for (const requested of [
     { Name: 'nothing', Soft: 1, Hard: 1 },
     { Name: 'core', Soft: 2, Hard: 1 },
   ])
     assert.throws(
-      () => planUlimits([wish], [], undefined),
+      () => planUlimits([requested], [], undefined),
       (error) => hasCode(error, 'bad-ulimit'),
     )
 })

@@ -7,7 +7,7 @@ import { arch, availableParallelism, hostname, release, totalmem, version as ker
 import type { Logger } from '../base/logger.ts'
 import { loadAppArmorProfile } from '../runtime/container/index.ts'
 
-export interface Machine {
+export interface HostInfo {
   readonly hostname: string
   /** Architecture as `uname -m` prints it. */
   readonly architecture: string
@@ -40,7 +40,7 @@ const ARCHITECTURES: Readonly<Record<string, readonly [uname: string, go: string
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
 
-export function readMachine(logger: Logger): Machine {
+export function readHostInfo(logger: Logger): HostInfo {
   const [architecture, goArchitecture] = ARCHITECTURES[arch()] ?? [arch(), arch()]
   const unified = existsSync(`${CGROUP_ROOT}/cgroup.controllers`)
   const osRelease = keyValues(readOr('/etc/os-release', ''))

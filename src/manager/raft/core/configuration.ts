@@ -8,7 +8,7 @@
  */
 import type { Configuration, CoreMember } from './types.ts'
 
-export type MembershipChange =
+export type ConfigurationChange =
   | { readonly kind: 'add-learner'; readonly member: Omit<CoreMember, 'learner'> }
   | { readonly kind: 'promote'; readonly raftId: number }
   | { readonly kind: 'remove'; readonly raftId: number }
@@ -17,7 +17,7 @@ export type MembershipChange =
   | { readonly kind: 'only'; readonly raftId: number }
 
 /** Returns the configuration after `change`. A change for a member that no longer exists has no effect. */
-export function applyChange(configuration: Configuration, change: MembershipChange): Configuration {
+export function applyChange(configuration: Configuration, change: ConfigurationChange): Configuration {
   switch (change.kind) {
     case 'add-learner':
       if (configuration.some((member) => member.raftId === change.member.raftId)) return configuration
@@ -53,7 +53,7 @@ function sorted(members: CoreMember[]): Configuration {
  * Encodes a change as JSON, because changes are rare and a later version can add fields. `version` allows unknown
  * formats to be refused.
  */
-export function encodeChange(change: MembershipChange): Uint8Array {
+export function encodeChange(change: ConfigurationChange): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ version: 1, ...change }))
 }
 
@@ -62,8 +62,8 @@ export function encodeChange(change: MembershipChange): Uint8Array {
  *
  * @throws if this build does not know the version or kind; skipping the change would make the managers' states differ
  */
-export function decodeChange(data: Uint8Array): MembershipChange {
-  const parsed = JSON.parse(new TextDecoder().decode(data)) as MembershipChange & { readonly version: number }
+export function decodeChange(data: Uint8Array): ConfigurationChange {
+  const parsed = JSON.parse(new TextDecoder().decode(data)) as ConfigurationChange & { readonly version: number }
   const known = ['add-learner', 'promote', 'remove', 'update', 'only']
   if (parsed.version !== 1 || !known.includes(parsed.kind)) {
     throw new Error(`membership change of an unknown form: version ${String(parsed.version)}, kind ${parsed.kind}`)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TaskState } from '../../../proto/gen/objects.ts'
-import { afterExit, afterFailure, interrupts, nextStep } from '../../../src/worker/tasks/machine.ts'
+import { afterExit, afterFailure, interrupts, nextStep } from '../../../src/worker/tasks/transitions.ts'
 
 const S = TaskState
 
@@ -75,7 +75,7 @@ test('the observed state only grows, whatever is desired', () => {
   }
 })
 
-test('only a wish to end cuts an operation short', () => {
+test('only a requested to end cuts an operation short', () => {
   assert.equal(interrupts('prepare', S.READY), false)
   assert.equal(interrupts('wait', S.RUNNING), false)
   assert.equal(interrupts('start', S.SHUTDOWN), true)

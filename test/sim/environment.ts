@@ -1,7 +1,7 @@
 /** What lies between and under the members: links that are cut, slow or lossy, and slow disks. */
 import type { Random } from '../../src/base/random.ts'
 
-export class Surroundings {
+export class Environment {
   /** Pairs `from>to` that let nothing through. */
   readonly cut = new Set<string>()
   /** Milliseconds more, by `from>to`. */

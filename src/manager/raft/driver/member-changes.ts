@@ -4,7 +4,7 @@ import type { Member } from '../contract.ts'
 import {
   memberOf,
   votersOf,
-  type MembershipChange,
+  type ConfigurationChange,
   type Proposed,
   type ProposalRefusal,
   type RaftCore,
@@ -22,7 +22,7 @@ import {
 import { CATCH_UP_TIMEOUT_MS, CAUGHT_UP_ENTRIES, MEMBERSHIP_TIMEOUT_MS } from './options.ts'
 import type { Waits } from './waits.ts'
 
-export interface MembershipHost {
+export interface MemberChangesHost {
   readonly core: RaftCore
   readonly waits: Waits
   readonly electionMs: number
@@ -32,10 +32,10 @@ export interface MembershipHost {
   whenApplied(at: Proposed, signal: AbortSignal | undefined): Promise<void>
 }
 
-export class Membership {
-  readonly #host: MembershipHost
+export class MemberChanges {
+  readonly #host: MemberChangesHost
 
-  constructor(host: MembershipHost) {
+  constructor(host: MemberChangesHost) {
     this.#host = host
   }
 
@@ -100,7 +100,7 @@ export class Membership {
     if (!(await waits.until(isOver, 2 * electionMs, signal))) throw noQuorum('the leadership was not handed over')
   }
 
-  async #change(change: MembershipChange, signal: AbortSignal | undefined): Promise<void> {
+  async #change(change: ConfigurationChange, signal: AbortSignal | undefined): Promise<void> {
     const { core, waits } = this.#host
     let proposed: Proposed | ProposalRefusal = 'change-pending'
     const wasProposed = (): boolean => {

@@ -6,7 +6,7 @@
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 
-export type Step =
+export type TaskStep =
   /** Nothing to do until the desired state changes. */
   | { readonly kind: 'idle' }
   /** Only report this state. */
@@ -28,9 +28,9 @@ export interface Exit {
   readonly error: string
 }
 
-const IDLE: Step = { kind: 'idle' }
+const IDLE: TaskStep = { kind: 'idle' }
 
-export function nextStep(observed: TaskState, desired: TaskState): Step {
+export function nextStep(observed: TaskState, desired: TaskState): TaskStep {
   if (observed >= TaskState.COMPLETE) return IDLE
   if (desired >= TaskState.SHUTDOWN) return { kind: 'shutdown' }
   if (observed === TaskState.RUNNING) return { kind: 'wait' }
@@ -73,6 +73,6 @@ export function afterFailure(observed: TaskState, desired: TaskState, error: str
 }
 
 /** Returns whether the desired state makes the current step pointless, so that it must be aborted. */
-export function interrupts(step: Step['kind'], desired: TaskState): boolean {
+export function interrupts(step: TaskStep['kind'], desired: TaskState): boolean {
   return desired >= TaskState.SHUTDOWN && (step === 'prepare' || step === 'start' || step === 'wait')
 }

@@ -17,7 +17,7 @@ interface Outstanding {
   sequence: number
 }
 
-export class NetworkDriver {
+export class NetworkSync {
   readonly #plane: ClusterPlane
   readonly #onProgrammed: (sequence: number) => void
   readonly #watch: PeerWatch

@@ -1,7 +1,7 @@
 /** Reads once what this machine and this daemon can provide to containers. */
 import { readFileSync } from 'node:fs'
 import { cpus, release } from 'node:os'
-import { capabilitiesOfMask, type MachineFacts } from '../runtime/spec/index.ts'
+import { capabilitiesOfMask, type KernelFeatures } from '../runtime/spec/index.ts'
 import type { Cgroups } from '../runtime/container/index.ts'
 
 const GO_ARCHITECTURES: Readonly<Record<string, string>> = {
@@ -15,7 +15,7 @@ const GO_ARCHITECTURES: Readonly<Record<string, string>> = {
 }
 
 /** @param apparmor whether AppArmor's default profile is loaded */
-export function readMachine(cgroups: Cgroups, apparmor: boolean): MachineFacts {
+export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelFeatures {
   const status = readFileSync('/proc/self/status', 'utf8')
   const capabilities = capabilitiesOfMask(/CapBnd:\s*([0-9a-f]+)/.exec(status)?.[1] ?? '0')
   const resources = capabilities.includes('CAP_SYS_RESOURCE')
