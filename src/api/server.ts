@@ -6,15 +6,15 @@
  * it.
  */
 import { ServerResponse, type IncomingMessage, type Server, type ServerOptions } from 'node:http'
-import type { Duplex } from 'node:stream'
 import { Socket } from 'node:net'
-import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable } from '../base/errors.ts'
+import type { Duplex } from 'node:stream'
 import { systemClock, type Clock } from '../base/clock.ts'
+import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, notImplemented } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { ConnectionBound } from './connections.ts'
 import { Exchange } from './exchange.ts'
-import { unservedRoutes } from './unserved.ts'
-import type { Query, Route } from './route.ts'
+import { KNOWN_ROUTES } from './known-routes.ts'
+import type { Query, Route, Method } from './route.ts'
 import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type Router } from './router.ts'
 import { replyOfError } from './status.ts'
 import { requestClass } from './takeover.ts'
@@ -221,4 +221,18 @@ async function handle(
     else logger.debug(facts, 'request refused')
     exchange.fail(error)
   }
+}
+
+// Routes of the Engine API that are not implemented. They return 501 with their name.
+
+export function unservedRoutes(served: readonly Route[]): readonly Route[] {
+  const has = new Set(served.map((route) => `${route.method} ${route.path}`))
+  return KNOWN_ROUTES.filter((route) => !has.has(route)).map((route) => {
+    const [method, path] = route.split(' ') as [Method, string]
+    return {
+      method,
+      path,
+      handle: () => Promise.reject(notImplemented('route-not-served', `${route} is not served by this engine yet`)),
+    }
+  })
 }

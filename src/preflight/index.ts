@@ -6,9 +6,8 @@
  * findings. The quick start and the installer refuse a machine that is unfit.
  */
 import type { Check, Finding, Machine } from './contract.ts'
-import { CONTROL_GROUPS } from './control-groups.ts'
+import { CONTROL_GROUPS, KERNEL } from './kernel.ts'
 import { FIREWALL } from './firewall.ts'
-import { KERNEL } from './kernel.ts'
 import { LIMITS } from './limits.ts'
 import { PORTS } from './ports.ts'
 import { PROGRAMS } from './programs.ts'

@@ -11,9 +11,9 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { EssaimError, hasCode, notFound, unavailable } from '../../base/errors.ts'
+import type { ContainerSummary } from '../../engine-api/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { Route, RouteContext } from '../route.ts'
-import { TASK_LABEL, findOwnTask, isRunning } from './own-tasks.ts'
 import { sendStream } from './streamed-answer.ts'
 
 /** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
@@ -271,4 +271,42 @@ export function servedToManagers(
         await route.handle(ctx)
       },
     }))
+}
+
+// Finds containers of this node's tasks by the names that the cluster uses for them.
+
+const TASK_LABEL = 'com.docker.swarm.task.id'
+
+const ALL_TASKS = { all: true, size: false, filters: new Map([['label', [TASK_LABEL]]]) }
+
+/**
+ * Finds the container of a task on this node by the task's id, its slot (`web.1`) or the name of its service. If there
+ * are several, prefers a running one, then the lowest slot, then the newest. Returns undefined when there is none.
+ */
+async function findOwnTask(
+  engine: Pick<ContainerEngine, 'list'>,
+  reference: string,
+): Promise<ContainerSummary | undefined> {
+  const containers = (await engine.list(ALL_TASKS)).filter(({ Labels }) => {
+    const name = Labels['com.docker.swarm.task.name'] ?? ''
+    const slot = name.slice(0, name.lastIndexOf('.'))
+    return [Labels[TASK_LABEL], slot, Labels['com.docker.swarm.service.name']].includes(reference)
+  })
+  const [best] = containers.sort(
+    (left, right) =>
+      Number(isRunning(right)) - Number(isRunning(left)) ||
+      slotOf(left) - slotOf(right) ||
+      right.Created - left.Created,
+  )
+  return best
+}
+
+function isRunning({ State }: ContainerSummary): boolean {
+  return State === 'running'
+}
+
+/** Returns a task's slot. Tasks of global services have a node id instead, and count as slot 0. */
+function slotOf({ Labels }: ContainerSummary): number {
+  const [, slot = ''] = /\.(\d+)\.[^.]*$/.exec(Labels['com.docker.swarm.task.name'] ?? '') ?? []
+  return Number(slot)
 }

@@ -1,14 +1,15 @@
 /** The routes `/services`: list, create, inspect, update, remove, logs. */
-import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import type { ServiceCreateResponse, ServiceUpdateResponse } from '../../engine-api/swarm.ts'
+import { planLog } from '../../runtime/log/index.ts'
+import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { withDefaults } from '../convert/defaults.ts'
-import { checkWhatNodesRefuse } from '../convert/node-refusals.ts'
 import { serviceSpecFromJson, serviceToJson } from '../convert/services.ts'
 import { checkFilterKeys, follows, type Route, type RouteContext } from '../route.ts'
-import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
+import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 
 export interface ResolvedImage {
   /** For example `name:tag@sha256:…`. */
@@ -176,4 +177,18 @@ async function naming<T>(deps: ServiceRouteDeps, act: () => Promise<T>): Promise
       { cause: error },
     )
   }
+}
+
+// Checks a service for settings that every node would refuse, so that the service is refused when it is created.
+
+/**
+ * Only checks settings that are the same on all nodes. Another machine may have features that this one lacks.
+ * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
+ */
+function checkWhatNodesRefuse(task: TaskSpec): void {
+  // Without a name, each node uses its own default driver.
+  if (task.logDriver !== undefined && task.logDriver.name !== '') planLog(task.logDriver.name, task.logDriver.options)
+  if (task.runtime?.$case !== 'container') return
+  const { capabilityAdd, capabilityDrop } = task.runtime.value
+  planCapabilities({ privileged: false, add: capabilityAdd, drop: capabilityDrop }, ALL_CAPABILITIES)
 }

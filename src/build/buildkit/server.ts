@@ -6,8 +6,8 @@
  * Dockerfile (`frontend.Solve`) and returns that result (`Return`). The build starts only then. Files, secrets and
  * credentials come from the client's session, which is a separate connection.
  */
-import { Server, ServerCredentials, type ConnectionInjector, type Metadata } from '@grpc/grpc-js'
 import type { Duplex } from 'node:stream'
+import { Server, ServerCredentials, type ConnectionInjector, type Metadata } from '@grpc/grpc-js'
 import {
   ControlService,
   StatusResponse,
@@ -21,13 +21,21 @@ import {
   type FrontendSolveResponse,
   type ReturnRequest,
 } from '../../../proto/gen/buildkit_frontend.ts'
-import { canceled, EssaimError, failedPrecondition, messageOf, notImplemented } from '../../base/errors.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import {
+  canceled,
+  EssaimError,
+  failedPrecondition,
+  messageOf,
+  notImplemented,
+  hasCode,
+  unavailable,
+} from '../../base/errors.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
 import { ClientFiles, contextOf, credentialsOf, secretOf } from './client-files.ts'
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
-import { closeWhenSilent } from './health.ts'
 import { Registry } from './registry.ts'
 import { askedBuild, cacheSources, exportOf, type AskedBuild, type Attributes } from './request.ts'
 import { Session } from './session.ts'
@@ -272,4 +280,36 @@ function frontendOptions(frontend: string, options: Attributes, inputs: Readonly
       `the input ${input} is the result of another build, which is not supported`,
     )
   return others
+}
+
+// Closes sessions whose client no longer answers. Docker clients older than buildx leave the connection open after a
+// build, and expect the engine to notice.
+
+const PERIOD_MS = 2_000
+/** Time limit for an answer. A client may be busy with files for some time. */
+const PATIENCE_MS = 60_000
+
+/** Checks the client's health every 2 seconds. Closes the session when a check fails. */
+async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
+  try {
+    for (;;) {
+      await sleep(clock, PERIOD_MS, session.signal)
+      await answer(session, clock)
+    }
+  } catch {
+    session.close()
+  }
+}
+
+async function answer(session: Session, clock: Clock): Promise<void> {
+  const late = new AbortController()
+  const timer = clock.after(PATIENCE_MS, () => late.abort(unavailable('session-silent', 'the client answers no more')))
+  try {
+    await session.ask('/grpc.health.v1.Health/Check', new Uint8Array(), late.signal)
+  } catch (error) {
+    // A refusal is also an answer: the client is alive.
+    if (!hasCode(error, 'session-refused')) throw error
+  } finally {
+    timer.clear()
+  }
 }

@@ -9,21 +9,59 @@
  *
  * `launchManager` ensures that a folder has at most one manager process.
  */
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
+import { LocalManagerService } from '../../../proto/gen/local.ts'
 import { systemClock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { systemRandom } from '../../base/ids.ts'
 import { createLogger, type Logger } from '../../base/logger.ts'
 import { identify } from '../../base/process-identity.ts'
 import { createRaftNode } from '../../manager/raft/node.ts'
-import { LocalServer } from '../../manager/rpc/index.ts'
+import { mount, LocalServer, type MountedService } from '../../manager/rpc/index.ts'
 import { readManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
 import { ManagerHost } from './host.ts'
 import { managerProgramDigest } from './launch.ts'
-import { localManagerService } from './local-calls.ts'
 import { StateBoard } from './state.ts'
+
+// Answers the calls of essaimd to the manager process on the same machine.
+
+interface LocalManagerComponents {
+  readonly host: ManagerHost
+  readonly board: StateBoard
+  /** Ends the process after the answer has been sent. */
+  exit(options: { readonly transferLeadership: boolean }): void
+}
+
+function localManagerService({ host, board, exit }: LocalManagerComponents): MountedService {
+  return mount(LocalManagerService, {
+    getState: async () => board.state,
+    watch: (_request, sink, call) => board.follow(sink, call.signal),
+    unlock: async ({ unlockKey }) => {
+      await host.unlock(unlockKey)
+      return {}
+    },
+    getMetrics: async () => host.metrics(),
+    getUnlockKey: async () => ({ unlockKey: host.unlockKey() }),
+    getIdentity: async () => host.identity(),
+    renewCertificate: async () => {
+      host.renewCertificate()
+      return {}
+    },
+    stop: async ({ transferLeadership }) => {
+      exit({ transferLeadership })
+      return {}
+    },
+    snapshot: async ({ key }, sink, call) => {
+      for await (const data of host.snapshot(key, call.signal)) await sink.write({ data })
+    },
+    leave: async () => {
+      await host.leave()
+      return {}
+    },
+  })
+}
 
 const EXIT_FATAL = 1
 

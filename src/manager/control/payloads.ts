@@ -11,8 +11,8 @@ import type {
   UpdateConfigRequest,
   UpdateSecretRequest,
 } from '../../../proto/gen/control.ts'
-import type { Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import type { ConfigSpec, Driver, SecretSpec, Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
+import { notImplemented, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -21,7 +21,45 @@ import type { ControlParts } from './parts.ts'
 import { redactSecret } from './redact.ts'
 import { find } from './references.ts'
 import { badField, nameTaken } from './refusals.ts'
-import { validateConfigSpec, validateSecretSpec } from './validate/payload.ts'
+import { validatePayloadAnnotations } from './validate/annotations.ts'
+
+// Validates specs of secrets and configs.
+
+/** The data must be smaller than this: 500 and 1000 KiB, as in swarm. */
+const SECRET_LIMIT_BYTES = 500 * 1024
+const CONFIG_LIMIT_BYTES = 1000 * 1024
+
+function validateSecretSpec(spec: SecretSpec | undefined): asserts spec is SecretSpec {
+  if (spec === undefined) throw badField('', 'invalid argument')
+  validatePayloadAnnotations(spec.annotations)
+  if (spec.driver !== undefined) {
+    if (spec.driver.name === '') throw badField('Driver.Name', 'secret driver must have a name')
+    throw notImplemented(
+      'secret-driver',
+      `secret driver '${spec.driver.name}' is not supported: there are no secret plugins`,
+      { facts: { field: 'Driver' } },
+    )
+  }
+  validateTemplating(spec.templating)
+  if (spec.data.length < 1 || spec.data.length >= SECRET_LIMIT_BYTES) {
+    throw badField('Data', `secret data must be larger than 0 and less than ${SECRET_LIMIT_BYTES} bytes`)
+  }
+}
+
+function validateConfigSpec(spec: ConfigSpec | undefined): asserts spec is ConfigSpec {
+  if (spec === undefined) throw badField('', 'invalid argument')
+  validatePayloadAnnotations(spec.annotations)
+  validateTemplating(spec.templating)
+  if (spec.data.length < 1 || spec.data.length >= CONFIG_LIMIT_BYTES) {
+    throw badField('Data', `config data must be larger than 0 and less than ${CONFIG_LIMIT_BYTES} bytes`)
+  }
+}
+
+function validateTemplating(templating: Driver | undefined): void {
+  if (templating !== undefined && !['', 'golang'].includes(templating.name)) {
+    throw badField('Templating.Name', `unknown templating driver '${templating.name}': golang is known`)
+  }
+}
 
 const FILTER_KEYS = ['id', 'name', 'names', 'label']
 

@@ -25,6 +25,5 @@ export type {
   RelayConnector,
 } from './contract.ts'
 export { createDispatcher } from './dispatcher.ts'
-export { grpcRelay } from './relay-connector.ts'
-export { dispatcherServices } from './services.ts'
+export { grpcRelay, dispatcherServices } from './grpc.ts'
 export type { SessionLogs } from './session-logs.ts'

@@ -2,12 +2,42 @@
  * An agent's session at this manager. Numbers the frames to the agent and records which of them its data plane has
  * applied.
  */
-import type { AgentFrame, AssignmentChange, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
+import type { AssignmentChange, Assignments, AgentFrame, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
-import { cutFrames } from './assignments/frames.ts'
+import { roughBytes } from './assignments/items.ts'
 import type { NodeFeed } from './assignments/node-feed.ts'
 import type { Channel } from './channel.ts'
 import type { RelayedSession } from './relay-outbox.ts'
+
+// Splits pending changes into frames.
+
+/** A quarter of grpc-js's default message limit (4 MiB), because sizes are only estimated. */
+const FRAME_BYTES = 1_048_576
+
+/** Returns the frames. `sequence` is the number of the first one. Empty assignments result in one empty frame. */
+function cutFrames(
+  changes: Iterable<AssignmentChange>,
+  cut: { readonly complete: boolean; readonly sequence: number; readonly storeIndex: number },
+): readonly Assignments[] {
+  const parts: AssignmentChange[][] = [[]]
+  let bytes = 0
+  for (const change of changes) {
+    const size = roughBytes(change)
+    if (bytes > 0 && bytes + size > FRAME_BYTES) {
+      parts.push([])
+      bytes = 0
+    }
+    parts.at(-1)?.push(change)
+    bytes += size
+  }
+  return parts.map((part, at) => ({
+    complete: cut.complete,
+    sequence: cut.sequence + at,
+    storeIndex: cut.storeIndex,
+    changes: part,
+    last: at === parts.length - 1,
+  }))
+}
 
 /**
  * Limit of remembered frames that are not applied yet. Beyond it the oldest is forgotten, so progress may be reported

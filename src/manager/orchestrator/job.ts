@@ -1,9 +1,15 @@
-/** Decides on one slot of a job. Each slot runs to completion once per iteration. Pure. */
+/** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { decideSlot, type SlotInput } from './slot.ts'
-import type { KeyDecision } from './service-mode.ts'
+import type { LeaderLoop } from '../store/index.ts'
+import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
+import { freeSlots } from './scale.ts'
+import { createServiceLoop, type LoopComponents } from './service-loop.ts'
+import type { KeyDecision, ModeContext, ServiceMode } from './service-mode.ts'
+import { slotTasks, nodeIds, nodeTasks } from './slot-tasks.ts'
+import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { stateOf } from './task-life.ts'
+import { stateOf, endedByItself } from './task-life.ts'
+import type { SlotKey } from './update.ts'
 
 export function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0
@@ -46,4 +52,104 @@ function hasActive(tasks: readonly Task[], steps: readonly StoreStep[]): boolean
 
 function clear(task: Task, nowMs: number): StoreStep {
   return stopStep(task, TaskState.REMOVE, nowMs)
+}
+
+// Replicated jobs: a number of completions, with a limit of tasks that run at once.
+
+const REPLICATED_JOB: ServiceMode = {
+  name: 'replicated-job-orchestrator',
+  updates: false,
+  handles: (service) => service.spec?.mode?.mode?.$case === 'replicatedJob',
+  keyOf: (task) => task.slot,
+  tasksOf: slotTasks,
+  extraKeys: () => [],
+  followsNode: () => false,
+  decide: (context, key) => decideJobSlot(context.service, jobSlot(context, key)),
+  replace: (context, key) => createReplacement(jobSlot(context, key), 0),
+  balance({ service, make }, book, limit) {
+    const { total, atOnce } = sizeOf(service)
+    const missing = Math.max(0, Math.min(total - book.occupied.size, atOnce - book.active.size))
+    const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
+    book.lowestFree = (slots.at(-1) ?? book.lowestFree - 1) + 1
+    for (const slot of slots) {
+      book.occupied.add(slot)
+      book.active.add(slot)
+    }
+    const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }))
+    return { steps, done: slots.length === missing }
+  },
+}
+
+export function createReplicatedJobOrchestrator(components: LoopComponents): LeaderLoop {
+  return createServiceLoop(components, REPLICATED_JOB)
+}
+
+/** Returns the size of the job. `--max-concurrent` defaults to the number of completions. */
+function sizeOf(service: Service): { readonly total: number; readonly atOnce: number } {
+  const kind = service.spec?.mode?.mode
+  if (kind?.$case !== 'replicatedJob') return { total: 0, atOnce: 0 }
+  const { totalCompletions, maxConcurrent } = kind.value
+  return { total: totalCompletions, atOnce: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
+}
+
+function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
+  return {
+    tasks: slotTasks(view, service.id, key),
+    nowMs,
+    startFirst: false,
+    job: true,
+    nodeOf: (task: Task) => view.get('node', task.nodeId),
+    isDirty: () => false,
+    make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
+  }
+}
+
+// Global jobs: run once on every eligible node, including nodes that join later.
+
+const GLOBAL_JOB: ServiceMode = {
+  name: 'global-job-orchestrator',
+  updates: false,
+  handles: (service) => service.spec?.mode?.mode?.$case === 'globalJob',
+  keyOf: (task) => task.nodeId,
+  tasksOf: nodeTasks,
+  extraKeys: nodeIds,
+  followsNode: ({ object, previous }) => isRelevant(object, previous),
+  decide: decideNode,
+  replace: (context, key) => createReplacement(jobInput(context, key), 0),
+  balance: () => ({ steps: [], done: true }),
+}
+
+export function createGlobalJobOrchestrator(components: LoopComponents): LeaderLoop {
+  return createServiceLoop(components, GLOBAL_JOB)
+}
+
+const EMPTY: KeyDecision = { steps: [], occupied: false, outdated: false, incomingId: undefined, wakeAtMs: undefined }
+
+function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
+  const { view, service, nowMs } = context
+  const fate = eligibility(service, view.get('node', String(key)))
+  const input = jobInput(context, key)
+  if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
+  const decision = decideJobSlot(service, input)
+  // A task that was stopped because its node was drained or down has not failed, so it runs again.
+  const ran = input.tasks.some((task) => (task.jobIteration ?? 0) === iterationOf(service) && endedByItself(task))
+  if (fate === 'keeps' || (decision.occupied && (decision.active === true || ran))) return decision
+  return {
+    ...decision,
+    steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.COMPLETE, 0) }],
+    occupied: true,
+  }
+}
+
+function jobInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): SlotInput {
+  const node = view.get('node', String(key))
+  return {
+    tasks: nodeTasks(view, service.id, key),
+    nowMs,
+    startFirst: false,
+    job: true,
+    nodeOf: () => node,
+    isDirty: () => false,
+    make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
+  }
 }

@@ -1,8 +1,9 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
-import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { TaskState, NodeAvailability, NodeState, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import type { WriteView } from '../store/contract.ts'
 import {
   MAX_TRANSACTION_CHANGES,
   batch,
@@ -14,7 +15,6 @@ import {
 } from '../store/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { FAILURE_WINDOW_MS } from './failures.ts'
-import { writeAssignment, writeRefusal } from './writes.ts'
 
 export interface SchedulerComponents {
   readonly store: Store
@@ -175,4 +175,49 @@ function recentFailure(task: Task, wallMs: number): Failure | undefined {
 
 function isKind<K extends Change['kind']>(change: Change, kind: K): change is Change<K> {
   return change.kind === kind
+}
+
+// Writes the scheduler's decisions to the store. Each one is checked again first, and dropped if the objects have
+// changed.
+
+/** Writes an assignment. Returns false if it is no longer valid. */
+function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number): boolean {
+  const task = view.get('task', assignment.taskId)
+  if (task === undefined || !stillHolds(view, task, assignment)) return false
+  view.update('task', assigned(task, assignment, nowMs))
+  return true
+}
+
+/** Writes why a task has no node, unless the status already contains that reason. */
+function writeRefusal(view: WriteView, taskId: string, reason: string, nowMs: number): void {
+  const task = view.get('task', taskId)
+  if (task?.status?.state !== TaskState.PENDING || task.status.error === reason) return
+  view.update('task', { ...task, status: { ...task.status, timestampMs: nowMs, error: reason } })
+}
+
+function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolean {
+  if (task.status?.state !== TaskState.PENDING || task.desiredState > TaskState.COMPLETE) return false
+  if (task.nodeId !== '' && task.nodeId !== assignment.nodeId) return false
+  const node = view.get('node', assignment.nodeId)
+  if (node === undefined) return false
+  if (task.spec?.runtime?.$case === 'attachment') return true
+  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
+}
+
+function assigned(task: Task, { nodeId, generic, preassigned }: Assignment, nowMs: number): Task {
+  return {
+    ...task,
+    nodeId,
+    assignedGenericResources: generic,
+    status: {
+      timestampMs: nowMs,
+      state: TaskState.ASSIGNED,
+      message: preassigned ? 'scheduler confirmed task can run on preassigned node' : 'scheduler assigned task to node',
+      error: '',
+      container: task.status?.container,
+      ports: task.status?.ports ?? [],
+      appliedBy: '',
+      appliedAtMs: nowMs,
+    },
+  }
 }

@@ -1,11 +1,11 @@
 /** The store: runs transactions, proposes entries, applies committed entries and answers reads. */
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep, type Clock, type Timer } from '../../base/clock.ts'
 import { canceled, resourceExhausted } from '../../base/errors.ts'
 import { planEntry } from './apply.ts'
 import { ActionWriter, decodeTransaction } from './codec.ts'
-import { Overlay, type ByteRange, type Pending } from './transaction.ts'
 import { Commits } from './commits.ts'
 import type { Change, NotPromise, Proposer, ReadView, Store, Watch, WatchOptions, WriteView } from './contract.ts'
+import { framed, unframed } from './frames.ts'
 import {
   LONGEST_STRETCH_MS,
   MAX_KEPT_REFUSALS,
@@ -14,11 +14,10 @@ import {
   MAX_TRANSACTION_CHANGES,
   MAX_WAITING_TRANSACTIONS,
 } from './limits.ts'
-import { framed, unframed } from './frames.ts'
-import { RecordClock } from './record-clock.ts'
 import { difference, loadSnapshot } from './restore.ts'
 import { Cut } from './snapshot.ts'
 import { Tables } from './tables.ts'
+import { Overlay, type ByteRange, type Pending } from './transaction.ts'
 
 export interface StoreComponents {
   readonly proposer: Proposer
@@ -260,4 +259,52 @@ function tooLarge(unit: string, actual: number, limit: number): Error {
       retryable: false,
     },
   )
+}
+
+// The clock for times in the store.
+
+/** Speed of this clock while it is ahead of the machine's clock. Delays become only slightly longer. */
+const SLOWED = 0.9
+
+/**
+ * A clock that never goes back. Deadlines in the store are wall-clock times. If the clock were set back by an hour, a
+ * restart would be delayed by an hour. The same would happen with a new leader whose clock is behind the previous
+ * leader's.
+ *
+ * This clock follows the machine's clock and is never behind the latest time in the store. While it is ahead of the
+ * machine's clock, it runs at 90 % speed until the machine's clock has caught up. So a leader whose clock was years
+ * ahead leaves wrong dates in the store, but delays no deadlines. Certificates use the machine's clock.
+ */
+export class RecordClock implements Clock {
+  readonly #machine: Clock
+  readonly #latestMs: () => number
+  #readAtMs: number
+  #nowMs = 0
+
+  /** @param latestMs returns the latest time in the store */
+  constructor(machine: Clock, latestMs: () => number) {
+    this.#machine = machine
+    this.#latestMs = latestMs
+    this.#readAtMs = machine.monotonicMs()
+  }
+
+  wallMs(): number {
+    const monotonicMs = this.#machine.monotonicMs()
+    const passedMs = monotonicMs - this.#readAtMs
+    this.#readAtMs = monotonicMs
+    this.#nowMs = Math.max(this.#machine.wallMs(), this.#nowMs + SLOWED * passedMs, this.#latestMs())
+    return Math.floor(this.#nowMs)
+  }
+
+  monotonicMs(): number {
+    return this.#machine.monotonicMs()
+  }
+
+  after(delayMs: number, action: () => void): Timer {
+    return this.#machine.after(delayMs, action)
+  }
+
+  every(periodMs: number, action: () => void): Timer {
+    return this.#machine.every(periodMs, action)
+  }
 }

@@ -1,10 +1,11 @@
 /** Creates images for `docker import` and `docker commit`. */
 import type { Readable } from 'node:stream'
+import { invalidArgument } from '../../base/errors.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
 import { chainOf, chainsOf } from '../snapshot/chain.ts'
 import type { Layer } from '../snapshot/layer-store.ts'
 import { TarParser } from '../snapshot/tar/parser.ts'
-import { applyChanges } from './config-changes.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
 import { MEDIA, type HistoryEntry, type ImageDocument } from './manifest.ts'
@@ -216,4 +217,25 @@ function namesFrom(reference: string | undefined): readonly ImageReference[] {
 
 function nowText(store: ImageStore): string {
   return new Date(store.clock.wallMs()).toISOString()
+}
+
+// Applies `--change` of import and commit: Dockerfile instructions that change an image's config. Pure.
+
+/** Instructions that Docker refuses in `--change`, because they only have a meaning in a build. */
+const NOT_HERE = ['ARG', 'MAINTAINER', 'SHELL']
+
+/** @throws invalid-argument `bad-change`, `bad-instruction` */
+export function applyChanges(config: ImageConfig, changes: readonly string[]): ImageConfig {
+  let changed = config
+  let commandSet = false
+  const { lines, escape } = readLines(changes.join('\n'))
+  for (const line of lines) {
+    const instruction = readInstruction(line, escape)
+    if (!configures(instruction) || NOT_HERE.includes(instruction.is))
+      throw invalidArgument('bad-change', `${instruction.is} is not a valid change command`)
+    commandSet ||= instruction.is === 'CMD'
+    const variables = new Map((changed.Env ?? []).map((entry) => entry.split(/=(.*)/s, 2) as [string, string]))
+    changed = configure(changed, instruction, { escape, lookup: (name) => variables.get(name), commandSet }).config
+  }
+  return changed
 }

@@ -3,10 +3,9 @@
  * are never logged or stored.
  */
 import type { Dispatcher } from 'undici'
-import type { AuthConfig } from '../../engine-api/images.ts'
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError, unauthenticated } from '../../base/errors.ts'
-import { parseChallenges, type Challenge } from './challenge.ts'
+import type { AuthConfig } from '../../engine-api/images.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 /** Lifetime of a token whose answer does not state one. Source: distribution's token specification. */
@@ -166,4 +165,36 @@ export async function readText(answer: Dispatcher.ResponseData, limit: number): 
     if (length >= limit) break
   }
   return Buffer.concat(parts).subarray(0, limit).toString('utf8')
+}
+
+// Parses `WWW-Authenticate` headers. Pure. Source: RFC 9110, section 11; distribution's token authentication.
+
+interface Challenge {
+  /** In lower case. */
+  readonly scheme: string
+  /** The keys are in lower case. */
+  readonly parameters: Readonly<Record<string, string>>
+}
+
+/** Only this much of a header is parsed. Real registries send shorter ones. */
+const LONGEST_HEADER = 16_384
+
+/** Returns all challenges in a header. Ignores everything after a syntax error. */
+export function parseChallenges(header: string): readonly Challenge[] {
+  const challenges: { scheme: string; parameters: Record<string, string> }[] = []
+  const pattern =
+    /\s*,?\s*(?:([!#$%&'*+.^_`|~\w-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))|([!#$%&'*+.^_`|~\w-]+)(?=\s|$|,))/y
+  const text = header.slice(0, LONGEST_HEADER)
+  while (pattern.lastIndex < text.length) {
+    const match = pattern.exec(text)
+    if (match === null) break
+    const [, key, quoted, plain, scheme] = match
+    if (scheme !== undefined) challenges.push({ scheme: scheme.toLowerCase(), parameters: {} })
+    else if (key !== undefined) {
+      const current = challenges.at(-1)
+      if (current !== undefined)
+        current.parameters[key.toLowerCase()] = quoted?.replaceAll(/\\(.)/g, '$1') ?? plain ?? ''
+    }
+  }
+  return challenges
 }

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { KNOWN_ROUTES } from '../../../src/api/known-routes.ts'
 import { createRouter } from '../../../src/api/router.ts'
-import { unservedRoutes } from '../../../src/api/unserved.ts'
+import { unservedRoutes } from '../../../src/api/server.ts'
 
 const FOLDER = new URL('../../../src/api/routes/', import.meta.url)
 

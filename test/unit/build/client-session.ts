@@ -2,8 +2,7 @@
 import { once } from 'node:events'
 import { createServer, type ServerHttp2Stream } from 'node:http2'
 import { connect, type AddressInfo } from 'node:net'
-import { MessageReader } from '../../../src/build/buildkit/messages.ts'
-import { Session } from '../../../src/build/buildkit/session.ts'
+import { MessageReader, Session } from '../../../src/build/buildkit/session.ts'
 
 export interface ServedStream {
   readonly headers: Readonly<Record<string, string | readonly string[] | undefined>>

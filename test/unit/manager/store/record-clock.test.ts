@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RecordClock } from '../../../../src/manager/store/record-clock.ts'
+import { RecordClock } from '../../../../src/manager/store/store.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const HOUR_MS = 3_600_000

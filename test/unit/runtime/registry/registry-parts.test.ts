@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { EssaimError } from '../../../../src/base/errors.ts'
 import { parseReference } from '../../../../src/runtime/image/reference.ts'
-import { parseChallenges } from '../../../../src/runtime/registry/challenge.ts'
+import { parseChallenges } from '../../../../src/runtime/registry/credentials.ts'
 import {
   checkRegistryOptions,
   DEFAULT_REGISTRY_OPTIONS,
