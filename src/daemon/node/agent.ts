@@ -9,7 +9,7 @@ import type { ExecutorContext, Executor, NodeWorker, WorkerComponents } from '..
 import { createWorker } from '../../worker/index.ts'
 import type { BlobExchange } from './exchange.ts'
 import { planAgent, type AgentIdentity } from './agent-plan.ts'
-import { ReconcileLoop } from './reconcile-loop.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { nodeTlsInfo } from './tls-info.ts'
 import type { SwarmIdentity } from './contract.ts'
 import type { SwarmNode } from './swarm.ts'

@@ -19,7 +19,7 @@ import { addressesOf, issuingManagers, placesOf, type NodeMembership } from './m
 import type { KnownManager, SwarmRecord } from './record.ts'
 import type { AddressWatch } from './address-watch.ts'
 import { planMembership, type ClusterWord, type MembershipStep, type NodeFacts } from './membership-plan.ts'
-import { ReconcileLoop } from './reconcile-loop.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 
 /** Limit for the steps of one round. It is never reached in normal operation, and the next round continues. */
 const MAX_STEPS = 20

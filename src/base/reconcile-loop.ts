@@ -2,9 +2,9 @@
  * Repeatedly brings a part of the node into its wanted state. A round runs after each reported change and every few
  * seconds, so that a lost or early event is corrected later.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
-import type { Logger } from '../../base/logger.ts'
+import type { Clock, Timer } from './clock.ts'
+import { messageOf } from './errors.ts'
+import type { Logger } from './logger.ts'
 
 const DEFAULT_PERIOD_MS = 5_000
 /** Back-off after a failed round. It doubles up to the maximum. A new change still starts a round at once. */

@@ -1,9 +1,9 @@
 /** When a loop looks again. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLogger } from '../../../../src/base/logger.ts'
-import { ReconcileLoop } from '../../../../src/daemon/node/reconcile-loop.ts'
-import { ManualClock } from '../../../kit/manual-clock.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { ReconcileLoop } from '../../../src/base/reconcile-loop.ts'
+import { ManualClock } from '../../kit/manual-clock.ts'
 
 function loopOf(round: (count: number) => Promise<void>) {
   const clock = new ManualClock()
