@@ -1,0 +1,225 @@
+/**
+ * Executes the steps of a plan. Each key and challenge is stored before it is used, and each step first asks the
+ * authority how far the order is. So a step can be interrupted anywhere, and the next leader repeats it.
+ */
+import assert from 'node:assert/strict'
+import type { Authorization, Order } from 'acme-client'
+import { AcmeAccount, AcmeCertificate, AcmeCertificate_Order, type AcmeFailure, type AcmeSettings } from '../../../proto/gen/objects.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { Store } from '../store/contract.ts'
+import { Authority, createKey, createRequest, refusal } from './authority.ts'
+import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'
+import { readKeyedChain } from './own.ts'
+import { chargeOrder, countFailure, type Step } from './plan.ts'
+import { credentialIn, directoryOf } from './settings.ts'
+
+/** After this time, the authority validates even if a node does not have the challenge. It may never ask that node. */
+const NODES_LIMIT_MS = 15_000
+const NODES_POLL_MS = 50
+/** After this time with an undecided order, the attempt ends. The next one continues the order. */
+const DECISION_LIMIT_MS = 120_000
+const DECISION_POLL = { firstMs: 250, maxMs: 5_000 }
+/** Reasons quote other servers. Longer ones are cut. */
+const MAX_REASON_CHARACTERS = 500
+/** RFC 8555, 8.1. The token reaches the proxies of all nodes. */
+const TOKEN = /^[\w-]{1,256}$/
+
+export interface AcmeComponents {
+  readonly store: Store
+  /** The machine's clock. */
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Tells whether all nodes have applied their assignments up to an index of the store. */
+  readonly programmed: { allProgrammedSince(storeIndex: number): boolean }
+}
+
+interface Context extends AcmeComponents {
+  readonly settings: AcmeSettings
+  readonly signal: AbortSignal
+}
+
+type OrderStep = Extract<Step, { kind: 'order' }>
+
+/** Runs a step, and stores its result or its failure. Rejects only if it is aborted or cannot write the store. */
+export function applyStep(context: Context, step: Step): Promise<void> {
+  switch (step.kind) {
+    case 'register':
+      return register(context).catch((error: unknown) => accountFailed(context, error))
+    case 'order':
+      return obtain(context, step).catch((error: unknown) => orderFailed(context, step.domain, error))
+    case 'abandon':
+      return endOrder(context, step.domain, {})
+    case 'forget':
+      return context.store.update((view) => view.remove('acmeCertificate', step.domain), context.signal)
+  }
+}
+
+/** Creates the account, or updates its contact (RFC 8555, 7.3). */
+async function register(context: Context): Promise<void> {
+  const { store, settings } = context
+  const keyPem = accountOf(context).keyPem || (await createKey())
+  await changeAccount(context, () => ({ keyPem }))
+  const binding = { kid: settings.eabKeyId, hmacKey: store.view((view) => credentialIn(view, settings.eabSecret)) }
+  const { client } = new Authority({ ...context, account: accountOf(context), caPem: settings.caPem, binding })
+  const { email } = settings
+  await client.createAccount({ termsOfServiceAgreed: true, contact: email === '' ? [] : [`mailto:${email}`] })
+  await changeAccount(context, () => ({ url: client.getAccountUrl(), email, failure: undefined }))
+}
+
+/** Takes an order through its states (RFC 8555, 7.1.6), and stores the certificate. */
+async function obtain(context: Context, step: OrderStep): Promise<void> {
+  const { domain } = step
+  const authority = new Authority({ ...context, account: accountOf(context), caPem: context.settings.caPem })
+  const { client } = authority
+  const { url, keyPem, accountId } = certificateOf(context, domain).order ?? (await beginOrder(context, authority, domain))
+  let order = await client.getOrder({ url } as Order)
+  if (order.status === 'pending') {
+    await prove(context, authority, step, await authorizationOf(authority, order))
+    order = await untilChanged(context, authority, order)
+  }
+  if (order.status === 'ready') order = await client.finalizeOrder(order, await createRequest(domain, keyPem))
+  if (order.status === 'processing') order = await untilChanged(context, authority, order)
+  if (order.status !== 'valid') {
+    const { challenges } = await authorizationOf(authority, order)
+    throw refusal(challenges.find(({ error }) => error)?.error ?? order.error)
+  }
+  const { domains, ...chain } = readKeyedChain(`${keyPem}\n${await client.getCertificate(order)}`)
+  if (!domains.includes(domain)) throw refusal({ detail: 'it has issued a certificate for another name' })
+  const issued = { ...chain, accountId, receivedAtMs: context.store.clock.wallMs() }
+  await endOrder(context, domain, { issued, failure: undefined })
+  context.logger.info({ domain, expires: new Date(chain.notAfterMs).toISOString() }, 'a certificate is issued')
+}
+
+async function beginOrder(context: Context, { client }: Authority, domain: string): Promise<AcmeCertificate_Order> {
+  const { url } = await client.createOrder({ identifiers: [{ type: 'dns', value: domain }] })
+  const order = AcmeCertificate_Order.create({ accountId: directoryOf(context.settings), url, keyPem: await createKey() })
+  await changeAccount(context, (account) => chargeOrder(account, context.store.clock.wallMs()))
+  await changeCertificate(context, domain, { order })
+  return order
+}
+
+/** An order for one name has one authorization. */
+async function authorizationOf({ client }: Authority, order: Order): Promise<Authorization> {
+  const [authorization] = await client.getAuthorizations({ ...order, authorizations: order.authorizations.slice(0, 1) })
+  if (!authorization) throw refusal(order.error)
+  return authorization
+}
+
+/** Publishes the answer to the challenge, and asks the authority to check it, unless that has been done. */
+async function prove(context: Context, { client }: Authority, step: OrderStep, authorization: Authorization): Promise<void> {
+  const { status, challenges } = authorization
+  if (status !== 'pending' || challenges.some((each) => each.status !== 'pending')) return
+  const challenge = challenges.find(({ type, token }) => type === step.challenge && TOKEN.test(token))
+  if (!challenge) throw refusal({ detail: `it offers no ${step.challenge} challenge` })
+  const answer = await client.getChallengeKeyAuthorization(challenge)
+  if (step.challenge === 'http-01') {
+    await changeOrder(context, step.domain, { httpToken: challenge.token, httpKeyAuthorization: answer })
+    await untilNodesAnswer(context)
+  } else {
+    const dns = dnsAccessOf(context)
+    const record = { name: await recordNameFor(dns, step.domain), value: answer }
+    await changeOrder(context, step.domain, { dnsName: record.name, dnsValue: record.value })
+    await changeRecord(dns, 'present', record)
+    await untilVisible(dns, record)
+  }
+  await client.completeChallenge(challenge)
+}
+
+async function untilNodesAnswer({ store, clock, programmed, signal }: Context): Promise<void> {
+  const index = store.view((view) => view.index)
+  const limitMs = clock.monotonicMs() + NODES_LIMIT_MS
+  while (!programmed.allProgrammedSince(index) && clock.monotonicMs() < limitMs) await sleep(clock, NODES_POLL_MS, signal)
+}
+
+/** Polls the order until it has another status. */
+async function untilChanged({ clock, signal }: Context, authority: Authority, order: Order): Promise<Order> {
+  const limitMs = clock.monotonicMs() + DECISION_LIMIT_MS
+  for (let pollMs = DECISION_POLL.firstMs; ; pollMs = Math.min(2 * pollMs, DECISION_POLL.maxMs)) {
+    const { retryAfterMs } = authority
+    const pauseMs = Math.max(pollMs, retryAfterMs)
+    if (clock.monotonicMs() + pauseMs > limitMs)
+      throw deadlineExceeded('acme-undecided', `the order is still ${order.status} at the authority`, { facts: { retryAfterMs } })
+    await sleep(clock, pauseMs, signal)
+    const current = await authority.client.getOrder(order)
+    if (current.status !== order.status) return current
+  }
+}
+
+/** Removes the order with its challenge. A TXT record that cannot be removed is harmless, so it only causes a warning. */
+async function endOrder(context: Context, domain: string, result: Partial<AcmeCertificate>): Promise<void> {
+  const { dnsName: name = '', dnsValue: value = '' } = certificateOf(context, domain).order ?? {}
+  try {
+    if (name !== '') await changeRecord(dnsAccessOf(context), 'cleanup', { name, value })
+  } catch (error) {
+    context.signal.throwIfAborted()
+    context.logger.warn({ name, error: messageOf(error) }, 'the TXT record of a challenge is not removed')
+  }
+  await changeCertificate(context, domain, { ...result, order: undefined })
+}
+
+async function accountFailed(context: Context, error: unknown): Promise<void> {
+  const failure = failureOf(context, accountOf(context).failure, error)
+  context.logger.warn({ reason: failure.reason }, 'the account at the certificate authority cannot be used')
+  await changeAccount(context, ({ url }) => ({ failure, url: hasCode(error, 'acme-account-unknown') ? '' : url }))
+}
+
+async function orderFailed(context: Context, domain: string, error: unknown): Promise<void> {
+  const failure = failureOf(context, certificateOf(context, domain).failure, error)
+  context.logger.warn({ domain, reason: failure.reason }, 'a certificate is not issued')
+  const accountLost = hasCode(error, 'acme-account-unknown')
+  // An authority that is overloaded and asks for a pause gets it for all names.
+  if (accountLost || (hasCode(error, 'acme-unavailable') && failure.retryAfterMs > 0)) await accountFailed(context, error)
+  await (failure.refused || accountLost ? endOrder : changeCertificate)(context, domain, { failure })
+}
+
+/** @throws the signal's reason if the step was aborted, which is no failure */
+function failureOf({ store, settings, signal }: Context, previous: AcmeFailure | undefined, error: unknown): AcmeFailure {
+  signal.throwIfAborted()
+  const retryAfterMs = error instanceof EssaimError ? Number(error.facts['retryAfterMs'] ?? 0) : 0
+  const limitedForUnknownTime = hasCode(error, 'acme-rate-limited') && retryAfterMs === 0
+  return countFailure(previous, {
+    reason: messageOf(error).replace(/\p{C}+/gu, ' ').slice(0, MAX_REASON_CHARACTERS),
+    refused: hasCode(error, 'acme-refused') || hasCode(error, 'bad-certificate') || limitedForUnknownTime,
+    atMs: store.clock.wallMs(),
+    retryAfterMs,
+    settingsRevision: settings.revision,
+    accountId: directoryOf(settings),
+  })
+}
+
+function dnsAccessOf({ store, settings, clock, signal }: Context): DnsAccess {
+  return { settings, clock, signal, credential: store.view((view) => credentialIn(view, settings.dnsSecret)) }
+}
+
+function accountOf({ store, settings }: Context): AcmeAccount {
+  const id = directoryOf(settings)
+  return store.view((view) => view.get('acmeAccount', id)) ?? AcmeAccount.create({ id })
+}
+
+function certificateOf({ store }: Context, id: string): AcmeCertificate {
+  return store.view((view) => view.get('acmeCertificate', id)) ?? AcmeCertificate.create({ id })
+}
+
+/** Several orders change the account at the same time, so `change` runs inside the transaction. */
+function changeAccount({ store, settings, signal }: Context, change: (account: AcmeAccount) => Partial<AcmeAccount>): Promise<void> {
+  const id = directoryOf(settings)
+  return store.update((view) => {
+    const account = view.get('acmeAccount', id) ?? AcmeAccount.create({ id })
+    view[account.meta ? 'update' : 'create']('acmeAccount', { ...account, ...change(account) })
+  }, signal)
+}
+
+function changeCertificate({ store, signal }: Context, id: string, change: Partial<AcmeCertificate>): Promise<void> {
+  return store.update((view) => {
+    const certificate = view.get('acmeCertificate', id) ?? AcmeCertificate.create({ id })
+    view[certificate.meta ? 'update' : 'create']('acmeCertificate', { ...certificate, ...change })
+  }, signal)
+}
+
+function changeOrder(context: Context, domain: string, change: Partial<AcmeCertificate_Order>): Promise<void> {
+  const { order } = certificateOf(context, domain)
+  assert(order, 'only one step at a time works on a name')
+  return changeCertificate(context, domain, { order: { ...order, ...change } })
+}

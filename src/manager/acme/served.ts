@@ -1,0 +1,73 @@
+/** What the nodes receive of the certificates, and what the user is told about them. Works on every manager. */
+import { CertificateState } from '../../../proto/gen/control.ts'
+import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
+import type { AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
+import type { ReadView } from '../store/contract.ts'
+import { wildcardOf } from './names.ts'
+import { OwnCertificates } from './own.ts'
+import { retryAtMs } from './plan.ts'
+import { acmeSettingsOf, directoryOf } from './settings.ts'
+import { wantedNames, type Source } from './wanted.ts'
+
+/** Returns the certificates for the proxies. No name is in the `domains` of two, and the users' own come first. */
+export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
+  const own = new OwnCertificates(view)
+  const served = [...Map.groupBy(own.byDomain, ([, certificate]) => certificate)].map(([{ secretId, chainPem, keyPem }, entries]) => ({
+    id: secretId, domains: entries.map(([domain]) => domain), chainPem, keyPem,
+  }))
+  for (const { id: domain, issued } of view.list('acmeCertificate')) {
+    if (!issued || own.covering(domain) || issuedFor(view, domain) !== issued) continue
+    served.push({ id: `acme-${domain.replace('*', '_')}`, domains: [domain], chainPem: issued.chainPem, keyPem: issued.keyPem })
+  }
+  return served
+}
+
+/** Returns the name's own certificate or that of its wildcard, whichever is newer. The other is no longer renewed. */
+function issuedFor(view: ReadView, domain: string): AcmeCertificate_Issued | undefined {
+  const [exact, wildcard] = [domain, wildcardOf(domain)].map((name) => view.get('acmeCertificate', name)?.issued)
+  return exact && exact.receivedAtMs >= (wildcard?.receivedAtMs ?? 0) ? exact : wildcard
+}
+
+/** Returns the HTTP-01 challenges that every node has to answer. */
+export function pendingChallenges(view: ReadView): readonly HttpChallenge[] {
+  return [...view.list('acmeCertificate')].flatMap(({ order }) =>
+    order && order.httpToken !== '' ? [{ token: order.httpToken, keyAuthorization: order.httpKeyAuthorization }] : [],
+  )
+}
+
+/**
+ * Returns the state of each name that a route serves with TLS, ordered by name.
+ *
+ * @param dateMs the time by the machine's clock
+ */
+export function certificateStates(view: ReadView, dateMs: number): readonly CertificateState[] {
+  return [...wantedNames(view)]
+    .sort(([left], [right]) => (left < right ? -1 : 1))
+    .map(([domain, source]) => {
+      const facts = CertificateState.create({ domain, ...factsOf(view, domain, source, dateMs) })
+      if (facts.notAfterMs === 0) return { ...facts, state: 'self-signed' }
+      return { ...facts, state: facts.notAfterMs > dateMs ? 'valid' : 'expired' }
+    })
+}
+
+function factsOf(view: ReadView, domain: string, source: Source, dateMs: number): Partial<CertificateState> {
+  if (source.from === 'secret') {
+    const { secretName, notAfterMs } = source.certificate
+    const reason = notAfterMs > dateMs ? '' : 'create a secret with a new certificate, or remove this one'
+    return { source: `secret ${secretName}`, notAfterMs, reason }
+  }
+  const issued = issuedFor(view, domain)
+  const served = issued && { source: new URL(issued.accountId).host, notAfterMs: issued.notAfterMs }
+  if (source.from === 'nowhere') return { ...served, reason: source.reason }
+  return { ...served, ...progressOf(view, source.from === 'wildcard' ? wildcardOf(domain) : domain) }
+}
+
+function progressOf(view: ReadView, domain: string): Partial<CertificateState> {
+  const settings = acmeSettingsOf(view)
+  const certificate = view.get('acmeCertificate', domain)
+  const account = settings && view.get('acmeAccount', directoryOf(settings))
+  const failure = [account?.failure, certificate?.failure].find((each) => each && each.accountId === account?.id)
+  if (failure) return { reason: failure.reason, retryAtMs: retryAtMs(failure, settings) }
+  if (certificate?.order) return { reason: 'the order is in progress' }
+  return certificate?.issued ? {} : { reason: 'the order waits for its turn' }
+}

@@ -1,0 +1,77 @@
+/** Reads and validates the settings for ordering certificates. */
+import { isIP } from 'node:net'
+import type { AcmeSettings } from '../../../proto/gen/objects.ts'
+import { certificatesOf } from '../../base/certificate-chain.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import type { ReadView } from '../store/contract.ts'
+import { parseTsigKey } from './tsig.ts'
+
+const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
+/** The settings are part of the cluster object, which is written as a whole. */
+const MAX_CA_BYTES = 32 * 1024
+
+/** Returns the settings; undefined if the cluster orders no certificates. */
+export function acmeSettingsOf(view: ReadView): AcmeSettings | undefined {
+  const { enabled, acme } = view.cluster()?.http ?? {}
+  return enabled === true && acme && (acme.email !== '' || acme.directoryUrl !== '') ? acme : undefined
+}
+
+/** Returns the URL of the authority's directory, which is also the id of the account there. */
+export const directoryOf = (settings: AcmeSettings): string => settings.directoryUrl || LETS_ENCRYPT
+
+/** Returns the names of the secrets that ordering needs at present. */
+export function secretsUsedBy(view: ReadView): readonly string[] {
+  const settings = acmeSettingsOf(view)
+  return settings ? [settings.eabSecret, settings.dnsSecret].filter((name) => name !== '') : []
+}
+
+/**
+ * Returns the text of a secret without surrounding white space; '' if the name is ''.
+ *
+ * @throws invalid-argument `secret-not-found`
+ */
+export function credentialIn(view: ReadView, secretName: string): string {
+  if (secretName === '') return ''
+  const data = view.byName('secret', secretName)[0]?.spec?.data
+  if (!data) throw invalidArgument('secret-not-found', `secret ${secretName} not found: create it with "docker secret create"`)
+  return data.toString().trim()
+}
+
+/** @throws invalid-argument `bad-acme-setting`, `bad-tsig-key` or `secret-not-found` */
+export function validateAcmeSettings(view: ReadView, settings: AcmeSettings): void {
+  const { email, directoryUrl, caPem, eabKeyId, eabSecret } = settings
+  check(email === '' || /^[^\s@,?]{1,64}@[^\s@,?]{1,253}$/.test(email), 'email', 'an address such as you@example.org')
+  check(directoryUrl === '' || protocolOf(directoryUrl) === 'https:', 'acme-directory', 'an https:// URL without a password')
+  const onlyRoots = caPem.length <= MAX_CA_BYTES && certificatesOf(caPem).length > 0 && !caPem.includes('PRIVATE KEY')
+  check(caPem === '' || onlyRoots, 'acme-ca', `at most ${MAX_CA_BYTES} bytes of certificates in PEM format, without a key`)
+  check((eabKeyId === '') === (eabSecret === ''), 'eab-key-id', 'given together with --eab-secret')
+  check(/^[\w+/=-]*$/.test(credentialIn(view, eabSecret)), 'eab-secret', 'a secret with a key in base64url')
+  validateDns(view, settings)
+}
+
+function validateDns(view: ReadView, { challenge, dnsProvider, dnsSecret, dnsResolver }: AcmeSettings): void {
+  const protocol = protocolOf(dnsProvider)
+  const known = dnsProvider.startsWith('/') || ['rfc2136:', 'http:', 'https:'].includes(protocol)
+  check(dnsProvider === '' || known, 'dns-provider', 'rfc2136://HOST[:PORT], an http(s):// URL without a password, or an absolute path')
+  check(['', 'http', 'dns'].includes(challenge), 'challenge', '"http" or "dns"')
+  check(challenge !== 'dns' || known, 'dns-provider', 'given together with --challenge dns')
+  check(dnsResolver === '' || isServerAddress(dnsResolver), 'dns-resolver', 'an IP address with an optional port')
+  const credential = credentialIn(view, dnsSecret)
+  if (protocol === 'rfc2136:') parseTsigKey(credential)
+}
+
+function check(valid: boolean, option: string, allowed: string): void {
+  if (!valid) throw invalidArgument('bad-acme-setting', `--${option} must be ${allowed}`, { facts: { option } })
+}
+
+/** Returns '' for what is no URL, and for a URL with credentials: everybody who sees the status sees the URL. */
+function protocolOf(text: string): string {
+  const url = URL.parse(text)
+  return url && url.hostname !== '' && url.username === '' && url.password === '' ? url.protocol : ''
+}
+
+function isServerAddress(text: string): boolean {
+  const url = URL.parse(`dns://${text}`)
+  if (url?.host !== text || url.port === '0') return false
+  return isIP(url.hostname.replace(/^\[|\]$/g, '')) !== 0
+}

@@ -1,0 +1,93 @@
+/** Finds the names that routes serve with TLS, and where the certificate for each comes from. */
+import { NodeRole, type AcmeSettings, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { certificateRequests, parseRoutes } from '../../http/routes/index.ts'
+import type { ReadView } from '../store/contract.ts'
+import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
+import { OwnCertificates, type OwnCertificate } from './own.ts'
+import { acmeSettingsOf } from './settings.ts'
+
+/** Further names of a worker's plain containers get no certificate, and the status says so. */
+export const MAX_NAMES_PER_WORKER = 20
+/** While the store has this many certificates, workers get no new ones. A worker could change its names for ever. */
+const MAX_CERTIFICATES_FOR_WORKERS = 2_000
+
+export interface WantedOrder {
+  readonly from: 'authority'
+  readonly challenge: 'http-01' | 'dns-01'
+  /** False if only a worker asks for the name. */
+  readonly trusted: boolean
+}
+
+export type Source =
+  | WantedOrder
+  | { readonly from: 'secret'; readonly certificate: OwnCertificate }
+  | { readonly from: 'wildcard' }
+  | { readonly from: 'nowhere'; readonly reason: string }
+
+const nowhere = (reason: string): Source => ({ from: 'nowhere', reason })
+
+/** Returns the source for each wanted name. The names of services come first. */
+export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
+  const sources = new Map<string, Source>()
+  if (view.cluster()?.http?.enabled !== true) return sources
+  const settings = acmeSettingsOf(view)
+  const own = new OwnCertificates(view)
+  const add = (domain: string, restrict = (order: WantedOrder): Source => order): void => {
+    if (sources.has(domain)) return
+    const certificate = own.covering(domain)
+    const source: Source = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
+    sources.set(domain, source.from === 'authority' ? restrict(source) : source)
+  }
+  for (const { spec } of view.list('service')) for (const domain of spec ? domainsOf(spec) : []) add(domain)
+  const nodes = [...view.list('node')]
+  for (const { description } of nodes.filter(({ role }) => role === NodeRole.MANAGER)) {
+    for (const domain of description?.httpDomains ?? []) add(domain)
+  }
+  for (const { description } of nodes) {
+    description?.httpDomains.filter(isDomain).forEach((domain, at) => add(domain, () => orderForWorker(view, domain, at)))
+  }
+  for (const domain of sources.keys()) if (usesWildcard(view, sources, domain)) sources.set(domain, { from: 'wildcard' })
+  return sources
+}
+
+/** Specs are immutable, so the labels of each are parsed once. */
+const parsed = new WeakMap<ServiceSpec, readonly string[]>()
+
+function domainsOf(spec: ServiceSpec): readonly string[] {
+  const { name = '', labels = {} } = spec.annotations ?? {}
+  const ports = spec.endpoint?.ports.map(({ targetPort }) => targetPort) ?? []
+  const domains = parsed.get(spec) ?? certificateRequests(parseRoutes(name, labels, ports)).flat()
+  parsed.set(spec, domains)
+  return domains
+}
+
+function orderFor(domain: string, settings: AcmeSettings | undefined): Source {
+  if (!isDomain(domain)) return nowhere('certificates are ordered for domain names only')
+  if (!settings) return nowhere('no certificates are ordered: run "essaim http enable --email ADDRESS"')
+  if (settings.directoryUrl === '' && !isPublic(domain)) return nowhere("Let's Encrypt issues certificates for public names only")
+  if (isWildcard(domain) && settings.dnsProvider === '')
+    return nowhere('a wildcard needs a DNS challenge: run "essaim http enable --dns-provider PROVIDER"')
+  const challenge = isWildcard(domain) || settings.challenge === 'dns' ? 'dns-01' : 'http-01'
+  return { from: 'authority', challenge, trusted: true }
+}
+
+/**
+ * A worker may be hostile, and it receives the key. With DNS-01 it could get one for any name of the zone, such as the
+ * mail server's. HTTP-01 succeeds only for names that already lead to this cluster.
+ */
+function orderForWorker(view: ReadView, domain: string, position: number): Source {
+  const refusal = (what: string): Source => nowhere(`plain containers of a worker get ${what}: use a service`)
+  if (isWildcard(domain)) return refusal('no wildcards')
+  if (position >= MAX_NAMES_PER_WORKER) return refusal(`at most ${MAX_NAMES_PER_WORKER} certificates`)
+  if (!view.get('acmeCertificate', domain) && view.count('acmeCertificate') >= MAX_CERTIFICATES_FOR_WORKERS)
+    return refusal(`no certificates once the cluster has ${MAX_CERTIFICATES_FOR_WORKERS}`)
+  return { from: 'authority', challenge: 'http-01', trusted: false }
+}
+
+/** A name that has a certificate of its own keeps renewing it until the wildcard is issued. */
+function usesWildcard(view: ReadView, sources: ReadonlyMap<string, Source>, domain: string): boolean {
+  const wildcard = wildcardOf(domain)
+  if (wildcard === domain || sources.get(domain)?.from === 'secret' || sources.get(wildcard)?.from !== 'authority') return false
+  const isIssued = (name: string): boolean => view.get('acmeCertificate', name)?.issued !== undefined
+  return isIssued(wildcard) || !isIssued(domain)
+}

@@ -1,0 +1,63 @@
+/** One HTTP request to an authority or a webhook, limited in time and size. */
+import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
+import https from 'node:https'
+import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
+import { messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
+
+const TIMEOUT_MS = 30_000
+/** The largest reply is a chain of certificates. */
+const MAX_REPLY_BYTES = 256 * 1024
+
+export interface WebRequest {
+  readonly method: string
+  readonly headers: Readonly<Record<string, string>>
+  readonly json?: unknown
+  /** Roots that are trusted in addition to the public ones. */
+  readonly caPem: string
+  readonly signal: AbortSignal
+}
+
+export interface WebReply {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly text: string
+}
+
+/** @throws unavailable `web-request-failed` if no complete reply arrives. Does not follow redirects. */
+export async function webRequest(url: URL, { method, headers, json, caPem, signal }: WebRequest): Promise<WebReply> {
+  const limit = AbortSignal.timeout(TIMEOUT_MS)
+  const protocol = url.protocol === 'https:' ? https : http
+  const agent = new protocol.Agent({ proxyEnv: process.env, ...(caPem === '' ? {} : { secureContext: trusting(caPem) }) })
+  try {
+    const options = { method, agent, headers: { 'user-agent': 'essaim', ...headers }, signal: AbortSignal.any([signal, limit]) }
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      protocol.request(url, options, resolve).on('error', reject).end(JSON.stringify(json))
+    })
+    return { status: response.statusCode ?? 0, headers: response.headers, text: await textOf(response) }
+  } catch (error) {
+    // The error for a host with several addresses has no message.
+    const why = limit.aborted ? 'no reply in time' : messageOf(error) || String(systemErrorCode(error))
+    throw unavailable('web-request-failed', `cannot reach ${url.origin}: ${why}`)
+  } finally {
+    agent.destroy()
+  }
+}
+
+async function textOf(response: AsyncIterable<Buffer>): Promise<string> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of response) {
+    bytes += chunk.length
+    if (bytes > MAX_REPLY_BYTES) throw new Error('the reply is too large')
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks).toString()
+}
+
+/** Reading all public roots blocks the manager for tens of milliseconds, so the last result is kept. */
+let lastTrust: { readonly caPem: string; readonly context: SecureContext } | undefined
+
+function trusting(caPem: string): SecureContext {
+  if (lastTrust?.caPem !== caPem) lastTrust = { caPem, context: createSecureContext({ ca: [...getCACertificates(), caPem] }) }
+  return lastTrust.context
+}
