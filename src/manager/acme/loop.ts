@@ -1,7 +1,8 @@
 /** The leader's loop for certificates. It plans whenever the store changes or a step is due, and runs the steps. */
-import { sleep, type Timer } from '../../base/clock.ts'
+import { sleep } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/contract.ts'
 import type { AcmeComponents } from './orders.ts'
 import { planCertificates, type PlanInput, type Step } from './plan.ts'
@@ -25,47 +26,33 @@ interface RunningStep {
   readonly ended: Promise<void>
 }
 
-class AcmeLoop implements LeaderLoop {
-  readonly name = 'acme'
+class AcmeLoop extends RoundLoop {
   readonly #components: AcmeComponents
+  /** Steps outlast their round, so that a slow order delays no other. */
   readonly #running = new Map<Step, RunningStep>()
-  /** Set while the loop is started. */
-  #unsubscribe: (() => void) | undefined
-  #gathering: Timer | undefined
-  #sleeping: Timer | undefined
 
   constructor(components: AcmeComponents) {
+    super(components, { name: 'acme' })
     this.#components = components
   }
 
-  async start(): Promise<void> {
-    this.#unsubscribe ??= this.#components.store.onCommit(({ changes }) => {
-      if (changes.some(affectsPlan)) this.#planSoon()
-    })
-    this.#planSoon()
-  }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe?.()
-    this.#gathering?.clear()
-    this.#sleeping?.clear()
-    this.#unsubscribe = this.#gathering = undefined
+  override async stop(): Promise<void> {
+    await super.stop()
     for (const { abort } of this.#running.values()) abort.abort()
     await Promise.all([...this.#running.values()].map(({ ended }) => ended))
   }
 
-  #planSoon(): void {
-    const { store, clock } = this.#components
-    if (!this.#unsubscribe || !store.view((view) => view.cluster()?.http)) return
-    this.#gathering ??= clock.after(GATHER_MS, () => {
-      this.#gathering = undefined
-      this.#plan()
-    })
+  protected follow(): readonly Cleanup[] {
+    const { store } = this.#components
+    return [
+      store.onCommit(({ changes }) => {
+        if (store.view((view) => view.cluster()?.http) && changes.some(affectsPlan)) this.wakeWithin(GATHER_MS)
+      }),
+    ]
   }
 
-  #plan(): void {
-    const { store, clock } = this.#components
-    const input = store.view((view) => this.#inputOf(view))
+  protected async round(): Promise<void> {
+    const input = this.#components.store.view((view) => this.#inputOf(view))
     const revision = input.settings?.revision
     for (const running of this.#running.values()) if (running.revision !== revision) running.abort.abort()
     const { steps, wakeInMs } = planCertificates(input)
@@ -73,8 +60,7 @@ class AcmeLoop implements LeaderLoop {
       const abort = new AbortController()
       this.#running.set(step, { revision, abort, ended: this.#run(step, abort.signal) })
     }
-    this.#sleeping?.clear()
-    if (wakeInMs < Infinity) this.#sleeping = clock.after(Math.min(wakeInMs, MAX_SLEEP_MS), () => this.#planSoon())
+    if (wakeInMs < Infinity) this.wakeWithin(Math.min(wakeInMs, MAX_SLEEP_MS))
   }
 
   #inputOf(view: ReadView): PlanInput {
@@ -102,7 +88,7 @@ class AcmeLoop implements LeaderLoop {
       await sleep(clock, UNRECORDED_FAILURE_MS, signal).catch(() => undefined)
     }
     this.#running.delete(step)
-    this.#planSoon()
+    this.wakeWithin(GATHER_MS)
   }
 }
 
