@@ -903,8 +903,103 @@ export interface HttpSettings {
   readonly acme: AcmeSettings | undefined;
 }
 
+/** Where and how the leader orders certificates. Credentials are in secrets, so these settings may be shown. */
 export interface AcmeSettings {
+  /** Contact of the account. Without it and without `directory_url`, nothing is ordered. */
   readonly email: string;
+  /** Empty for Let's Encrypt. */
+  readonly directoryUrl: string;
+  /** Roots for the TLS certificates of the authority and of the DNS webhook, in addition to the public ones. */
+  readonly caPem: string;
+  /** External account binding (RFC 8555, 7.3.4): the id of the key, and the name of the secret with the key. */
+  readonly eabKeyId: string;
+  readonly eabSecret: string;
+  /** "rfc2136://host:port", the URL of a webhook, or the absolute path of a command. */
+  readonly dnsProvider: string;
+  /** Name of the secret with the provider's credentials. */
+  readonly dnsSecret: string;
+  /** "address:port" of the DNS server that is asked whether a record is visible. Empty for the zone's own servers. */
+  readonly dnsResolver: string;
+  /** "http" (or empty) or "dns". Wildcards always use DNS. */
+  readonly challenge: string;
+  /** Counts how often the user has applied the settings. A new revision ends all back-offs. */
+  readonly revision: number;
+}
+
+/** The last attempt to register an account or to get a certificate, if it failed. Times are by the store's clock. */
+export interface AcmeFailure {
+  readonly reason: string;
+  /** The authority said no. Otherwise the attempt was interrupted, and the same order can be continued. */
+  readonly refused: boolean;
+  /** Number of such failures in a row. */
+  readonly count: number;
+  readonly atMs: number;
+  /** The authority's Retry-After, from `at_ms`; 0 without one. */
+  readonly retryAfterMs: number;
+  readonly settingsRevision: number;
+  readonly accountId: string;
+}
+
+/** The cluster's account at one authority. */
+export interface AcmeAccount {
+  /** The URL of the authority's directory. */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly keyPem: string;
+  /** Empty until the account is registered. */
+  readonly url: string;
+  readonly email: string;
+  readonly failure:
+    | AcmeFailure
+    | undefined;
+  /** When the token bucket for new orders is full again, by the store's clock. */
+  readonly bucketFullAtMs: number;
+}
+
+/** The certificate of one domain name, and the progress towards the next one. */
+export interface AcmeCertificate {
+  /** The name, such as "app.example.org" or "*.example.org". */
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly issued: AcmeCertificate_Issued | undefined;
+  readonly order: AcmeCertificate_Order | undefined;
+  readonly failure: AcmeFailure | undefined;
+}
+
+export interface AcmeCertificate_Issued {
+  readonly accountId: string;
+  readonly chainPem: string;
+  readonly keyPem: string;
+  readonly notBeforeMs: number;
+  readonly notAfterMs: number;
+  /** By the store's clock. */
+  readonly receivedAtMs: number;
+}
+
+export interface AcmeCertificate_Order {
+  readonly accountId: string;
+  readonly url: string;
+  /** Key of the future certificate. */
+  readonly keyPem: string;
+  /** The HTTP-01 challenge that the nodes answer. */
+  readonly httpToken: string;
+  readonly httpKeyAuthorization: string;
+  /** The TXT record of a DNS-01 challenge, which has to be removed when the order ends. */
+  readonly dnsName: string;
+  readonly dnsValue: string;
+}
+
+/** What `essaim http status` says about the certificate of a name. It is computed, not stored. */
+export interface CertificateState {
+  readonly domain: string;
+  /** "valid", "expired" or "self-signed". */
+  readonly state: string;
+  /** The authority's host, or "secret NAME". */
+  readonly source: string;
+  readonly notAfterMs: number;
+  /** Why the certificate is missing or not renewed. */
+  readonly reason: string;
+  readonly retryAtMs: number;
 }
 
 export interface Cluster {
@@ -946,6 +1041,8 @@ export interface StoreAction {
     | { readonly $case: "network"; readonly value: Network }
     | { readonly $case: "secret"; readonly value: Secret }
     | { readonly $case: "config"; readonly value: Config }
+    | { readonly $case: "acmeAccount"; readonly value: AcmeAccount }
+    | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
     | undefined;
   /**
    * Parts of a task that were left out because others have them (bits in src/manager/store/sharing.ts): an update takes them
@@ -8085,13 +8182,51 @@ export const HttpSettings = {
 };
 
 function createBaseAcmeSettings(): AcmeSettings {
-  return { email: "" };
+  return {
+    email: "",
+    directoryUrl: "",
+    caPem: "",
+    eabKeyId: "",
+    eabSecret: "",
+    dnsProvider: "",
+    dnsSecret: "",
+    dnsResolver: "",
+    challenge: "",
+    revision: 0,
+  };
 }
 
 export const AcmeSettings = {
   encode(message: AcmeSettings, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.email !== "") {
       writer.uint32(10).string(message.email);
+    }
+    if (message.directoryUrl !== "") {
+      writer.uint32(18).string(message.directoryUrl);
+    }
+    if (message.caPem !== "") {
+      writer.uint32(26).string(message.caPem);
+    }
+    if (message.eabKeyId !== "") {
+      writer.uint32(34).string(message.eabKeyId);
+    }
+    if (message.eabSecret !== "") {
+      writer.uint32(42).string(message.eabSecret);
+    }
+    if (message.dnsProvider !== "") {
+      writer.uint32(50).string(message.dnsProvider);
+    }
+    if (message.dnsSecret !== "") {
+      writer.uint32(58).string(message.dnsSecret);
+    }
+    if (message.dnsResolver !== "") {
+      writer.uint32(66).string(message.dnsResolver);
+    }
+    if (message.challenge !== "") {
+      writer.uint32(74).string(message.challenge);
+    }
+    if (message.revision !== 0) {
+      writer.uint32(80).int64(message.revision);
     }
     return writer;
   },
@@ -8110,6 +8245,69 @@ export const AcmeSettings = {
 
           message.email = reader.string();
           continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.directoryUrl = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.eabKeyId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.eabSecret = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.dnsProvider = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.dnsSecret = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.dnsResolver = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.challenge = reader.string();
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.revision = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8125,6 +8323,645 @@ export const AcmeSettings = {
   fromPartial(object: DeepPartial<AcmeSettings>): AcmeSettings {
     const message = createBaseAcmeSettings() as any;
     message.email = object.email ?? "";
+    message.directoryUrl = object.directoryUrl ?? "";
+    message.caPem = object.caPem ?? "";
+    message.eabKeyId = object.eabKeyId ?? "";
+    message.eabSecret = object.eabSecret ?? "";
+    message.dnsProvider = object.dnsProvider ?? "";
+    message.dnsSecret = object.dnsSecret ?? "";
+    message.dnsResolver = object.dnsResolver ?? "";
+    message.challenge = object.challenge ?? "";
+    message.revision = object.revision ?? 0;
+    return message;
+  },
+};
+
+function createBaseAcmeFailure(): AcmeFailure {
+  return { reason: "", refused: false, count: 0, atMs: 0, retryAfterMs: 0, settingsRevision: 0, accountId: "" };
+}
+
+export const AcmeFailure = {
+  encode(message: AcmeFailure, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reason !== "") {
+      writer.uint32(10).string(message.reason);
+    }
+    if (message.refused !== false) {
+      writer.uint32(16).bool(message.refused);
+    }
+    if (message.count !== 0) {
+      writer.uint32(24).int64(message.count);
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(32).int64(message.atMs);
+    }
+    if (message.retryAfterMs !== 0) {
+      writer.uint32(40).int64(message.retryAfterMs);
+    }
+    if (message.settingsRevision !== 0) {
+      writer.uint32(48).int64(message.settingsRevision);
+    }
+    if (message.accountId !== "") {
+      writer.uint32(58).string(message.accountId);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeFailure {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeFailure() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.refused = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.count = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.retryAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.settingsRevision = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.accountId = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeFailure>): AcmeFailure {
+    return AcmeFailure.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeFailure>): AcmeFailure {
+    const message = createBaseAcmeFailure() as any;
+    message.reason = object.reason ?? "";
+    message.refused = object.refused ?? false;
+    message.count = object.count ?? 0;
+    message.atMs = object.atMs ?? 0;
+    message.retryAfterMs = object.retryAfterMs ?? 0;
+    message.settingsRevision = object.settingsRevision ?? 0;
+    message.accountId = object.accountId ?? "";
+    return message;
+  },
+};
+
+function createBaseAcmeAccount(): AcmeAccount {
+  return { id: "", meta: undefined, keyPem: "", url: "", email: "", failure: undefined, bucketFullAtMs: 0 };
+}
+
+export const AcmeAccount = {
+  encode(message: AcmeAccount, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.keyPem !== "") {
+      writer.uint32(26).string(message.keyPem);
+    }
+    if (message.url !== "") {
+      writer.uint32(34).string(message.url);
+    }
+    if (message.email !== "") {
+      writer.uint32(42).string(message.email);
+    }
+    if (message.failure !== undefined) {
+      AcmeFailure.encode(message.failure, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.bucketFullAtMs !== 0) {
+      writer.uint32(56).int64(message.bucketFullAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeAccount {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeAccount() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.keyPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.email = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.failure = AcmeFailure.decode(reader, reader.uint32());
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.bucketFullAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeAccount>): AcmeAccount {
+    return AcmeAccount.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeAccount>): AcmeAccount {
+    const message = createBaseAcmeAccount() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.keyPem = object.keyPem ?? "";
+    message.url = object.url ?? "";
+    message.email = object.email ?? "";
+    message.failure = (object.failure !== undefined && object.failure !== null)
+      ? AcmeFailure.fromPartial(object.failure)
+      : undefined;
+    message.bucketFullAtMs = object.bucketFullAtMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseAcmeCertificate(): AcmeCertificate {
+  return { id: "", meta: undefined, issued: undefined, order: undefined, failure: undefined };
+}
+
+export const AcmeCertificate = {
+  encode(message: AcmeCertificate, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.issued !== undefined) {
+      AcmeCertificate_Issued.encode(message.issued, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.order !== undefined) {
+      AcmeCertificate_Order.encode(message.order, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.failure !== undefined) {
+      AcmeFailure.encode(message.failure, writer.uint32(42).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeCertificate {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeCertificate() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.issued = AcmeCertificate_Issued.decode(reader, reader.uint32());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.order = AcmeCertificate_Order.decode(reader, reader.uint32());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.failure = AcmeFailure.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeCertificate>): AcmeCertificate {
+    return AcmeCertificate.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeCertificate>): AcmeCertificate {
+    const message = createBaseAcmeCertificate() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.issued = (object.issued !== undefined && object.issued !== null)
+      ? AcmeCertificate_Issued.fromPartial(object.issued)
+      : undefined;
+    message.order = (object.order !== undefined && object.order !== null)
+      ? AcmeCertificate_Order.fromPartial(object.order)
+      : undefined;
+    message.failure = (object.failure !== undefined && object.failure !== null)
+      ? AcmeFailure.fromPartial(object.failure)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseAcmeCertificate_Issued(): AcmeCertificate_Issued {
+  return { accountId: "", chainPem: "", keyPem: "", notBeforeMs: 0, notAfterMs: 0, receivedAtMs: 0 };
+}
+
+export const AcmeCertificate_Issued = {
+  encode(message: AcmeCertificate_Issued, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.accountId !== "") {
+      writer.uint32(10).string(message.accountId);
+    }
+    if (message.chainPem !== "") {
+      writer.uint32(18).string(message.chainPem);
+    }
+    if (message.keyPem !== "") {
+      writer.uint32(26).string(message.keyPem);
+    }
+    if (message.notBeforeMs !== 0) {
+      writer.uint32(32).int64(message.notBeforeMs);
+    }
+    if (message.notAfterMs !== 0) {
+      writer.uint32(40).int64(message.notAfterMs);
+    }
+    if (message.receivedAtMs !== 0) {
+      writer.uint32(48).int64(message.receivedAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeCertificate_Issued {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeCertificate_Issued() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.accountId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.chainPem = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.keyPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.notBeforeMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.notAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.receivedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeCertificate_Issued>): AcmeCertificate_Issued {
+    return AcmeCertificate_Issued.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeCertificate_Issued>): AcmeCertificate_Issued {
+    const message = createBaseAcmeCertificate_Issued() as any;
+    message.accountId = object.accountId ?? "";
+    message.chainPem = object.chainPem ?? "";
+    message.keyPem = object.keyPem ?? "";
+    message.notBeforeMs = object.notBeforeMs ?? 0;
+    message.notAfterMs = object.notAfterMs ?? 0;
+    message.receivedAtMs = object.receivedAtMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseAcmeCertificate_Order(): AcmeCertificate_Order {
+  return { accountId: "", url: "", keyPem: "", httpToken: "", httpKeyAuthorization: "", dnsName: "", dnsValue: "" };
+}
+
+export const AcmeCertificate_Order = {
+  encode(message: AcmeCertificate_Order, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.accountId !== "") {
+      writer.uint32(10).string(message.accountId);
+    }
+    if (message.url !== "") {
+      writer.uint32(18).string(message.url);
+    }
+    if (message.keyPem !== "") {
+      writer.uint32(26).string(message.keyPem);
+    }
+    if (message.httpToken !== "") {
+      writer.uint32(34).string(message.httpToken);
+    }
+    if (message.httpKeyAuthorization !== "") {
+      writer.uint32(42).string(message.httpKeyAuthorization);
+    }
+    if (message.dnsName !== "") {
+      writer.uint32(50).string(message.dnsName);
+    }
+    if (message.dnsValue !== "") {
+      writer.uint32(58).string(message.dnsValue);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AcmeCertificate_Order {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAcmeCertificate_Order() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.accountId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.url = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.keyPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.httpToken = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.httpKeyAuthorization = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.dnsName = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.dnsValue = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AcmeCertificate_Order>): AcmeCertificate_Order {
+    return AcmeCertificate_Order.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AcmeCertificate_Order>): AcmeCertificate_Order {
+    const message = createBaseAcmeCertificate_Order() as any;
+    message.accountId = object.accountId ?? "";
+    message.url = object.url ?? "";
+    message.keyPem = object.keyPem ?? "";
+    message.httpToken = object.httpToken ?? "";
+    message.httpKeyAuthorization = object.httpKeyAuthorization ?? "";
+    message.dnsName = object.dnsName ?? "";
+    message.dnsValue = object.dnsValue ?? "";
+    return message;
+  },
+};
+
+function createBaseCertificateState(): CertificateState {
+  return { domain: "", state: "", source: "", notAfterMs: 0, reason: "", retryAtMs: 0 };
+}
+
+export const CertificateState = {
+  encode(message: CertificateState, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.domain !== "") {
+      writer.uint32(10).string(message.domain);
+    }
+    if (message.state !== "") {
+      writer.uint32(18).string(message.state);
+    }
+    if (message.source !== "") {
+      writer.uint32(26).string(message.source);
+    }
+    if (message.notAfterMs !== 0) {
+      writer.uint32(32).int64(message.notAfterMs);
+    }
+    if (message.reason !== "") {
+      writer.uint32(42).string(message.reason);
+    }
+    if (message.retryAtMs !== 0) {
+      writer.uint32(48).int64(message.retryAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): CertificateState {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCertificateState() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.domain = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.state = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.source = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.notAfterMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.retryAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<CertificateState>): CertificateState {
+    return CertificateState.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CertificateState>): CertificateState {
+    const message = createBaseCertificateState() as any;
+    message.domain = object.domain ?? "";
+    message.state = object.state ?? "";
+    message.source = object.source ?? "";
+    message.notAfterMs = object.notAfterMs ?? 0;
+    message.reason = object.reason ?? "";
+    message.retryAtMs = object.retryAtMs ?? 0;
     return message;
   },
 };
@@ -8411,6 +9248,12 @@ export const StoreAction = {
       case "config":
         Config.encode(message.target.value, writer.uint32(66).fork()).ldelim();
         break;
+      case "acmeAccount":
+        AcmeAccount.encode(message.target.value, writer.uint32(162).fork()).ldelim();
+        break;
+      case "acmeCertificate":
+        AcmeCertificate.encode(message.target.value, writer.uint32(170).fork()).ldelim();
+        break;
     }
     if (message.shared !== 0) {
       writer.uint32(72).uint32(message.shared);
@@ -8481,6 +9324,20 @@ export const StoreAction = {
 
           message.target = { $case: "config", value: Config.decode(reader, reader.uint32()) };
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.target = { $case: "acmeAccount", value: AcmeAccount.decode(reader, reader.uint32()) };
+          continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.target = { $case: "acmeCertificate", value: AcmeCertificate.decode(reader, reader.uint32()) };
+          continue;
         case 9:
           if (tag !== 72) {
             break;
@@ -8523,6 +9380,14 @@ export const StoreAction = {
     }
     if (object.target?.$case === "config" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "config", value: Config.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "acmeAccount" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "acmeAccount", value: AcmeAccount.fromPartial(object.target.value) };
+    }
+    if (
+      object.target?.$case === "acmeCertificate" && object.target?.value !== undefined && object.target?.value !== null
+    ) {
+      message.target = { $case: "acmeCertificate", value: AcmeCertificate.fromPartial(object.target.value) };
     }
     message.shared = object.shared ?? 0;
     return message;

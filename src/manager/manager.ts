@@ -9,6 +9,7 @@ import { messageOf } from '../base/errors.ts'
 import type { Service } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
+import { createAcmeLoop } from './acme/index.ts'
 import { roleName } from './ca/issuance.ts'
 import { createRootRotation } from './ca/root-rotation.ts'
 import { createCaHandlers } from './ca/service.ts'
@@ -245,6 +246,7 @@ class ComposedManager implements Manager {
       ...createOrchestration({ store, clock: store.clock, random, logger, programmed: this.dispatcher.programmed }),
       createAllocator({ store, clock: store.clock, logger, random }),
       createScheduler({ store, clock: store.clock, logger }),
+      createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
     ]
   }
 

@@ -1,7 +1,6 @@
 /** What the nodes receive of the certificates, and what the user is told about them. Works on every manager. */
-import { CertificateState } from '../../../proto/gen/control.ts'
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import type { AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
+import { CertificateState, type AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
 import { wildcardOf } from './names.ts'
 import { OwnCertificates } from './own.ts'

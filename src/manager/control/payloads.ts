@@ -14,6 +14,7 @@ import type {
 import type { ConfigSpec, Driver, SecretSpec, Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
 import { notImplemented, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { Filters } from './filters.ts'
@@ -67,6 +68,7 @@ export function secretVerbs({ store, random }: ControlParts) {
   return {
     async createSecret({ spec }: CreateSecretRequest): Promise<Secret> {
       validateSecretSpec(spec)
+      validateOwnCertificate(spec)
       const id = newClusterObjectId(random)
       await store.update((view) => {
         checkName(view, 'secret', spec.annotations)
@@ -88,8 +90,9 @@ export function secretVerbs({ store, random }: ControlParts) {
 
     async updateSecret({ reference, version, spec }: UpdateSecretRequest): Promise<Secret> {
       const id = await store.update((view) => {
-        const secret = find(view, 'secret', reference)
-        view.update('secret', relabeled(secret, version, spec))
+        const secret = relabeled(find(view, 'secret', reference), version, spec)
+        validateOwnCertificate(secret.spec)
+        view.update('secret', secret)
         return secret.id
       })
       return store.view((view) => redactSecret(find(view, 'secret', id)))
@@ -193,5 +196,8 @@ function removeUnused(
       `${kind} '${spec?.annotations?.name ?? id}' is in use by the following ${services}: ${users.join(', ')}`,
     )
   }
+  const name = spec?.annotations?.name ?? ''
+  if (kind === 'secret' && secretsUsedBy(view).includes(name))
+    throw invalidArgument('secret-in-use', `secret '${name}' is in use for ordering certificates: see "essaim http enable"`)
   remove(id)
 }

@@ -8,6 +8,7 @@ import type { ControlParts } from './parts.ts'
 import { redactAction } from './redact.ts'
 import { find, findTask } from './references.ts'
 
+/** The kinds that can be watched. ACME accounts and certificates contain keys, and cannot. */
 const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'secret', 'config']
 const ACTION_KINDS = {
   create: StoreActionKind.CREATE,
@@ -19,8 +20,8 @@ export function streamVerbs({ store, logBroker }: ControlParts) {
   return {
     /** Ends when the client disconnects. A client that reads too slowly gets the error `watch-overrun`. */
     async watch(request: WatchRequest, replies: MessageSink<WatchEvent>, call: CallContext): Promise<void> {
-      const kinds = request.kinds.map(kindNamed)
-      const { initial, watch } = store.watch((view) => view.index, kinds.length === 0 ? {} : { kinds })
+      const kinds = request.kinds.length === 0 ? KINDS : request.kinds.map(kindNamed)
+      const { initial, watch } = store.watch((view) => view.index, { kinds })
       const close = (): void => watch.close()
       call.signal.addEventListener('abort', close, { once: true })
       try {
@@ -60,7 +61,7 @@ function kindNamed(name: string): ObjectKind {
 
 function* eventsOf(commit: Commit, kinds: readonly ObjectKind[]): Generator<WatchEvent> {
   for (const change of commit.changes) {
-    if (kinds.length > 0 && !kinds.includes(change.kind)) continue
+    if (!kinds.includes(change.kind)) continue
     yield {
       storeIndex: commit.index,
       action: redactAction(actionOf(change, change.object, ACTION_KINDS[change.type])),

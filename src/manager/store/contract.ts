@@ -6,6 +6,8 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import type {
+  AcmeAccount,
+  AcmeCertificate,
   Cluster,
   Config,
   Network,
@@ -25,6 +27,8 @@ export interface ObjectKinds {
   readonly network: Network
   readonly secret: Secret
   readonly config: Config
+  readonly acmeAccount: AcmeAccount
+  readonly acmeCertificate: AcmeCertificate
 }
 export type ObjectKind = keyof ObjectKinds
 

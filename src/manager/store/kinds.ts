@@ -39,6 +39,8 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   network: { kind: 'network', noun: 'network', names: specName, uniqueName: true },
   secret: { kind: 'secret', noun: 'secret', names: specName, uniqueName: true },
   config: { kind: 'config', noun: 'config', names: specName, uniqueName: true },
+  acmeAccount: { kind: 'acmeAccount', noun: 'ACME account', names: () => [], uniqueName: false },
+  acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },
   task: { kind: 'task', noun: 'task', names: () => [], uniqueName: false },
 }

@@ -136,6 +136,8 @@ export class AssignmentBoard {
       case 'node':
         this.#setNode(change.object.id, gone ? undefined : (change.object as Node))
         break
+      case 'acmeAccount':
+      case 'acmeCertificate':
       case 'cluster':
       case 'secret':
       case 'config':
