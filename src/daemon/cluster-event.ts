@@ -6,10 +6,16 @@ import { apiNode } from '../api/convert/nodes.ts'
 import { serviceToJson } from '../api/convert/services.ts'
 
 type Attributes = Readonly<Record<string, string>>
-type Target = NonNullable<StoreAction['target']>
+
+/** The kinds of objects whose changes are events. */
+export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config'] as const
+type Target = Extract<StoreAction['target'], { $case: ClusterEvent['type'] }>
+
+const targetOf = (action: StoreAction | undefined): Target | undefined =>
+  EVENT_KINDS.some((kind) => kind === action?.target?.$case) ? (action?.target as Target) : undefined
 
 export interface ClusterEvent {
-  readonly type: 'node' | 'service' | 'network' | 'secret' | 'config'
+  readonly type: (typeof EVENT_KINDS)[number]
   readonly action: 'create' | 'update' | 'remove'
   readonly id: string
   readonly attributes: Attributes
@@ -26,20 +32,18 @@ const ACTIONS: Readonly<Record<number, ClusterEvent['action']>> = {
  * a heartbeat.
  */
 export function clusterEventOf({ action, previous }: WatchEvent): ClusterEvent | undefined {
-  const now = action?.target
-  const before = previous?.target
+  const now = targetOf(action)
+  const before = targetOf(previous)
   const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]
   // The event of a removal may contain only the id, so use the previous object.
   const target = verb === 'remove' ? (before ?? now) : now
-  if (verb === undefined || target === undefined || target.$case === 'cluster' || target.$case === 'task')
-    return undefined
+  if (verb === undefined || target === undefined) return undefined
   const changes = verb === 'update' ? changesOf(before, target) : {}
   if (changes === undefined) return undefined
   return { type: target.$case, action: verb, id: target.value.id, attributes: { name: nameOf(target), ...changes } }
 }
 
 function nameOf(target: Target): string {
-  if (target.$case === 'task' || target.$case === 'cluster') return ''
   const name = target.value.spec?.annotations?.name ?? ''
   return target.$case === 'node' && name === '' ? (target.value.description?.hostname ?? '') : name
 }

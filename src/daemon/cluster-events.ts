@@ -10,12 +10,11 @@ import { sleep, type Clock } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
-import { clusterEventOf } from './cluster-event.ts'
+import { clusterEventOf, EVENT_KINDS } from './cluster-event.ts'
 import type { EventBus } from './event-bus.ts'
 
 /** Interval at which this node checks whether it has a running manager. */
 const RETRY_MS = 1_000
-const KINDS = ['node', 'service', 'network', 'secret', 'config']
 
 export interface ClusterEventsComponents {
   readonly clock: Clock
@@ -69,7 +68,7 @@ export class ClusterEvents {
   async #watch(signal: AbortSignal): Promise<void> {
     const { bus, control } = this.#components
     try {
-      for await (const event of control.watch({ kinds: KINDS, afterStoreIndex: 0 }, signal)) {
+      for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
         if (event.established) this.#standing.resolve(undefined)
         const told = clusterEventOf(event)
         if (told !== undefined) bus.emit(told.type, told.action, told.id, told.attributes, 'swarm')

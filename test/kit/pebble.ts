@@ -8,7 +8,10 @@ import { eventually, runCommand } from './cluster.ts'
 
 const TSIG_SECRET = Buffer.from('the key that may update the zone').toString('base64')
 export const TSIG_KEY = `hmac-sha256:essaim:${TSIG_SECRET}`
-export const BINDING = { keyId: 'customer-1', key: Buffer.from('the key of the external account?').toString('base64url') }
+export const BINDING = {
+  keyId: 'customer-1',
+  key: Buffer.from('the key of the external account?').toString('base64url'),
+}
 export const PEBBLE_PORT = 14000
 const MANAGEMENT_PORT = 15000
 
@@ -26,7 +29,10 @@ export interface PebbleOptions {
 export function selfSigned(names: string, { days = 30, key = 'ec' } = {}): string {
   const curve = key === 'ec' ? '-pkeyopt ec_paramgen_curve:P-256 ' : ''
   const options = `-newkey ${key} ${curve}-days ${days} -subj /CN=own -addext subjectAltName=${names}`
-  return execFileSync('openssl', `req -x509 -nodes -keyout - ${options}`.split(' '), { encoding: 'utf8', stdio: 'pipe' })
+  return execFileSync('openssl', `req -x509 -nodes -keyout - ${options}`.split(' '), {
+    encoding: 'utf8',
+    stdio: 'pipe',
+  })
 }
 
 export class Pebble implements AsyncDisposable {
@@ -71,14 +77,25 @@ export class Pebble implements AsyncDisposable {
     const pebble = {
       ...{ listenAddress: `${address}:${PEBBLE_PORT}`, managementListenAddress: `${address}:${MANAGEMENT_PORT}` },
       ...{ certificate: tls, privateKey: tls, httpPort: 80, tlsPort: 443, certificateValidityPeriod: 90 * 86_400 },
-      domainBlocklist: ['blocked.example.org'],
+      domainBlocklist: ['blocked.test'],
       externalAccountBindingRequired: requireBinding,
       externalAccountMACKeys: { [BINDING.keyId]: BINDING.key },
     }
     const configuration = this.#write('pebble.json', JSON.stringify({ pebble }))
     this.#authority = this.#spawn('pebble', '-strict', '-config', configuration, '-dnsserver', `${address}:53`)
-    await eventually('the servers to start', async () => /server started/.test(this.log) && /Listening on/.test(this.log))
-    const download = this.#entered(['curl', '-fs', '--cacert', this.caFile, '-o', this.rootFile, `https://${address}:${MANAGEMENT_PORT}/roots/0`])
+    await eventually(
+      'the servers to start',
+      async () => /server started/.test(this.log) && /Listening on/.test(this.log),
+    )
+    const download = this.#entered([
+      'curl',
+      '-fs',
+      '--cacert',
+      this.caFile,
+      '-o',
+      this.rootFile,
+      `https://${address}:${MANAGEMENT_PORT}/roots/0`,
+    ])
     await eventually('the root of Pebble', async () => (await runCommand(...download)).status === 0)
   }
 
@@ -127,8 +144,11 @@ zone:
   }
 
   #spawn(...command: readonly string[]): ChildProcess {
-    const child = spawn(...this.#entered(command), { env: { PATH: process.env['PATH'], PEBBLE_VA_NOSLEEP: '1', PEBBLE_AUTHZREUSE: '0' } })
-    for (const output of [child.stdout, child.stderr]) output.on('data', (chunk: Buffer) => (this.log += chunk.toString()))
+    const child = spawn(...this.#entered(command), {
+      env: { PATH: process.env['PATH'], PEBBLE_VA_NOSLEEP: '1', PEBBLE_AUTHZREUSE: '0' },
+    })
+    for (const output of [child.stdout, child.stderr])
+      output.on('data', (chunk: Buffer) => (this.log += chunk.toString()))
     return child
   }
 

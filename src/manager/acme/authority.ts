@@ -43,7 +43,11 @@ export class Authority {
     Object.assign((this.client as unknown as { http: object }).http, { request: this.#request.bind(this) })
   }
 
-  async #request(url: string, method: string, body?: { readonly data?: unknown }): Promise<WebReply & { data: unknown }> {
+  async #request(
+    url: string,
+    method: string,
+    body?: { readonly data?: unknown },
+  ): Promise<WebReply & { data: unknown }> {
     const { caPem, signal, clock } = this.#options
     if (!url.startsWith('https://')) throw refusal({ detail: 'it names a URL without TLS' })
     const headers = { 'content-type': 'application/jose+json' }
@@ -60,15 +64,20 @@ export class Authority {
 function errorOf(status: number, document: unknown, retryAfterMs: number): EssaimError {
   const { type, detail = `HTTP status ${status}` } = problemOf(document)
   const extra = { facts: { retryAfterMs } }
-  if (status === 429 || type === 'rateLimited') return unavailable('acme-rate-limited', `rate limit of the authority: ${detail}`, extra)
+  if (status === 429 || type === 'rateLimited')
+    return unavailable('acme-rate-limited', `rate limit of the authority: ${detail}`, extra)
   if (status >= 500) return unavailable('acme-unavailable', `the authority is unavailable: ${detail}`, extra)
-  if (type === 'accountDoesNotExist') return unavailable('acme-account-unknown', 'the authority no longer knows the account')
+  if (type === 'accountDoesNotExist')
+    return unavailable('acme-account-unknown', 'the authority no longer knows the account')
   return refusal({ detail })
 }
 
 /** Returns the error for a problem document (RFC 8555, 6.7). */
 export function refusal(document: unknown): EssaimError {
-  return failedPrecondition('acme-refused', `the authority refuses: ${problemOf(document).detail ?? 'it gives no reason'}`)
+  return failedPrecondition(
+    'acme-refused',
+    `the authority refuses: ${problemOf(document).detail ?? 'it gives no reason'}`,
+  )
 }
 
 function problemOf(document: unknown): { readonly type: string; readonly detail: string | undefined } {
@@ -79,7 +88,9 @@ function problemOf(document: unknown): { readonly type: string; readonly detail:
 /** Reads seconds or a date (RFC 9110, 10.2.3). A date is compared with the server's clock, if the reply has it. */
 export function retryAfterMsOf(headers: WebReply['headers'], nowMs: number): number {
   const value = headers['retry-after'] ?? ''
-  const waitMs = /^\d+$/.test(value) ? Number(value) * 1000 : Date.parse(value) - (Date.parse(headers.date ?? '') || nowMs)
+  const waitMs = /^\d+$/.test(value)
+    ? Number(value) * 1000
+    : Date.parse(value) - (Date.parse(headers.date ?? '') || nowMs)
   return waitMs > 0 ? Math.min(waitMs, MAX_RETRY_AFTER_MS) : 0
 }
 

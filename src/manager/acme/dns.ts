@@ -55,14 +55,19 @@ export async function changeRecord(access: DnsAccess, action: RecordAction, reco
   try {
     const url = dnsProvider.startsWith('/') ? undefined : new URL(dnsProvider)
     if (!url) await runCommand(access, action, record)
-    else if (url.protocol === 'rfc2136:') await updateRecord({ ...access, url, key: parseTsigKey(access.credential) }, action, record)
+    else if (url.protocol === 'rfc2136:')
+      await updateRecord({ ...access, url, key: parseTsigKey(access.credential) }, action, record)
     else await callWebhook(access, action, record)
   } catch (error) {
     throw unavailable('dns-provider-failed', `cannot change the TXT record ${record.name}: ${messageOf(error)}`)
   }
 }
 
-async function runCommand({ settings, credential, signal }: DnsAccess, action: RecordAction, record: TxtRecord): Promise<void> {
+async function runCommand(
+  { settings, credential, signal }: DnsAccess,
+  action: RecordAction,
+  record: TxtRecord,
+): Promise<void> {
   const command = [settings.dnsProvider, action, `${record.name}.`, record.value]
   // timeout(1) also ends the command if this process is killed meanwhile.
   const child = spawn('timeout', ['--kill-after=5', String(COMMAND_LIMIT_SECONDS), ...command], {
@@ -71,7 +76,10 @@ async function runCommand({ settings, credential, signal }: DnsAccess, action: R
     signal,
   })
   const [code] = (await once(child, 'exit')) as [number | null]
-  if (code !== 0) throw new Error(`${settings.dnsProvider} ${COMMAND_FAILURES[code ?? TIMED_OUT] ?? `exits with code ${String(code)}`}`)
+  if (code !== 0)
+    throw new Error(
+      `${settings.dnsProvider} ${COMMAND_FAILURES[code ?? TIMED_OUT] ?? `exits with code ${String(code)}`}`,
+    )
 }
 
 const COMMAND_FAILURES: Readonly<Record<number, string>> = {
@@ -80,7 +88,11 @@ const COMMAND_FAILURES: Readonly<Record<number, string>> = {
   127: 'or a program that it runs is missing on the leading manager',
 }
 
-async function callWebhook({ settings, credential, signal }: DnsAccess, action: RecordAction, record: TxtRecord): Promise<void> {
+async function callWebhook(
+  { settings, credential, signal }: DnsAccess,
+  action: RecordAction,
+  record: TxtRecord,
+): Promise<void> {
   const url = new URL(settings.dnsProvider)
   url.pathname = `${url.pathname.replace(/\/$/, '')}/${action}`
   const headers = { 'content-type': 'application/json', ...(credential === '' ? {} : { authorization: credential }) }
@@ -94,7 +106,10 @@ export async function untilVisible({ settings, clock, signal }: DnsAccess, { nam
   const limitMs = clock.monotonicMs() + VISIBLE_LIMIT_MS
   const servers = settings.dnsResolver === '' ? await nameServersOf(name, signal) : [settings.dnsResolver]
   for (const resolver of servers.map(resolverAt)) {
-    while (clock.monotonicMs() < limitMs && !(await answers(resolver.resolveTxt(name), signal)).flat().includes(value)) {
+    while (
+      clock.monotonicMs() < limitMs &&
+      !(await answers(resolver.resolveTxt(name), signal)).flat().includes(value)
+    ) {
       await sleep(clock, VISIBLE_POLL_MS, signal)
     }
   }
@@ -119,4 +134,8 @@ function resolverAt(server: string): Resolver {
 }
 
 /** A query that fails has no answers. */
-const answers = <T>(query: Promise<T[]>, signal: AbortSignal): Promise<T[]> => untilAborted(query.catch(() => []), signal)
+const answers = <T>(query: Promise<T[]>, signal: AbortSignal): Promise<T[]> =>
+  untilAborted(
+    query.catch(() => []),
+    signal,
+  )

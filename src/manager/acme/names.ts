@@ -20,4 +20,5 @@ export function isDomain(text: string): boolean {
 }
 
 /** Returns false for names for which no public authority issues certificates. */
-export const isPublic = (domain: string): boolean => withoutWildcard(domain).includes('.') && !PRIVATE_SUFFIX.test(domain)
+export const isPublic = (domain: string): boolean =>
+  withoutWildcard(domain).includes('.') && !PRIVATE_SUFFIX.test(domain)

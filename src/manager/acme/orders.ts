@@ -4,7 +4,13 @@
  */
 import assert from 'node:assert/strict'
 import type { Authorization, Order } from 'acme-client'
-import { AcmeAccount, AcmeCertificate, AcmeCertificate_Order, type AcmeFailure, type AcmeSettings } from '../../../proto/gen/objects.ts'
+import {
+  AcmeAccount,
+  AcmeCertificate,
+  AcmeCertificate_Order,
+  type AcmeFailure,
+  type AcmeSettings,
+} from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -73,7 +79,8 @@ async function obtain(context: Context, step: OrderStep): Promise<void> {
   const { domain } = step
   const authority = new Authority({ ...context, account: accountOf(context), caPem: context.settings.caPem })
   const { client } = authority
-  const { url, keyPem, accountId } = certificateOf(context, domain).order ?? (await beginOrder(context, authority, domain))
+  const { url, keyPem, accountId } =
+    certificateOf(context, domain).order ?? (await beginOrder(context, authority, domain))
   let order = await client.getOrder({ url } as Order)
   if (order.status === 'pending') {
     await prove(context, authority, step, await authorizationOf(authority, order))
@@ -94,7 +101,11 @@ async function obtain(context: Context, step: OrderStep): Promise<void> {
 
 async function beginOrder(context: Context, { client }: Authority, domain: string): Promise<AcmeCertificate_Order> {
   const { url } = await client.createOrder({ identifiers: [{ type: 'dns', value: domain }] })
-  const order = AcmeCertificate_Order.create({ accountId: directoryOf(context.settings), url, keyPem: await createKey() })
+  const order = AcmeCertificate_Order.create({
+    accountId: directoryOf(context.settings),
+    url,
+    keyPem: await createKey(),
+  })
   await changeAccount(context, (account) => chargeOrder(account, context.store.clock.wallMs()))
   await changeCertificate(context, domain, { order })
   return order
@@ -108,7 +119,12 @@ async function authorizationOf({ client }: Authority, order: Order): Promise<Aut
 }
 
 /** Publishes the answer to the challenge, and asks the authority to check it, unless that has been done. */
-async function prove(context: Context, { client }: Authority, step: OrderStep, authorization: Authorization): Promise<void> {
+async function prove(
+  context: Context,
+  { client }: Authority,
+  step: OrderStep,
+  authorization: Authorization,
+): Promise<void> {
   const { status, challenges } = authorization
   if (status !== 'pending' || challenges.some((each) => each.status !== 'pending')) return
   const challenge = challenges.find(({ type, token }) => type === step.challenge && TOKEN.test(token))
@@ -130,7 +146,8 @@ async function prove(context: Context, { client }: Authority, step: OrderStep, a
 async function untilNodesAnswer({ store, clock, programmed, signal }: Context): Promise<void> {
   const index = store.view((view) => view.index)
   const limitMs = clock.monotonicMs() + NODES_LIMIT_MS
-  while (!programmed.allProgrammedSince(index) && clock.monotonicMs() < limitMs) await sleep(clock, NODES_POLL_MS, signal)
+  while (!programmed.allProgrammedSince(index) && clock.monotonicMs() < limitMs)
+    await sleep(clock, NODES_POLL_MS, signal)
 }
 
 /** Polls the order until it has another status. */
@@ -140,7 +157,9 @@ async function untilChanged({ clock, signal }: Context, authority: Authority, or
     const { retryAfterMs } = authority
     const pauseMs = Math.max(pollMs, retryAfterMs)
     if (clock.monotonicMs() + pauseMs > limitMs)
-      throw deadlineExceeded('acme-undecided', `the order is still ${order.status} at the authority`, { facts: { retryAfterMs } })
+      throw deadlineExceeded('acme-undecided', `the order is still ${order.status} at the authority`, {
+        facts: { retryAfterMs },
+      })
     await sleep(clock, pauseMs, signal)
     const current = await authority.client.getOrder(order)
     if (current.status !== order.status) return current
@@ -170,17 +189,24 @@ async function orderFailed(context: Context, domain: string, error: unknown): Pr
   context.logger.warn({ domain, reason: failure.reason }, 'a certificate is not issued')
   const accountLost = hasCode(error, 'acme-account-unknown')
   // An authority that is overloaded and asks for a pause gets it for all names.
-  if (accountLost || (hasCode(error, 'acme-unavailable') && failure.retryAfterMs > 0)) await accountFailed(context, error)
+  if (accountLost || (hasCode(error, 'acme-unavailable') && failure.retryAfterMs > 0))
+    await accountFailed(context, error)
   await (failure.refused || accountLost ? endOrder : changeCertificate)(context, domain, { failure })
 }
 
 /** @throws the signal's reason if the step was aborted, which is no failure */
-function failureOf({ store, settings, signal }: Context, previous: AcmeFailure | undefined, error: unknown): AcmeFailure {
+function failureOf(
+  { store, settings, signal }: Context,
+  previous: AcmeFailure | undefined,
+  error: unknown,
+): AcmeFailure {
   signal.throwIfAborted()
   const retryAfterMs = error instanceof EssaimError ? Number(error.facts['retryAfterMs'] ?? 0) : 0
   const limitedForUnknownTime = hasCode(error, 'acme-rate-limited') && retryAfterMs === 0
   return countFailure(previous, {
-    reason: messageOf(error).replace(/\p{C}+/gu, ' ').slice(0, MAX_REASON_CHARACTERS),
+    reason: messageOf(error)
+      .replace(/\p{C}+/gu, ' ')
+      .slice(0, MAX_REASON_CHARACTERS),
     refused: hasCode(error, 'acme-refused') || hasCode(error, 'bad-certificate') || limitedForUnknownTime,
     atMs: store.clock.wallMs(),
     retryAfterMs,
@@ -203,7 +229,10 @@ function certificateOf({ store }: Context, id: string): AcmeCertificate {
 }
 
 /** Several orders change the account at the same time, so `change` runs inside the transaction. */
-function changeAccount({ store, settings, signal }: Context, change: (account: AcmeAccount) => Partial<AcmeAccount>): Promise<void> {
+function changeAccount(
+  { store, settings, signal }: Context,
+  change: (account: AcmeAccount) => Partial<AcmeAccount>,
+): Promise<void> {
   const id = directoryOf(settings)
   return store.update((view) => {
     const account = view.get('acmeAccount', id) ?? AcmeAccount.create({ id })

@@ -46,7 +46,13 @@ export function readKeyedChain(pem: string): KeyedChain {
   } catch (error) {
     throw badCertificate(messageOf(error))
   }
-  return { domains, chainPem, keyPem, notBeforeMs: leaf.validFromDate.getTime(), notAfterMs: leaf.validToDate.getTime() }
+  return {
+    domains,
+    chainPem,
+    keyPem,
+    notBeforeMs: leaf.validFromDate.getTime(),
+    notAfterMs: leaf.validToDate.getTime(),
+  }
 }
 
 function privateKeyIn(pem: string): KeyObject {

@@ -2,7 +2,13 @@
  * Decides when to register, order, renew and forget. Pure. The limits stay below those of Let's Encrypt
  * (https://letsencrypt.org/docs/rate-limits/).
  */
-import type { AcmeAccount, AcmeCertificate, AcmeCertificate_Issued, AcmeFailure, AcmeSettings } from '../../../proto/gen/objects.ts'
+import type {
+  AcmeAccount,
+  AcmeCertificate,
+  AcmeCertificate_Issued,
+  AcmeFailure,
+  AcmeSettings,
+} from '../../../proto/gen/objects.ts'
 import { withoutWildcard } from './names.ts'
 import { directoryOf } from './settings.ts'
 import type { Source, WantedOrder } from './wanted.ts'
@@ -64,7 +70,9 @@ const subjectOf = (step: Step): string => (step.kind === 'register' ? '' : witho
 
 function ordering(input: PlanInput): readonly Scheduled[] {
   const { settings, account, nowMs } = input
-  const orders = [...input.wanted].flatMap(([domain, source]) => (source.from === 'authority' ? [{ domain, ...source }] : []))
+  const orders = [...input.wanted].flatMap(([domain, source]) =>
+    source.from === 'authority' ? [{ domain, ...source }] : [],
+  )
   if (!settings || orders.length === 0) return []
   const accountInMs = retryAtMs(account?.failure, settings) - nowMs
   if (!account || account.url === '' || account.email !== settings.email || account.failure)
@@ -74,7 +82,10 @@ function ordering(input: PlanInput): readonly Scheduled[] {
     const bucketInMs = account.bucketFullAtMs - nowMs - (trusted ? ORDER_BURST : WORKER_ORDER_BURST) * ORDER_REFILL_MS
     const neededInMs = issued?.accountId === account.id ? renewalInMs(issued, input) : 0
     const beginInMs = order?.accountId === account.id ? 0 : Math.max(bucketInMs, neededInMs)
-    return { step: { kind: 'order', domain, challenge }, inMs: Math.max(beginInMs, retryAtMs(failure, settings) - nowMs) }
+    return {
+      step: { kind: 'order', domain, challenge },
+      inMs: Math.max(beginInMs, retryAtMs(failure, settings) - nowMs),
+    }
   })
 }
 

@@ -11,12 +11,22 @@ import { wantedNames, type Source } from './wanted.ts'
 /** Returns the certificates for the proxies. No name is in the `domains` of two, and the users' own come first. */
 export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
   const own = new OwnCertificates(view)
-  const served = [...Map.groupBy(own.byDomain, ([, certificate]) => certificate)].map(([{ secretId, chainPem, keyPem }, entries]) => ({
-    id: secretId, domains: entries.map(([domain]) => domain), chainPem, keyPem,
-  }))
+  const served = [...Map.groupBy(own.byDomain, ([, certificate]) => certificate)].map(
+    ([{ secretId, chainPem, keyPem }, entries]) => ({
+      id: secretId,
+      domains: entries.map(([domain]) => domain),
+      chainPem,
+      keyPem,
+    }),
+  )
   for (const { id: domain, issued } of view.list('acmeCertificate')) {
     if (!issued || own.covering(domain) || issuedFor(view, domain) !== issued) continue
-    served.push({ id: `acme-${domain.replace('*', '_')}`, domains: [domain], chainPem: issued.chainPem, keyPem: issued.keyPem })
+    served.push({
+      id: `acme-${domain.replace('*', '_')}`,
+      domains: [domain],
+      chainPem: issued.chainPem,
+      keyPem: issued.keyPem,
+    })
   }
   return served
 }

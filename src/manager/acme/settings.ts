@@ -33,7 +33,8 @@ export function secretsUsedBy(view: ReadView): readonly string[] {
 export function credentialIn(view: ReadView, secretName: string): string {
   if (secretName === '') return ''
   const data = view.byName('secret', secretName)[0]?.spec?.data
-  if (!data) throw invalidArgument('secret-not-found', `secret ${secretName} not found: create it with "docker secret create"`)
+  if (!data)
+    throw invalidArgument('secret-not-found', `secret ${secretName} not found: create it with "docker secret create"`)
   return data.toString().trim()
 }
 
@@ -41,9 +42,17 @@ export function credentialIn(view: ReadView, secretName: string): string {
 export function validateAcmeSettings(view: ReadView, settings: AcmeSettings): void {
   const { email, directoryUrl, caPem, eabKeyId, eabSecret } = settings
   check(email === '' || /^[^\s@,?]{1,64}@[^\s@,?]{1,253}$/.test(email), 'email', 'an address such as you@example.org')
-  check(directoryUrl === '' || protocolOf(directoryUrl) === 'https:', 'acme-directory', 'an https:// URL without a password')
+  check(
+    directoryUrl === '' || protocolOf(directoryUrl) === 'https:',
+    'acme-directory',
+    'an https:// URL without a password',
+  )
   const onlyRoots = caPem.length <= MAX_CA_BYTES && certificatesOf(caPem).length > 0 && !caPem.includes('PRIVATE KEY')
-  check(caPem === '' || onlyRoots, 'acme-ca', `at most ${MAX_CA_BYTES} bytes of certificates in PEM format, without a key`)
+  check(
+    caPem === '' || onlyRoots,
+    'acme-ca',
+    `at most ${MAX_CA_BYTES} bytes of certificates in PEM format, without a key`,
+  )
   check((eabKeyId === '') === (eabSecret === ''), 'eab-key-id', 'given together with --eab-secret')
   check(/^[\w+/=-]*$/.test(credentialIn(view, eabSecret)), 'eab-secret', 'a secret with a key in base64url')
   validateDns(view, settings)
@@ -52,7 +61,11 @@ export function validateAcmeSettings(view: ReadView, settings: AcmeSettings): vo
 function validateDns(view: ReadView, { challenge, dnsProvider, dnsSecret, dnsResolver }: AcmeSettings): void {
   const protocol = protocolOf(dnsProvider)
   const known = dnsProvider.startsWith('/') || ['rfc2136:', 'http:', 'https:'].includes(protocol)
-  check(dnsProvider === '' || known, 'dns-provider', 'rfc2136://HOST[:PORT], an http(s):// URL without a password, or an absolute path')
+  check(
+    dnsProvider === '' || known,
+    'dns-provider',
+    'rfc2136://HOST[:PORT], an http(s):// URL without a password, or an absolute path',
+  )
   check(['', 'http', 'dns'].includes(challenge), 'challenge', '"http" or "dns"')
   check(challenge !== 'dns' || known, 'dns-provider', 'given together with --challenge dns')
   check(dnsResolver === '' || isServerAddress(dnsResolver), 'dns-resolver', 'an IP address with an optional port')

@@ -23,7 +23,10 @@ export interface TsigKey {
 export function parseTsigKey(text: string): TsigKey {
   const [, hash, name, secret] = KEY.exec(text) ?? []
   if (hash === undefined || name === undefined || secret === undefined) {
-    throw invalidArgument('bad-tsig-key', '--dns-secret must be a secret with a TSIG key as ALGORITHM:NAME:BASE64; the algorithms are hmac-sha1, hmac-sha224, hmac-sha256, hmac-sha384 and hmac-sha512')
+    throw invalidArgument(
+      'bad-tsig-key',
+      '--dns-secret must be a secret with a TSIG key as ALGORITHM:NAME:BASE64; the algorithms are hmac-sha1, hmac-sha224, hmac-sha256, hmac-sha384 and hmac-sha512',
+    )
   }
   return { hash, name, secret: Buffer.from(secret, 'base64') }
 }
@@ -37,22 +40,33 @@ export function signMessage(message: Buffer, key: TsigKey, nowMs: number): Buffe
   const variables = Buffer.concat([encodeName(key.name), words(CLASS_ANY, 0, 0), algorithmAndTime, noErrorNoData])
   const mac = createHmac(key.hash, key.secret).update(message).update(variables).digest()
   const data = Buffer.concat([algorithmAndTime, words(mac.length), mac, words(message.readUInt16BE(0)), noErrorNoData])
-  const signed = Buffer.concat([message, encodeRecord({ name: key.name, type: TYPE_TSIG, class: CLASS_ANY, ttlSeconds: 0, data })])
+  const signed = Buffer.concat([
+    message,
+    encodeRecord({ name: key.name, type: TYPE_TSIG, class: CLASS_ANY, ttlSeconds: 0, data }),
+  ])
   signed.writeUInt16BE(message.readUInt16BE(ADDITIONAL_COUNT_OFFSET) + 1, ADDITIONAL_COUNT_OFFSET)
   return signed
 }
 
 /** Encodes a resource record (RFC 1035, 4.1.3) with a TTL below 65,536 seconds. */
-export function encodeRecord(record: { name: string; type: number; class: number; ttlSeconds: number; data: Buffer }): Buffer {
+export function encodeRecord(record: {
+  name: string
+  type: number
+  class: number
+  ttlSeconds: number
+  data: Buffer
+}): Buffer {
   const { name, type, ttlSeconds, data } = record
   return Buffer.concat([encodeName(name), words(type, record.class, 0, ttlSeconds, data.length), data])
 }
 
 /** Encodes a name without a final dot in canonical form: in lower case and not compressed. */
-export const encodeName = (name: string): Buffer => Buffer.concat([...name.toLowerCase().split('.'), ''].map(encodeText))
+export const encodeName = (name: string): Buffer =>
+  Buffer.concat([...name.toLowerCase().split('.'), ''].map(encodeText))
 
 /** Encodes ASCII text after its length. */
 export const encodeText = (text: string): Buffer => Buffer.concat([Buffer.of(text.length), Buffer.from(text)])
 
 /** Encodes 16-bit numbers in network order. */
-export const words = (...values: readonly number[]): Buffer => Buffer.from(values.flatMap((value) => [value >> 8, value & 0xff]))
+export const words = (...values: readonly number[]): Buffer =>
+  Buffer.from(values.flatMap((value) => [value >> 8, value & 0xff]))

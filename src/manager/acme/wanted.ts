@@ -44,9 +44,12 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
     for (const domain of description?.httpDomains ?? []) add(domain)
   }
   for (const { description } of nodes) {
-    description?.httpDomains.filter(isDomain).forEach((domain, at) => add(domain, () => orderForWorker(view, domain, at)))
+    description?.httpDomains
+      .filter(isDomain)
+      .forEach((domain, at) => add(domain, () => orderForWorker(view, domain, at)))
   }
-  for (const domain of sources.keys()) if (usesWildcard(view, sources, domain)) sources.set(domain, { from: 'wildcard' })
+  for (const domain of sources.keys())
+    if (usesWildcard(view, sources, domain)) sources.set(domain, { from: 'wildcard' })
   return sources
 }
 
@@ -64,7 +67,8 @@ function domainsOf(spec: ServiceSpec): readonly string[] {
 function orderFor(domain: string, settings: AcmeSettings | undefined): Source {
   if (!isDomain(domain)) return nowhere('certificates are ordered for domain names only')
   if (!settings) return nowhere('no certificates are ordered: run "essaim http enable --email ADDRESS"')
-  if (settings.directoryUrl === '' && !isPublic(domain)) return nowhere("Let's Encrypt issues certificates for public names only")
+  if (settings.directoryUrl === '' && !isPublic(domain))
+    return nowhere("Let's Encrypt issues certificates for public names only")
   if (isWildcard(domain) && settings.dnsProvider === '')
     return nowhere('a wildcard needs a DNS challenge: run "essaim http enable --dns-provider PROVIDER"')
   const challenge = isWildcard(domain) || settings.challenge === 'dns' ? 'dns-01' : 'http-01'
@@ -87,7 +91,8 @@ function orderForWorker(view: ReadView, domain: string, position: number): Sourc
 /** A name that has a certificate of its own keeps renewing it until the wildcard is issued. */
 function usesWildcard(view: ReadView, sources: ReadonlyMap<string, Source>, domain: string): boolean {
   const wildcard = wildcardOf(domain)
-  if (wildcard === domain || sources.get(domain)?.from === 'secret' || sources.get(wildcard)?.from !== 'authority') return false
+  if (wildcard === domain || sources.get(domain)?.from === 'secret' || sources.get(wildcard)?.from !== 'authority')
+    return false
   const isIssued = (name: string): boolean => view.get('acmeCertificate', name)?.issued !== undefined
   return isIssued(wildcard) || !isIssued(domain)
 }

@@ -27,9 +27,17 @@ export interface WebReply {
 export async function webRequest(url: URL, { method, headers, json, caPem, signal }: WebRequest): Promise<WebReply> {
   const limit = AbortSignal.timeout(TIMEOUT_MS)
   const protocol = url.protocol === 'https:' ? https : http
-  const agent = new protocol.Agent({ proxyEnv: process.env, ...(caPem === '' ? {} : { secureContext: trusting(caPem) }) })
+  const agent = new protocol.Agent({
+    proxyEnv: process.env,
+    ...(caPem === '' ? {} : { secureContext: trusting(caPem) }),
+  })
   try {
-    const options = { method, agent, headers: { 'user-agent': 'essaim', ...headers }, signal: AbortSignal.any([signal, limit]) }
+    const options = {
+      method,
+      agent,
+      headers: { 'user-agent': 'essaim', ...headers },
+      signal: AbortSignal.any([signal, limit]),
+    }
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       protocol.request(url, options, resolve).on('error', reject).end(JSON.stringify(json))
     })
@@ -58,6 +66,7 @@ async function textOf(response: AsyncIterable<Buffer>): Promise<string> {
 let lastTrust: { readonly caPem: string; readonly context: SecureContext } | undefined
 
 function trusting(caPem: string): SecureContext {
-  if (lastTrust?.caPem !== caPem) lastTrust = { caPem, context: createSecureContext({ ca: [...getCACertificates(), caPem] }) }
+  if (lastTrust?.caPem !== caPem)
+    lastTrust = { caPem, context: createSecureContext({ ca: [...getCACertificates(), caPem] }) }
   return lastTrust.context
 }

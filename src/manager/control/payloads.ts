@@ -198,6 +198,9 @@ function removeUnused(
   }
   const name = spec?.annotations?.name ?? ''
   if (kind === 'secret' && secretsUsedBy(view).includes(name))
-    throw invalidArgument('secret-in-use', `secret '${name}' is in use for ordering certificates: see "essaim http enable"`)
+    throw invalidArgument(
+      'secret-in-use',
+      `secret '${name}' is in use for ordering certificates: see "essaim http enable"`,
+    )
   remove(id)
 }

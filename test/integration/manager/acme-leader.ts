@@ -3,9 +3,22 @@ import { once } from 'node:events'
 import http, { type IncomingMessage, type ServerResponse } from 'node:http'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
-import { AcmeSettings, Cluster, HttpSettings, Secret, Service, type CertificateState } from '../../../proto/gen/objects.ts'
+import {
+  AcmeSettings,
+  Cluster,
+  HttpSettings,
+  Secret,
+  Service,
+  type CertificateState,
+} from '../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { certificateStates, createAcmeLoop, pendingChallenges, servedCertificates, validateAcmeSettings } from '../../../src/manager/acme/index.ts'
+import {
+  certificateStates,
+  createAcmeLoop,
+  pendingChallenges,
+  servedCertificates,
+  validateAcmeSettings,
+} from '../../../src/manager/acme/index.ts'
 import { createStore, type LeaderLoop, type Store } from '../../../src/manager/store/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
@@ -104,7 +117,9 @@ export class AcmeLeader implements AsyncDisposable {
   /** Waits until "STATE: REASON" of the name matches. */
   until(domain: string, expected = /^valid: $/): Promise<CertificateState> {
     return eventually(`${domain} to be ${String(expected)}`, async () => {
-      const found = this.store.view((view) => certificateStates(view, this.clock.wallMs())).find((each) => each.domain === domain)
+      const found = this.store
+        .view((view) => certificateStates(view, this.clock.wallMs()))
+        .find((each) => each.domain === domain)
       if (!found || !expected.test(`${found.state}: ${found.reason}`)) throw new Error(JSON.stringify(found))
       return found
     })

@@ -76,8 +76,8 @@ test('a certificate is ordered, kept when its route returns, and renewed with a 
 test('refused names say why and wait, also under a new leader, while other names get their certificates', async () => {
   await using leader = await AcmeLeader.start(pebble)
   const long = `${'x'.repeat(63)}.example.org`
-  await leader.route('blocked.example.org', 'elsewhere.example.org', long)
-  await leader.until('blocked.example.org', /^self-signed: the authority refuses: .*forbidden by policy/)
+  await leader.route('blocked.test', 'elsewhere.example.org', long)
+  await leader.until('blocked.test', /^self-signed: the authority refuses: .*forbidden by policy/)
   await leader.until('elsewhere.example.org', /^self-signed: the authority refuses: .*127.0.0.9:80.*refused/)
   await leader.until(long)
   assert.deepEqual(leader.store.view(pendingChallenges), [])
@@ -102,7 +102,8 @@ test('Retry-After outlasts a change of the leader and of the settings', async ()
 
 test('an overloaded authority gets its pause for all names', async () => {
   await using leader = await AcmeLeader.start(pebble)
-  leader.intercept = (path, response) => path === '/order-plz' && Boolean(response.writeHead(503, { 'retry-after': '3600' }).end())
+  leader.intercept = (path, response) =>
+    path === '/order-plz' && Boolean(response.writeHead(503, { 'retry-after': '3600' }).end())
   await leader.route(APP)
   await leader.until(APP, /unavailable: HTTP status 503/)
   leader.intercept = () => false

@@ -2,7 +2,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AcmeAccount, AcmeCertificate, AcmeFailure, AcmeSettings } from '../../../../proto/gen/objects.ts'
 import { retryAfterMsOf } from '../../../../src/manager/acme/authority.ts'
-import { chargeOrder, countFailure, MAX_RUNNING_STEPS, planCertificates, retryAtMs, type PlanInput } from '../../../../src/manager/acme/plan.ts'
+import {
+  chargeOrder,
+  countFailure,
+  MAX_RUNNING_STEPS,
+  planCertificates,
+  retryAtMs,
+  type PlanInput,
+} from '../../../../src/manager/acme/plan.ts'
 
 const HOUR_MS = 3_600_000
 const NOW_MS = 1_000 * HOUR_MS
@@ -14,23 +21,59 @@ const wanting = (domains: readonly string[], trusted = true): PlanInput['wanted'
 const stored = (fields: Parameters<typeof AcmeCertificate.create>[0]): PlanInput['certificates'] =>
   new Map([['a.org', AcmeCertificate.create({ id: 'a.org', ...fields })]])
 const plan = (change: Partial<PlanInput>): ReturnType<typeof planCertificates> =>
-  planCertificates({ settings, account, wanted: wanting(['a.org']), certificates: new Map(), running: [], nowMs: NOW_MS, dateMs: NOW_MS, ...change })
+  planCertificates({
+    settings,
+    account,
+    wanted: wanting(['a.org']),
+    certificates: new Map(),
+    running: [],
+    nowMs: NOW_MS,
+    dateMs: NOW_MS,
+    ...change,
+  })
 
 const issued = { accountId: account.id, notBeforeMs: NOW_MS, notAfterMs: NOW_MS + 90 * HOUR_MS, receivedAtMs: NOW_MS }
 const none = wanting([])
 const CASES: readonly (readonly [string, Partial<PlanInput>, string])[] = [
   ['the authority is not contacted before a name needs it', { account: undefined, wanted: none }, ''],
   ['a new email address is sent to the authority', { settings: { ...settings, email: 'a@a.org' } }, 'register'],
-  ['a certificate of another authority is replaced', { certificates: stored({ issued: { ...issued, accountId: 'old' } }) }, 'order'],
+  [
+    'a certificate of another authority is replaced',
+    { certificates: stored({ issued: { ...issued, accountId: 'old' } }) },
+    'order',
+  ],
   ['an order at another authority is abandoned', { certificates: stored({ order: { accountId: 'old' } }) }, 'abandon'],
-  ['the Retry-After of another authority does not count', { certificates: stored({ failure: { accountId: 'old', atMs: NOW_MS, retryAfterMs: HOUR_MS } }) }, 'order'],
-  ['an order without a route is abandoned', { wanted: none, certificates: stored({ order: { accountId: account.id } }) }, 'abandon'],
-  ['a certificate without a route is not renewed', { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs - 1 }, ''],
-  ['a certificate without a route is removed when it expires', { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs }, 'forget'],
+  [
+    'the Retry-After of another authority does not count',
+    { certificates: stored({ failure: { accountId: 'old', atMs: NOW_MS, retryAfterMs: HOUR_MS } }) },
+    'order',
+  ],
+  [
+    'an order without a route is abandoned',
+    { wanted: none, certificates: stored({ order: { accountId: account.id } }) },
+    'abandon',
+  ],
+  [
+    'a certificate without a route is not renewed',
+    { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs - 1 },
+    '',
+  ],
+  [
+    'a certificate without a route is removed when it expires',
+    { wanted: none, certificates: stored({ issued }), dateMs: issued.notAfterMs },
+    'forget',
+  ],
   ['a name and its wildcard are not ordered at once', { wanted: wanting(['a.org', '*.a.org']) }, 'order'],
 ]
 for (const [name, change, expected] of CASES) {
-  test(name, () => assert.equal(plan(change).steps.map(({ kind }) => kind).join(), expected))
+  test(name, () =>
+    assert.equal(
+      plan(change)
+        .steps.map(({ kind }) => kind)
+        .join(),
+      expected,
+    ),
+  )
 }
 
 test('running steps count towards the limit', () => {
@@ -44,7 +87,8 @@ test('a worker cannot use up the orders, and nobody exceeds 300 at once', () => 
   let charged = account
   const drain = (trusted: boolean): number => {
     let orders = 0
-    for (; plan({ account: charged, wanted: wanting(['a.org'], trusted) }).steps.length > 0; orders += 1) charged = chargeOrder(charged, NOW_MS)
+    for (; plan({ account: charged, wanted: wanting(['a.org'], trusted) }).steps.length > 0; orders += 1)
+      charged = chargeOrder(charged, NOW_MS)
     return orders
   }
   assert.deepEqual([drain(false), drain(true)], [51, 200])
@@ -54,7 +98,10 @@ test('a worker cannot use up the orders, and nobody exceeds 300 at once', () => 
 test('a refused name is tried four times in the first hour, and later every six hours', () => {
   let failure: AcmeFailure | undefined
   const minutes = Array.from({ length: 8 }, () => {
-    failure = countFailure(failure, AcmeFailure.create({ accountId: account.id, refused: true, atMs: retryAtMs(failure, settings) }))
+    failure = countFailure(
+      failure,
+      AcmeFailure.create({ accountId: account.id, refused: true, atMs: retryAtMs(failure, settings) }),
+    )
     return failure.atMs / 60_000
   })
   assert.deepEqual(minutes, [0, 1, 5, 21, 85, 341, 701, 1061])
@@ -64,5 +111,8 @@ test('a refused name is tried four times in the first hour, and later every six 
 test('Retry-After is read as seconds or as a date, and limited to a week', () => {
   const date = 'Fri, 01 Jan 2027 00:00:00 GMT'
   const values = ['5', 'Fri, 01 Jan 2027 01:00:00 GMT', 'Thu, 01 Jan 2026 00:00:00 GMT', 'soon', '9'.repeat(400)]
-  assert.deepEqual(values.map((value) => retryAfterMsOf({ date, 'retry-after': value }, 0)), [5_000, HOUR_MS, 0, 0, 168 * HOUR_MS])
+  assert.deepEqual(
+    values.map((value) => retryAfterMsOf({ date, 'retry-after': value }, 0)),
+    [5_000, HOUR_MS, 0, 0, 168 * HOUR_MS],
+  )
 })

@@ -2,7 +2,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AcmeCertificate, AcmeSettings, Cluster, Node, NodeRole, Secret } from '../../../../proto/gen/objects.ts'
-import { certificateStates, servedCertificates, validateAcmeSettings, validateOwnCertificate } from '../../../../src/manager/acme/index.ts'
+import {
+  certificateStates,
+  servedCertificates,
+  validateAcmeSettings,
+  validateOwnCertificate,
+} from '../../../../src/manager/acme/index.ts'
 import { MAX_NAMES_PER_WORKER, wantedNames } from '../../../../src/manager/acme/wanted.ts'
 import { Tables } from '../../../../src/manager/store/tables.ts'
 import { selfSigned } from '../../../kit/pebble.ts'
@@ -16,20 +21,30 @@ function clusterWith(role: NodeRole, httpDomains: string[], acme: Partial<AcmeSe
 }
 
 const ownSecret = (name: string, pem: string): Secret =>
-  Secret.create({ id: name, spec: { annotations: { name, labels: { 'essaim.certificate': '' } }, data: Buffer.from(pem) } })
+  Secret.create({
+    id: name,
+    spec: { annotations: { name, labels: { 'essaim.certificate': '' } }, data: Buffer.from(pem) },
+  })
 
 function issue(view: Tables, id: string, receivedAtMs: number): void {
   const object = AcmeCertificate.create({ id, issued: { accountId: 'https://ca', receivedAtMs } })
   view.apply({ type: 'create', kind: 'acmeCertificate', object })
 }
 
-const sourcesIn = (view: Tables): string[] => [...wantedNames(view).values()].map((source) => (source.from === 'authority' ? source.challenge : source.from))
-const servedIn = (view: Tables): string[] => servedCertificates(view).map(({ id, domains }) => `${id} ${domains.join()}`).sort()
+const sourcesIn = (view: Tables): string[] =>
+  [...wantedNames(view).values()].map((source) => (source.from === 'authority' ? source.challenge : source.from))
+const servedIn = (view: Tables): string[] =>
+  servedCertificates(view)
+    .map(({ id, domains }) => `${id} ${domains.join()}`)
+    .sort()
 
 test('a worker gets no DNS challenge, no wildcard and a limited number of names', () => {
   const dns = { challenge: 'dns', dnsProvider: '/bin/true' }
   assert.deepEqual(sourcesIn(clusterWith(NodeRole.MANAGER, ['a.org', '*.a.org'], dns)), ['dns-01', 'dns-01'])
-  assert.deepEqual(sourcesIn(clusterWith(NodeRole.WORKER, ['a.org', '*.a.org', 'x\n.org'], dns)), ['http-01', 'nowhere'])
+  assert.deepEqual(sourcesIn(clusterWith(NodeRole.WORKER, ['a.org', '*.a.org', 'x\n.org'], dns)), [
+    'http-01',
+    'nowhere',
+  ])
   const many = Array.from({ length: 100 }, (_, at) => `n${at}.org`)
   assert.equal(sourcesIn(clusterWith(NodeRole.WORKER, many)).indexOf('nowhere'), MAX_NAMES_PER_WORKER)
 })
@@ -37,11 +52,18 @@ test('a worker gets no DNS challenge, no wildcard and a limited number of names'
 test("names that Let's Encrypt cannot validate are not ordered there", () => {
   const names = ['app.localhost', 'intranet', '192.0.2.1', '*.a.org']
   assert.deepEqual(sourcesIn(clusterWith(NodeRole.MANAGER, names)), ['nowhere', 'nowhere', 'nowhere', 'nowhere'])
-  assert.deepEqual(sourcesIn(clusterWith(NodeRole.MANAGER, names, { directoryUrl: 'https://ca' })), ['http-01', 'http-01', 'nowhere', 'nowhere'])
+  assert.deepEqual(sourcesIn(clusterWith(NodeRole.MANAGER, names, { directoryUrl: 'https://ca' })), [
+    'http-01',
+    'http-01',
+    'nowhere',
+    'nowhere',
+  ])
 })
 
 test('a name keeps its certificate until its wildcard is issued', () => {
-  const view = clusterWith(NodeRole.MANAGER, ['*.a.org', 'old.a.org', 'new.a.org', 'too.deep.a.org'], { dnsProvider: '/bin/true' })
+  const view = clusterWith(NodeRole.MANAGER, ['*.a.org', 'old.a.org', 'new.a.org', 'too.deep.a.org'], {
+    dnsProvider: '/bin/true',
+  })
   issue(view, 'old.a.org', 1)
   assert.deepEqual(sourcesIn(view), ['dns-01', 'http-01', 'wildcard', 'http-01'])
   issue(view, '*.a.org', 2)
@@ -52,7 +74,11 @@ test('a name keeps its certificate until its wildcard is issued', () => {
 test('an own certificate replaces ordered ones, and of two the one that expires last is served', () => {
   const view = clusterWith(NodeRole.MANAGER, ['a.org', 'www.a.org'])
   issue(view, 'www.a.org', 1)
-  view.apply({ type: 'create', kind: 'secret', object: ownSecret('old', selfSigned('DNS:a.org,DNS:*.A.org', { days: 1 })) })
+  view.apply({
+    type: 'create',
+    kind: 'secret',
+    object: ownSecret('old', selfSigned('DNS:a.org,DNS:*.A.org', { days: 1 })),
+  })
   view.apply({ type: 'create', kind: 'secret', object: ownSecret('new', selfSigned('DNS:a.org')) })
   view.apply({ type: 'create', kind: 'secret', object: ownSecret('unchecked', 'password') })
   assert.deepEqual(servedIn(view), ['new a.org', 'old *.a.org'])
@@ -89,6 +115,9 @@ test('bad settings are refused with the name of their option', () => {
     [{ challenge: 'dns' }, /--dns-provider/],
     [{ challenge: 'tls' }, /--challenge/],
   ] as const) {
-    assert.throws(() => validateAcmeSettings(new Tables(), AcmeSettings.create(settings)), { class: 'invalid-argument', message })
+    assert.throws(() => validateAcmeSettings(new Tables(), AcmeSettings.create(settings)), {
+      class: 'invalid-argument',
+      message,
+    })
   }
 })
