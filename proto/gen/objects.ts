@@ -251,6 +251,15 @@ export interface ResourceRequirements {
   readonly reservations: Resources | undefined;
   readonly swapBytes?: number | undefined;
   readonly memorySwappiness?: number | undefined;
+  readonly devices: readonly DeviceRequest[];
+}
+
+/** GPUs or other CDI devices for a task. src/base/device-requests.ts describes the fields. */
+export interface DeviceRequest {
+  readonly driver: string;
+  readonly count: number;
+  readonly ids: readonly string[];
+  readonly capabilities: readonly string[];
 }
 
 export interface Platform {
@@ -266,7 +275,11 @@ export interface Mount {
   readonly consistency: string;
   readonly bind: Mount_BindOptions | undefined;
   readonly volume: Mount_VolumeOptions | undefined;
-  readonly tmpfs: Mount_TmpfsOptions | undefined;
+  readonly tmpfs:
+    | Mount_TmpfsOptions
+    | undefined;
+  /** The mounted part of an image. */
+  readonly imageSubpath?: string | undefined;
 }
 
 export interface Mount_BindOptions {
@@ -1457,7 +1470,7 @@ export const Limits = {
 };
 
 function createBaseResourceRequirements(): ResourceRequirements {
-  return { limits: undefined, reservations: undefined, swapBytes: undefined, memorySwappiness: undefined };
+  return { limits: undefined, reservations: undefined, swapBytes: undefined, memorySwappiness: undefined, devices: [] };
 }
 
 export const ResourceRequirements = {
@@ -1473,6 +1486,9 @@ export const ResourceRequirements = {
     }
     if (message.memorySwappiness !== undefined) {
       writer.uint32(32).int64(message.memorySwappiness);
+    }
+    for (const v of message.devices) {
+      DeviceRequest.encode(v!, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -1512,6 +1528,13 @@ export const ResourceRequirements = {
 
           message.memorySwappiness = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.devices.push(DeviceRequest.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1534,6 +1557,85 @@ export const ResourceRequirements = {
       : undefined;
     message.swapBytes = object.swapBytes ?? undefined;
     message.memorySwappiness = object.memorySwappiness ?? undefined;
+    message.devices = object.devices?.map((e) => DeviceRequest.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseDeviceRequest(): DeviceRequest {
+  return { driver: "", count: 0, ids: [], capabilities: [] };
+}
+
+export const DeviceRequest = {
+  encode(message: DeviceRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.driver !== "") {
+      writer.uint32(10).string(message.driver);
+    }
+    if (message.count !== 0) {
+      writer.uint32(16).int64(message.count);
+    }
+    for (const v of message.ids) {
+      writer.uint32(26).string(v!);
+    }
+    for (const v of message.capabilities) {
+      writer.uint32(34).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): DeviceRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseDeviceRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.driver = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.count = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.ids.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.capabilities.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<DeviceRequest>): DeviceRequest {
+    return DeviceRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<DeviceRequest>): DeviceRequest {
+    const message = createBaseDeviceRequest() as any;
+    message.driver = object.driver ?? "";
+    message.count = object.count ?? 0;
+    message.ids = object.ids?.map((e) => e) || [];
+    message.capabilities = object.capabilities?.map((e) => e) || [];
     return message;
   },
 };
@@ -1604,6 +1706,7 @@ function createBaseMount(): Mount {
     bind: undefined,
     volume: undefined,
     tmpfs: undefined,
+    imageSubpath: undefined,
   };
 }
 
@@ -1632,6 +1735,9 @@ export const Mount = {
     }
     if (message.tmpfs !== undefined) {
       Mount_TmpfsOptions.encode(message.tmpfs, writer.uint32(66).fork()).ldelim();
+    }
+    if (message.imageSubpath !== undefined) {
+      writer.uint32(74).string(message.imageSubpath);
     }
     return writer;
   },
@@ -1699,6 +1805,13 @@ export const Mount = {
 
           message.tmpfs = Mount_TmpfsOptions.decode(reader, reader.uint32());
           continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.imageSubpath = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1727,6 +1840,7 @@ export const Mount = {
     message.tmpfs = (object.tmpfs !== undefined && object.tmpfs !== null)
       ? Mount_TmpfsOptions.fromPartial(object.tmpfs)
       : undefined;
+    message.imageSubpath = object.imageSubpath ?? undefined;
     return message;
   },
 };

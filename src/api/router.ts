@@ -3,7 +3,7 @@ import type { ApiVersion, Method, Route } from './route.ts'
 
 /** The oldest and newest supported API versions, as minor numbers of 1.x. */
 export const OLDEST_API_VERSION = 24
-export const NEWEST_API_VERSION = 50
+export const NEWEST_API_VERSION = 55
 
 interface CompiledRoute {
   readonly route: Route

@@ -8,7 +8,7 @@ import { failedPrecondition } from './errors.ts'
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
  * level once every manager supports it. After that, an earlier build refuses the log.
  */
-export const FEATURE_LEVEL = 3
+export const FEATURE_LEVEL = 4
 
 /**
  * Needed for `ClusterSpec.node_cert_expiry_ms`. An earlier build drops this field and issues certificates of 90 days.
@@ -20,6 +20,9 @@ export const LONG_CERTIFICATES_LEVEL = 2
  * drops these fields, and starts tasks away from their data or on full disks.
  */
 export const LOCAL_VOLUMES_LEVEL = 3
+
+/** Needed for `ResourceRequirements.devices` and `Mount.image_subpath`, which an earlier build drops. */
+export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
 
 /**
  * Checks that the cluster supports a feature. Callers of the leader use this, because the leader may run an earlier

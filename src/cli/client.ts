@@ -8,7 +8,7 @@ import type { Endpoint } from './endpoint.ts'
 import { dial, open } from './transport.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
-export const NEWEST_API_VERSION = 50
+export const NEWEST_API_VERSION = 55
 
 export type QueryValue =
   string | number | boolean | undefined | readonly string[] | Readonly<Record<string, readonly string[]>>

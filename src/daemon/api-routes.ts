@@ -27,6 +27,7 @@ import type { DiskUsage } from '../engine-api/system.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
 import { fromServiceError } from '../manager/rpc/index.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
+import type { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { madeUpName } from '../runtime/container/index.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 import type { SnapshotService } from '../runtime/snapshot/contract.ts'
@@ -58,6 +59,7 @@ export interface RouteParts {
   readonly snapshots: SnapshotService
   readonly volumes: VolumeService
   readonly disk: Pick<DiskWatch, 'isNearlyFull'>
+  readonly devices: DeviceCatalog
   readonly builder: Builder
   readonly buildkit: Buildkit
   readonly engine: ContainerEngine
@@ -160,6 +162,7 @@ function systemDeps(parts: RouteParts): SystemDeps {
           ...(parts.disk.isNearlyFull ? [nearlyFull(configuration().dataRoot)] : []),
         ],
         tools,
+        devices: () => parts.devices.list(),
         nowMs: () => clock.wallMs(),
       }),
     version: async () => versionReply(version, machine, build, await tools()),

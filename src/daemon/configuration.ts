@@ -53,6 +53,7 @@ export interface Configuration {
   }
   readonly hostGatewayAddress: string
   readonly genericResources: readonly string[]
+  readonly cdiFolders: readonly string[]
   readonly defaultAdvertiseAddress: string
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
   readonly nodePort: number
@@ -249,6 +250,7 @@ export function configurationOf(settings: Settings): Configuration {
     },
     hostGatewayAddress: text('host-gateway-ip'),
     genericResources: list('node-generic-resource'),
+    cdiFolders: cdiFolders(list('cdi-spec-dir')),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
     metricsAddress: checkedMetricsAddress(text('metrics-addr')),
@@ -381,4 +383,9 @@ export function parseBytes(name: string, textValue: string): number {
   if (found?.[1] === undefined || unit === undefined)
     throw configurationError(`--${name}: "${textValue}" is not a size such as 64m`)
   return Math.floor(Number(found[1]) * unit)
+}
+
+/** As in dockerd, `--cdi-spec-dir=""` turns CDI off. */
+function cdiFolders(given: readonly string[]): readonly string[] {
+  return given.length === 0 ? ['/etc/cdi', '/var/run/cdi'] : given.filter((folder) => folder !== '')
 }

@@ -82,6 +82,7 @@ async function startParts(parts: Parts): Promise<void> {
   await parts.swarm.start()
   parts.attachments.start()
   parts.collection.start()
+  parts.devices.watch(parts.clock, () => parts.agent.describe())
   parts.clusterEvents.start()
   await parts.metrics.start()
 }
@@ -90,6 +91,7 @@ async function stopParts(parts: Parts, listeners: Listeners | undefined, withMac
   parts.attachments.stop()
   parts.collection.stop()
   parts.disk.stop()
+  parts.devices.stop()
   await parts.clusterEvents.stop()
   await Promise.all([
     listeners?.close(),
@@ -139,6 +141,7 @@ function apiServerOf(parts: Parts): ApiServer {
     buildkit,
     volumes,
     disk,
+    devices: parts.devices,
     engine,
     plane,
     swarm,

@@ -393,6 +393,14 @@ export const FLAGS: readonly Flag[] = [
     disposition: implemented,
   },
   {
+    name: 'cdi-spec-dir',
+    kind: 'list',
+    key: 'cdi-spec-dirs',
+    value: 'folder',
+    help: 'Folders with CDI files, which describe GPUs and other devices (default: /etc/cdi, /var/run/cdi)',
+    disposition: implemented,
+  },
+  {
     name: 'node-generic-resource',
     kind: 'list',
     key: 'node-generic-resources',

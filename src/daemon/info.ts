@@ -1,6 +1,7 @@
 /** Builds the responses of `GET /info` and `GET /version`. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { invalidArgument } from '../base/errors.ts'
+import type { DeviceListing } from '../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../engine-api/system.ts'
 import type { BuildFacts } from './build-facts.ts'
@@ -27,6 +28,7 @@ export interface InfoParts {
   swarm(): Promise<SwarmInfo>
   notices(): readonly string[]
   tools(): Promise<ToolVersions>
+  devices(): Promise<DeviceListing>
   nowMs(): number
 }
 
@@ -65,6 +67,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
   const { machine, configuration, version } = parts
   const { running, paused, stopped } = parts.containers()
   const tools = await parts.tools()
+  const { devices, problems } = await parts.devices()
   const has = (controller: string): boolean => machine.controllers.has(controller)
   return {
     ID: parts.id,
@@ -135,25 +138,34 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     RuncCommit: { ID: tools.runtime },
     InitCommit: { ID: tools.init },
     FirewallBackend: { Driver: 'nftables' },
-    CDISpecDirs: [],
+    CDISpecDirs: configuration.cdiFolders,
+    ...(devices.length > 0 && {
+      DiscoveredDevices: devices.map(({ kind, name }) => ({ Source: 'cdi', ID: `${kind}=${name}` })),
+    }),
     SecurityOptions: [
       ...(machine.apparmor ? ['name=apparmor'] : []),
       `name=seccomp,profile=${configuration.seccompProfile}`,
       ...(machine.cgroupVersion === '2' ? ['name=cgroupns'] : []),
       ...(configuration.usernsRemap === '' ? [] : ['name=userns']),
+      ...(configuration.noNewPrivileges ? ['name=no-new-privileges'] : []),
     ],
     ...(configuration.addressPools.length > 0 && {
       DefaultAddressPools: configuration.addressPools.map(({ base, size }) => ({ Base: base, Size: size })),
     }),
-    Warnings: warningsOf(parts),
+    Warnings: warningsOf(parts, problems),
   }
 }
 
-function warningsOf({ machine, notices }: InfoParts): readonly string[] | null {
+function warningsOf({ machine, notices }: InfoParts, cdiProblems: readonly string[]): readonly string[] | null {
   const missing = (['memory', 'pids', 'cpu', 'cpuset'] as const)
     .filter((name) => !machine.controllers.has(name))
     .map((name) => `WARNING: No ${name} limit support`)
-  const warnings = [...missing, ...(machine.swapAccounting ? [] : ['WARNING: No swap limit support']), ...notices()]
+  const warnings = [
+    ...missing,
+    ...(machine.swapAccounting ? [] : ['WARNING: No swap limit support']),
+    ...notices(),
+    ...cdiProblems.map((problem) => `WARNING: CDI: ${problem}`),
+  ]
   return warnings.length === 0 ? null : warnings
 }
 

@@ -18,6 +18,7 @@ import { Buildkit } from '../build/buildkit/index.ts'
 import { createBuilder, type Builder } from '../build/index.ts'
 import { createContainerEngine, type ContainerEngine } from '../engine/index.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
+import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { createImages } from '../runtime/image/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
@@ -66,6 +67,7 @@ export class Parts {
   readonly images: ImageParts['images']
   readonly snapshots: ImageParts['snapshots']
   readonly volumes: Volumes
+  readonly devices: DeviceCatalog
   readonly builder: Builder
   readonly plane: NetworkPlane
   readonly attachments: NetworkAttachments
@@ -96,6 +98,7 @@ export class Parts {
     this.snapshots = snapshots
     this.attachments = attachmentsOf(this)
     this.volumes = new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }) })
+    this.devices = new DeviceCatalog(configuration.cdiFolders)
     this.engine = engineOf(this)
     this.collection = collectionOf(this)
     this.disk = diskOf(this)
@@ -159,6 +162,7 @@ function engineOf(parts: Parts): ContainerEngine {
     snapshots,
     volumes,
     plane,
+    devices: parts.devices,
     clusterNetworks: attachments,
     ...(remapping && { remapping }),
     clock,
@@ -288,6 +292,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
       tunnelKey: () => plane.tunnelKey(),
       tls: () => nodeTlsInfo(swarm.identity()?.credentials),
       volumes: () => volumes.ownData(),
+      devices: async () => (await parts.devices.list()).devices,
       diskNearlyFull: () => disk.isNearlyFull,
     },
     {

@@ -67,11 +67,12 @@ export interface DeviceMapping {
 }
 
 export interface DeviceRequest {
-  readonly Driver: string
-  readonly Count: number
-  readonly DeviceIDs: Nullable<readonly string[]>
-  readonly Capabilities: Nullable<readonly (readonly string[])[]>
-  readonly Options: Nullable<Readonly<Record<string, string>>>
+  readonly Driver?: string
+  /** -1 means all. */
+  readonly Count?: number
+  readonly DeviceIDs?: Nullable<readonly string[]>
+  readonly Capabilities?: Nullable<readonly (readonly string[])[]>
+  readonly Options?: Nullable<Readonly<Record<string, string>>>
 }
 
 export interface Ulimit {

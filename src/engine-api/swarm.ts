@@ -3,7 +3,7 @@
  *
  * Fields that a request may omit or send as null are `Nullable`. Responses omit the same fields as Docker's.
  */
-import type { HealthConfig, Mount } from './containers.ts'
+import type { DeviceRequest, HealthConfig, Mount } from './containers.ts'
 
 /** Go's nil in JSON. */
 export type Nullable<T> = T | null | undefined
@@ -128,6 +128,8 @@ export interface ResourceRequirements {
     readonly NanoCPUs?: number
     readonly MemoryBytes?: number
     readonly GenericResources?: Nullable<readonly GenericResource[]>
+    /** Essaim only. */
+    readonly Devices?: Nullable<readonly DeviceRequest[]>
   }>
   readonly SwapBytes?: Nullable<number>
   readonly MemorySwappiness?: Nullable<number>

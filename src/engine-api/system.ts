@@ -121,6 +121,7 @@ export interface SystemInfo {
   readonly InitCommit: { readonly ID: string }
   readonly FirewallBackend: { readonly Driver: string; readonly Info?: readonly (readonly [string, string])[] }
   readonly CDISpecDirs: readonly string[]
+  readonly DiscoveredDevices?: readonly { readonly Source: string; readonly ID: string }[]
   readonly SecurityOptions: readonly string[]
   readonly DefaultAddressPools?: readonly { readonly Base: string; readonly Size: number }[]
   readonly Warnings: readonly string[] | null

@@ -2,6 +2,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
+import type { DeviceCatalog } from '../runtime/cdi/index.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 import type { SnapshotService } from '../runtime/snapshot/contract.ts'
 import type { UlimitRequest } from '../runtime/spec/index.ts'
@@ -49,6 +50,7 @@ export interface EngineOptions {
   readonly snapshots: SnapshotService
   readonly volumes: VolumeService
   readonly plane: NetworkPlane
+  readonly devices: DeviceCatalog
   /** If absent, the node is never in a cluster. */
   readonly clusterNetworks?: ClusterNetworks
   /** Set by `--userns-remap`. If absent, root in a container is root on the host. */

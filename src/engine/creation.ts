@@ -19,8 +19,9 @@ import { Container } from './container.ts'
 import { nowNs, type EngineContext } from './context.ts'
 import type { CreateOptions } from './contract.ts'
 import { completeRequest, type WholeRequest } from './create-request.ts'
-import { deviceNumbers, grantedDevices } from './devices.ts'
+import { deviceNumbers, deviceRequestsOf, grantedDevices } from './devices.ts'
 import type { ContainerDirectory } from './directory.ts'
+import { prepareImages, snapshotIdsOf, withImageIds } from './image-mounts.ts'
 import { mountRequests } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, linksOf, requireNetwork } from './networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from './ports.ts'
@@ -127,6 +128,7 @@ function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): re
   )
   for (const rule of hostConfig.DeviceCgroupRules ?? []) parseDeviceRule(rule)
   for (const mapping of hostConfig.Devices ?? []) grantedDevices(mapping)
+  deviceRequestsOf(hostConfig)
   securityOptions(hostConfig.SecurityOpt ?? [])
   checkHostAddresses(portBindings(hostConfig))
   exposedPorts(config)
@@ -194,6 +196,8 @@ async function build(
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
     mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
+    mounts = withImageIds(services, mounts)
+    await prepareImages(services.snapshots, id, mounts)
     await services.snapshots.prepareRootfs(id, image.id)
     const record: ContainerRecord = {
       format: 1,
@@ -242,7 +246,7 @@ async function build(
     return container
   } catch (error) {
     await abandonVolumes(services.volumes, id, mounts)
-    await services.snapshots.remove(id)
+    for (const snapshot of snapshotIdsOf(id, mounts)) await services.snapshots.remove(snapshot)
     await records.remove(id)
     if (error instanceof EssaimError) throw error
     throw invalidArgument('create-failed', messageOf(error), { cause: error })

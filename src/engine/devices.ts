@@ -1,9 +1,10 @@
 /** Reads the host's device nodes for `--device`, `--privileged` and block I/O limits. */
 import { readdirSync, statSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
+import { isDeviceName, problemOf, requestsAmong, type DeviceRequest } from '../base/device-requests.ts'
 import { invalidArgument } from '../base/errors.ts'
-import type { DeviceMapping } from '../engine-api/containers.ts'
-import type { DeviceNumbers, GrantedDevice, HostDevice } from '../runtime/spec/index.ts'
+import type { DeviceMapping, HostConfig } from '../engine-api/containers.ts'
+import type { GrantedDevice, HostDevice } from '../runtime/spec/index.ts'
 
 /** The runtime creates these itself, or they are folders with their own file systems. */
 const SKIPPED = new Set(['pts', 'shm', 'fd', 'mqueue', '.lxc', '.lxd-mounts', '.udev', 'console'])
@@ -34,7 +35,7 @@ function splitNumber(device: number): { readonly major: number; readonly minor: 
 }
 
 /** @throws invalid-argument `no-such-device` */
-export const deviceNumbers: DeviceNumbers = (path) => {
+export function deviceNumbers(path: string): HostDevice {
   const found = findDevice(path)
   if (!found) throw invalidArgument('no-such-device', `no such device: ${path}`)
   return found
@@ -46,10 +47,27 @@ function findDevice(path: string): HostDevice | undefined {
 }
 
 /**
- * Returns the devices of a mapping. If it names a folder, these are all devices inside. @throws invalid-argument
- * `no-such-device`
+ * Returns the container's requests for CDI devices. Older clients send CDI names as paths.
+ *
+ * @throws invalid-argument `bad-device`
+ */
+export function deviceRequestsOf({ DeviceRequests, Devices }: HostConfig): readonly DeviceRequest[] {
+  const requests = (DeviceRequests ?? []).map(({ Driver = '', Count = 0, DeviceIDs, Capabilities }) => {
+    const request = { driver: Driver, count: Count, ids: DeviceIDs ?? [], capabilities: Capabilities?.flat() ?? [] }
+    const problem = problemOf(request)
+    if (problem !== undefined) throw invalidArgument('bad-device', problem)
+    return request
+  })
+  return [...requests, ...requestsAmong((Devices ?? []).map(({ PathOnHost }) => PathOnHost))]
+}
+
+/**
+ * Returns the devices of a mapping: all devices inside for a folder, and none for a CDI name.
+ *
+ * @throws invalid-argument `no-such-device`
  */
 export function grantedDevices(mapping: DeviceMapping): readonly GrantedDevice[] {
+  if (isDeviceName(mapping.PathOnHost)) return []
   const access = mapping.CgroupPermissions || 'rwm'
   if (!/^[rwm]{1,3}$/.test(access)) throw invalidArgument('bad-device', `invalid device mode: ${access}`)
   const target = mapping.PathInContainer || mapping.PathOnHost

@@ -57,9 +57,11 @@ export class ContainerDirectory {
     return () => this.#coming.delete(id)
   }
 
-  /** Returns the containers of an image, including those being created. */
+  /** Returns the containers of an image, including those that mount it and those being created. */
   usersOf(imageId: string): readonly { readonly id: string; readonly container: Container | undefined }[] {
-    const present = this.all().filter((container) => container.facts.imageId === imageId)
+    const present = this.all().filter(
+      ({ facts }) => facts.imageId === imageId || facts.mounts.some((mount) => mount.imageId === imageId),
+    )
     const coming = [...this.#coming].filter(([id, image]) => image === imageId && !this.#byId.has(id))
     return [
       ...present.map((container) => ({ id: container.id, container })),

@@ -76,7 +76,7 @@ export const HOST_CONFIG_FIELDS: Readonly<Record<string, FieldRule>> = {
   CpusetMems: { effect: 'memory nodes', test: `${SPEC}/resources.test.ts` },
   Devices: { effect: 'device nodes and their cgroup rules', test: `${SPEC}/devices.test.ts` },
   DeviceCgroupRules: { effect: 'rules of the devices cgroup', test: `${SPEC}/devices.test.ts` },
-  DeviceRequests: { refused: 'there are no device drivers', test: VALIDATE },
+  DeviceRequests: { effect: 'GPUs and other CDI devices', test: 'test/e2e/devices.test.ts' },
   KernelMemory: {
     effect: 'without effect: the kernel has no such limit any more, and Docker ignores it too',
     test: CREATE,

@@ -5,6 +5,7 @@ import { conflict, messageOf } from '../base/errors.ts'
 import { OPEN_FOLDER } from '../runtime/tree/index.ts'
 import type { Container } from './container.ts'
 import { placeOf, type EngineContext } from './context.ts'
+import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from './record.ts'
 import { openRunningRoot } from './running-root.ts'
 import { openPart } from './volume-parts.ts'
@@ -105,8 +106,12 @@ async function openRootfs(context: EngineContext, container: Container): Promise
 async function openSource(
   context: EngineContext,
   container: Container,
-  { name, source, subpath, destination, noCopy }: MountRecord,
+  { name, source, subpath, destination, noCopy, imageId }: MountRecord,
 ): Promise<number> {
+  if (imageId !== undefined) {
+    const image = { containerId: container.id, imageId, place: placeOf(context, container) }
+    return await withMountedImage(context.options.snapshots, image, (folder) => openPart(folder, subpath ?? '.'))
+  }
   if (name === undefined) {
     if (statSync(source, { throwIfNoEntry: false })?.isFile())
       throw conflict('file-mount', `${destination} is a file of the host: copy ${source} there, or start the container`)

@@ -51,6 +51,7 @@ export function mountPoints(container: Container): readonly MountPoint[] {
   return container.mounts.map((mount): MountPoint => ({
     Type: mount.kind,
     ...(mount.name === undefined ? {} : { Name: mount.name }),
+    ...(mount.kind === 'image' && { Name: mount.source }),
     Source: container.sources.get(mount.destination) ?? mount.source,
     Destination: mount.destination,
     ...(mount.driver === undefined ? {} : { Driver: mount.driver }),

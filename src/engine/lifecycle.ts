@@ -9,7 +9,9 @@ import { hostname as hostHostname } from 'node:os'
 import { join } from 'node:path'
 import { EssaimError, conflict, invalidArgument, messageOf } from '../base/errors.ts'
 import { Semaphore } from '../base/lifecycle.ts'
+import { applyEdits } from '../runtime/cdi/index.ts'
 import { decideRestart, identify, isAlive, type CreatedProcess } from '../runtime/container/index.ts'
+import type { OciSpec } from '../runtime/oci/runtime-spec.ts'
 import { buildSpec, type PlannedMount } from '../runtime/spec/index.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { SandboxState } from '../overlay/contract.ts'
@@ -18,8 +20,10 @@ import { attachAll } from './attachments.ts'
 import { tellNetworks } from './connections.ts'
 import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, type EngineContext } from './context.ts'
+import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { extraHosts, hostFilePaths, hostResolvConf, hostsText, writeHostFile, type HostsEntry } from './host-files.ts'
+import { snapshotIdsOf } from './image-mounts.ts'
 import type { LogForwarding } from './log-forwarding.ts'
 import { linkEnvironment } from './link-environment.ts'
 import { linksOf, networkKind, sandboxRequest } from './networks.ts'
@@ -117,14 +121,17 @@ export class Lifecycle {
       this.#makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
     using parts = new VolumeParts(options.execRoot, container.id)
     const mounts = [
-      ...(await mountSources(options.volumes, container, { rootfs: rootfs.merged, remapping, parts })),
+      ...(await mountSources(options.volumes, container, {
+        rootfs: rootfs.merged,
+        remapping,
+        parts,
+        snapshots: options.snapshots,
+      })),
       ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
     ]
     const sandbox = await network
     const prepared = this.#prepared(container, rootfs.merged, sandbox, mounts)
-    const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.machine)
-    for (const warning of warnings)
-      options.logger.warn({ container: container.id, warning }, 'a limit of a container was dropped')
+    const spec = await this.#spec(container, prepared)
     const logTarget = await this.#forwarding.prepare(container)
     acquired.defer(() => logTarget?.close())
     const create = (): Promise<CreatedProcess> =>
@@ -157,6 +164,14 @@ export class Lifecycle {
     await runtime.start(container.id)
     this.#health.begin(container)
     events.container(container, 'start')
+  }
+
+  async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
+    const { devices, logger } = this.#context.options
+    const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.machine)
+    for (const warning of warnings)
+      logger.warn({ container: container.id, warning }, 'a limit of a container was dropped')
+    return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
   }
 
   #makeWorkingFolder(rootfs: string, path: string, owner: Owner | undefined): void {
@@ -431,7 +446,7 @@ export class Lifecycle {
     container.progress.status = 'removing'
     if (!container.facts.hostConfig.AutoRemove) records.note(container.record)
     await this.#forwarding.finish(container.id)
-    await services.snapshots.remove(container.id)
+    for (const id of snapshotIdsOf(container.id, container.mounts)) await services.snapshots.remove(id)
     releaseVolumes(services.volumes, container.id, container.mounts)
     if (options.volumes) await this.#removeAnonymousVolumes(container)
     exits.discard(container.id)

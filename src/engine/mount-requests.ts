@@ -178,8 +178,7 @@ function parseMount(mount: Mount, driver: string): MountRequest {
     case 'volume': {
       const options = mount.VolumeOptions
       const volumeDriver = options?.DriverConfig?.Name || driver
-      if (options?.Subpath && (options.Subpath.startsWith('/') || options.Subpath.split('/').includes('..')))
-        refuse('must be a relative path within the volume')
+      if (leavesRoot(options?.Subpath ?? '')) refuse('must be a relative path within the volume')
       return {
         ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },
         ...(mount.Source ? { name: mount.Source } : { anonymous: true }),
@@ -188,6 +187,20 @@ function parseMount(mount: Mount, driver: string): MountRequest {
         ...(options?.Subpath ? { subpath: options.Subpath } : {}),
         ...(options?.DriverConfig?.Options ? { driverOptions: options.DriverConfig.Options } : {}),
         ...(options?.Labels ? { labels: options.Labels } : {}),
+      }
+    }
+    case 'image': {
+      const source = mount.Source || refuse('field Source must not be empty')
+      const subpath = mount.ImageOptions?.Subpath ?? ''
+      if (leavesRoot(subpath)) refuse('subpath must be a relative path within the image')
+      return {
+        kind: 'image',
+        source,
+        destination,
+        mode: '',
+        rw: false,
+        propagation: 'rprivate',
+        subpath: subpath || '.',
       }
     }
     case 'tmpfs': {
@@ -203,6 +216,10 @@ function parseMount(mount: Mount, driver: string): MountRequest {
     default:
       throw notImplemented('mount-type', `mount type "${mount.Type ?? ''}" is not supported`)
   }
+}
+
+function leavesRoot(subpath: string): boolean {
+  return subpath.startsWith('/') || subpath.split('/').includes('..')
 }
 
 function tmpfsRequest(target: string, options: string): MountRequest {

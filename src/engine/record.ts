@@ -23,12 +23,13 @@ import type { IdRange } from '../runtime/userns/index.ts'
 import { spreadSubfolders } from '../runtime/snapshot/index.ts'
 
 export interface MountRecord {
-  readonly kind: 'bind' | 'volume' | 'tmpfs'
+  readonly kind: 'bind' | 'volume' | 'tmpfs' | 'image'
   /** Name of the volume. */
   readonly name?: string
   readonly driver?: string
-  /** Path on the host. For a volume, known after it is mounted. */
+  /** Path on the host. For a volume, known after it is mounted. For an image, its reference. */
   readonly source: string
+  readonly imageId?: string
   readonly destination: string
   /** The mode in `-v src:dst:mode`. */
   readonly mode: string
@@ -37,7 +38,7 @@ export interface MountRecord {
   readonly nonRecursive?: boolean
   readonly readOnlyNonRecursive?: boolean
   readonly noCopy?: boolean
-  /** Path within the volume. */
+  /** Path within the volume or image. */
   readonly subpath?: string
   /** Options of a tmpfs. */
   readonly options?: readonly string[]

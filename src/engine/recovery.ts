@@ -10,6 +10,7 @@ import { Container } from './container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from './context.ts'
 import { EXIT_UNKNOWN } from './end-watch.ts'
 import type { HealthMonitor } from './health-monitor.ts'
+import { containerOfSnapshot } from './image-mounts.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LogForwarding } from './log-forwarding.ts'
 import type { ContainerRecord } from './record.ts'
@@ -80,7 +81,8 @@ async function removeForeignNetworks(context: EngineContext, known: ReadonlySet<
 }
 
 async function removeForeignSnapshots(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
-  for (const id of context.options.snapshots.list()) if (!known.has(id)) await context.options.snapshots.remove(id)
+  for (const id of context.options.snapshots.list())
+    if (!known.has(containerOfSnapshot(id))) await context.options.snapshots.remove(id)
 }
 
 function foldersOf(root: string): readonly string[] {

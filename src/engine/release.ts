@@ -35,12 +35,16 @@ export async function releaseRun(
   options.snapshots.unmountRootfs(id)
   if (container.memoryFiles.length > 0 || existsSync(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
   if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
+  const forgotten = context.runtime(container.facts.hostConfig.Runtime).forget(id)
   const outcomes = await Promise.allSettled([
     network,
     removal,
     unmountSources(options.volumes, container),
-    withPatience(context, commandsEnded()).then(() => rm(bundle, { recursive: true, force: true })),
-    context.runtime(container.facts.hostConfig.Runtime).forget(id),
+    // Hooks run in the bundle when the runtime forgets the container.
+    Promise.allSettled([withPatience(context, commandsEnded()), forgotten]).then(() =>
+      rm(bundle, { recursive: true, force: true }),
+    ),
+    forgotten,
   ])
   for (const outcome of outcomes) {
     if (outcome.status === 'rejected')

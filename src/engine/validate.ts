@@ -47,10 +47,6 @@ const CHECKS: readonly Check[] = [
     Object.keys(StorageOpt ?? {}).length > 0
       ? `--storage-opt is supported only for overlay over xfs with 'pquota' mount option`
       : undefined,
-  ({ DeviceRequests }) =>
-    DeviceRequests?.length
-      ? `could not select device driver "${DeviceRequests[0]?.Driver ?? ''}" with capabilities: ${JSON.stringify(DeviceRequests[0]?.Capabilities ?? [])}`
-      : undefined,
   ({ CpuCount, CpuPercent, IOMaximumIOps, IOMaximumBandwidth }) =>
     CpuCount || CpuPercent || IOMaximumIOps || IOMaximumBandwidth
       ? 'invalid option: CpuCount, CpuPercent, IOMaximumIOps and IOMaximumBandwidth are of Windows alone'

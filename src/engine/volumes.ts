@@ -3,11 +3,13 @@ import { chmodSync, chownSync, mkdirSync, statSync, writeFileSync } from 'node:f
 import { join } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
 import { detachMount, mountFilesystem } from '../runtime/container/index.ts'
+import type { SnapshotService } from '../runtime/snapshot/contract.ts'
 import type { PlannedMount } from '../runtime/spec/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
 import type { VolumeService } from '../runtime/volume/contract.ts'
 import type { Container } from './container.ts'
 import type { MemoryFile } from './contract.ts'
+import { withMountedImage } from './image-mounts.ts'
 import type { MountRequest } from './mount-requests.ts'
 import type { MountRecord } from './record.ts'
 import { refuseSystemFolder } from './system-folders.ts'
@@ -79,6 +81,7 @@ interface MountContext {
   readonly rootfs: string
   readonly remapping: Remapping | undefined
   readonly parts: VolumeParts
+  readonly snapshots: SnapshotService
 }
 
 /** Mounts the volumes, and copies the image's files into empty ones. */
@@ -91,7 +94,7 @@ export async function mountSources(
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
-    if (mount.kind === 'volume') refuseSystemFolder(context.rootfs, mount.destination)
+    if (mount.kind === 'volume' || mount.kind === 'image') refuseSystemFolder(context.rootfs, mount.destination)
     const source = await sourceOf(volumes, container.id, mount, context)
     sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
     planned.push({
@@ -118,9 +121,14 @@ async function sourceOf(
   volumes: VolumeService,
   containerId: string,
   mount: MountRecord,
-  { rootfs, remapping, parts }: MountContext,
+  { rootfs, remapping, parts, snapshots }: MountContext,
 ): Promise<string> {
   if (mount.kind === 'tmpfs') return ''
+  const place = (path: string): string => remapping?.mapped(path) ?? path
+  if (mount.imageId !== undefined) {
+    const image = { containerId, imageId: mount.imageId, place }
+    return await withMountedImage(snapshots, image, (folder) => parts.mount(folder, mount.subpath ?? '.'))
+  }
   if (mount.kind === 'bind' || mount.name === undefined) {
     if (statSync(mount.source, { throwIfNoEntry: false }) === undefined) {
       mkdirSync(mount.source, { recursive: true, mode: 0o755 })
@@ -134,9 +142,9 @@ async function sourceOf(
       volume: mount.name,
       rootfs,
       destination: mount.destination,
-      ...(remapping && { place: (path: string) => remapping.mapped(path) }),
+      ...(remapping && { place }),
     })
-  return mount.subpath === undefined ? path : parts.mount(remapping?.mapped(path) ?? path, mount.subpath)
+  return mount.subpath === undefined ? path : parts.mount(place(path), mount.subpath)
 }
 
 export async function unmountSources(volumes: VolumeService, container: Container): Promise<void> {

@@ -22,6 +22,8 @@ export interface NodeFactsSource {
   diskNearlyFull(): boolean
   /** Returns the domain names for which containers outside services need certificates. */
   httpDomains?(): readonly string[]
+  /** CDI devices. They are advertised as generic resources. */
+  devices(): Promise<readonly { readonly kind: string; readonly name: string }[]>
 }
 
 export interface NodeFactsOptions {
@@ -41,12 +43,19 @@ const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 
  * are not bound to this node.
  */
 const VOLUMES_LIMIT = 2_000
+/** Number of device names that are reported, for the same reason. Services cannot use the others. */
+const DEVICES_LIMIT = 512
 
 export async function describeNode(source: NodeFactsSource, options: NodeFactsOptions): Promise<NodeDescription> {
+  const devices = (await source.devices()).slice(0, DEVICES_LIMIT).map(({ kind, name }) => ({ kind, named: name }))
   return {
     hostname: hostname(),
     platform: { architecture: ARCHITECTURES[arch()] ?? arch(), os: platform() },
-    resources: { nanoCpus: cpus().length * 1e9, memoryBytes: totalmem(), generic: options.genericResources },
+    resources: {
+      nanoCpus: cpus().length * 1e9,
+      memoryBytes: totalmem(),
+      generic: [...options.genericResources, ...devices],
+    },
     engine: { version: options.engineVersion, labels: { ...options.engineLabels }, plugins: options.plugins },
     tls: source.tls(),
     dataPathAddress: source.dataPathAddress(),

@@ -37,7 +37,7 @@ function taskDefaults(task: TaskSpec): TaskSpec {
   const { runtime, restart } = task
   return {
     ...task,
-    resources: task.resources ?? { limits: undefined, reservations: undefined },
+    resources: task.resources ?? { limits: undefined, reservations: undefined, devices: [] },
     restart: restart
       ? { ...restart, delayNs: restart.delayNs ?? 5 * SECOND_NS }
       : { condition: RestartCondition.ANY, delayNs: 5 * SECOND_NS, maxAttempts: 0 },

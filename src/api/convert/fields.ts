@@ -3,10 +3,19 @@
  * A test checks that the converters handle every field.
  */
 
-import { fieldsUnder as under, type Field } from './field.ts'
+import { fieldsUnder as under, type Field, type FieldLine } from './field.ts'
 
 const CONTAINER = 'TaskTemplate.ContainerSpec'
 const WINDOWS = 'only Windows has it'
+
+/** Returns the fields of a request for devices, which containers and services have in common. */
+export const deviceRequestLines = (request: string): readonly FieldLine[] => [
+  [`${request}.Driver`, 'text', 'a vendor such as nvidia, a CDI kind, or cdi; any vendor when empty'],
+  [`${request}.Count`, 'integer', 'number of devices; -1: all'],
+  [`${request}.DeviceIDs`, 'texts', 'names of devices, instead of a number'],
+  [`${request}.Capabilities`, 'lists', 'class of the devices, such as gpu'],
+  [`${request}.Options`, 'labels', '', { refused: 'CDI devices have no options' }],
+]
 
 const service = under('', [
   ['Name', 'text', 'name of the service; generated when empty'],
@@ -72,8 +81,10 @@ const task = under('TaskTemplate', [
   ],
   ['Resources.Reservations.GenericResources[].NamedResourceSpec.Kind', 'text', 'kind'],
   ['Resources.Reservations.GenericResources[].NamedResourceSpec.Value', 'text', 'name'],
-  ['Resources.SwapBytes', 'integer', 'swap beyond memory; -1: without limit'],
-  ['Resources.MemorySwappiness', 'integer', '0 to 100'],
+  ['Resources.Reservations.Devices', 'objects', 'GPUs and other CDI devices (Essaim)', { own: true }],
+  ...deviceRequestLines('Resources.Reservations.Devices[]'),
+  ['Resources.SwapBytes', 'integer', 'swap beyond memory; -1: without limit', { since: 52 }],
+  ['Resources.MemorySwappiness', 'integer', '0 to 100', { since: 52 }],
   ['RestartPolicy', 'object', 'when a task that ended is replaced'],
   ['RestartPolicy.Condition', 'text', 'any, on-failure or none'],
   ['RestartPolicy.Delay', 'integer', 'pause before, ns'],
@@ -176,12 +187,7 @@ const mounts = under(CONTAINER, [
   ['Mounts[].TmpfsOptions.Mode', 'integer', 'permissions'],
   ['Mounts[].TmpfsOptions.Options', 'lists', 'mount options', { since: 46 }],
   ['Mounts[].ImageOptions', 'object', 'of images', { since: 48 }],
-  [
-    'Mounts[].ImageOptions.Subpath',
-    'text',
-    '',
-    { refused: 'part of an image cannot be mounted into a service', since: 48 },
-  ],
+  ['Mounts[].ImageOptions.Subpath', 'text', 'part of the image', { since: 48 }],
   ['Mounts[].ClusterOptions', 'object', '', { refused: 'cluster volumes are not supported: there are no CSI plugins' }],
 ])
 

@@ -27,6 +27,7 @@ export function mountFromJson(json: MountJson): Mount {
     bind: bindFromJson(json.BindOptions),
     volume: volumeFromJson(json.VolumeOptions),
     tmpfs: tmpfsFromJson(json.TmpfsOptions),
+    imageSubpath: json.ImageOptions?.Subpath || undefined,
   }
 }
 
@@ -68,7 +69,8 @@ function tmpfsFromJson(json: MountJson['TmpfsOptions']): Mount['tmpfs'] {
   }
 }
 
-export function mountToJson({ type, source, target, readOnly, consistency, bind, volume, tmpfs }: Mount): MountJson {
+export function mountToJson(mount: Mount): MountJson {
+  const { type, source, target, readOnly, consistency, bind, volume, tmpfs, imageSubpath } = mount
   return omitUndefined({
     Type: TYPE_NAMES.get(type) ?? 'bind',
     ...omitEmpty({ Source: source, Target: target, ReadOnly: readOnly, Consistency: consistency }),
@@ -89,6 +91,7 @@ export function mountToJson({ type, source, target, readOnly, consistency, bind,
         Subpath: volume.subpath,
         DriverConfig: omitEmpty({ Name: volume.driverName, Options: volume.driverOptions }),
       }),
+    ImageOptions: imageSubpath === undefined ? undefined : { Subpath: imageSubpath },
     TmpfsOptions:
       tmpfs && omitEmpty({ SizeBytes: tmpfs.sizeBytes, Mode: tmpfs.mode, Options: tmpfs.options.map(splitOption) }),
   })

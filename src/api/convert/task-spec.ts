@@ -72,6 +72,12 @@ function resourcesFromJson({ Limits, Reservations, SwapBytes, MemorySwappiness }
           generic: (Reservations.GenericResources ?? []).map(genericFromJson),
         }
       : undefined,
+    devices: (Reservations?.Devices ?? []).map(({ Driver = '', Count = 0, DeviceIDs, Capabilities }) => ({
+      driver: Driver,
+      count: Count,
+      ids: DeviceIDs ?? [],
+      capabilities: Capabilities?.flat() ?? [],
+    })),
     swapBytes: SwapBytes ?? undefined,
     memorySwappiness: MemorySwappiness ?? undefined,
   }
@@ -132,7 +138,13 @@ function networkToJson({ target, aliases, driverOptions }: NetworkAttachmentConf
   return omitEmpty({ Target: target, Aliases: aliases, DriverOpts: driverOptions })
 }
 
-function resourcesToJson({ limits, reservations, swapBytes, memorySwappiness }: ResourceRequirements): ResourcesJson {
+function resourcesToJson({
+  limits,
+  reservations,
+  devices,
+  swapBytes,
+  memorySwappiness,
+}: ResourceRequirements): ResourcesJson {
   return omitUndefined({
     Limits: limits && omitEmpty({ NanoCPUs: limits.nanoCpus, MemoryBytes: limits.memoryBytes, Pids: limits.pids }),
     Reservations:
@@ -141,6 +153,14 @@ function resourcesToJson({ limits, reservations, swapBytes, memorySwappiness }: 
         NanoCPUs: reservations.nanoCpus,
         MemoryBytes: reservations.memoryBytes,
         GenericResources: genericsToJson(reservations.generic),
+        Devices: devices.map(({ driver, count, ids, capabilities }) =>
+          omitEmpty({
+            Driver: driver,
+            Count: count,
+            DeviceIDs: ids,
+            Capabilities: capabilities.length === 0 ? [] : [capabilities],
+          }),
+        ),
       }),
     SwapBytes: swapBytes,
     MemorySwappiness: memorySwappiness,

@@ -4,6 +4,7 @@
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/fields.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../convert/field.ts'
+import { deviceRequestLines } from '../convert/fields.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 
@@ -91,7 +92,6 @@ const OBJECTS: readonly string[] = [
   'Mounts',
   'Ulimits',
   'Devices',
-  'DeviceRequests',
   'BlkioWeightDevice',
   'BlkioDeviceReadBps',
   'BlkioDeviceWriteBps',
@@ -112,6 +112,7 @@ const NESTED: readonly string[] = [
 
 function kindOf(name: string): FieldKind {
   if (name === 'HostConfig') return 'object'
+  if (name === 'DeviceRequests') return 'objects'
   if (name === 'ConsoleSize') return 'integers'
   if (INTEGERS.includes(name)) return 'integer'
   if (FLAGS.includes(name)) return 'flag'
@@ -137,6 +138,7 @@ function fieldOf(prefix: string, name: string, rule: FieldRule): Field {
 export const CONTAINER_CREATE_FIELDS: readonly Field[] = [
   ...Object.entries(CONFIG_FIELDS).map(([name, rule]) => fieldOf('', name, rule)),
   ...Object.entries(HOST_CONFIG_FIELDS).map(([name, rule]) => fieldOf('HostConfig.', name, rule)),
+  ...fieldsUnder('HostConfig', deviceRequestLines('DeviceRequests[]')),
 ]
 
 const UPDATE = 'test/integration/engine/containers.test.ts: limits stand in the cgroups, and update changes them'

@@ -1,5 +1,5 @@
 /** The routes `/services`: list, create, inspect, update, remove, logs. */
-import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import type { ServiceCreateResponse, ServiceUpdateResponse } from '../../engine-api/swarm.ts'
 import { planLog } from '../../runtime/log/index.ts'
@@ -128,13 +128,15 @@ async function readSpec(
 ): Promise<{ readonly spec: ServiceSpec; readonly warnings: readonly string[] }> {
   const header = ctx.headers['x-registry-auth']
   const registryAuth = typeof header === 'string' ? header : ''
-  const spec = serviceSpecFromJson(await requiredBody(ctx), {
+  const sent = serviceSpecFromJson(await requiredBody(ctx), {
     version: ctx.version,
     registryAuth,
     generateName: () => deps.generateName(),
     ...(current && { current }),
   })
-  if (spec.task !== undefined) checkWhatNodesRefuse(spec.task)
+  if (sent.task !== undefined) checkWhatNodesRefuse(sent.task)
+  // The credentials belong to the registry of the main image, so they are not used here.
+  const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime
   if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }
   const { image } = runtime.value
@@ -151,6 +153,21 @@ async function readSpec(
     runtime: { $case: 'container', value: { ...runtime.value, image: resolved.reference } } as const,
   }
   return { spec: { ...spec, task }, warnings: [] }
+}
+
+/** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
+async function withPinnedMounts(
+  spec: ServiceSpec,
+  resolve: (image: string) => Promise<ResolvedImage | undefined>,
+): Promise<ServiceSpec> {
+  if (spec.task?.runtime?.$case !== 'container') return spec
+  const container = spec.task.runtime.value
+  const mounts: Mount[] = []
+  for (const mount of container.mounts) {
+    const resolved = mount.type === MountType.IMAGE ? await resolve(mount.source) : undefined
+    mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
+  }
+  return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
 }
 
 function digestWarning(image: string): string {

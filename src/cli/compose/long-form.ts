@@ -121,7 +121,7 @@ const UPDATE = part(['parallelism', 'delay', 'failure_action', 'monitor', 'max_f
   delay: duration,
   monitor: duration,
 })
-const AMOUNTS = part(['cpus', 'memory', 'pids', 'generic_resources'], { cpus: text, memory: bytes })
+const AMOUNTS = part(['cpus', 'memory', 'pids', 'generic_resources', 'devices'], { cpus: text, memory: bytes })
 const REFERENCE = part(['source', 'target', 'uid', 'gid', 'mode'], { uid: text, gid: text })
 const DEPLOY = part(
   [
@@ -139,7 +139,10 @@ const DEPLOY = part(
     labels,
     update_config: UPDATE,
     rollback_config: UPDATE,
-    resources: part(['limits', 'reservations'], { limits: AMOUNTS, reservations: AMOUNTS }),
+    resources: part(['limits', 'reservations', 'memswap_limit', 'mem_swappiness'], {
+      limits: AMOUNTS,
+      reservations: AMOUNTS,
+    }),
     restart_policy: part(['condition', 'delay', 'max_attempts', 'window'], { delay: duration, window: duration }),
     placement: part(['constraints', 'preferences', 'max_replicas_per_node']),
   },

@@ -28,11 +28,14 @@ const listOrMap = either('a map or a list', map(scalar), list(scalar))
 const size = either('a number or a size such as 64m', number, text)
 const externalShape = either('true or a map with a name', bool, object({ name: text }))
 
+const deviceRequests = list(
+  object({ driver: text, count: scalar, device_ids: list(scalar), capabilities: list(text), options: listOrMap }),
+)
 const resource = object({
   cpus: scalar,
   memory: size,
   pids: number,
-  devices: list(any),
+  devices: deviceRequests,
   generic_resources: list(object({ discrete_resource_spec: object({ kind: text, value: scalar }) })),
 })
 const updateConfig = object({
@@ -51,7 +54,7 @@ const deploy = object({
   labels: listOrMap,
   update_config: updateConfig,
   rollback_config: updateConfig,
-  resources: object({ limits: resource, reservations: resource }),
+  resources: object({ limits: resource, reservations: resource, memswap_limit: size, mem_swappiness: number }),
   restart_policy: object({ condition: text, delay: text, max_attempts: number, window: text }),
   placement: object({
     constraints: list(text),
@@ -211,7 +214,7 @@ export const SERVICE_KEYS: Readonly<Record<string, Shape>> = {
   attach: bool,
   credential_spec: object({ config: text, file: text, registry: text }),
   develop: any,
-  gpus: any,
+  gpus: either('"all" or a list', text, deviceRequests),
   label_file: any,
   post_start: any,
   pre_stop: any,

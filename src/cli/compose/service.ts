@@ -2,6 +2,7 @@
  * Converts a service of a compose file to the Engine API's ServiceSpec. Follows docker/cli,
  * cli/compose/convert/service.go.
  */
+import { ALL_DEVICES, isDeviceName } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { taggedImage } from '../image/reference.ts'
 import { capabilities } from '../parse/capabilities.ts'
@@ -82,6 +83,7 @@ const WITH_EFFECT = new Set([
   'extends',
   'credential_spec',
   'devices',
+  'gpus',
   'privileged',
   'shm_size',
   'pid',
@@ -188,7 +190,7 @@ function containerSpec(name: string, image: string, service: Tree, context: Serv
 
 function devices(value: unknown): readonly Record<string, unknown>[] | undefined {
   return listOf(value)?.map((text) => {
-    const [host = '', container = host, permissions = 'rwm'] = text.split(':')
+    const [host = '', container = host, permissions = 'rwm'] = isDeviceName(text) ? [text] : text.split(':')
     return { PathOnHost: host, PathInContainer: container, CgroupPermissions: permissions }
   })
 }
@@ -281,11 +283,6 @@ function resources(place: string, service: Tree, value: Tree): Record<string, un
     ...tree(value['limits']),
   }
   const reservations: Tree = { memory: service['mem_reservation'], ...tree(value['reservations']) }
-  if ('devices' in reservations)
-    throw invalidArgument(
-      'compose-file',
-      `${place}.deploy.resources.reservations.devices has no effect in a swarm: reserve generic_resources, which nodes offer by --node-generic-resource`,
-    )
   const generic = Array.isArray(reservations['generic_resources'])
     ? reservations['generic_resources'].map((each) => {
         const spec = tree(tree(each)['discrete_resource_spec'])
@@ -302,7 +299,34 @@ function resources(place: string, service: Tree, value: Tree): Record<string, un
       NanoCPUs: nanoCpus(reservations['cpus']),
       MemoryBytes: bytesOf(`${place}.deploy.resources.reservations.memory`, reservations['memory']),
       GenericResources: generic,
+      Devices: deviceRequests(place, reservations['devices'], service['gpus']),
     }),
+    SwapBytes:
+      String(value['memswap_limit']) === '-1'
+        ? -1
+        : bytesOf(`${place}.deploy.resources.memswap_limit`, value['memswap_limit']),
+    MemorySwappiness: numberOf(value['mem_swappiness']),
+  })
+}
+
+/** Converts `reservations.devices` and `gpus`. As in Compose, a request without a count or ids means all devices. */
+function deviceRequests(place: string, reserved: unknown, gpus: unknown): readonly object[] | undefined {
+  const entries = (value: unknown): readonly Tree[] => (Array.isArray(value) ? value.map(tree) : [])
+  const ofGpus = typeof gpus === 'string' ? [{ count: gpus }] : entries(gpus)
+  const requests = [...entries(reserved), ...ofGpus.map((each): Tree => ({ ...each, capabilities: ['gpu'] }))]
+  if (requests.length === 0) return undefined
+  return requests.map((request) => {
+    const [ids, classes] = [listOf(request['device_ids']), listOf(request['capabilities'])]
+    const count = textOf(request['count']) ?? (ids === undefined ? 'all' : '0')
+    if (!/^(all|-1|\d+)$/.test(count))
+      throw invalidArgument('compose-file', `${place}: the count of devices must be a number or "all", not "${count}"`)
+    return given({
+      Driver: textOf(request['driver']),
+      Count: count === 'all' ? ALL_DEVICES : Number(count),
+      DeviceIDs: ids,
+      Capabilities: classes && [classes],
+      Options: request['options'] === undefined ? undefined : labelsOf(request['options']),
+    })
   })
 }
 

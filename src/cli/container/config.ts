@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
+import { isDeviceName } from '../../base/device-requests.ts'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { OptionValues } from '../command.ts'
 import { flagError } from '../parse/csv.ts'
@@ -287,7 +288,7 @@ export function limitsOf(flags: Flags): Json {
 function resourcesOf(flags: Flags): Json {
   const devices = flags.list('device') ?? []
   // A qualified name (vendor/class=name) requests a device of the Container Device Interface.
-  const qualified = devices.filter((text) => /^[^/]+\/[^/=]+=[^/]+$/.test(text))
+  const qualified = devices.filter(isDeviceName)
   const requests = deviceRequests(flags.list('gpus') ?? [], qualified)
   return {
     ...limitsOf(flags),

@@ -2,6 +2,7 @@
  * Parses `--device`, `--gpus` and the limits for single devices. Follows docker/cli, opts/throttledevice.go and
  * opts/gpus.go.
  */
+import { isDeviceName } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { csvFields, flagError, splitCsv } from '../parse/csv.ts'
 import { parseSize } from '../values.ts'
@@ -14,9 +15,9 @@ export interface Device {
 
 const isMode = (text: string): boolean => /^[rwm]+$/.test(text) && new Set(text).size === text.length
 
-/** Parses `/dev/a`, `/dev/a:rw`, `/dev/a:/dev/b` or `/dev/a:/dev/b:rwm`. */
+/** Parses `/dev/a`, `/dev/a:rw`, `/dev/a:/dev/b`, `/dev/a:/dev/b:rwm` or a CDI name. */
 export function parseDevice(text: string): Device {
-  const parts = text.split(':')
+  const parts = isDeviceName(text) ? [text] : text.split(':')
   const [source = '', second, third] = parts
   if (parts.length > 3 || source === '')
     throw invalidArgument('device', source === '' ? 'bad format for path: ' : `invalid device specification: ${text}`)

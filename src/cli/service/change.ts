@@ -211,6 +211,8 @@ function changedResources(before: Json | undefined, flags: Flags): Json | undefi
     kindOf,
   )
   return givenOrNone({
+    ...before,
+    ...change,
     Limits: part('Limits'),
     Reservations: givenOrNone({ ...part('Reservations'), GenericResources: generic }),
   })

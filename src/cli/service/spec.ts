@@ -9,7 +9,7 @@ import { parseMount } from '../parse/mount.ts'
 import { parseServicePort } from '../parse/ports.ts'
 import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUlimit } from '../parse/references.ts'
 import { securityOption } from '../parse/security-option.ts'
-import { parseDevice } from '../container/devices.ts'
+import { parseDevice, parseGpus } from '../container/devices.ts'
 import { splitWords } from '../parse/words.ts'
 import { parsePairs } from '../values.ts'
 import { Flags, given, givenOrNone, type Json } from '../parse/given-flags.ts'
@@ -89,8 +89,16 @@ export function resourcesOf(flags: Flags): Json | undefined {
       NanoCPUs: nanoCpus(flags.decimal('reserve-cpu')),
       MemoryBytes: flags.bytes('reserve-memory'),
       GenericResources: generic?.map(parseGenericResource),
+      Devices: gpusOf(flags.text('gpus')),
     }),
+    SwapBytes: flags.text('memory-swap') === '-1' ? -1 : flags.bytes('memory-swap'),
+    MemorySwappiness: flags.integer('memory-swappiness'),
   })
+}
+
+function gpusOf(text: string | undefined): readonly object[] | undefined {
+  if (text === undefined) return undefined
+  return text === '0' ? [] : [parseGpus(text)]
 }
 
 /**

@@ -21,6 +21,7 @@ import {
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
+import { DEVICES_AND_IMAGE_MOUNTS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
@@ -127,9 +128,17 @@ function serviceMatches({ id, spec }: Service, filters: Filters): boolean {
 function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpec }, serviceId: string): ServiceSpec {
   const named = spec.task.networks.length > 0 ? spec.task.networks : spec.networks
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
+  checkTaskLevel(view, accepted.task)
   checkReferences(view, accepted.task)
   checkPorts(view, accepted.endpoint?.ports ?? [], serviceId)
   return accepted
+}
+
+function checkTaskLevel(view: ReadView, { resources, runtime }: TaskSpec): void {
+  const mounts = runtime?.$case === 'container' ? runtime.value.mounts : []
+  if ((resources?.devices ?? []).length === 0 && mounts.every((mount) => mount.imageSubpath === undefined)) return
+  const inForce = view.cluster()?.featureLevel ?? 0
+  requireLevel(inForce, DEVICES_AND_IMAGE_MOUNTS_LEVEL, 'services may reserve devices and mount parts of images')
 }
 
 function requireIngress(view: ReadView, service: Service): void {

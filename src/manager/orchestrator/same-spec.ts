@@ -50,7 +50,7 @@ function meaningOf({ runtime, resources, restart, placement, logDriver, networks
   return {
     ...rest,
     runtime: runtime?.$case === 'container' ? containerMeaning(runtime.value) : runtime,
-    resources: set({ limits: resources?.limits, reservations: resources?.reservations }),
+    resources: set({ limits: resources?.limits, reservations: resources?.reservations, devices: resources?.devices }),
     // Zero differs from an absent value here.
     swap: [resources?.swapBytes, resources?.memorySwappiness],
     restart: set({

@@ -16,7 +16,7 @@ import { mayMoveEmpty } from '../local-volumes.ts'
 import { Candidates } from './candidates.ts'
 import { FailureLog } from './failures.ts'
 import type { ClusterFacts } from './filters.ts'
-import { claim } from './generic-resources.ts'
+import { claim, demandOn } from './generic-resources.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { Group, Placement } from './placement.ts'
 import { GroupKeys, groupKeyOf, requirementOf, type Requirement } from './requirement.ts'
@@ -270,7 +270,8 @@ export class SchedulerCore {
     this.#leaveGroup(placement)
     placement.entry = entry
     placement.tentative = true
-    if (requirement.generic.length > 0) placement.generic = claim(entry.stocks, requirement.generic)
+    const demand = demandOn(entry.stocks, requirement)
+    if (demand.length > 0) placement.generic = claim(entry.stocks, demand)
     this.#table.book(placement)
     return { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
   }

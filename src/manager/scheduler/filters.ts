@@ -2,10 +2,11 @@
  * Placement filters. Each refuses the nodes that cannot run a task, and explains why. To add one, write a `Filter` and
  * list it in `FILTERS`.
  */
+import { requestText, selectDevices } from '../../base/device-requests.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
-import { availableOf } from './generic-resources.ts'
+import { availableOf, demandOn, devicesAmong } from './generic-resources.ts'
 import type { NodeEntry } from './node-table.ts'
 import type { Requirement } from './requirement.ts'
 
@@ -68,6 +69,22 @@ export const resources: Filter = ({ cpu, memory, generic }) => {
     })
   }
   return checks
+}
+
+/** Refuses nodes that lack the requested CDI devices, or whose devices are reserved by other tasks. */
+const devices: Filter = (requirement) => {
+  if (requirement.devices.length === 0) return []
+  const present = requirement.devices.map((request): Check => ({
+    passes: ({ node }) =>
+      selectDevices(request, devicesAmong(node.description?.resources?.generic ?? [])) !== undefined,
+    explain: (nodes) => `missing device ${requestText(request)} ${onNodes(nodes)}`,
+  }))
+  const free: Check = {
+    passes: ({ stocks }) =>
+      demandOn(stocks, requirement).every(({ kind, discrete = 1 }) => availableOf(stocks, kind) >= discrete),
+    explain: (nodes) => `insufficient free devices ${onNodes(nodes)}`,
+  }
+  return [...present, free]
 }
 
 /**
@@ -174,6 +191,7 @@ const FILTERS: readonly Filter[] = [
   ready,
   disk,
   resources,
+  devices,
   plugins,
   constraints,
   platform,

@@ -1,5 +1,6 @@
 /** What the tasks of one service version require of a node. All of them share one object. */
 import { PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
+import { requestsAmong, type DeviceRequest } from '../../base/device-requests.ts'
 import { parseConstraint, type Constraint } from '../constraint/index.ts'
 
 export interface Requirement {
@@ -7,6 +8,7 @@ export interface Requirement {
   readonly cpu: number
   readonly memory: number
   readonly generic: readonly GenericResource[]
+  readonly devices: readonly DeviceRequest[]
   readonly constraints: readonly Constraint[]
   readonly platforms: readonly { readonly architecture: string; readonly os: string }[]
   /** Host-mode ports with a fixed number, as `<protocol number>/<port>`: `0/8080` is `tcp/8080`. */
@@ -52,11 +54,12 @@ export function requirementOf(task: Task): Requirement {
   const spec = task.spec
   const placement = spec?.placement
   const reservations = spec?.resources?.reservations
-  const mounts = spec?.runtime?.$case === 'container' ? spec.runtime.value.mounts : []
+  const { mounts = [], devices = [] } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
   const asked = {
     cpu: reservations?.nanoCpus ?? 0,
     memory: reservations?.memoryBytes ?? 0,
     generic: reservations?.generic ?? [],
+    devices: [...(spec?.resources?.devices ?? []), ...requestsAmong(devices.map(({ pathOnHost }) => pathOnHost))],
     constraints: (placement?.constraints ?? []).map(readConstraint),
     platforms: placement?.platforms ?? [],
     hostPorts: (task.endpoint?.ports ?? [])

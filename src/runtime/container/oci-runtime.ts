@@ -108,7 +108,13 @@ export class OciRuntime {
     const launch = launchConmon({ conmon: this.#conmon, args, cwd: request.bundle, attachFirst: false })
     const pid = await this.#leavingWhenStarted(launch.started, launch.monitor)
     if (this.name === 'crun') this.#filters.learn(spec, join(this.#stateRoot, request.id, 'seccomp.bpf'))
+    if (spec.hooks?.poststart ?? spec.hooks?.poststop) writeFileSync(this.#lateHooksMark(request.id), '')
     return { pid, monitorPid: await launch.monitor }
+  }
+
+  /** Returns the file that marks a container with hooks which only the runtime's commands `start` and `delete` run. */
+  #lateHooksMark(id: string): string {
+    return join(this.#stateRoot, id, 'late-hooks')
   }
 
   exec(request: ExecRequest): ConmonLaunch {
@@ -169,7 +175,7 @@ export class OciRuntime {
 
   async start(id: string): Promise<void> {
     const fifo = join(this.#stateRoot, id, 'exec.fifo')
-    if (!existsSync(fifo)) {
+    if (!existsSync(fifo) || existsSync(this.#lateHooksMark(id))) {
       await this.#runtimeCommand('start', id)
       return
     }
@@ -189,6 +195,8 @@ export class OciRuntime {
 
   /** Deletes the runtime's state of a container whose processes have ended. The caller removes its cgroups. */
   async forget(id: string): Promise<void> {
+    // The OCI specification says that the removal continues if a hook fails.
+    if (existsSync(this.#lateHooksMark(id))) await this.#runtimeCommand('delete', '--force', id).catch(() => undefined)
     await rm(join(this.#stateRoot, id), { recursive: true, force: true })
   }
 

@@ -4,28 +4,19 @@
  *
  * Source: OCI image specification, config.md; Docker's image config.
  */
-type Check = (value: unknown) => boolean
-
-const isText: Check = (value) => typeof value === 'string'
-const isFlag: Check = (value) => typeof value === 'boolean'
-const isNumber: Check = (value) => typeof value === 'number' && Number.isFinite(value)
-const isObject: Check = (value) => typeof value === 'object' && value !== null && !Array.isArray(value)
-/** The kernel ends arguments at a zero byte, so they must not contain one. */
-const isArgument: Check = (value) => typeof value === 'string' && !value.includes('\0')
-/** Value of a set member: Go writes an empty object, other programs write null. */
-const isMember: Check = (value) => value === null || isObject(value)
-const listOf =
-  (check: Check): Check =>
-  (value) =>
-    Array.isArray(value) && value.every(check)
-const mapOf =
-  (check: Check): Check =>
-  (value) =>
-    isObject(value) && Object.values(value as object).every(check)
-const shapeOf =
-  (fields: Readonly<Record<string, Check>>): Check =>
-  (value) =>
-    isObject(value) && wrongField(value as Readonly<Record<string, unknown>>, fields) === undefined
+import {
+  isArgument,
+  isFlag,
+  isMember,
+  isNumber,
+  isObject,
+  isText,
+  listOf,
+  mapOf,
+  shapeOf,
+  wrongField,
+  type Check,
+} from '../../base/json-shape.ts'
 
 const HEALTH = shapeOf({
   Test: listOf(isArgument),
@@ -78,16 +69,6 @@ const DOCUMENT: Readonly<Record<string, Check>> = {
   container_config: isObject,
   history: listOf(shapeOf(HISTORY)),
   rootfs: isObject,
-}
-
-/** Returns the first field with a wrong type. Null counts as a missing field, as in documents that Go writes. */
-function wrongField(
-  value: Readonly<Record<string, unknown>>,
-  fields: Readonly<Record<string, Check>>,
-): string | undefined {
-  return Object.keys(fields).find(
-    (key) => value[key] !== undefined && value[key] !== null && fields[key]?.(value[key]) === false,
-  )
 }
 
 /**

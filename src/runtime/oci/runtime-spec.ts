@@ -159,6 +159,25 @@ export interface OciLinux {
   readonly mountLabel?: string
 }
 
+export const HOOK_STAGES = [
+  'prestart',
+  'createRuntime',
+  'createContainer',
+  'startContainer',
+  'poststart',
+  'poststop',
+] as const
+export type OciHookStage = (typeof HOOK_STAGES)[number]
+
+/** A program that the runtime runs at one stage of a container's life. */
+export interface OciHook {
+  readonly path: string
+  readonly args?: readonly string[]
+  readonly env?: readonly string[]
+  /** In seconds. */
+  readonly timeout?: number
+}
+
 /** Content of a bundle's config.json. */
 export interface OciSpec {
   readonly ociVersion: string
@@ -168,5 +187,6 @@ export interface OciSpec {
   readonly domainname?: string
   readonly mounts: readonly OciMount[]
   readonly annotations?: Readonly<Record<string, string>>
+  readonly hooks?: Readonly<Partial<Record<OciHookStage, readonly OciHook[]>>>
   readonly linux: OciLinux
 }

@@ -54,6 +54,9 @@ export interface SnapshotService {
    */
   mountRootfsLater(rootfs: Rootfs, place?: Place): Promise<void>
 
+  /** Mounts only the image's layers at `merged`, read-only. For snapshots that are never mounted in another way. */
+  mountLayers(rootfs: Rootfs, place: Place): void
+
   /**
    * Unmounts `merged`. The unmount is lazy, so that open files do not prevent it. Does nothing when it is not mounted.
    */

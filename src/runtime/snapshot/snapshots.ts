@@ -149,6 +149,13 @@ export class Snapshots implements SnapshotService {
     }
   }
 
+  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: Place): void {
+    if (isMountPoint(merged)) return
+    // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
+    const lower = [...this.#shortLower(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
+    mountOverlay({ lower, base: place(this.#layers.root), target: merged })
+  }
+
   unmountRootfs(containerId: string): void {
     const snapshot = this.#snapshots.get(containerId)
     if (snapshot !== undefined && isMountPoint(snapshot.rootfs.merged)) unmountOverlay(snapshot.rootfs.merged)

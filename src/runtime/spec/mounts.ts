@@ -3,7 +3,7 @@ import type { OciMount } from '../oci/runtime-spec.ts'
 
 /** A mount for the user or the engine. Its source is already resolved. */
 export interface PlannedMount {
-  readonly kind: 'bind' | 'volume' | 'tmpfs' | 'file'
+  readonly kind: 'bind' | 'volume' | 'image' | 'tmpfs' | 'file'
   /** Path on the host; empty for tmpfs. */
   readonly source: string
   readonly destination: string
@@ -34,8 +34,12 @@ export function planMounts(plan: MountPlan): readonly OciMount[] {
   const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
   const taken = new Set(own.map((mount) => mount.destination))
   const base = baseMounts(plan).filter((mount) => !taken.has(mount.destination))
-  // Parents come first: a mount would otherwise be hidden by a later mount on its parent folder.
-  return [...base, ...own.toSorted((left, right) => depthOf(left.destination) - depthOf(right.destination))]
+  return [...base, ...parentsFirst(own)]
+}
+
+/** Sorts mounts, so that none is hidden by a later mount on its parent folder. */
+export function parentsFirst(mounts: readonly OciMount[]): readonly OciMount[] {
+  return mounts.toSorted((left, right) => depthOf(left.destination) - depthOf(right.destination))
 }
 
 function baseMounts(plan: MountPlan): readonly OciMount[] {

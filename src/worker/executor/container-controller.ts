@@ -7,6 +7,7 @@ import type { ContainerEngine, ContainerGlance, CreateOptions } from '../../engi
 import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
+import { parseReference } from '../../runtime/image/reference.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { exitText, type Exit } from '../tasks/transitions.ts'
@@ -16,6 +17,7 @@ import {
   containerRequest,
   containerSpec,
   hostPorts,
+  imagesOf,
   portKey,
   taskEnvironment,
   templateContext,
@@ -124,7 +126,7 @@ class ContainerController {
     const task = this.#task()
     const [dependencies] = await Promise.all([
       this.#components.dependenciesOf(task, signal),
-      this.#fetchImage(task, signal),
+      ...imagesOf(task).map((image) => this.#fetchImage(task, image, signal)),
       this.#components.networkSettled(signal),
     ])
     await this.#components.creations.run(async () => {
@@ -142,8 +144,8 @@ class ContainerController {
    * Fetches the image if this node does not have it. A local image is never refreshed, because the manager has already
    * pinned the digest if a registry knows it.
    */
-  async #fetchImage(task: Task, signal: AbortSignal): Promise<void> {
-    const { image, registryAuth } = containerSpec(task)
+  async #fetchImage(task: Task, image: string, signal: AbortSignal): Promise<void> {
+    const { image: mainImage, registryAuth } = containerSpec(task)
     const { images } = this.#components
     try {
       await images.ensure(image, { policy: 'never', signal })
@@ -152,7 +154,9 @@ class ContainerController {
       if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
     }
     await this.#components.registryAuthKnown(task.id, signal)
-    const auth = registryAuthOf(containerSpec(this.#task()).registryAuth || registryAuth)
+    // The credentials belong to the registry of the main image. No other registry may see them.
+    const isSameRegistry = image === mainImage || parseReference(image).domain === parseReference(mainImage).domain
+    const auth = isSameRegistry ? registryAuthOf(containerSpec(this.#task()).registryAuth || registryAuth) : {}
     try {
       await images.ensure(image, { policy: 'missing', peers: () => this.#components.peers(image), signal, auth })
     } catch (error) {

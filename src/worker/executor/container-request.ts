@@ -12,6 +12,7 @@ import {
   type Privileges,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type {
   ContainerCreateRequest,
@@ -53,6 +54,12 @@ export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')
     throw invalidArgument('no-container', `task ${task.id} has no container`)
   return task.spec.runtime.value
+}
+
+/** Returns the task's image, and the images that it mounts. */
+export function imagesOf(task: Task): readonly string[] {
+  const { image, mounts } = containerSpec(task)
+  return [image, ...mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)]
 }
 
 /** Returns the environment with expanded templates, and the generic resources assigned to the task. */
@@ -185,12 +192,26 @@ function resourceConfig(task: Task): Sent<HostConfig> {
     ...(swapBytes === undefined ? {} : { MemorySwap: swapBytes < 0 ? -1 : memory + swapBytes }),
     ...(memorySwappiness === undefined ? {} : { MemorySwappiness: memorySwappiness }),
     Ulimits: spec.ulimits.map((limit) => ({ Name: limit.name, Soft: limit.soft, Hard: limit.hard })),
+    ...deviceRequests(task),
     Devices: spec.devices.map((device) => ({
       PathOnHost: device.pathOnHost,
       PathInContainer: device.pathInContainer,
       CgroupPermissions: device.cgroupPermissions,
     })),
   }
+}
+
+/** Requests the devices that the scheduler has reserved for the task, and those that it shares with other tasks. */
+function deviceRequests(task: Task): Sent<HostConfig> {
+  const reserved = requestsAmong(task.assignedGenericResources.map(({ kind, named = '' }) => `${kind}=${named}`))
+  const shared = (task.spec?.resources?.devices ?? []).filter(({ count }) => count <= 0)
+  const requests = [...reserved, ...shared].map(({ driver, count, ids, capabilities }) => ({
+    Driver: driver,
+    Count: count,
+    DeviceIDs: ids,
+    Capabilities: [capabilities],
+  }))
+  return requests.length === 0 ? {} : { DeviceRequests: requests }
 }
 
 /** Converts a line of /etc/hosts: `10.0.0.1 a b` becomes `a:10.0.0.1` and `b:10.0.0.1`. */
@@ -236,6 +257,7 @@ function engineMount(mount: TaskMount, context: TemplateContext): Mount {
     Target: expand(mount.target),
     ReadOnly: mount.readOnly,
     ...(mount.consistency === '' ? {} : { Consistency: mount.consistency }),
+    ...(mount.imageSubpath === undefined ? {} : { ImageOptions: { Subpath: mount.imageSubpath } }),
     ...(bind === undefined
       ? {}
       : {

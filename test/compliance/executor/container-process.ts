@@ -9,6 +9,7 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { createContainerEngine, type ContainerEngine } from '../../../src/engine/index.ts'
 import { createNetworkPlane } from '../../../src/overlay/index.ts'
+import { DeviceCatalog } from '../../../src/runtime/cdi/index.ts'
 import { createImages } from '../../../src/runtime/image/index.ts'
 import { Volumes } from '../../../src/runtime/volume/index.ts'
 import { DependencyStore } from '../../../src/worker/dependencies/index.ts'
@@ -43,6 +44,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
   await volumes.start()
   await plane.start()
   const engine = createContainerEngine({
+    devices: new DeviceCatalog([]),
     dataRoot,
     execRoot,
     images,

@@ -16,6 +16,7 @@ import { sleep, systemClock } from '../../../src/base/clock.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { createContainerEngine, type ContainerEngine } from '../../../src/engine/index.ts'
 import { createNetworkPlane } from '../../../src/overlay/index.ts'
+import { DeviceCatalog } from '../../../src/runtime/cdi/index.ts'
 import { createImages } from '../../../src/runtime/image/index.ts'
 import { Volumes } from '../../../src/runtime/volume/index.ts'
 
@@ -42,6 +43,7 @@ await images.start()
 await volumes.start()
 await plane.start()
 const served = createContainerEngine({
+  devices: new DeviceCatalog([]),
   dataRoot,
   execRoot,
   images,

@@ -84,9 +84,9 @@ describe('versions', () => {
     ['an unknown path is not found, with a message', '/v1.41/nothing', 404, 'page not found'],
     [
       'a newer client is told what is served',
-      '/v1.51/new',
+      '/v1.56/new',
       400,
-      'client version 1.51 is too new. Maximum supported API version is 1.50',
+      'client version 1.56 is too new. Maximum supported API version is 1.55',
     ],
     [
       'an older client is told to upgrade',
@@ -112,14 +112,14 @@ describe('versions', () => {
       const reply = await call('GET', path)
       assert.equal(reply.status, status)
       assert.deepEqual(JSON.parse(reply.text), { message })
-      assert.equal(reply.headers['api-version'], '1.50')
+      assert.equal(reply.headers['api-version'], '1.55')
     })
   }
 
   test('without a prefix the newest version is served', async () => {
     assert.deepEqual(JSON.parse((await call('GET', '/images/library/busybox%3A1/json')).text), {
       name: 'library/busybox:1',
-      version: 50,
+      version: 55,
     })
   })
 })

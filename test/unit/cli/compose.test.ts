@@ -521,9 +521,9 @@ describe('a mistake is named with its file, its place and what is allowed', () =
       'services: { web: { image: x, secrets: [t] } }',
       /services\.web: undefined secret "t"/,
     ],
-    'a device of a machine': [
-      'services: { web: { image: x, deploy: { resources: { reservations: { devices: [{ capabilities: [gpu] }] } } } } }',
-      /services\.web\.deploy\.resources\.reservations\.devices has no effect in a swarm: reserve generic_resources/,
+    'a count of devices': [
+      'services: { web: { image: x, deploy: { resources: { reservations: { devices: [{ count: many }] } } } } }',
+      /services\.web: the count of devices must be a number or "all", not "many"/,
     ],
     'one port of several': [
       'services: { web: { image: x, ports: [{ target: 80, published: "8000-8001" }] } }',

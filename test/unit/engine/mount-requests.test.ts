@@ -150,7 +150,7 @@ for (const [name, request] of REFUSED)
 
 test('mounts of other kinds are not there', () => {
   assert.throws(
-    () => mountsOf({ HostConfig: { Mounts: [{ Type: 'image', Source: 'x', Target: '/b' }] } }),
+    () => mountsOf({ HostConfig: { Mounts: [{ Type: 'cluster', Source: 'x', Target: '/b' }] } }),
     (error) => hasCode(error, 'mount-type'),
   )
 })

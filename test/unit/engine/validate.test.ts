@@ -30,15 +30,6 @@ const REFUSED: readonly (readonly [string, ContainerCreateRequest, RegExp])[] = 
   ['a weight out of range', { HostConfig: { BlkioWeight: 5 } }, /blkio weight/],
   ['a cgroup parent that climbs', { HostConfig: { CgroupParent: '/a/../..' } }, /cgroup parent/],
   ['an OOM score out of range', { HostConfig: { OomScoreAdj: 2000 } }, /-1000, 1000/],
-  [
-    'device requests',
-    {
-      HostConfig: {
-        DeviceRequests: [{ Driver: 'nvidia', Count: -1, DeviceIDs: null, Capabilities: [['gpu']], Options: null }],
-      },
-    },
-    /could not select device driver "nvidia"/,
-  ],
   ['fields of Windows', { HostConfig: { CpuCount: 1 } }, /Windows/],
   ['another isolation', { HostConfig: { Isolation: 'hyperv' } }, /isolation/],
   ['storage options', { HostConfig: { StorageOpt: { size: '1G' } } }, /storage-opt/],

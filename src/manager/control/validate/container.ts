@@ -55,7 +55,7 @@ const isTemplate = (text: string): boolean => text.includes('{{')
 function validateMounts(mounts: readonly Mount[]): void {
   const field = `${FIELD}.Mounts`
   const targets = new Set<string>()
-  for (const { type, source, target } of mounts) {
+  for (const { type, source, target, imageSubpath = '' } of mounts) {
     if (targets.has(target)) throw badField(field, `ContainerSpec: duplicate mount point: ${target}`)
     targets.add(target)
     if (!target.startsWith('/') && !isTemplate(target))
@@ -67,6 +67,10 @@ function validateMounts(mounts: readonly Mount[]): void {
       throw badField(field, `invalid volume mount source, must not be an absolute path: ${source}`)
     }
     if (type === MountType.TMPFS && source !== '') throw badField(field, 'invalid tmpfs source, source must be empty')
+    if (type === MountType.IMAGE && !REFERENCE.test(source))
+      throw badField(field, `invalid image mount source: "${source}" is not a valid repository/tag`)
+    if (imageSubpath.startsWith('/') || imageSubpath.split('/').includes('..'))
+      throw badField(field, `invalid image subpath, must be a relative path within the image: ${imageSubpath}`)
     if (type === MountType.NPIPE) throw badField(field, 'invalid mount type npipe: only Windows has named pipes')
     if (type === MountType.CLUSTER) {
       throw notImplemented(

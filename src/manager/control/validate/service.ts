@@ -4,12 +4,14 @@ import {
   ResolutionMode,
   type EndpointSpec,
   type Placement,
+  type ResourceRequirements,
   type RestartPolicy,
   type ServiceMode,
   type ServiceSpec,
   type TaskSpec,
   type UpdateConfig,
 } from '../../../../proto/gen/objects.ts'
+import { problemOf } from '../../../base/device-requests.ts'
 import { notImplemented } from '../../../base/errors.ts'
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
@@ -67,12 +69,29 @@ function validateTask(task: TaskSpec): void {
       )
     }
   }
+  for (const problem of (resources?.devices ?? []).map(problemOf))
+    if (problem !== undefined) throw badField('TaskTemplate.Resources.Reservations.Devices', problem)
+  if (resources !== undefined) validateSwap(resources)
   if (restart !== undefined) validateRestart(restart)
   if (placement !== undefined) validatePlacement(placement)
   if (runtime === undefined) throw badField('TaskTemplate.ContainerSpec', 'TaskSpec: missing runtime')
   if (runtime.$case !== 'container')
     throw notImplemented('runtime-unknown', 'RuntimeSpec: unimplemented runtime in service spec')
   validateContainer(runtime.value)
+}
+
+function validateSwap({ limits, swapBytes, memorySwappiness = -1 }: ResourceRequirements): void {
+  const field = 'TaskTemplate.Resources'
+  if (memorySwappiness < -1 || memorySwappiness > 100)
+    throw badField(
+      `${field}.MemorySwappiness`,
+      `invalid memory swappiness ${memorySwappiness}: 0 to 100, or -1 for the default`,
+    )
+  if (swapBytes === undefined) return
+  if (swapBytes < -1)
+    throw badField(`${field}.SwapBytes`, `invalid swap value ${swapBytes}: a number of bytes, or -1 for no limit`)
+  if ((limits?.memoryBytes ?? 0) === 0)
+    throw badField(`${field}.SwapBytes`, 'memory swap provided, but no memory-limit was set')
 }
 
 function validateAmounts(part: string, amounts: { readonly nanoCpus: number; readonly memoryBytes: number }): void {

@@ -5,14 +5,16 @@
  */
 import type { AssignmentChange, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../../proto/gen/dispatcher.ts'
 import {
+  Config,
+  MountType,
   Network,
   NodeState,
   PublishMode,
   ResolutionMode,
   Secret,
-  Config,
   Task,
   TaskState,
+  type ContainerSpec,
   type Node,
   type PortConfig,
   type Service,
@@ -52,14 +54,14 @@ export function usesOf(task: Task): TaskUses {
     networks: [...new Set(task.networks.map((attachment) => attachment.networkId))],
     secrets: [...new Set((container?.secrets ?? []).map((reference) => reference.objectId))],
     configs: [...new Set((container?.configs ?? []).map((reference) => reference.objectId))],
-    images: pinnedDigest(container?.image ?? ''),
+    images: container === undefined ? [] : pinnedDigests(container),
   }
 }
 
 /** Returns the digest of `name:tag@sha256:…`. Images without a digest are pulled only from their registry. */
-function pinnedDigest(image: string): readonly string[] {
-  const [, digest] = image.split('@')
-  return digest === undefined ? [] : [digest]
+function pinnedDigests({ image, mounts }: ContainerSpec): readonly string[] {
+  const mounted = mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)
+  return [...new Set([image, ...mounted].flatMap((reference) => reference.split('@')[1] ?? []))]
 }
 
 /**

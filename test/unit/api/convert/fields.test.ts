@@ -6,7 +6,7 @@ import type { Field } from '../../../../src/api/convert/field.ts'
 import { SERVICE_FIELDS } from '../../../../src/api/convert/fields.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 
-const NEWEST = 50
+const NEWEST = 55
 
 /** Values where not any will do. */
 const VALUES: Readonly<Record<string, unknown>> = {

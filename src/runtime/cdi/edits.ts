@@ -1,0 +1,68 @@
+/** Applies the edits of CDI files to an OCI spec. Pure. */
+import type { OciDevice, OciDeviceRule, OciMount, OciSpec, OciUser } from '../oci/runtime-spec.ts'
+import type { HostDevice } from '../spec/index.ts'
+import { parentsFirst } from '../spec/mounts.ts'
+import type { ContainerEdits, DeviceMount, DeviceNode } from './spec-file.ts'
+
+/** Returns the host's device node at a path, or throws. */
+type FindDevice = (path: string) => HostDevice
+
+const PERMISSION_BITS = 0o777
+const DEFAULT_MODE = 0o666
+
+/** Returns the spec with the edits. A variable, mount or device node replaces one with the same name or path. */
+export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find: FindDevice): OciSpec {
+  if (edits.length === 0) return spec
+  const { process, linux } = spec
+  const nodes = edits.flatMap((each) => each.deviceNodes ?? []).map((node) => grant(node, process.user, find))
+  const env = [...process.env, ...edits.flatMap((each) => each.env ?? [])]
+  const mounts = [...spec.mounts, ...edits.flatMap((each) => each.mounts ?? []).map(mountOf)]
+  // The specification excludes the group of root.
+  const gids = edits.flatMap((each) => each.additionalGids ?? []).filter((gid) => gid !== 0)
+  const hooks = { ...spec.hooks }
+  for (const { hookName, ...hook } of edits.flatMap((each) => each.hooks ?? []))
+    hooks[hookName] = [...(hooks[hookName] ?? []), hook]
+  return {
+    ...spec,
+    process: {
+      ...process,
+      env: lastOfEach(env, (entry) => entry.split('=', 1)[0]),
+      user: { ...process.user, additionalGids: [...new Set([...(process.user.additionalGids ?? []), ...gids])] },
+    },
+    mounts: parentsFirst(lastOfEach(mounts, ({ destination }) => destination)),
+    hooks,
+    linux: {
+      ...linux,
+      devices: lastOfEach([...(linux.devices ?? []), ...nodes.map(({ device }) => device)], ({ path }) => path),
+      resources: {
+        ...linux.resources,
+        devices: [...(linux.resources.devices ?? []), ...nodes.flatMap(({ rules }) => rules)],
+      },
+    },
+  }
+}
+
+function lastOfEach<T>(items: readonly T[], keyOf: (item: T) => unknown): readonly T[] {
+  return [...new Map(items.map((item) => [keyOf(item), item])).values()]
+}
+
+function mountOf({ hostPath, containerPath, type = 'bind', options = ['bind'] }: DeviceMount): OciMount {
+  return { source: hostPath, destination: containerPath, type, options }
+}
+
+/** Returns a device node and the cgroup rules that allow its use. By default, it belongs to the container's user. */
+function grant(
+  node: DeviceNode,
+  user: OciUser,
+  find: FindDevice,
+): { readonly device: OciDevice; readonly rules: readonly OciDeviceRule[] } {
+  const isComplete = node.type === 'p' || (node.type !== undefined && node.major !== undefined)
+  const host = isComplete ? {} : find(node.hostPath ?? node.path)
+  const { type = 'c', major = 0, minor = 0, fileMode = DEFAULT_MODE } = { ...host, ...node }
+  const { path, uid = user.uid, gid = user.gid, permissions } = node
+  return {
+    device: { path, type, major, minor, fileMode: fileMode & PERMISSION_BITS, uid, gid },
+    rules:
+      type === 'p' || permissions === 'none' ? [] : [{ allow: true, type, major, minor, access: permissions || 'rwm' }],
+  }
+}
