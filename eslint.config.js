@@ -24,6 +24,7 @@ const MANAGER_ALLOWED = {
   store: [],
   orchestrator: ['store'],
   scheduler: ['store'],
+  automation: ['store', 'rpc'],
   allocator: ['store'],
   acme: ['store'],
   dispatcher: ['store', 'rpc', 'acme'],

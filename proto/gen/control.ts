@@ -129,6 +129,32 @@ export interface UpdateServiceRequest {
   readonly registryAuthFrom: string;
 }
 
+export interface WebhookRequest {
+  readonly reference: string;
+  /** Replace the token. */
+  readonly rotate: boolean;
+}
+
+export interface Webhook {
+  readonly serviceId: string;
+  readonly token: string;
+}
+
+export interface TagQuery {
+  readonly id: number;
+  /** `registry.example.org/shop:stable`. */
+  readonly tag: string;
+  readonly registryAuth: string;
+}
+
+export interface TagAnswer {
+  readonly id: number;
+  readonly tag: string;
+  /** Empty after an error. */
+  readonly digest: string;
+  readonly error: string;
+}
+
 export interface TaskList {
   /** Without their specs, of which thousands of tasks may have the same. */
   readonly tasks: readonly Task[];
@@ -1102,6 +1128,263 @@ export const UpdateServiceRequest = {
       : undefined;
     message.rollback = object.rollback ?? false;
     message.registryAuthFrom = object.registryAuthFrom ?? "";
+    return message;
+  },
+};
+
+function createBaseWebhookRequest(): WebhookRequest {
+  return { reference: "", rotate: false };
+}
+
+export const WebhookRequest = {
+  encode(message: WebhookRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.rotate !== false) {
+      writer.uint32(16).bool(message.rotate);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): WebhookRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseWebhookRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.rotate = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<WebhookRequest>): WebhookRequest {
+    return WebhookRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<WebhookRequest>): WebhookRequest {
+    const message = createBaseWebhookRequest() as any;
+    message.reference = object.reference ?? "";
+    message.rotate = object.rotate ?? false;
+    return message;
+  },
+};
+
+function createBaseWebhook(): Webhook {
+  return { serviceId: "", token: "" };
+}
+
+export const Webhook = {
+  encode(message: Webhook, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceId !== "") {
+      writer.uint32(10).string(message.serviceId);
+    }
+    if (message.token !== "") {
+      writer.uint32(18).string(message.token);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Webhook {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseWebhook() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.token = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Webhook>): Webhook {
+    return Webhook.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Webhook>): Webhook {
+    const message = createBaseWebhook() as any;
+    message.serviceId = object.serviceId ?? "";
+    message.token = object.token ?? "";
+    return message;
+  },
+};
+
+function createBaseTagQuery(): TagQuery {
+  return { id: 0, tag: "", registryAuth: "" };
+}
+
+export const TagQuery = {
+  encode(message: TagQuery, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== 0) {
+      writer.uint32(8).int64(message.id);
+    }
+    if (message.tag !== "") {
+      writer.uint32(18).string(message.tag);
+    }
+    if (message.registryAuth !== "") {
+      writer.uint32(26).string(message.registryAuth);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TagQuery {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTagQuery() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.id = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.tag = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.registryAuth = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TagQuery>): TagQuery {
+    return TagQuery.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TagQuery>): TagQuery {
+    const message = createBaseTagQuery() as any;
+    message.id = object.id ?? 0;
+    message.tag = object.tag ?? "";
+    message.registryAuth = object.registryAuth ?? "";
+    return message;
+  },
+};
+
+function createBaseTagAnswer(): TagAnswer {
+  return { id: 0, tag: "", digest: "", error: "" };
+}
+
+export const TagAnswer = {
+  encode(message: TagAnswer, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== 0) {
+      writer.uint32(8).int64(message.id);
+    }
+    if (message.tag !== "") {
+      writer.uint32(18).string(message.tag);
+    }
+    if (message.digest !== "") {
+      writer.uint32(26).string(message.digest);
+    }
+    if (message.error !== "") {
+      writer.uint32(34).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): TagAnswer {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTagAnswer() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.id = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.tag = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<TagAnswer>): TagAnswer {
+    return TagAnswer.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<TagAnswer>): TagAnswer {
+    const message = createBaseTagAnswer() as any;
+    message.id = object.id ?? 0;
+    message.tag = object.tag ?? "";
+    message.digest = object.digest ?? "";
+    message.error = object.error ?? "";
     return message;
   },
 };
@@ -2119,6 +2402,34 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  issueWebhook: {
+    path: "/essaim.v1.Control/IssueWebhook",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: WebhookRequest) => Buffer.from(WebhookRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => WebhookRequest.decode(value),
+    responseSerialize: (value: Webhook) => Buffer.from(Webhook.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Webhook.decode(value),
+  },
+  /** Only for the essaimd of this manager's machine. */
+  watchTagQueries: {
+    path: "/essaim.v1.Control/WatchTagQueries",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: TagQuery) => Buffer.from(TagQuery.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => TagQuery.decode(value),
+  },
+  answerTagQuery: {
+    path: "/essaim.v1.Control/AnswerTagQuery",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: TagAnswer) => Buffer.from(TagAnswer.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => TagAnswer.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   listTasks: {
     path: "/essaim.v1.Control/ListTasks",
     requestStream: false,
@@ -2295,6 +2606,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   getService: handleUnaryCall<GetRequest, Service>;
   updateService: handleUnaryCall<UpdateServiceRequest, ServiceReply>;
   removeService: handleUnaryCall<RemoveRequest, Empty>;
+  issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
+  /** Only for the essaimd of this manager's machine. */
+  watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
+  answerTagQuery: handleUnaryCall<TagAnswer, Empty>;
   listTasks: handleUnaryCall<ListRequest, TaskList>;
   getTask: handleUnaryCall<GetRequest, Task>;
   createNetwork: handleUnaryCall<CreateNetworkRequest, Network>;
@@ -2462,6 +2777,36 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   removeService(
     request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  issueWebhook(
+    request: WebhookRequest,
+    callback: (error: ServiceError | null, response: Webhook) => void,
+  ): ClientUnaryCall;
+  issueWebhook(
+    request: WebhookRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Webhook) => void,
+  ): ClientUnaryCall;
+  issueWebhook(
+    request: WebhookRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Webhook) => void,
+  ): ClientUnaryCall;
+  /** Only for the essaimd of this manager's machine. */
+  watchTagQueries(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<TagQuery>;
+  watchTagQueries(request: Empty, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<TagQuery>;
+  answerTagQuery(request: TagAnswer, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  answerTagQuery(
+    request: TagAnswer,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  answerTagQuery(
+    request: TagAnswer,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
@@ -2773,6 +3118,45 @@ export const NetworkAttachmentsClient = makeGenericClientConstructor(
 ) as unknown as {
   new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): NetworkAttachmentsClient;
   service: typeof NetworkAttachmentsService;
+  serviceName: string;
+};
+
+/** Role of the caller: worker or manager, whose HTTP proxy has received the webhook. */
+export type WebhooksService = typeof WebhooksService;
+export const WebhooksService = {
+  trigger: {
+    path: "/essaim.v1.Webhooks/Trigger",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Webhook) => Buffer.from(Webhook.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Webhook.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+} as const;
+
+export interface WebhooksServer extends UntypedServiceImplementation {
+  trigger: handleUnaryCall<Webhook, Empty>;
+}
+
+export interface WebhooksClient extends Client {
+  trigger(request: Webhook, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  trigger(
+    request: Webhook,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  trigger(
+    request: Webhook,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+}
+
+export const WebhooksClient = makeGenericClientConstructor(WebhooksService, "essaim.v1.Webhooks") as unknown as {
+  new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): WebhooksClient;
+  service: typeof WebhooksService;
   serviceName: string;
 };
 

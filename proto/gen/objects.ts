@@ -582,6 +582,46 @@ export interface JobStatus {
   readonly lastExecutionMs: number;
 }
 
+/** The autoscaler's last decision. */
+export interface ScalingStatus {
+  /** Takes the place of the number in the spec. */
+  readonly replicas: number;
+  readonly previousReplicas: number;
+  readonly reason: string;
+  readonly decidedAtMs: number;
+}
+
+export interface ScheduleStatus {
+  /** The expression and time zone from which the next run was planned. */
+  readonly times: string;
+  /** 0 until it is planned. */
+  readonly nextRunMs: number;
+  /** A clock that shows an earlier time was set back. */
+  readonly plannedAtMs: number;
+  readonly lastRunMs: number;
+  /** When a run was last left out because an earlier one had not ended. */
+  readonly lastSkipMs: number;
+  /** The orchestrators fill the job's slots only while this is set. */
+  readonly running: boolean;
+  readonly replacesEarlierRuns: boolean;
+  /** Tasks per run of a replicated service with swarm-cronjob's labels. */
+  readonly tasks: number;
+}
+
+export interface ImageUpdateStatus {
+  /** The result of the last check, for users. */
+  readonly message: string;
+  /** The tag's newest image that the service has had. If the service has another one now, it was rolled back. */
+  readonly triedImage: string;
+  /** Version of the spec that the last image update wrote. Its failure action is always a rollback. */
+  readonly specVersion: number;
+  /** Number of calls of the webhook, and how many of them came before the last successful check. */
+  readonly requests: number;
+  readonly answeredRequests: number;
+  /** Only IssueWebhook returns it. */
+  readonly webhookToken: string;
+}
+
 export interface Service {
   readonly id: string;
   readonly meta: Meta | undefined;
@@ -594,7 +634,13 @@ export interface Service {
   readonly previousSpecVersion: number;
   readonly endpoint: Endpoint | undefined;
   readonly updateStatus: UpdateStatus | undefined;
-  readonly jobStatus: JobStatus | undefined;
+  readonly jobStatus:
+    | JobStatus
+    | undefined;
+  /** Each is set while the service has the labels for it (src/manager/automation). */
+  readonly scaling: ScalingStatus | undefined;
+  readonly schedule: ScheduleStatus | undefined;
+  readonly imageUpdate: ImageUpdateStatus | undefined;
 }
 
 export interface ContainerStatus {
@@ -5033,6 +5079,315 @@ export const JobStatus = {
   },
 };
 
+function createBaseScalingStatus(): ScalingStatus {
+  return { replicas: 0, previousReplicas: 0, reason: "", decidedAtMs: 0 };
+}
+
+export const ScalingStatus = {
+  encode(message: ScalingStatus, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.replicas !== 0) {
+      writer.uint32(8).int64(message.replicas);
+    }
+    if (message.previousReplicas !== 0) {
+      writer.uint32(16).int64(message.previousReplicas);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    if (message.decidedAtMs !== 0) {
+      writer.uint32(32).int64(message.decidedAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ScalingStatus {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseScalingStatus() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.replicas = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.previousReplicas = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.decidedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ScalingStatus>): ScalingStatus {
+    return ScalingStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ScalingStatus>): ScalingStatus {
+    const message = createBaseScalingStatus() as any;
+    message.replicas = object.replicas ?? 0;
+    message.previousReplicas = object.previousReplicas ?? 0;
+    message.reason = object.reason ?? "";
+    message.decidedAtMs = object.decidedAtMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseScheduleStatus(): ScheduleStatus {
+  return {
+    times: "",
+    nextRunMs: 0,
+    plannedAtMs: 0,
+    lastRunMs: 0,
+    lastSkipMs: 0,
+    running: false,
+    replacesEarlierRuns: false,
+    tasks: 0,
+  };
+}
+
+export const ScheduleStatus = {
+  encode(message: ScheduleStatus, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.times !== "") {
+      writer.uint32(10).string(message.times);
+    }
+    if (message.nextRunMs !== 0) {
+      writer.uint32(16).int64(message.nextRunMs);
+    }
+    if (message.plannedAtMs !== 0) {
+      writer.uint32(24).int64(message.plannedAtMs);
+    }
+    if (message.lastRunMs !== 0) {
+      writer.uint32(32).int64(message.lastRunMs);
+    }
+    if (message.lastSkipMs !== 0) {
+      writer.uint32(40).int64(message.lastSkipMs);
+    }
+    if (message.running !== false) {
+      writer.uint32(48).bool(message.running);
+    }
+    if (message.replacesEarlierRuns !== false) {
+      writer.uint32(56).bool(message.replacesEarlierRuns);
+    }
+    if (message.tasks !== 0) {
+      writer.uint32(64).int64(message.tasks);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ScheduleStatus {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseScheduleStatus() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.times = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.nextRunMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.plannedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.lastRunMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.lastSkipMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.running = reader.bool();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.replacesEarlierRuns = reader.bool();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.tasks = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ScheduleStatus>): ScheduleStatus {
+    return ScheduleStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ScheduleStatus>): ScheduleStatus {
+    const message = createBaseScheduleStatus() as any;
+    message.times = object.times ?? "";
+    message.nextRunMs = object.nextRunMs ?? 0;
+    message.plannedAtMs = object.plannedAtMs ?? 0;
+    message.lastRunMs = object.lastRunMs ?? 0;
+    message.lastSkipMs = object.lastSkipMs ?? 0;
+    message.running = object.running ?? false;
+    message.replacesEarlierRuns = object.replacesEarlierRuns ?? false;
+    message.tasks = object.tasks ?? 0;
+    return message;
+  },
+};
+
+function createBaseImageUpdateStatus(): ImageUpdateStatus {
+  return { message: "", triedImage: "", specVersion: 0, requests: 0, answeredRequests: 0, webhookToken: "" };
+}
+
+export const ImageUpdateStatus = {
+  encode(message: ImageUpdateStatus, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.message !== "") {
+      writer.uint32(10).string(message.message);
+    }
+    if (message.triedImage !== "") {
+      writer.uint32(18).string(message.triedImage);
+    }
+    if (message.specVersion !== 0) {
+      writer.uint32(24).int64(message.specVersion);
+    }
+    if (message.requests !== 0) {
+      writer.uint32(32).int64(message.requests);
+    }
+    if (message.answeredRequests !== 0) {
+      writer.uint32(40).int64(message.answeredRequests);
+    }
+    if (message.webhookToken !== "") {
+      writer.uint32(50).string(message.webhookToken);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImageUpdateStatus {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImageUpdateStatus() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.message = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.triedImage = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.specVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.requests = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.answeredRequests = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.webhookToken = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImageUpdateStatus>): ImageUpdateStatus {
+    return ImageUpdateStatus.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImageUpdateStatus>): ImageUpdateStatus {
+    const message = createBaseImageUpdateStatus() as any;
+    message.message = object.message ?? "";
+    message.triedImage = object.triedImage ?? "";
+    message.specVersion = object.specVersion ?? 0;
+    message.requests = object.requests ?? 0;
+    message.answeredRequests = object.answeredRequests ?? 0;
+    message.webhookToken = object.webhookToken ?? "";
+    return message;
+  },
+};
+
 function createBaseService(): Service {
   return {
     id: "",
@@ -5044,6 +5399,9 @@ function createBaseService(): Service {
     endpoint: undefined,
     updateStatus: undefined,
     jobStatus: undefined,
+    scaling: undefined,
+    schedule: undefined,
+    imageUpdate: undefined,
   };
 }
 
@@ -5075,6 +5433,15 @@ export const Service = {
     }
     if (message.jobStatus !== undefined) {
       JobStatus.encode(message.jobStatus, writer.uint32(74).fork()).ldelim();
+    }
+    if (message.scaling !== undefined) {
+      ScalingStatus.encode(message.scaling, writer.uint32(162).fork()).ldelim();
+    }
+    if (message.schedule !== undefined) {
+      ScheduleStatus.encode(message.schedule, writer.uint32(170).fork()).ldelim();
+    }
+    if (message.imageUpdate !== undefined) {
+      ImageUpdateStatus.encode(message.imageUpdate, writer.uint32(178).fork()).ldelim();
     }
     return writer;
   },
@@ -5149,6 +5516,27 @@ export const Service = {
 
           message.jobStatus = JobStatus.decode(reader, reader.uint32());
           continue;
+        case 20:
+          if (tag !== 162) {
+            break;
+          }
+
+          message.scaling = ScalingStatus.decode(reader, reader.uint32());
+          continue;
+        case 21:
+          if (tag !== 170) {
+            break;
+          }
+
+          message.schedule = ScheduleStatus.decode(reader, reader.uint32());
+          continue;
+        case 22:
+          if (tag !== 178) {
+            break;
+          }
+
+          message.imageUpdate = ImageUpdateStatus.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5181,6 +5569,15 @@ export const Service = {
       : undefined;
     message.jobStatus = (object.jobStatus !== undefined && object.jobStatus !== null)
       ? JobStatus.fromPartial(object.jobStatus)
+      : undefined;
+    message.scaling = (object.scaling !== undefined && object.scaling !== null)
+      ? ScalingStatus.fromPartial(object.scaling)
+      : undefined;
+    message.schedule = (object.schedule !== undefined && object.schedule !== null)
+      ? ScheduleStatus.fromPartial(object.schedule)
+      : undefined;
+    message.imageUpdate = (object.imageUpdate !== undefined && object.imageUpdate !== null)
+      ? ImageUpdateStatus.fromPartial(object.imageUpdate)
       : undefined;
     return message;
   },

@@ -19,7 +19,7 @@ export interface UsageReport {
 
 export interface TaskUsage {
   readonly taskId: string;
-  /** Average number of busy processors since the previous report. */
+  /** Average number of busy processors in the last seconds. */
   readonly cpus: number;
   /** Without the page cache that the kernel can free at once, as in `docker stats`. */
   readonly memoryBytes: number;

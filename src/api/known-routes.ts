@@ -106,6 +106,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'POST /services/create',
   'GET /services/{id}',
   'POST /services/{id}/update',
+  'POST /services/{id}/webhook',
   'GET /services/{id}/logs',
   'DELETE /services/{id}',
   'GET /tasks',

@@ -25,6 +25,12 @@ export const LOCAL_VOLUMES_LEVEL = 3
 export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
 
 /**
+ * Needed for `Service.scaling`, `Service.schedule` and `Service.image_update`. An earlier build drops these fields, and
+ * runs scheduled jobs at once.
+ */
+export const AUTOMATION_LEVEL = 4
+
+/**
  * Checks that the cluster supports a feature. Callers of the leader use this, because the leader may run an earlier
  * build.
  *

@@ -1,4 +1,5 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
+import type { ServiceAutomation } from '../engine-api/swarm.ts'
 
 export interface Versioned {
   readonly ID: string
@@ -79,7 +80,7 @@ export interface ServiceSpec {
   readonly [key: string]: unknown
 }
 
-export interface ServiceObject extends Versioned {
+export interface ServiceObject extends Versioned, ServiceAutomation {
   readonly Spec: ServiceSpec
   readonly PreviousSpec?: ServiceSpec
   readonly Endpoint?: {

@@ -1,18 +1,13 @@
 /** Parses and formats values of flags like Docker. */
 import { invalidArgument } from '../base/errors.ts'
-
-const UNIT_NS: Readonly<Record<string, number>> = { ns: 1, us: 1e3, µs: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3_600e9 }
+import { durationNs, sizeBytes } from '../base/units.ts'
 
 /** Parses a duration of Go's form `1m30s`. Returns nanoseconds. */
 export function parseDuration(flag: string, text: string): number {
-  const invalid = (): Error =>
-    invalidArgument('flag', `invalid argument "${text}" for "--${flag}" flag: time: invalid duration "${text}"`)
-  if (text === '0') return 0
-  if (!/^[-+]?(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) throw invalid()
-  let total = 0
-  for (const [, value, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
-    total += Number(value) * (UNIT_NS[unit ?? ''] ?? 0)
-  return Math.round(text.startsWith('-') ? -total : total)
+  const nanoseconds = durationNs(text)
+  if (nanoseconds === undefined)
+    throw invalidArgument('flag', `invalid argument "${text}" for "--${flag}" flag: time: invalid duration "${text}"`)
+  return nanoseconds
 }
 
 /** Formats nanoseconds like Go's durations: `1m30s`. */
@@ -28,15 +23,12 @@ export function formatDuration(nanoseconds: number): string {
   return `${hours > 0 ? `${hours}h` : ''}${hours > 0 || minutes > 0 ? `${minutes}m` : ''}${rest}`
 }
 
-const SIZE_UNITS: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
-
 /** Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns bytes. */
 export function parseSize(flag: string, text: string): number {
-  const found = /^(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?$/i.exec(text.trim())
-  const unit = SIZE_UNITS[(found?.[2] ?? '').toLowerCase()]
-  if (found?.[1] === undefined || unit === undefined)
+  const bytes = sizeBytes(text)
+  if (bytes === undefined)
     throw invalidArgument('flag', `invalid argument "${text}" for "--${flag}" flag: invalid size: '${text}'`)
-  return Math.floor(Number(found[1]) * unit)
+  return bytes
 }
 
 /** Converts a list of `key=value` to a map. A key without `=` has the value ''. */

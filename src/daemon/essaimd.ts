@@ -84,6 +84,7 @@ async function startParts(parts: Parts): Promise<void> {
   parts.collection.start()
   parts.devices.watch(parts.clock, () => parts.agent.describe())
   parts.clusterEvents.start()
+  parts.tagAnswers.kick()
   await parts.metrics.start()
 }
 
@@ -93,6 +94,7 @@ async function stopParts(parts: Parts, listeners: Listeners | undefined, withMac
   parts.disk.stop()
   parts.devices.stop()
   await parts.clusterEvents.stop()
+  await parts.tagAnswers.stop()
   await Promise.all([
     listeners?.close(),
     parts.builder.stop().then(() => parts.buildkit.stop()),

@@ -44,6 +44,8 @@ import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions }
 import { besideUs, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
 import { remappingOf } from './remapping.ts'
+import type { ReconcileLoop } from '../base/reconcile-loop.ts'
+import { tagAnswers } from './tag-answers.ts'
 import { SwarmNode } from './node/swarm.ts'
 import { memberCheck } from './node/member-check.ts'
 
@@ -81,6 +83,7 @@ export class Parts {
   readonly metrics: MetricsServer
   readonly control: ControlClient
   readonly clusterEvents: ClusterEvents
+  readonly tagAnswers: ReconcileLoop
 
   constructor(configuration: Configuration, clock: Clock, logger: Logger) {
     const { dataRoot } = configuration
@@ -111,6 +114,7 @@ export class Parts {
     this.metrics = metricsOf(this)
     this.control = controlOf(this)
     this.clusterEvents = clusterEventsOf(this)
+    this.tagAnswers = tagAnswersOf(this)
   }
 }
 
@@ -342,6 +346,10 @@ function controlOf(parts: Parts): ControlClient {
     errorOf: fromServiceError,
     clock,
   })
+}
+
+function tagAnswersOf({ clock, logger, control, images, swarm }: Parts): ReconcileLoop {
+  return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
 }
 
 function clusterEventsOf(parts: Parts): ClusterEvents {

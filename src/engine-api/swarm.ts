@@ -215,7 +215,26 @@ export interface ServiceSpec {
   readonly Rebalance?: boolean
 }
 
-export interface Service extends ObjectMeta {
+/** Essaim only. Each is present while the service has the labels for it. */
+export interface ServiceAutomation {
+  readonly ScalingStatus?: {
+    readonly Replicas: number
+    readonly PreviousReplicas: number
+    readonly Reason: string
+    readonly DecidedAt: string
+  }
+  readonly ScheduleStatus?: {
+    readonly Schedule: string
+    readonly Running: boolean
+    readonly NextRun?: string
+    readonly LastRun?: string
+    /** When a run was last left out because an earlier one had not ended. */
+    readonly LastSkip?: string
+  }
+  readonly ImageUpdateStatus?: { readonly Message: string }
+}
+
+export interface Service extends ObjectMeta, ServiceAutomation {
   readonly Spec: ServiceSpec
   readonly PreviousSpec?: ServiceSpec
   readonly Endpoint: {
@@ -236,6 +255,9 @@ export interface Service extends ObjectMeta {
   }
   readonly JobStatus?: { readonly JobIteration: ObjectVersion; readonly LastExecution: string }
 }
+
+/** A webhook for image updates is this path, followed by `<service id>/<token>`. */
+export const WEBHOOK_PATH = '/.well-known/essaim/update/'
 
 export interface ServiceCreateResponse {
   readonly ID: string

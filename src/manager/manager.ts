@@ -1,6 +1,6 @@
 /** Combines the parts of a manager. See index.ts. */
 import { CAService } from '../../proto/gen/ca.ts'
-import { ControlService } from '../../proto/gen/control.ts'
+import { ControlService, WebhooksService } from '../../proto/gen/control.ts'
 import type { ManagerList } from '../../proto/gen/dispatcher.ts'
 import { MembershipService } from '../../proto/gen/membership.ts'
 import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '../../proto/gen/objects.ts'
@@ -22,7 +22,8 @@ import {
   type RelayConnector,
 } from './dispatcher/index.ts'
 import { createAllocator } from './allocator/index.ts'
-import { attachmentsService, createControlHandlers } from './control/index.ts'
+import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
+import { attachmentsService, createControlHandlers, createWebhookHandlers } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
 import { LeaderLoops, leadershipOf } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
@@ -112,6 +113,7 @@ class ComposedManager implements Manager {
   readonly #options: ManagerOptions
   readonly #loops: LeaderLoops
   readonly #logBroker: LogBroker
+  readonly #tagQueries: TagQueries
   /** Cleared after the first time, because later managers have joined the recovered cluster. */
   #mustDemoteOthers: boolean
   #unsubscribe: () => void = () => undefined
@@ -141,9 +143,11 @@ class ComposedManager implements Manager {
       { store, clock, random, logger, credentials, sessions: this.dispatcher.logs },
       options,
     )
+    this.#tagQueries = new TagQueries(clock)
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
       ...createControlHandlers({ store, clock: store.clock, random, logBroker: this.#logBroker }),
+      ...this.#tagQueries.verbs,
       ...createClusterVerbs({ store, random, clock, credentials }),
       ...createNodeVerbs({ store, clock: store.clock, raft: this.raft }),
     })
@@ -163,6 +167,7 @@ class ComposedManager implements Manager {
       mount(CAService, ca),
       mount(MembershipService, createMembershipHandlers({ store, raft: this.raft, logger, recoveredAtMs })),
       attachmentsService({ store, clock: store.clock, random }),
+      mount(WebhooksService, createWebhookHandlers({ store, clock })),
       ...dispatcherServices(this.dispatcher),
       logRelayService(this.#logBroker),
     ]
@@ -247,6 +252,9 @@ class ComposedManager implements Manager {
       createAllocator({ store, clock: store.clock, logger, random }),
       createScheduler({ store, clock: store.clock, logger }),
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
+      new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),
+      new ScheduleLoop({ store, clock, logger }),
+      new ImageUpdater({ store, clock, logger, registry: this.#tagQueries }),
     ]
   }
 

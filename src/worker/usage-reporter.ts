@@ -24,14 +24,18 @@ export interface UsageReporterComponents {
 }
 
 const PERIOD_MS = 1_000
+/** The start of a task is left out. If its work counted as load, each new task would cause another one. */
+const WARM_UP_PERIODS = 5
+/** Processor use is an average, so that a health check or a garbage collection adds no task. */
+const AVERAGE_PERIODS = 5
 /** Shortest pause between two reports, so that a flood of waiting requests does not become a flood of reports. */
 const MIN_PAUSE_MS = 20
 
 export class UsageReporter {
   readonly #components: UsageReporterComponents
   #measured: ReadonlySet<string> = new Set()
-  /** Processor time at the previous measurement, by task id. */
-  #counters = new Map<string, { readonly cpuNs: number; readonly atMs: number }>()
+  /** The last readings of each task's processor time, oldest first. */
+  #counters = new Map<string, readonly { readonly cpuNs: number; readonly atMs: number }[]>()
   #tasks: readonly TaskUsage[] = []
   #ticker: Timer | undefined
   #isMeasuring = false
@@ -66,7 +70,6 @@ export class UsageReporter {
     await this.#report()
   }
 
-  /** A task appears from its second measurement on, because processor use is the difference between two. */
   async #measureTasks(): Promise<readonly TaskUsage[]> {
     const earlier = this.#counters
     this.#counters = new Map()
@@ -76,8 +79,9 @@ export class UsageReporter {
       const now = await controller.counters?.().catch((error: unknown) => this.#failed(error))
       if (now === undefined) continue
       const atMs = this.#components.clock.monotonicMs()
-      this.#counters.set(task.id, { cpuNs: now.cpuNs, atMs })
-      const before = earlier.get(task.id)
+      const readings = (earlier.get(task.id) ?? []).slice(-WARM_UP_PERIODS - AVERAGE_PERIODS)
+      this.#counters.set(task.id, [...readings, { cpuNs: now.cpuNs, atMs }])
+      const before = readings.length < WARM_UP_PERIODS + AVERAGE_PERIODS ? undefined : readings.at(-AVERAGE_PERIODS)
       if (before === undefined || atMs === before.atMs) continue
       const cpus = Math.max(0, now.cpuNs - before.cpuNs) / 1e6 / (atMs - before.atMs)
       usages.push({ taskId: task.id, cpus, memoryBytes: now.memoryBytes })

@@ -18,6 +18,7 @@ import { taskRoutes } from '../../src/api/routes/tasks.ts'
 import type { Route } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
 import { systemClock } from '../../src/base/clock.ts'
+import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { createClusterVerbs, createNodeVerbs } from '../../src/manager/membership/index.ts'
@@ -62,7 +63,10 @@ export class ManagerApi implements AsyncDisposable {
       ...createClusterVerbs({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeVerbs({ store, clock: systemClock(), raft }),
     }
-    local.add([mount(ControlService, verbs)], new LeaderProxy({ leadership, managers, clock: systemClock() }))
+    local.add(
+      [mount(ControlService, { ...verbs, ...new TagQueries(systemClock()).verbs })],
+      new LeaderProxy({ leadership, managers, clock: systemClock() }),
+    )
     await local.start()
     const api = new ManagerApi(folder, cluster, local)
     await new Promise<void>((resolve) => api.#http.listen(api.socket, resolve))

@@ -13,6 +13,7 @@ import {
 import { invalidArgument } from '../../base/errors.ts'
 import type {
   Service as ServiceJson,
+  ServiceAutomation,
   ServiceMode as ModeJson,
   ServiceSpec as SpecJson,
   UpdateConfig as UpdateJson,
@@ -171,10 +172,12 @@ function updateToJson({
 }
 
 export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts): ServiceJson {
-  const { spec, previousSpec, endpoint, updateStatus, jobStatus } = service
+  const { spec, previousSpec, endpoint, updateStatus, jobStatus, scaling } = service
+  // Clients compare the number of tasks with the number in the spec when they wait for a service.
+  const scaled = scaling && { Mode: { Replicated: { Replicas: scaling.replicas } } }
   return {
     ...metaToJson(service),
-    Spec: spec ? serviceSpecToJson(spec) : {},
+    Spec: spec ? { ...serviceSpecToJson(spec), ...scaled } : {},
     ...(previousSpec && { PreviousSpec: serviceSpecToJson(previousSpec) }),
     Endpoint: endpointToJson(endpoint),
     ...(updateStatus &&
@@ -185,7 +188,30 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
     ...(jobStatus && {
       JobStatus: { JobIteration: { Index: jobStatus.iteration }, LastExecution: timeToJson(jobStatus.lastExecutionMs) },
     }),
+    ...automationToJson(service),
   }
+}
+
+function automationToJson({ scaling, schedule, imageUpdate }: Service): ServiceAutomation {
+  const time = (ms: number): string => (ms === 0 ? '' : timeToJson(ms))
+  return omitUndefined({
+    ScalingStatus: scaling && {
+      Replicas: scaling.replicas,
+      PreviousReplicas: scaling.previousReplicas,
+      Reason: scaling.reason,
+      DecidedAt: timeToJson(scaling.decidedAtMs),
+    },
+    ScheduleStatus: schedule && {
+      Schedule: schedule.times,
+      Running: schedule.running,
+      ...omitEmpty({
+        NextRun: time(schedule.nextRunMs),
+        LastRun: time(schedule.lastRunMs),
+        LastSkip: time(schedule.lastSkipMs),
+      }),
+    },
+    ImageUpdateStatus: imageUpdate && { Message: imageUpdate.message || 'not checked yet' },
+  })
 }
 
 function updateStatusToJson({

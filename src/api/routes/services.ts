@@ -1,9 +1,9 @@
 /** The routes `/services`: list, create, inspect, update, remove, logs. */
 import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
-import type { ServiceCreateResponse, ServiceUpdateResponse } from '../../engine-api/swarm.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
+import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../engine-api/swarm.ts'
 import type { ControlClient } from '../control-client.ts'
 import { withDefaults } from '../convert/defaults.ts'
 import { serviceSpecFromJson, serviceToJson } from '../convert/services.ts'
@@ -46,6 +46,7 @@ export function serviceRoutes(deps: ServiceRouteDeps): readonly Route[] {
     { method: 'POST', path: '/services/create', handle: (ctx) => create(ctx, deps) },
     { method: 'GET', path: '/services/{id}', handle: (ctx) => inspect(ctx, deps) },
     { method: 'POST', path: '/services/{id}/update', handle: (ctx) => update(ctx, deps) },
+    { method: 'POST', path: '/services/{id}/webhook', handle: (ctx) => webhook(ctx, deps) },
     { method: 'DELETE', path: '/services/{id}', handle: (ctx) => remove(ctx, deps) },
     { method: 'GET', path: '/services/{id}/logs', since: 29, long: follows, handle: (ctx) => logs(ctx, deps) },
   ]
@@ -104,6 +105,13 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
   ctx.json(200, answer)
 }
 
+/** Essaim only: returns the path at which the HTTP proxy of every node starts an image update of the service. */
+async function webhook(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
+  const request = { reference: ctx.params['id'] ?? '', rotate: ctx.query.flag('rotate') }
+  const { serviceId, token } = await control.issueWebhook(request, ctx.signal)
+  ctx.json(200, { Path: `${WEBHOOK_PATH}${serviceId}/${token}` })
+}
+
 async function remove(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<void> {
   await control.removeService({ reference: ctx.params['id'] ?? '', force: false }, ctx.signal)
   ctx.empty(200)
@@ -139,8 +147,8 @@ async function readSpec(
   const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime
   if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }
-  const { image } = runtime.value
-  if (image === '' || image.includes('@')) return { spec, warnings: [] }
+  if (runtime.value.image === '' || runtime.value.image.includes('@')) return { spec, warnings: [] }
+  const image = withFollowedTag(runtime.value.image, spec)
   const resolved = await deps.resolveImage(image, registryAuth, ctx.signal)
   if (resolved === undefined) return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
   const { placement } = spec.task
@@ -168,6 +176,11 @@ async function withPinnedMounts(
     mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
   }
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
+}
+
+/** Writes out the default tag for image updates. After pinning, `name@digest` would have no tag to follow. */
+function withFollowedTag(image: string, { annotations }: ServiceSpec): string {
+  return annotations?.labels['essaim.update'] === undefined || /:[^/]+$/.test(image) ? image : `${image}:latest`
 }
 
 function digestWarning(image: string): string {

@@ -9,6 +9,7 @@ import { renderService } from '../output/service-pretty.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { changedSpec } from '../service/change.ts'
 import { withOwnFields } from '../service/own-fields.ts'
+import { automationLines, nextRunOf, webhookCommand } from '../service/automation.ts'
 import { logsCommand } from '../service/logs.ts'
 import { CREATE_OPTIONS, UPDATE_OPTIONS } from '../service/options.ts'
 import { showConvergence } from '../service/progress.ts'
@@ -210,10 +211,12 @@ const ls: CommandSpec = {
       query: { filters: parseFilters(options['filter'] as string[] | undefined), status: true },
     })
     services.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
+    // Without schedules, the table and the JSON are the same as Docker's.
+    const hasNextRun = services.some(nextRunOf) || String(options['format']).includes('.NextRun')
     cli.stdout.write(
       renderListing(services, {
-        fields: SERVICE_FIELDS,
-        columns: SERVICE_COLUMNS,
+        fields: hasNextRun ? { ...SERVICE_FIELDS, NextRun: ['NEXT RUN', nextRunOf] } : SERVICE_FIELDS,
+        columns: hasNextRun ? `${SERVICE_COLUMNS}\t{{.NextRun}}` : SERVICE_COLUMNS,
         format: options['format'] as string | undefined,
         quiet: options['quiet'] === true ? (service) => service.ID.slice(0, 12) : undefined,
       }),
@@ -235,21 +238,23 @@ const ps: CommandSpec = {
     if (filters['node'] !== undefined)
       filters['node'] = await Promise.all(filters['node'].map((node) => nodeReference(client, node)))
     const missing: string[] = []
-    const ids: string[] = []
+    const services: ServiceObject[] = []
     for (const reference of args) {
       try {
-        ids.push((await serviceOf(client, reference)).ID)
+        services.push(await serviceOf(client, reference))
       } catch (error) {
         if ((error as { class?: string }).class !== 'not-found') throw error
         missing.push(`no such service: ${reference}`)
       }
     }
-    if (ids.length > 0) {
+    if (services.length > 0) {
       const tasks = await client.json<TaskObject[]>('GET', '/tasks', {
-        query: { filters: { ...filters, service: ids } },
+        query: { filters: { ...filters, service: services.map(({ ID }) => ID) } },
       })
       cli.stdout.write(await tasksText(cli, tasks, options['quiet'] === true ? { ...options, trunc: false } : options))
     }
+    const notes = services.flatMap((service) => automationLines(service, cli.now()))
+    if (notes.length > 0 && !options['quiet'] && !options['format']) cli.stdout.write(`\n${notes.join('\n')}\n`)
     for (const line of missing) cli.stderr.write(`${line}\n`)
     return missing.length > 0 ? 1 : 0
   },
@@ -358,7 +363,7 @@ const scale: CommandSpec = {
 const service: GroupSpec = {
   name: 'service',
   help: 'Manage Swarm services',
-  commands: [create, inspect, logsCommand, ls, ps, rm, rollback, scale, update],
+  commands: [create, inspect, logsCommand, ls, ps, rm, rollback, scale, update, webhookCommand],
 }
 
 export default [service]

@@ -55,6 +55,10 @@ export async function showConvergence(cli: Cli, serviceId: string, options: Prog
       client.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [serviceId] } } }),
       client.json<NodeObject[]>('GET', '/nodes'),
     ])
+    if (service.JobStatus !== undefined && service.ScheduleStatus?.Running === false) {
+      screen.verify(`job waits for its schedule ${service.ScheduleStatus.Schedule}`)
+      return
+    }
     failWhenStopped(service)
     const view = viewOf(service, tasks, nodes)
     screen.draw(view.lines, view.overall)

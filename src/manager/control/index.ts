@@ -11,6 +11,7 @@
  */
 import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'
+import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { networkVerbs } from './networks.ts'
 import type { ControlParts } from './parts.ts'
@@ -18,15 +19,17 @@ import { configVerbs, secretVerbs } from './payloads.ts'
 import { serviceVerbs } from './services.ts'
 import { streamVerbs } from './streams.ts'
 import { taskVerbs } from './tasks.ts'
+import { webhookVerbs } from './webhooks.ts'
 
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
+export { createWebhookHandlers } from './webhooks.ts'
 export type { ControlParts } from './parts.ts'
 export { taskName } from './tasks.ts'
 
 type ClusterVerbs = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 
 /** The handlers of `ControlService` that this folder implements. */
-export type ControlHandlers = Omit<Handlers<typeof ControlService>, ClusterVerbs>
+export type ControlHandlers = Omit<Handlers<typeof ControlService>, ClusterVerbs | keyof TagQueries['verbs']>
 
 export function createControlHandlers(
   components: Omit<ControlParts, 'random'> & Partial<Pick<ControlParts, 'random'>>,
@@ -34,6 +37,7 @@ export function createControlHandlers(
   const parts: ControlParts = { random: systemRandom, ...components }
   return {
     ...serviceVerbs(parts),
+    ...webhookVerbs(parts),
     ...taskVerbs(parts),
     ...networkVerbs(parts),
     ...secretVerbs(parts),

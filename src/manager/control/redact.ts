@@ -1,8 +1,13 @@
-/** Removes registry credentials, the data of secrets and the cluster's keys from replies. */
+/** Removes registry credentials, webhook tokens, the data of secrets and the cluster's keys from replies. */
 import type { Secret, Service, ServiceSpec, StoreAction, Task, TaskSpec } from '../../../proto/gen/objects.ts'
 
 export function redactService(service: Service): Service {
-  return { ...service, spec: redactSpec(service.spec), previousSpec: redactSpec(service.previousSpec) }
+  return {
+    ...service,
+    spec: redactSpec(service.spec),
+    previousSpec: redactSpec(service.previousSpec),
+    imageUpdate: service.imageUpdate && { ...service.imageUpdate, webhookToken: '' },
+  }
 }
 
 export function redactTask(task: Task): Task {

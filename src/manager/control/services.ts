@@ -24,8 +24,10 @@ import { failedPrecondition, notImplemented } from '../../base/errors.ts'
 import { DEVICES_AND_IMAGE_MOUNTS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
+import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../orchestrator/same-spec.ts'
 import { createdAtMs } from '../orchestrator/task-life.ts'
+import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import type { ControlParts } from './parts.ts'
@@ -49,7 +51,7 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
     async createService({ spec }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)
       const id = newClusterObjectId(random)
-      await store.update((view) => {
+      const warnings = await store.update((view) => {
         const accepted = acceptSpec(view, spec, '')
         const name = accepted.annotations?.name ?? ''
         if (view.byName('service', name).length > 0) {
@@ -66,24 +68,31 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
           endpoint: undefined,
           updateStatus: undefined,
           jobStatus,
+          scaling: undefined,
+          schedule: undefined,
+          imageUpdate: undefined,
         }
         requireIngress(view, service)
-        view.create('service', service)
+        const warnings = checkLabels(view, service)
+        view.create('service', withStatuses(service, clock.wallMs()))
+        return warnings
       })
-      return { service: store.view((view) => reread(view, id)), warnings: [] }
+      return { service: store.view((view) => reread(view, id)), warnings }
     },
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
       if (!request.rollback) validateServiceSpec(request.spec)
-      const id = await store.update((view) => {
+      const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
         const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : respecified(view, service, request)
         requireIngress(view, next)
-        view.update('service', withNextIteration(next, clock.wallMs()))
-        return service.id
+        const warnings = request.rollback ? [] : [...checkLabels(view, next), ...ignoredReplicas(service, next)]
+        const updated = withNextIteration(withStatuses(next, clock.wallMs()), clock.wallMs())
+        view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
+        return { id: service.id, warnings }
       })
-      return { service: store.view((view) => reread(view, id)), warnings: [] }
+      return { service: store.view((view) => reread(view, id)), warnings }
     },
 
     async removeService({ reference }: RemoveRequest): Promise<Empty> {
@@ -141,6 +150,11 @@ function checkTaskLevel(view: ReadView, { resources, runtime }: TaskSpec): void 
   requireLevel(inForce, DEVICES_AND_IMAGE_MOUNTS_LEVEL, 'services may reserve devices and mount parts of images')
 }
 
+/** Validates the labels that the cluster acts on. Returns warnings. */
+function checkLabels(view: ReadView, { spec }: Service): readonly string[] {
+  return spec === undefined ? [] : checkAutomation(spec, view.cluster()?.featureLevel ?? 0)
+}
+
 function requireIngress(view: ReadView, service: Service): void {
   if (needsIngress(service) && findIngress(view) === undefined) {
     throw failedPrecondition('no-ingress', 'service needs ingress network, but no ingress network is present')
@@ -149,7 +163,11 @@ function requireIngress(view: ReadView, service: Service): void {
 
 function respecified(view: ReadView, service: Service, request: UpdateServiceRequest): Service {
   validateServiceSpec(request.spec)
-  const spec = withRegistryAuth(acceptSpec(view, request.spec, service.id), service, request.registryAuthFrom)
+  const spec = withRegistryAuth(
+    withOwnReplicas(acceptSpec(view, request.spec, service.id), service),
+    service,
+    request.registryAuthFrom,
+  )
   if (service.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
     throw notImplemented('mode-change', 'service mode change is not allowed', { facts: { field: 'Mode' } })
   }
@@ -164,7 +182,7 @@ function respecified(view: ReadView, service: Service, request: UpdateServiceReq
     ...service,
     ...previous,
     spec,
-    specVersion: service.meta?.version ?? 0,
+    specVersion: nextSpecVersion(service, view.index),
     updateStatus: undefined,
   }
 }
@@ -195,10 +213,10 @@ function rolledBack(view: ReadView, service: Service, nowMs: number): Service {
   }
 }
 
-/** Every update of a job starts a new iteration. */
+/** Every update of a job without a schedule starts a new iteration. */
 function withNextIteration(service: Service, nowMs: number): Service {
   const { jobStatus } = service
-  return jobStatus === undefined
+  return jobStatus === undefined || service.schedule !== undefined
     ? service
     : { ...service, jobStatus: { iteration: jobStatus.iteration + 1, lastExecutionMs: nowMs } }
 }
@@ -255,7 +273,7 @@ function countTasks(view: ReadView, service: Service): ServiceList_TaskCounts {
     const state = view.get('node', nodeId)?.status?.state
     return state === NodeState.DOWN || state === NodeState.DISCONNECTED
   }
-  const mode = service.spec?.mode?.mode
+  const mode = effectiveMode(service)
   const job = service.jobStatus
   let running = 0
   let completed = 0
@@ -267,6 +285,7 @@ function countTasks(view: ReadView, service: Service): ServiceList_TaskCounts {
     // Completed tasks are not counted as desired, because clients add the two numbers.
     if (task.desiredState <= TaskState.COMPLETE && task.status?.state !== TaskState.COMPLETE) wanted += 1
   }
+  if (job !== undefined && service.schedule?.running === false) return { running, completed, desired: 0 }
   if (mode?.$case === 'replicated') return { running, completed, desired: mode.value.replicas }
   if (mode?.$case === 'replicatedJob') return { running, completed, desired: mode.value.maxConcurrent }
   return { running, completed, desired: wanted }

@@ -1,5 +1,6 @@
 /** Global services: one task on every eligible node. The slot key is the node's id. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
@@ -14,7 +15,7 @@ import { isStartFirst } from './update-status.ts'
 const mode: ServiceMode = {
   name: 'global-orchestrator',
   updates: true,
-  handles: (service) => service.spec?.mode?.mode?.$case === 'global',
+  handles: (service) => effectiveMode(service)?.$case === 'global',
   keyOf: (task) => task.nodeId,
   tasksOf: nodeTasks,
   extraKeys: nodeIds,

@@ -1,5 +1,6 @@
 /** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { freeSlots } from './scale.ts'
@@ -8,11 +9,16 @@ import type { KeyDecision, ModeContext, ServiceMode } from './service-mode.ts'
 import { slotTasks, nodeIds, nodeTasks } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { stateOf, endedByItself } from './task-life.ts'
 import type { SlotKey } from './update.ts'
+import { endedByItself, isDrained, isLost, isWanted, mayRun, stateOf } from './task-life.ts'
 
 export function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0
+}
+
+/** Returns true between the runs of a scheduled job. Empty slots and new nodes then get no task. */
+function isResting(service: Service): boolean {
+  return service.schedule?.running === false
 }
 
 /**
@@ -25,7 +31,7 @@ export function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
   const former = input.tasks.filter((task) => (task.jobIteration ?? 0) !== iteration)
   const clearing = former
     .filter(({ desiredState }) => desiredState !== TaskState.REMOVE)
-    .map((task) => clear(task, input.nowMs))
+    .flatMap((task) => endFormer(service, task, input))
   if (current.some((task) => stateOf(task) === TaskState.COMPLETE)) return { ...DONE, steps: clearing }
   const decision = decideSlot({ ...input, tasks: current, job: true, startFirst: false, isDirty: () => false })
   const active = decision.occupied && hasActive(current, decision.steps)
@@ -50,8 +56,13 @@ function hasActive(tasks: readonly Task[], steps: readonly StoreStep[]): boolean
   return steps.some(({ type }) => type === 'create') || tasks.some(runs)
 }
 
-function clear(task: Task, nowMs: number): StoreStep {
-  return stopStep(task, TaskState.REMOVE, nowMs)
+/** Ends a task of an earlier iteration. A scheduled job keeps it as history, and may let it finish first. */
+function endFormer({ schedule }: Service, task: Task, { nodeOf, nowMs }: SlotInput): readonly StoreStep[] {
+  if (schedule === undefined) return [stopStep(task, TaskState.REMOVE, nowMs)]
+  const node = nodeOf(task)
+  const canFinish = mayRun(task) && task.desiredState > TaskState.READY && !isLost(node) && !isDrained(node)
+  if (!isWanted(task) || (canFinish && !schedule.replacesEarlierRuns)) return []
+  return [stopStep(task, TaskState.SHUTDOWN, nowMs)]
 }
 
 // Replicated jobs: a number of completions, with a limit of tasks that run at once.
@@ -59,7 +70,7 @@ function clear(task: Task, nowMs: number): StoreStep {
 const REPLICATED_JOB: ServiceMode = {
   name: 'replicated-job-orchestrator',
   updates: false,
-  handles: (service) => service.spec?.mode?.mode?.$case === 'replicatedJob',
+  handles: (service) => effectiveMode(service)?.$case === 'replicatedJob',
   keyOf: (task) => task.slot,
   tasksOf: slotTasks,
   extraKeys: () => [],
@@ -67,6 +78,7 @@ const REPLICATED_JOB: ServiceMode = {
   decide: (context, key) => decideJobSlot(context.service, jobSlot(context, key)),
   replace: (context, key) => createReplacement(jobSlot(context, key), 0),
   balance({ service, make }, book, limit) {
+    if (isResting(service)) return { steps: [], done: true }
     const { total, atOnce } = sizeOf(service)
     const missing = Math.max(0, Math.min(total - book.occupied.size, atOnce - book.active.size))
     const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
@@ -86,7 +98,7 @@ export function createReplicatedJobOrchestrator(components: LoopComponents): Lea
 
 /** Returns the size of the job. `--max-concurrent` defaults to the number of completions. */
 function sizeOf(service: Service): { readonly total: number; readonly atOnce: number } {
-  const kind = service.spec?.mode?.mode
+  const kind = effectiveMode(service)
   if (kind?.$case !== 'replicatedJob') return { total: 0, atOnce: 0 }
   const { totalCompletions, maxConcurrent } = kind.value
   return { total: totalCompletions, atOnce: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
@@ -109,7 +121,7 @@ function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): Slo
 const GLOBAL_JOB: ServiceMode = {
   name: 'global-job-orchestrator',
   updates: false,
-  handles: (service) => service.spec?.mode?.mode?.$case === 'globalJob',
+  handles: (service) => effectiveMode(service)?.$case === 'globalJob',
   keyOf: (task) => task.nodeId,
   tasksOf: nodeTasks,
   extraKeys: nodeIds,
@@ -133,7 +145,8 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const decision = decideJobSlot(service, input)
   // A task that was stopped because its node was drained or down has not failed, so it runs again.
   const ran = input.tasks.some((task) => (task.jobIteration ?? 0) === iterationOf(service) && endedByItself(task))
-  if (fate === 'keeps' || (decision.occupied && (decision.active === true || ran))) return decision
+  if (fate === 'keeps' || isResting(service) || (decision.occupied && (decision.active === true || ran)))
+    return decision
   return {
     ...decision,
     steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.COMPLETE, 0) }],

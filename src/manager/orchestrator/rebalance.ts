@@ -8,6 +8,7 @@
  * Services with local volumes are not moved away from their data.
  */
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 import { nodeAttribute, nodeMatches, parseConstraints } from '../constraint/index.ts'
 import { mayMoveEmpty, usesLocalVolumes } from '../local-volumes.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
@@ -34,7 +35,7 @@ export function decideBalance(service: Service, tasks: readonly Task[], nodes: r
   const wanted = tasks.filter((task) => isWanted(task))
   const refused = wanted.find((task) => task.nodeId !== '' && isStuck(task))
   if (refused !== undefined) return { kind: 'drop', taskId: refused.id }
-  const mode = service.spec?.mode?.mode
+  const mode = effectiveMode(service)
   const replicas = mode?.$case === 'replicated' ? mode.value.replicas : 0
   const isAtRest =
     wanted.length === replicas &&
@@ -102,7 +103,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
   const pending = new Map<string, number>()
   const isAsked = (service: Service | undefined): service is Service =>
     service?.spec?.rebalance === true &&
-    service.spec.mode?.mode?.$case === 'replicated' &&
+    effectiveMode(service)?.$case === 'replicated' &&
     (!usesLocalVolumes(service.spec.task) || mayMoveEmpty(service))
   const finished = (serviceId: string): KeyedDecision => {
     pending.delete(serviceId)

@@ -1,5 +1,6 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { freeSlots, removalOrder } from './scale.ts'
@@ -15,7 +16,7 @@ import { isRollingBack, isStartFirst } from './update-status.ts'
 const mode: ServiceMode = {
   name: 'replicated-orchestrator',
   updates: true,
-  handles: (service) => service.spec?.mode?.mode?.$case === 'replicated',
+  handles: (service) => effectiveMode(service)?.$case === 'replicated',
   keyOf: (task) => task.slot,
   tasksOf: slotTasks,
   extraKeys: () => [],
@@ -41,7 +42,7 @@ export function createReplicatedOrchestrator(components: LoopComponents): Leader
 }
 
 function replicasOf(service: Service): number {
-  const kind = service.spec?.mode?.mode
+  const kind = effectiveMode(service)
   return kind?.$case === 'replicated' ? kind.value.replicas : 0
 }
 

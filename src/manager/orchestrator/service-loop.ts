@@ -44,6 +44,7 @@ interface ServiceState extends SlotBook {
   /** All slots must be checked, but `dirty` does not contain them yet. */
   unread: boolean
   specVersion: number | undefined
+  iteration: number | undefined
   progress: UpdateProgress | undefined
 }
 
@@ -107,12 +108,11 @@ class ServiceLoop extends RoundLoop {
   }
 
   #onService({ type, object: service, previous }: Change<'service'>): void {
-    if (type === 'remove') {
+    if (type === 'remove' || !this.#mode.handles(service)) {
       this.#services.delete(service.id)
       this.#queue.delete(service.id)
       return
     }
-    if (!this.#mode.handles(service)) return
     const iterated = service.jobStatus?.iteration !== previous?.jobStatus?.iteration
     if (previous === undefined || service.specVersion !== previous.specVersion || iterated) this.#reread(service.id)
     else this.#queue.add(service.id)
@@ -175,7 +175,7 @@ class ServiceLoop extends RoundLoop {
       taken.push(id)
       const service = view.get('service', id)
       const state = this.#services.get(id)
-      if (service === undefined || state === undefined) continue
+      if (service === undefined || state === undefined || !this.#mode.handles(service)) continue
       if (this.#reconcileService(view, service, state, budget)) continue
       // Moved to the end of the queue, so that a large service does not delay small ones.
       this.#queue.add(id)
@@ -187,6 +187,10 @@ class ServiceLoop extends RoundLoop {
     if (state.specVersion !== service.specVersion) {
       state.specVersion = service.specVersion
       state.progress = undefined
+    }
+    if (state.iteration !== service.jobStatus?.iteration) {
+      state.iteration = service.jobStatus?.iteration
+      state.unread = true
     }
     if (state.unread) this.#readKeys(view, service, state)
     if (!this.#decideSlots(view, service, state, budget)) return false
@@ -297,6 +301,7 @@ function newState(id: string): ServiceState {
     lowestFree: 1,
     unread: true,
     specVersion: undefined,
+    iteration: undefined,
     progress: undefined,
   }
 }

@@ -7,6 +7,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -76,7 +77,7 @@ export function newestFirst(left: Task, right: Task): number {
 }
 
 export function isJob(service: Service): boolean {
-  const mode = service.spec?.mode?.mode?.$case
+  const mode = effectiveMode(service)?.$case
   return mode === 'replicatedJob' || mode === 'globalJob'
 }
 

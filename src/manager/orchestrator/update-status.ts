@@ -2,7 +2,7 @@
  * Returns the changed service when an update starts, pauses, completes or is rolled back. Pure; the messages are
  * Docker's.
  */
-import { UpdateOrder, UpdateState, type Service, type UpdateConfig } from '../../../proto/gen/objects.ts'
+import { FailureAction, UpdateOrder, UpdateState, type Service, type UpdateConfig } from '../../../proto/gen/objects.ts'
 
 const NO_CONFIG: UpdateConfig = {
   parallelism: 1,
@@ -29,7 +29,11 @@ export function isPaused(service: Service): boolean {
 /** Returns the configuration of the current update. A rollback uses the rollback configuration of the restored spec. */
 export function updateConfigOf(service: Service): UpdateConfig {
   const rollback = isRollingBack(service) || service.updateStatus?.state === UpdateState.ROLLBACK_PAUSED
-  return (rollback ? service.spec?.rollback : service.spec?.update) ?? NO_CONFIG
+  if (rollback) return service.spec?.rollback ?? NO_CONFIG
+  const config = service.spec?.update ?? NO_CONFIG
+  // Nobody watches an automatic image update, so it must not stay paused.
+  const isAutomatic = service.specVersion !== 0 && service.imageUpdate?.specVersion === service.specVersion
+  return isAutomatic ? { ...config, failureAction: FailureAction.ROLLBACK } : config
 }
 
 export function isStartFirst(service: Service): boolean {

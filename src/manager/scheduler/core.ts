@@ -12,6 +12,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { effectiveMode } from '../service-state.ts'
 import { mayMoveEmpty } from '../local-volumes.ts'
 import { Candidates } from './candidates.ts'
 import { FailureLog } from './failures.ts'
@@ -407,7 +408,7 @@ export class SchedulerCore {
 const REQUIREMENTS_LIMIT = 10_000
 
 function replicasOf(service: Service): number {
-  const mode = service.spec?.mode?.mode
+  const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.maxConcurrent
   return 0

@@ -226,6 +226,8 @@ export interface ImageService {
     reference: string,
     options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
   ): Promise<DistributionInspect>
+  /** Returns the digest that a tag has in its registry now. @throws the same errors as `pull` */
+  tagDigest(reference: string, options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal }): Promise<string>
   search(
     term: string,
     options: {

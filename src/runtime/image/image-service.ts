@@ -383,6 +383,13 @@ export class Images implements ImageService {
     return await this.#transfers.distribution(withDefaultTag(parseReference(text)), this.#context(options))
   }
 
+  async tagDigest(
+    text: string,
+    options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
+  ): Promise<string> {
+    return await this.#transfers.tagDigest(parseReference(text), this.#context(options))
+  }
+
   async search(
     term: string,
     options: {

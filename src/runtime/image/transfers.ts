@@ -35,6 +35,7 @@ export interface ImageTransfers {
     context: TransferContext,
   ): Promise<StoredImage>
   distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect>
+  tagDigest(reference: ImageReference, context: TransferContext): Promise<string>
   search(
     term: string,
     options: { readonly limit: number; readonly filters: FilterValues },

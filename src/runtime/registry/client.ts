@@ -131,6 +131,23 @@ export class RegistryClient {
     await answer.body.dump()
   }
 
+  /** Returns the digest of a tag. Tries HEAD first, which Docker Hub does not count as a pull. */
+  async tagDigest(path: string, tag: string, signal?: AbortSignal): Promise<string> {
+    const answer = await this.request({
+      method: 'HEAD',
+      url: `/v2/${path}/manifests/${tag}`,
+      scopes: [pullScope(path)],
+      headers: { accept: ACCEPTED_MANIFESTS.join(', ') },
+      // Only the answer to GET says what is wrong.
+      accept: [401, 403, 404, 405],
+      signal,
+    })
+    await answer.body.dump()
+    const digest = headerText(answer.headers['docker-content-digest'])
+    if (answer.statusCode === 200 && /^sha256:[0-9a-f]{64}$/.test(digest)) return digest
+    return (await this.manifest(path, tag, signal)).digest
+  }
+
   /** Returns a manifest by tag or digest. A digest is verified. */
   async manifest(path: string, reference: string, signal?: AbortSignal): Promise<FetchedManifest> {
     const answer = await this.request({

@@ -172,14 +172,21 @@ export class RegistryTransfers implements ImageTransfers {
   }
 
   async distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect> {
+    return await this.#ask(reference, context, (client) => inspectDistribution(client, reference, context))
+  }
+
+  async tagDigest(reference: ImageReference, context: TransferContext): Promise<string> {
+    const { path, tag = DEFAULT_TAG } = reference
+    return await this.#ask(reference, context, (client) => client.tagDigest(path, tag, context.signal))
+  }
+
+  async #ask<T>(
+    reference: ImageReference,
+    context: TransferContext,
+    question: (client: RegistryClient) => Promise<T>,
+  ): Promise<T> {
     try {
-      return await this.#connections.withClient(
-        reference.domain,
-        'pull',
-        context.auth,
-        async (client) => await inspectDistribution(client, reference, context),
-        context.signal,
-      )
+      return await this.#connections.withClient(reference.domain, 'pull', context.auth, question, context.signal)
     } catch (error) {
       throw pullError(error, reference)
     }

@@ -358,5 +358,8 @@ function blankService(id: string): Service {
     endpoint: undefined,
     updateStatus: undefined,
     jobStatus: undefined,
+    scaling: undefined,
+    schedule: undefined,
+    imageUpdate: undefined,
   }
 }

@@ -29,6 +29,7 @@ describe('the table of authorisation', () => {
       'essaim.v1.CA',
       'essaim.v1.Dispatcher',
       'essaim.v1.NetworkAttachments',
+      'essaim.v1.Webhooks',
     ])
   })
 

@@ -1,0 +1,21 @@
+/** Parses durations and sizes as Docker writes them. */
+
+const UNIT_NS: Readonly<Record<string, number>> = { ns: 1, us: 1e3, µs: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3_600e9 }
+const UNIT_BYTES: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
+
+/** Parses a duration of Go's form `1m30s`. Returns undefined for any other text. */
+export function durationNs(text: string): number | undefined {
+  if (text === '0') return 0
+  if (!/^[-+]?(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) return undefined
+  let total = 0
+  for (const [, value, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
+    total += Number(value) * (UNIT_NS[unit ?? ''] ?? 0)
+  return Math.round(text.startsWith('-') ? -total : total)
+}
+
+/** Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns undefined for any other text. */
+export function sizeBytes(text: string): number | undefined {
+  const found = /^(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?$/i.exec(text.trim())
+  const unit = UNIT_BYTES[(found?.[2] ?? '').toLowerCase()]
+  return found?.[1] === undefined || unit === undefined ? undefined : Math.floor(Number(found[1]) * unit)
+}

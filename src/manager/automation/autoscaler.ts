@@ -1,0 +1,107 @@
+/** Sets the number of replicas of autoscaled services from the nodes' usage reports. */
+import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import type { TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import type { Cleanup } from '../round-loop.ts'
+import type { ReadView } from '../store/index.ts'
+import type { ClusterUsage } from '../usage.ts'
+import { policiesOf } from './policy.ts'
+import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
+import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
+
+/** A new leader has no reports at first, which looks like no load. It counts quiet periods only after this time. */
+const FIRST_REPORTS_MS = 5_000
+
+export class Autoscaler extends PolicyLoop {
+  readonly #usage: ClusterUsage
+  /** By service id. Only in memory: a new leader starts a new quiet period. */
+  readonly #peaks = new Map<string, Peaks>()
+  #informedAtMs = 0
+
+  constructor(components: PolicyLoopComponents & { readonly usage: ClusterUsage }) {
+    super(components, 'autoscaler')
+    this.#usage = components.usage
+  }
+
+  protected override follow(): readonly Cleanup[] {
+    this.#peaks.clear()
+    this.#informedAtMs = this.clock.monotonicMs() + FIRST_REPORTS_MS
+    const isAsleep = (id: string): boolean =>
+      this.store.view((view) => view.get('service', id)?.scaling?.replicas === 0)
+    const unsubscribe = this.#usage.onReport(({ traffic }) => {
+      if (traffic.some(({ serviceId, waiting }) => waiting > 0 && isAsleep(serviceId))) this.wake()
+    })
+    return [...super.follow(), unsubscribe]
+  }
+
+  protected concerns({ spec, scaling }: Service): boolean {
+    return scaling !== undefined || policiesOf(spec).scale !== undefined
+  }
+
+  protected prepare(ids: ReadonlySet<string>): Decide {
+    for (const id of this.#peaks.keys()) if (!ids.has(id)) this.#peaks.delete(id)
+    const measurements = new Measurements(this.#usage.reports())
+    return (service, view) => this.#decide(service, view, measurements)
+  }
+
+  #decide(service: Service, view: ReadView, measurements: Measurements): Service {
+    const policy = policiesOf(service.spec).scale
+    if (policy === undefined || service.scaling === undefined) return service
+    const { replicas, reason } = service.scaling
+    const nowMs = this.clock.monotonicMs()
+    const tasks = [...view.tasks({ serviceId: service.id, desiredState: TaskState.RUNNING })]
+    let peaks: Peaks = (this.#peaks.get(service.id) ?? []).filter(
+      (peak) => peak.replicas <= replicas && peak.replicas >= policy.min,
+    )
+    // A new number of replicas starts a quiet period. An update keeps its tasks, because it must watch them.
+    if (peaks[0]?.replicas !== replicas || isUpdating(service) || nowMs < this.#informedAtMs)
+      peaks = [{ replicas, reason, atMs: nowMs }]
+    let need = needOf(policy, replicas, measurements.loadOf(service.id, tasks))
+    // Otherwise a task whose image takes longer than the quiet period to pull would never run.
+    if (need.replicas === 0 && replicas > 0 && tasks.some(isStarting)) need = { ...need, replicas: 1 }
+    peaks = withNeed(peaks, need, nowMs, policy.quietMs)
+    const [decision = need] = peaks
+    if (decision.replicas === replicas) {
+      this.#peaks.set(service.id, peaks)
+      return service
+    }
+    if (decision.replicas > replicas) this.#peaks.delete(service.id)
+    const scaling = { replicas: decision.replicas, previousReplicas: replicas, reason: decision.reason }
+    return { ...service, scaling: { ...scaling, decidedAtMs: this.clock.wallMs() } }
+  }
+}
+
+function isStarting({ status }: Task): boolean {
+  return status !== undefined && status.state >= TaskState.ASSIGNED && status.state < TaskState.RUNNING
+}
+
+/** The reports of all nodes, indexed for one round. */
+class Measurements {
+  readonly #traffic = new Map<string, Pick<Load, 'requests' | 'concurrency'>>()
+  /** By `<node id>/<task id>`, so that a node can only report on its own tasks. */
+  readonly #tasks = new Map<string, TaskUsage>()
+
+  constructor(reports: ReadonlyMap<string, UsageReport>) {
+    for (const [nodeId, { tasks, traffic }] of reports) {
+      for (const usage of tasks) this.#tasks.set(`${nodeId}/${usage.taskId}`, usage)
+      for (const { serviceId, requestsPerSecond, active, waiting } of traffic) {
+        const { requests = 0, concurrency = 0 } = this.#traffic.get(serviceId) ?? {}
+        this.#traffic.set(serviceId, {
+          requests: requests + requestsPerSecond,
+          concurrency: concurrency + active + waiting,
+        })
+      }
+    }
+  }
+
+  loadOf(serviceId: string, tasks: readonly Task[]): Load {
+    const load = { requests: 0, concurrency: 0, cpu: 0, memory: 0, unmeasured: 0, ...this.#traffic.get(serviceId) }
+    for (const { id, nodeId, status, draining } of tasks) {
+      if (status?.state !== TaskState.RUNNING || draining) continue
+      const usage = this.#tasks.get(`${nodeId}/${id}`)
+      if (usage === undefined) load.unmeasured += 1
+      load.cpu += usage?.cpus ?? 0
+      load.memory += usage?.memoryBytes ?? 0
+    }
+    return load
+  }
+}

@@ -1,0 +1,143 @@
+/** Updates services whose tag points to a new digest. The orchestrator rolls such an update back if it fails. */
+import { isDeepStrictEqual } from 'node:util'
+import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { Cleanup } from '../round-loop.ts'
+import { containerOf, nextSpecVersion } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import { policiesOf, type ImagePolicy } from './policy.ts'
+import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
+import type { TagQueries } from './tag-queries.ts'
+
+/** Further checks wait, so that a new leader does not flood a registry. */
+const CHECKS_AT_ONCE = 8
+/** Longest pause after a failed check. */
+const RETRY_MS = 60_000
+/** The registry writes part of the error, and the error is stored. */
+const MAX_ERROR_LENGTH = 300
+
+/** The latest check of a service. */
+interface Check {
+  /** The result is void for any other spec: a user's update wins over a check that began before it. */
+  readonly specVersion: number
+  /** Number of webhook calls before the check began. */
+  readonly requests: number
+  result?: { readonly atMs: number } & ({ readonly image: string } | { readonly error: string })
+}
+
+export class ImageUpdater extends PolicyLoop {
+  readonly #registry: Pick<TagQueries, 'digestOf'>
+  /** By service id. Only in memory, so that a check without news writes nothing. A new leader checks at once. */
+  readonly #checks = new Map<string, Check>()
+  #checking = 0
+
+  constructor(components: PolicyLoopComponents & { readonly registry: Pick<TagQueries, 'digestOf'> }) {
+    super(components, 'image-updater')
+    this.#registry = components.registry
+  }
+
+  protected override follow(): readonly Cleanup[] {
+    this.#checks.clear()
+    return super.follow()
+  }
+
+  protected concerns({ spec, imageUpdate }: Service): boolean {
+    return imageUpdate !== undefined || policiesOf(spec).image !== undefined
+  }
+
+  protected prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide {
+    for (const [id, { specVersion }] of this.#checks)
+      if (this.store.view((view) => view.get('service', id))?.specVersion !== specVersion) this.#checks.delete(id)
+    // The longest waiting first, so that a slow registry cannot keep other services from being checked.
+    const checkedAtMs = (id: string): number => this.#checks.get(id)?.result?.atMs ?? 0
+    for (const id of [...ids].sort((left, right) => checkedAtMs(left) - checkedAtMs(right))) {
+      if (this.#checking >= CHECKS_AT_ONCE) break
+      const service = this.store.view((view) => view.get('service', id))
+      const policy = policiesOf(service?.spec).image
+      if (service && policy && this.#isDue(service, policy)) void this.#check(service, policy, signal)
+    }
+    return (service, view) => decideImage(service, this.#checks.get(service.id), view, this.clock.wallMs())
+  }
+
+  #isDue(service: Service, { periodMs }: ImagePolicy): boolean {
+    const { requests = 0, answeredRequests = 0 } = service.imageUpdate ?? {}
+    const check = this.#checks.get(service.id)
+    if (isUpdating(service)) return false
+    if (check === undefined) return periodMs !== Infinity || requests > answeredRequests
+    if (check.result === undefined || wantsUpdate(service, check)) return false
+    const pauseMs = 'error' in check.result ? Math.min(periodMs, RETRY_MS) : periodMs
+    return requests > check.requests || this.clock.monotonicMs() - check.result.atMs >= pauseMs
+  }
+
+  async #check(service: Service, { tag }: ImagePolicy, signal: AbortSignal): Promise<void> {
+    const check: Check = { specVersion: service.specVersion, requests: service.imageUpdate?.requests ?? 0 }
+    this.#checks.set(service.id, check)
+    this.#checking += 1
+    const found = await this.#registry.digestOf(tag, containerOf(service.spec)?.registryAuth ?? '', signal).then(
+      (digest) => ({ image: `${tag}@${digest}` }),
+      (error: unknown) => ({ error: `cannot check ${tag}: ${messageOf(error).slice(0, MAX_ERROR_LENGTH)}` }),
+    )
+    check.result = { ...found, atMs: this.clock.monotonicMs() }
+    this.#checking -= 1
+    this.wake()
+  }
+}
+
+function decideImage(service: Service, check: Check | undefined, view: ReadView, nowMs: number): Service {
+  if (isUpdating(service)) return service
+  if (check === undefined && service.imageUpdate && service.imageUpdate.specVersion > service.specVersion)
+    return withStatus(service, { message: rolledBack(service.imageUpdate.triedImage) })
+  if (check?.result === undefined || check.specVersion !== service.specVersion) return service
+  if ('error' in check.result) return withStatus(service, { message: check.result.error })
+  const { image } = check.result
+  const answeredRequests = check.requests
+  if (image === containerOf(service.spec)?.image)
+    return withStatus(service, { answeredRequests, triedImage: image, message: 'up to date' })
+  if (!wantsUpdate(service, check))
+    return withStatus(service, { answeredRequests, triedImage: image, message: rolledBack(image) })
+  // Without a task, the update would succeed with any image. The next round finds the task and updates it.
+  if (service.scaling?.replicas === 0)
+    return {
+      ...service,
+      scaling: { replicas: 1, previousReplicas: 0, reason: 'a new image is tested', decidedAtMs: nowMs },
+    }
+  if (service.scaling && [...view.tasks({ serviceId: service.id })].every(isRemoved)) return service
+  const specVersion = nextSpecVersion(service, view.index)
+  const status = { answeredRequests, triedImage: image, specVersion, message: `updated to ${image}` }
+  return withStatus(withImage(service, image, specVersion), status)
+}
+
+/** Returns true if the check found an image that the service neither runs nor was rolled back from. */
+function wantsUpdate({ spec, previousSpec, updateStatus, imageUpdate }: Service, { result }: Check): boolean {
+  if (result === undefined || 'error' in result) return false
+  const wasRolledBack = (updateStatus?.state ?? UpdateState.UNKNOWN) >= UpdateState.ROLLBACK_STARTED
+  const known = [containerOf(spec)?.image, imageUpdate?.triedImage, wasRolledBack && containerOf(previousSpec)?.image]
+  return !known.includes(result.image)
+}
+
+function rolledBack(image: string): string {
+  return `${image} was rolled back; waiting for a newer image`
+}
+
+function isRemoved({ desiredState, draining }: Task): boolean {
+  return desiredState === TaskState.REMOVE || draining
+}
+
+function withImage(service: Service, image: string, specVersion: number): Service {
+  const { spec } = service
+  const container = containerOf(spec)
+  if (spec?.task === undefined || container === undefined) return service
+  return {
+    ...service,
+    spec: { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, image } } } },
+    specVersion,
+    previousSpec: spec,
+    previousSpecVersion: service.specVersion,
+    updateStatus: undefined,
+  }
+}
+
+function withStatus(service: Service, changes: Partial<ImageUpdateStatus>): Service {
+  const imageUpdate = service.imageUpdate && { ...service.imageUpdate, ...changes }
+  return isDeepStrictEqual(imageUpdate, service.imageUpdate) ? service : { ...service, imageUpdate }
+}

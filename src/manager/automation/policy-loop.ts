@@ -1,0 +1,83 @@
+/** A loop that looks at every service with one kind of policy, once per second and after each change of a spec. */
+import { UpdateState, type Service } from '../../../proto/gen/objects.ts'
+import type { Clock } from '../../base/clock.ts'
+import { AUTOMATION_LEVEL } from '../../base/feature-level.ts'
+import type { Logger } from '../../base/logger.ts'
+import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import type { Change, ReadView, Store } from '../store/index.ts'
+import { withStatuses } from './status.ts'
+
+export interface PolicyLoopComponents {
+  readonly store: Store
+  /** The machine's clock. The store's clock can be far ahead of the time of day. */
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+/** Returns the changed service, or the same object. It is called twice: see `#change`. */
+export type Decide = (service: Service, view: ReadView) => Service
+
+const PERIOD_MS = 1_000
+
+export abstract class PolicyLoop extends RoundLoop {
+  protected readonly store: Store
+  protected readonly clock: Clock
+  readonly #ids = new Set<string>()
+
+  constructor(components: PolicyLoopComponents, name: string) {
+    super(components, { name })
+    this.store = components.store
+    this.clock = components.clock
+  }
+
+  /** Returns true if the service has the policy, or still has its status after an automatic rollback. */
+  protected abstract concerns(service: Service): boolean
+
+  /** Prepares a round. `ids` are all services that the loop concerns; it should forget the others. */
+  protected abstract prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide
+
+  protected follow(): readonly Cleanup[] {
+    this.store.view((view) => {
+      for (const service of view.list('service')) if (this.concerns(service)) this.#ids.add(service.id)
+    })
+    const unsubscribe = this.store.onCommit(({ changes }) => {
+      for (const change of changes) if (change.kind === 'service') this.#onService(change as Change<'service'>)
+    })
+    return [unsubscribe, () => this.#ids.clear()]
+  }
+
+  #onService({ type, object, previous }: Change<'service'>): void {
+    if (type === 'remove' || !this.concerns(object)) {
+      this.#ids.delete(object.id)
+      return
+    }
+    this.#ids.add(object.id)
+    const isRequested = object.imageUpdate?.requests !== previous?.imageUpdate?.requests
+    if (object.specVersion !== previous?.specVersion || isRequested) this.wake()
+  }
+
+  protected async round(signal: AbortSignal): Promise<void> {
+    if (this.#ids.size > 0) this.wakeWithin(PERIOD_MS)
+    if (this.store.view((view) => view.cluster()?.featureLevel ?? 0) < AUTOMATION_LEVEL) return
+    const decide = this.prepare(this.#ids, signal)
+    await Promise.all([...this.#ids].map((id) => this.#change(id, decide, signal)))
+  }
+
+  /** Decides without a transaction first, because mostly nothing changes. Then decides again inside one. */
+  async #change(id: string, decide: Decide, signal: AbortSignal): Promise<void> {
+    const changed = (view: ReadView): Service | undefined => {
+      const service = view.get('service', id)
+      const next = service && decide(withStatuses(service, this.clock.wallMs()), view)
+      return next === service ? undefined : next
+    }
+    if (signal.aborted || this.store.view(changed) === undefined) return
+    await this.store.update((view) => {
+      const next = changed(view)
+      if (next !== undefined) view.update('service', next)
+    }, signal)
+  }
+}
+
+export function isUpdating({ updateStatus }: Service): boolean {
+  return updateStatus?.state === UpdateState.UPDATING || updateStatus?.state === UpdateState.ROLLBACK_STARTED
+}

@@ -1,0 +1,86 @@
+/** Reads the three policies from a service's spec. */
+import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import { hasCode } from '../../base/errors.ts'
+import { AUTOMATION_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { containerOf } from '../service-state.ts'
+import { badLabel, Labels, PERIOD, periodMs } from './labels.ts'
+import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'
+import { cronjobWarnings, isJobMode, readSchedulePolicy, type SchedulePolicy } from './schedule-policy.ts'
+
+export interface ImagePolicy {
+  /** The image without its digest. */
+  readonly tag: string
+  /** Pause between checks. Infinity if only the webhook starts them. */
+  readonly periodMs: number
+}
+
+export interface Policies {
+  readonly scale?: ScalePolicy | undefined
+  readonly schedule?: SchedulePolicy | undefined
+  readonly image?: ImagePolicy | undefined
+}
+
+const UPDATE = 'essaim.update'
+/** The period that `swarm.cronjob.query-registry` stands for. */
+const QUERY_REGISTRY_MS = 300_000
+const OWN_PREFIXES = ['essaim.scale', 'essaim.schedule', UPDATE]
+
+/** The loops ask every second, and specs are immutable. */
+const parsed = new WeakMap<ServiceSpec, Policies>()
+
+/** Returns the policies of a stored spec. It has none if an earlier version of Essaim accepted invalid labels. */
+export function policiesOf(spec: ServiceSpec | undefined): Policies {
+  if (spec === undefined) return {}
+  try {
+    if (!parsed.has(spec)) parsed.set(spec, readPolicies(spec))
+  } catch (error) {
+    if (!hasCode(error, 'bad-label')) throw error
+    parsed.set(spec, {})
+  }
+  return parsed.get(spec) ?? {}
+}
+
+/**
+ * Validates the labels of a new spec. Returns warnings about labels that have no effect.
+ *
+ * @throws invalid-argument `bad-label`, failed-precondition `feature-level`
+ */
+export function checkAutomation(spec: ServiceSpec, featureLevel: number): readonly string[] {
+  const { scale, schedule, image } = readPolicies(spec)
+  if (scale ?? schedule ?? image)
+    requireLevel(featureLevel, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
+  const ofContainers = new Labels(containerOf(spec)?.labels ?? {})
+  const misplaced = [...OWN_PREFIXES, 'swarm.cronjob'].flatMap((prefix) => ofContainers.under(prefix))
+  return [
+    ...misplaced.map((name) => `label ${name} has no effect on containers; put it on the service (deploy.labels)`),
+    ...cronjobWarnings(new Labels(spec.annotations?.labels ?? {}), spec),
+  ]
+}
+
+function readPolicies(spec: ServiceSpec): Policies {
+  const labels = new Labels(spec.annotations?.labels ?? {})
+  const scale = readScalePolicy(labels, spec)
+  const schedule = readSchedulePolicy(labels, spec)
+  if (scale && schedule?.action === 'run') throw badLabel('essaim.scale.max', 'a scheduled job cannot be autoscaled')
+  const image = readImagePolicy(labels, spec)
+  if (image && !schedule && isJobMode(spec)) throw badLabel(UPDATE, 'a job needs a schedule to get image updates')
+  return { scale, schedule, image }
+}
+
+function readImagePolicy(labels: Labels, spec: ServiceSpec): ImagePolicy | undefined {
+  labels.allowOnly(UPDATE, [''])
+  const period = labels.read(UPDATE, `"webhook" or ${PERIOD}`, (text) =>
+    text === 'webhook' ? Infinity : periodMs(text),
+  )
+  const image = containerOf(spec)?.image ?? ''
+  const [tag = '', digest] = image.split('@')
+  if (image.startsWith('sha256:') || (digest !== undefined && !/:[^/]+$/.test(tag))) {
+    if (period === undefined) return undefined
+    throw badLabel(UPDATE, `image ${image} has no tag to follow; write it as NAME:TAG`)
+  }
+  // A pinned image must keep a tag, or the next check would have none.
+  const followed = /:[^/]+$/.test(tag) ? tag : `${tag}:latest`
+  if (period !== undefined) return { tag: followed, periodMs: period }
+  const queries = labels.flag('swarm.cronjob.enable') && labels.flag('swarm.cronjob.query-registry')
+  return queries ? { tag: followed, periodMs: QUERY_REGISTRY_MS } : undefined
+}

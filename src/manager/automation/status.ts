@@ -1,0 +1,61 @@
+/** Gives a service the status of each policy that it has, and removes the others. Pure. */
+import { isDeepStrictEqual } from 'node:util'
+import {
+  ImageUpdateStatus,
+  ScheduleStatus,
+  type ScalingStatus,
+  type Service,
+  type ServiceSpec,
+} from '../../../proto/gen/objects.ts'
+import { policiesOf } from './policy.ts'
+import type { ScalePolicy } from './scale-policy.ts'
+import { isJobMode, type SchedulePolicy } from './schedule-policy.ts'
+
+/** Returns the same object if nothing changes. */
+export function withStatuses(service: Service, nowMs: number): Service {
+  const { scale, schedule, image } = policiesOf(service.spec)
+  const isJob = isJobMode(service.spec) || schedule?.action === 'run'
+  const next: Service = {
+    ...service,
+    scaling: scale && scalingStatus(service, scale, nowMs),
+    schedule: schedule && scheduleStatus(service.schedule, schedule),
+    imageUpdate: image && (service.imageUpdate ?? ImageUpdateStatus.fromPartial({})),
+    // Tasks from before the service became a job count as iteration 0, so as an earlier run.
+    jobStatus: isJob ? (service.jobStatus ?? { iteration: 1, lastExecutionMs: nowMs }) : undefined,
+    updateStatus: isJob ? undefined : service.updateStatus,
+  }
+  return isDeepStrictEqual(next, service) ? service : next
+}
+
+/** Clients see the autoscaler's number in the spec, and send it back with an update. That is no change of the spec. */
+export function withOwnReplicas(spec: ServiceSpec, current: Service): ServiceSpec {
+  const isEcho = policiesOf(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas
+  return isEcho ? { ...spec, mode: current.spec?.mode } : spec
+}
+
+/** Returns a warning if an update tries to scale an autoscaled service. */
+export function ignoredReplicas(before: Service, { spec }: Service): readonly string[] {
+  if (!before.scaling || !policiesOf(spec).scale || replicasOf(spec) === replicasOf(before.spec)) return []
+  return ['the number of replicas is ignored, because the service is autoscaled; set essaim.scale.min or .max']
+}
+
+function replicasOf(spec: ServiceSpec | undefined): number {
+  const mode = spec?.mode?.mode
+  return mode?.$case === 'replicated' ? mode.value.replicas : 0
+}
+
+function scalingStatus({ spec, scaling }: Service, { min, max }: ScalePolicy, nowMs: number): ScalingStatus {
+  const previousReplicas = scaling?.replicas ?? replicasOf(spec)
+  const replicas = Math.min(Math.max(previousReplicas, min), max)
+  if (replicas === scaling?.replicas) return scaling
+  return { replicas, previousReplicas, reason: `autoscaling between ${min} and ${max} replicas`, decidedAtMs: nowMs }
+}
+
+function scheduleStatus(status: ScheduleStatus | undefined, policy: SchedulePolicy): ScheduleStatus {
+  return {
+    ...(status ?? ScheduleStatus.fromPartial({})),
+    ...(status?.times !== policy.times.text && { times: policy.times.text, nextRunMs: 0 }),
+    tasks: policy.tasks,
+    replacesEarlierRuns: policy.overlap === 'replace',
+  }
+}

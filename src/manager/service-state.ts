@@ -1,0 +1,29 @@
+/** What all loops and the control API must agree on about a stored service. Pure. */
+import type { ContainerSpec, Service, ServiceMode, ServiceSpec } from '../../proto/gen/objects.ts'
+
+/**
+ * Returns the mode in which the service runs. It is the mode of the spec, with two exceptions: the autoscaler sets the
+ * number of replicas, and swarm-cronjob's labels turn a replicated or global service into a job.
+ */
+export function effectiveMode({ spec, scaling, schedule, jobStatus }: Service): ServiceMode['mode'] {
+  const mode = spec?.mode?.mode
+  const isCronJob = schedule !== undefined && jobStatus !== undefined
+  if (mode?.$case === 'global' && isCronJob) return { $case: 'globalJob', value: {} }
+  if (mode?.$case !== 'replicated') return mode
+  if (isCronJob)
+    return { $case: 'replicatedJob', value: { maxConcurrent: schedule.tasks, totalCompletions: schedule.tasks } }
+  return scaling === undefined ? mode : { $case: 'replicated', value: { replicas: scaling.replicas } }
+}
+
+/**
+ * Returns a version for the service's next spec, which no earlier spec had. The service's own version is provisional
+ * and negative if the current entry has already changed the service.
+ */
+export function nextSpecVersion(service: Service, storeIndex: number): number {
+  const version = service.meta?.version ?? 0
+  return Math.max(version < 0 ? storeIndex : version, service.specVersion + 1, service.previousSpecVersion + 1)
+}
+
+export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {
+  return spec?.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
+}

@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { containerOf } from '../../../../src/manager/service-state.ts'
+import { BROKEN, image, imageOf, JOB, Leader, replicated, specOf, withImage } from './leader.ts'
+
+const OFTEN = { 'essaim.update': '5s' }
+
+/** Moves the tag, and returns the service's image half a minute later. */
+async function push(leader: Leader, digit: string): Promise<string | undefined> {
+  leader.registry = () => Promise.resolve(digit)
+  await leader.pass(30)
+  return containerOf(leader.service.spec)?.image
+}
+
+test('a broken image is rolled back and not tried again, not even by a new leader', async () => {
+  const leader = await Leader.with(OFTEN, replicated(2))
+  assert.equal(await push(leader, '2'), image('2'))
+  assert.equal(await push(leader, BROKEN), image('2'))
+  assert.deepEqual(leader.running.map(imageOf), [image('2'), image('2')])
+  assert.match(leader.service.imageUpdate!.message, /was rolled back/)
+  const { version } = leader.service.meta!
+  await leader.elect()
+  await leader.pass(30)
+  assert.equal(leader.service.meta?.version, version)
+  assert.equal(await push(leader, '3'), image('3'))
+})
+
+test("a user's rollback stays", async () => {
+  const leader = await Leader.with(OFTEN)
+  await push(leader, '2')
+  await leader.update()
+  assert.equal(await push(leader, '2'), image('1'))
+})
+
+test('a service without tasks is started to test the new image', async () => {
+  const leader = await Leader.with({ ...OFTEN, 'essaim.scale.min': '0', 'essaim.scale.quiet': '1s' }, replicated(0))
+  assert.equal(await push(leader, BROKEN), image('1'))
+  assert.equal(await push(leader, '2'), image('2'))
+  assert.equal(leader.running.length, 0)
+})
+
+test('a scheduled job gets the new image without running', async () => {
+  const leader = await Leader.with({ ...OFTEN, 'essaim.schedule': '@yearly' }, JOB)
+  assert.equal(await push(leader, '2'), image('2'))
+  assert.equal(leader.tasks.length, 0)
+})
+
+test('a late answer of the registry does not undo a deployment', async () => {
+  const leader = await Leader.with(OFTEN)
+  const late = Promise.withResolvers<string>()
+  leader.registry = () => late.promise
+  await leader.pass(10)
+  leader.registry = () => Promise.reject(new Error('connection refused'))
+  await leader.update(specOf(OFTEN, withImage(image('3'))))
+  late.resolve('2')
+  await leader.pass(20)
+  assert.deepEqual(leader.running.map(imageOf), [image('3')])
+  assert.equal(leader.service.imageUpdate?.message, 'cannot check app:stable: connection refused')
+})
+
+test('a webhook needs its token, and is not lost with the leader or the registry', async () => {
+  const leader = await Leader.with({ 'essaim.update': 'webhook' })
+  const { control } = leader
+  await assert.rejects(control.trigger({ serviceId: leader.service.id, token: '' }), { code: 'webhook-not-found' })
+  const old = await control.issueWebhook({ reference: 'app', rotate: false })
+  const webhook = await control.issueWebhook({ reference: 'app', rotate: true })
+  await assert.rejects(control.trigger(old), { code: 'webhook-not-found' })
+  assert.ok(!JSON.stringify(await control.getService({ reference: 'app' })).includes(webhook.token))
+  assert.equal(await push(leader, '2'), image('1'))
+
+  leader.registry = () => Promise.reject(new Error('connection refused'))
+  await control.trigger(webhook)
+  await leader.elect()
+  await leader.pass(40)
+  assert.equal(await push(leader, '2'), image('2'))
+  await leader.elect()
+  assert.equal(await push(leader, BROKEN), image('2'))
+  await assert.rejects(Promise.all(Array.from({ length: 40 }, () => control.trigger(webhook))), {
+    code: 'webhook-rate',
+  })
+  await leader.pass(30)
+  assert.match(leader.service.imageUpdate!.message, /was rolled back/)
+})

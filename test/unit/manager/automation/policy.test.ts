@@ -1,0 +1,47 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { AUTOMATION_LEVEL } from '../../../../src/base/feature-level.ts'
+import { checkAutomation } from '../../../../src/manager/automation/index.ts'
+import { JOB, specOf, withImage, type SpecChanges } from './leader.ts'
+
+const REFUSED: readonly (readonly [Record<string, string>, RegExp, SpecChanges?])[] = [
+  [{ 'essaim.scale.mini': '1' }, /mini: unknown label; use essaim.scale.min, /],
+  [{ 'essaim.scale.min': '-1' }, /min: invalid value "-1"; use a whole number from 0/],
+  [{ 'essaim.scale.min': '3', 'essaim.scale.max': '2' }, /max: .* from 3/],
+  [{ 'essaim.scale.max': '2' }, /max: needs a target/],
+  [{ 'essaim.scale.cpu': '70%' }, /max: missing/],
+  [{ 'essaim.scale.cpu': '70' }, /a percentage such as 70%/],
+  [{ 'essaim.scale.requests': '0' }, /a number above 0/],
+  [{ 'essaim.scale.memory': '70%' }, /reservation or limit/],
+  [{ 'essaim.scale.memory': '256' }, /at least 1M/],
+  [{ 'essaim.scale.quiet': '5' }, /such as 5m/],
+  [{ 'essaim.scale.min': '1' }, /only replicated services/, JOB],
+  [{ 'essaim.schedule': '@daily' }, /needs the mode replicated-job or global-job/],
+  [{ 'essaim.schedule': '61 * * * *' }, /minute: 61/, JOB],
+  [{ 'essaim.schedule': '0 0 30 2 *' }, /no date matches/, JOB],
+  [{ 'essaim.schedule': '2030-01-01T00:00:00' }, /invalid schedule/, JOB],
+  [{ 'essaim.schedule': '@every 10ms' }, /@every needs a duration from 1s/, JOB],
+  [{ 'essaim.schedule': '@daily', 'essaim.schedule.timezone': 'Paris' }, /timezone: unknown time zone/, JOB],
+  [{ 'essaim.schedule': '@daily', 'essaim.schedule.overlap': 'no' }, /use skip, allow, replace/, JOB],
+  [{ 'swarm.cronjob.enable': 'true' }, /swarm.cronjob.schedule: missing/],
+  [{ 'essaim.update': 'true' }, /"webhook" or a duration/],
+  [{ 'essaim.update': '5m' }, /a job needs a schedule/, JOB],
+  [{ 'essaim.update': '5m' }, /no tag to follow/, withImage(`host:5000/app@sha256:${'1'.repeat(64)}`)],
+]
+
+for (const [labels, message, changes] of REFUSED) {
+  test(`${JSON.stringify(labels)} is refused with ${message.source}`, () => {
+    assert.throws(() => checkAutomation(specOf(labels, changes), AUTOMATION_LEVEL), { code: 'bad-label', message })
+  })
+}
+
+test('the labels are refused while a manager runs an earlier version', () => {
+  assert.throws(() => checkAutomation(specOf({ 'essaim.update': '5m' }), AUTOMATION_LEVEL - 1), {
+    code: 'feature-level',
+  })
+})
+
+test('labels on the containers instead of the service cause a warning', () => {
+  const spec = specOf({}, { task: { runtime: { $case: 'container', value: { labels: { 'essaim.update': '5m' } } } } })
+  assert.match(checkAutomation(spec, AUTOMATION_LEVEL).join(), /deploy.labels/)
+})
