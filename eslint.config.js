@@ -1,7 +1,8 @@
-// The rules that a reviewer would otherwise have to repeat: direction of dependencies, purity, floating promises.
+// Checks the direction of imports, the purity of decision code, and safe access to files of containers.
+import { globSync } from 'node:fs'
 import tseslint from 'typescript-eslint'
 
-/** Folder → what it may import besides itself, proto/ and base. Anything else is refused. */
+/** What each folder may import, in addition to itself, proto/ and base. */
 const ALLOWED = {
   base: [],
   'engine-api': [],
@@ -18,7 +19,7 @@ const ALLOWED = {
 }
 const FOLDERS = Object.keys(ALLOWED)
 
-/** Within the manager: loops never import one another; the store is where they meet. */
+/** The same within the manager. Loops never import each other: they communicate through the store. */
 const MANAGER_ALLOWED = {
   raft: [],
   store: [],
@@ -33,18 +34,24 @@ const MANAGER_ALLOWED = {
   rpc: [],
 }
 
+/** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/http/routes/**',
-  'src/manager/raft/core/**',
-  'src/manager/scheduler/{filters,strategies,ranking,core}/**',
-  'src/overlay/{ipam,plan,rules}/**',
-  'src/runtime/{spec,dockerfile}/**',
+  'src/http/routes/**/*.ts',
+  'src/manager/raft/core/**/*.ts',
+  'src/manager/scheduler/!(loop).ts',
+  'src/worker/tasks/transitions.ts',
+  'src/overlay/{ipam,plan,rules}/**/*.ts',
+  'src/runtime/{spec,dockerfile}/**/*.ts',
 ]
 
-/** A container, an image or a build writes to these trees: by path, a link in them leads to files of the host. */
+// ESLint ignores a pattern that matches nothing, so renaming a file would silently end its check.
+for (const pattern of PURE)
+if (globSync(pattern, { cwd: import.meta.dirname }).length === 0) throw new Error(`PURE: no file matches ${pattern}`)
+
+/** This code handles files that containers, images or builds write. A symbolic link among them can point to the host. */
 const HOSTILE_TREES = {
   files: ['src/{engine,build,runtime}/**/*.ts'],
-  // What extracts into folders that nobody else writes to, and what is below this rule.
+  // These implement the safe access, or extract into folders that no other process can write.
   ignores: ['src/runtime/{snapshot,tree}/**', 'src/engine/running-root.ts'],
   rules: {
     'no-restricted-syntax': [
@@ -52,20 +59,20 @@ const HOSTILE_TREES = {
       {
         selector: 'CallExpression > Literal[value=/^(tar|cp|mv|rsync)$/]:first-child',
         message:
-          'It follows links. Copy with copyTree (src/runtime/tree), read archives with extract (src/runtime/snapshot).',
+          'This follows symbolic links. Copy with copyTree (src/runtime/tree), read archives with extract (src/runtime/snapshot).',
       },
       {
         selector: 'ImportSpecifier[imported.name=/^cp(Sync)?$/]',
-        message: 'It follows links: use copyTree (src/runtime/tree).',
+        message: 'This follows symbolic links: use copyTree (src/runtime/tree).',
       },
       {
         selector:
           'CallExpression[callee.name="join"] > :matches(Identifier[name=/^(rootfs|merged|upperDir)$/], MemberExpression[property.name=/^(rootfs|merged|upperDir)$/])',
-        message: 'A link may be on the way: use openInRoot, readTextInRoot or statInRoot (src/runtime/tree).',
+        message: 'The path may contain a symbolic link: use openInRoot, readTextInRoot or statInRoot (src/runtime/tree).',
       },
       {
         selector: 'TemplateLiteral > TemplateElement[value.raw=/^.root(.|$)/]',
-        message: 'A link may be on the way: use openRunningRoot (src/engine/running-root.ts).',
+        message: 'The path may contain a symbolic link: use openRunningRoot (src/engine/running-root.ts).',
       },
     ],
   },
@@ -78,7 +85,7 @@ function restrictImports(folder) {
       if (allowed.includes(other)) return []
       const inside = allowed
         .filter((each) => each.startsWith(`${other}/`))
-        // A folder has to be let in itself before what is in it can be.
+        // As in .gitignore, a folder must be allowed before its files can be.
         .flatMap((each) => (each.endsWith('.ts') ? [`!**/${each}`] : [`!**/${each}`, `!**/${each}/**`]))
       return [`**/../${other}/**`, ...inside]
     })
@@ -115,10 +122,10 @@ function restrictManager(folder) {
         'error',
         {
           patterns: [
-            { group: outside, message: 'The manager shares proto/ types alone with the rest of the node.' },
+            { group: outside, message: 'The manager shares only proto/ types with the rest of the node.' },
             {
               group,
-              message: `src/manager/${folder} may import within the manager: ${allowed.join(', ') || 'nothing else'}. Loops meet in the store.`,
+              message: `src/manager/${folder} may import within the manager: ${allowed.join(', ') || 'nothing else'}. Loops communicate through the store.`,
             },
           ],
         },
@@ -142,10 +149,10 @@ export default tseslint.config(
       ],
       '@typescript-eslint/restrict-template-expressions': ['error', { allowNumber: true }],
       '@typescript-eslint/no-unused-vars': ['error', { argsIgnorePattern: '^_', varsIgnorePattern: '^_' }],
-      // Awaiting is a contract of many interfaces whose simplest implementation has nothing to wait for.
+      // Many interfaces return promises, and their simplest implementation has nothing to await.
       '@typescript-eslint/require-await': 'off',
       '@typescript-eslint/unbound-method': 'off',
-      // Parsed JSON and YAML is unknown until String() says what it is taken for.
+      // Parsed JSON and YAML has the type unknown, and String() converts it.
       '@typescript-eslint/no-base-to-string': 'off',
       '@typescript-eslint/no-unnecessary-type-conversion': 'off',
       // `[...text]` counts code points, which is what docker's tables count.
@@ -157,23 +164,23 @@ export default tseslint.config(
   ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
   HOSTILE_TREES,
   {
-    files: PURE.map((pattern) => `${pattern}/*.ts`),
+    files: PURE,
     rules: {
       'no-restricted-globals': [
         'error',
         ...['Date', 'setTimeout', 'setInterval', 'process', 'performance'].map((name) => ({
           name,
-          message: 'A pure folder: take it as an input.',
+          message: 'This code must be pure: pass the value as an argument.',
         })),
       ],
       'no-restricted-properties': [
         'error',
-        { object: 'Math', property: 'random', message: 'A pure folder: take a Random.' },
+        { object: 'Math', property: 'random', message: 'This code must be pure: take a Random.' },
       ],
       'no-restricted-syntax': [
         'error',
-        { selector: 'ImportDeclaration[source.value=/^node:/]', message: 'A pure folder: no node:* modules.' },
-        { selector: ':function[async=true]', message: 'A pure folder: decide synchronously.' },
+        { selector: 'ImportDeclaration[source.value=/^node:/]', message: 'This code must be pure: no node:* modules.' },
+        { selector: ':function[async=true]', message: 'This code must be pure: decide synchronously.' },
       ],
     },
   },
@@ -190,7 +197,7 @@ export default tseslint.config(
       ],
       '@typescript-eslint/no-non-null-assertion': 'off',
       '@typescript-eslint/no-unnecessary-type-parameters': 'off',
-      // What a simulated fault changes between two lines, the type checker cannot see.
+      // The type checker cannot see that a simulated fault changes a value between two lines.
       '@typescript-eslint/no-unnecessary-condition': 'off',
       'no-console': 'off',
     },
