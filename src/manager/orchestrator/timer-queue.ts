@@ -1,10 +1,13 @@
 /** Many deadlines with a single timer: a heap of keys, sorted by time. */
+import TinyQueue from 'tinyqueue'
 import type { Clock, Timer } from '../../base/clock.ts'
 
 interface Entry<K> {
   readonly key: K
   readonly dueMs: number
 }
+
+const earliestFirst = (left: Entry<unknown>, right: Entry<unknown>): number => left.dueMs - right.dueMs
 
 /**
  * Deadlines are wall-clock times, like those in the store. A key has one deadline, and setting it again replaces it.
@@ -14,7 +17,7 @@ export class TimerQueue<K> {
   readonly #clock: Clock
   readonly #onDue: (key: K) => void
   readonly #due = new Map<K, number>()
-  #heap: Entry<K>[] = []
+  #heap = new TinyQueue<Entry<K>>([], earliestFirst)
   #timer: Timer | undefined
   #timerDueMs = Number.POSITIVE_INFINITY
 
@@ -30,7 +33,7 @@ export class TimerQueue<K> {
   set(key: K, dueMs: number): void {
     if (this.#due.get(key) === dueMs) return
     this.#due.set(key, dueMs)
-    this.#push({ key, dueMs })
+    this.#heap.push({ key, dueMs })
     if (this.#heap.length > 64 && this.#heap.length > 2 * this.#due.size) this.#rebuild()
     this.#arm()
   }
@@ -41,7 +44,7 @@ export class TimerQueue<K> {
 
   clear(): void {
     this.#due.clear()
-    this.#heap = []
+    this.#rebuild()
     this.#timer?.clear()
     this.#timer = undefined
     this.#timerDueMs = Number.POSITIVE_INFINITY
@@ -51,8 +54,8 @@ export class TimerQueue<K> {
     this.#timer = undefined
     this.#timerDueMs = Number.POSITIVE_INFINITY
     const now = this.#clock.wallMs()
-    for (let first = this.#heap[0]; first !== undefined && first.dueMs <= now; first = this.#heap[0]) {
-      this.#pop()
+    for (let first = this.#heap.peek(); first !== undefined && first.dueMs <= now; first = this.#heap.peek()) {
+      this.#heap.pop()
       if (this.#due.get(first.key) !== first.dueMs) continue
       this.#due.delete(first.key)
       this.#onDue(first.key)
@@ -61,7 +64,7 @@ export class TimerQueue<K> {
   }
 
   #arm(): void {
-    const first = this.#heap[0]
+    const first = this.#heap.peek()
     if (first === undefined || first.dueMs >= this.#timerDueMs) return
     this.#timer?.clear()
     this.#timerDueMs = first.dueMs
@@ -71,38 +74,9 @@ export class TimerQueue<K> {
   }
 
   #rebuild(): void {
-    this.#heap = []
-    for (const [key, dueMs] of this.#due) this.#push({ key, dueMs })
-  }
-
-  #push(entry: Entry<K>): void {
-    const heap = this.#heap
-    let at = heap.length
-    heap.push(entry)
-    while (at > 0) {
-      const parent = (at - 1) >>> 1
-      if ((heap[parent] as Entry<K>).dueMs <= entry.dueMs) break
-      heap[at] = heap[parent] as Entry<K>
-      at = parent
-    }
-    heap[at] = entry
-  }
-
-  #pop(): void {
-    const heap = this.#heap
-    const last = heap.pop()
-    if (last === undefined || heap.length === 0) return
-    let at = 0
-    for (;;) {
-      const left = 2 * at + 1
-      if (left >= heap.length) break
-      const right = left + 1
-      const child =
-        right < heap.length && (heap[right] as Entry<K>).dueMs < (heap[left] as Entry<K>).dueMs ? right : left
-      if ((heap[child] as Entry<K>).dueMs >= last.dueMs) break
-      heap[at] = heap[child] as Entry<K>
-      at = child
-    }
-    heap[at] = last
+    this.#heap = new TinyQueue(
+      Array.from(this.#due, ([key, dueMs]) => ({ key, dueMs })),
+      earliestFirst,
+    )
   }
 }

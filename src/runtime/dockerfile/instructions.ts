@@ -1,4 +1,5 @@
 /** Parses the instructions of a Dockerfile, one at a time. Source: Dockerfile reference. */
+import { distance } from 'fastest-levenshtein'
 import { invalidArgument } from '../../base/errors.ts'
 import type { HealthConfig } from '../../engine-api/containers.ts'
 import { takeFlags, type FlagRules, type Flags } from './flags.ts'
@@ -127,32 +128,6 @@ export function readInstruction(line: Line, escape: Escape): Instruction {
 function suggestion(name: string): string {
   const close = Object.keys(RULES).find((known) => distance(name, known) <= 2)
   return close === undefined ? '' : ` (did you mean ${close}?)`
-}
-
-/**
- * Returns the edit distance of two names: letters to change, add, drop or swap with their neighbour (optimal string
- * alignment). Returns 3 when the lengths differ by more than 2.
- */
-function distance(a: string, b: string): number {
-  if (Math.abs(a.length - b.length) > 2) return 3
-  const rows = Array.from({ length: a.length + 1 }, (_unused, row) =>
-    Array.from({ length: b.length + 1 }, (_none, column) => (row === 0 ? column : column === 0 ? row : 0)),
-  )
-  const at = (row: number, column: number): number => rows[row]?.[column] ?? 0
-  for (let row = 1; row <= a.length; row += 1) {
-    for (let column = 1; column <= b.length; column += 1) {
-      const same = a[row - 1] === b[column - 1]
-      const swapped = row > 1 && column > 1 && a[row - 1] === b[column - 2] && a[row - 2] === b[column - 1]
-      const best = Math.min(
-        at(row - 1, column) + 1,
-        at(row, column - 1) + 1,
-        at(row - 1, column - 1) + (same ? 0 : 1),
-        swapped ? at(row - 2, column - 2) + 1 : Number.POSITIVE_INFINITY,
-      )
-      rows[row]?.splice(column, 1, best)
-    }
-  }
-  return at(a.length, b.length)
 }
 
 function from({ rest, flags, escape }: Body): Action {
