@@ -7,7 +7,7 @@
 import { dirname, isAbsolute, join, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { invalidArgument } from '../../base/errors.ts'
-import { readEnvFile } from '../service/spec.ts'
+import { readEnvFile } from '../service/values.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
 import type { Environment } from './interpolate.ts'
 import { mergeTrees, withoutPath, type Tree } from './merge.ts'

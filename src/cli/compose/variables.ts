@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { readEnvFile } from '../service/spec.ts'
+import { readEnvFile } from '../service/values.ts'
 import type { Environment } from './interpolate.ts'
 import { pairsOf } from './merge.ts'
 import { isRecord } from './schema.ts'

@@ -1,7 +1,7 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
 import type { ExecInspect } from '../../engine-api/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
-import { envEntry, readEnvFile } from '../service/spec.ts'
+import { envEntry, readEnvFile } from '../service/values.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { checkTty, consoleSize, converse, followWindowSize } from './conversation.ts'
 import { parseDetachKeys } from './detach-keys.ts'

@@ -1,175 +1,317 @@
-/** The flags of `service create` and `service update`. They follow docker/cli, cli/command/service/opts.go. */
+/**
+ * The options of `service create` and `service update`. Each row names a field of the Engine API's ServiceSpec and the
+ * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in order.
+ *
+ * The flags follow docker/cli, cli/command/service/opts.go and update.go.
+ */
 import type { OptionSpec } from '../command.ts'
+import { taggedImage } from '../image/reference.ts'
+import { capabilitiesOf } from '../parse/capabilities.ts'
+import { parseMount } from '../parse/mount.ts'
+import { parseServicePort } from '../parse/ports.ts'
+import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUlimit } from '../parse/references.ts'
+import { securityOption } from '../parse/security-option.ts'
+import { parseDevice, parseGpus } from '../container/devices.ts'
+import { splitWords } from '../parse/words.ts'
+import type { PortConfig, ServiceSpec } from '../swarm-types.ts'
+import { parsePairs } from '../values.ts'
+import { Flags, givenOrNone, type Json } from '../parse/given-flags.ts'
+import { computed, list, only, pairs, single, TEXTS, under, type Items, type Row } from './option-rows.ts'
+import {
+  changedMode,
+  checkEnv,
+  credentialSpecOf,
+  envEntry,
+  healthOf,
+  hostEntry,
+  modeOf,
+  preferenceOf,
+  readEnvFile,
+} from './values.ts'
 
-/** Flags with a single value or none. */
-const SCALARS: readonly OptionSpec[] = [
-  { flags: '--credential-spec <spec>', help: 'Credential spec for managed service account (Windows only)' },
-  { flags: '--endpoint-mode <mode>', help: 'Endpoint mode (vip or dnsrr)', choices: ['vip', 'dnsrr'] },
-  { flags: '--entrypoint <command>', help: 'Overwrite the default ENTRYPOINT of the image' },
-  { flags: '--health-cmd <string>', help: 'Command to run to check health' },
-  { flags: '--health-interval <duration>', help: 'Time between running the check (ms|s|m|h)' },
-  { flags: '--health-retries <int>', help: 'Consecutive failures needed to report unhealthy' },
-  {
-    flags: '--health-start-interval <duration>',
-    help: 'Time between running the check during the start period (ms|s|m|h)',
+const ENV: Items<string> = {
+  parse(text, flag, { flags, env }) {
+    checkEnv(flags, flag)
+    return envEntry(text, env)
   },
-  {
-    flags: '--health-start-period <duration>',
-    help: 'Start period for the container to initialize before counting retries towards unstable (ms|s|m|h)',
+  key: (entry) => entry.split('=', 1)[0],
+}
+
+const portKey = (port: PortConfig): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
+
+/** A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `8080:80`, and removes all. */
+const PORTS: Items<PortConfig> = {
+  parse: parseServicePort,
+  key: portKey,
+  parseKey: (text, flag) => parseServicePort(text, flag).map(portKey),
+  addKey: (port) => `${portKey(port)}:${port.PublishedPort ?? 0}`,
+}
+
+const NETWORKS: Items<Json> = {
+  async parse(text, _flag, { network }) {
+    const attachment = parseServiceNetwork(text)
+    return { ...attachment, Target: await network(attachment.Target) }
   },
-  { flags: '--health-timeout <duration>', help: 'Maximum time to allow one check to run (ms|s|m|h)' },
-  { flags: '--hostname <string>', help: 'Container hostname' },
-  {
-    flags: '--init [bool]',
-    bool: true,
-    help: 'Use an init inside each service container to forward signals and reap processes',
+  key: (attachment) => attachment['Target'],
+  parseKey: (text, _flag, { network }) => network(text),
+}
+
+const files = (flag: 'secret' | 'config', kind: 'Secret' | 'Config'): Items<Json> => ({
+  async parse(text, _flag, { lookup }) {
+    const { source, File } = parseFileReference(flag, text)
+    return { File, [`${kind}ID`]: await lookup[flag](source), [`${kind}Name`]: source }
   },
-  { flags: '--isolation <string>', help: 'Service container isolation mode' },
-  { flags: '--limit-cpu <decimal>', help: 'Limit CPUs' },
-  { flags: '--limit-memory <bytes>', help: 'Limit Memory' },
-  { flags: '--limit-pids <int>', help: 'Limit maximum number of processes (default 0 = unlimited)' },
-  { flags: '--log-driver <string>', help: 'Logging driver for service' },
-  { flags: '--max-concurrent <uint>', help: 'Number of job tasks to run concurrently (default equal to --replicas)' },
-  { flags: '--memory-swap <bytes>', help: 'Swap Bytes (-1 for unlimited)' },
-  { flags: '--memory-swappiness <int>', help: 'Tune memory swappiness (0-100), -1 to reset to default' },
-  { flags: '--no-healthcheck', help: 'Disable any container-specified HEALTHCHECK' },
-  { flags: '--no-resolve-image', help: 'Do not query the registry to resolve image digest and supported platforms' },
-  { flags: '--oom-score-adj <int>', help: "Tune host's OOM preferences (-1000 to 1000)" },
-  { flags: '--read-only [bool]', bool: true, help: "Mount the container's root filesystem as read only" },
-  { flags: '--replicas <uint>', help: 'Number of tasks' },
-  { flags: '--rebalance [bool]', bool: true, help: 'Move tasks to nodes that join or return (Essaim only)' },
-  {
-    flags: '--placement-strategy <strategy>',
-    help: 'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
-    choices: ['binpack', 'spread', 'pack'],
-  },
-  { flags: '--privileged [bool]', bool: true, help: 'Give extended privileges to the containers (Essaim only)' },
-  {
-    flags: '--gpus <gpu-request>',
-    help: 'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
-  },
-  { flags: '--shm-size <bytes>', help: 'Size of /dev/shm (Essaim only)' },
-  { flags: '--pid <mode>', help: 'PID namespace to use (Essaim only)' },
-  { flags: '--ipc <mode>', help: 'IPC mode to use (Essaim only)' },
-  { flags: '--replicas-max-per-node <uint>', help: 'Maximum number of tasks per node (default 0 = unlimited)' },
-  { flags: '--reserve-cpu <decimal>', help: 'Reserve CPUs' },
-  { flags: '--reserve-memory <bytes>', help: 'Reserve Memory' },
-  {
-    flags: '--restart-condition <condition>',
-    help: 'Restart when condition is met ("none", "on-failure", "any") (default "any")',
-    choices: ['none', 'on-failure', 'any'],
-  },
-  { flags: '--restart-delay <duration>', help: 'Delay between restart attempts (ns|us|ms|s|m|h) (default 5s)' },
-  { flags: '--restart-max-attempts <uint>', help: 'Maximum number of restarts before giving up' },
-  { flags: '--restart-window <duration>', help: 'Window used to evaluate the restart policy (ns|us|ms|s|m|h)' },
-  {
-    flags: '--stop-grace-period <duration>',
-    help: 'Time to wait before force killing a container (ns|us|ms|s|m|h) (default 10s)',
-  },
-  { flags: '--stop-signal <string>', help: 'Signal to stop the container' },
-  { flags: '-t, --tty [bool]', bool: true, help: 'Allocate a pseudo-TTY' },
-  { flags: '-u, --user <string>', help: 'Username or UID (format: <name|uid>[:<group|gid>])' },
-  { flags: '--with-registry-auth', help: 'Send registry authentication details to swarm agents' },
-  { flags: '-w, --workdir <string>', help: 'Working directory inside the container' },
-  ...updateOptions('update'),
-  ...updateOptions('rollback'),
+  key: (reference) => reference[`${kind}Name`],
+})
+
+const nanoCpus = (_text: string, flag: string, flags: Flags): number => Math.round((flags.decimal(flag) ?? 0) * 1e9)
+
+const SERVICE = [
+  only('create', single('Name', '--name <string>', 'Service name')),
+  pairs('Labels', '-l, --label'),
+  only(
+    'create',
+    computed(
+      'Mode',
+      [
+        {
+          flags: '--mode <mode>',
+          help: 'Service mode ("replicated", "global", "replicated-job", "global-job")',
+          default: 'replicated',
+          choices: ['replicated', 'global', 'replicated-job', 'global-job'],
+        },
+      ],
+      ({ command, flags }) => (command === 'create' ? modeOf(flags) : undefined),
+    ),
+  ),
+  computed(
+    'Mode',
+    [
+      { flags: '--replicas <uint>', help: 'Number of tasks' },
+      {
+        flags: '--max-concurrent <uint>',
+        help: 'Number of job tasks to run concurrently (default equal to --replicas)',
+      },
+    ],
+    ({ command, flags }, before) =>
+      command === 'update' ? changedMode(before as ServiceSpec['Mode'], flags) : undefined,
+  ),
+  single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)'),
+  single('EndpointSpec.Mode', '--endpoint-mode <mode>', 'Endpoint mode (vip or dnsrr)', { choices: ['vip', 'dnsrr'] }),
+  list('EndpointSpec.Ports', '-p, --publish', PORTS),
 ]
 
-function updateOptions(what: 'update' | 'rollback'): readonly OptionSpec[] {
+const CONTAINER = [
+  only('update', single('Image', '--image <string>', 'Service image tag', { parse: taggedImage })),
+  only('update', single('Args', '--args <command>', 'Service command args', { parse: splitWords })),
+  single('Command', '--entrypoint <command>', 'Overwrite the default ENTRYPOINT of the image', { parse: splitWords }),
+  only('create', list('Env', '--env-file', { parse: (file, _flag, { env }) => readEnvFile(file, env) })),
+  list('Env', '-e, --env', ENV),
+  pairs('Labels', '--container-label'),
+  single('Hostname', '--hostname <string>', 'Container hostname'),
+  single('Dir', '-w, --workdir <string>', 'Working directory inside the container'),
+  single('User', '-u, --user <string>', 'Username or UID (format: <name|uid>[:<group|gid>])'),
+  list('Groups', '--group', TEXTS),
+  single('StopSignal', '--stop-signal <string>', 'Signal to stop the container'),
+  single(
+    'StopGracePeriod',
+    '--stop-grace-period <duration>',
+    'Time to wait before force killing a container (ns|us|ms|s|m|h) (default 10s)',
+  ),
+  single('TTY', '-t, --tty [bool]', 'Allocate a pseudo-TTY'),
+  single('ReadOnly', '--read-only [bool]', "Mount the container's root filesystem as read only"),
+  single('Init', '--init [bool]', 'Use an init inside each service container to forward signals and reap processes'),
+  single('Isolation', '--isolation <string>', 'Service container isolation mode'),
+  single('OomScoreAdj', '--oom-score-adj <int>', "Tune host's OOM preferences (-1000 to 1000)"),
+  single(
+    'Privileges.CredentialSpec',
+    '--credential-spec <spec>',
+    'Credential spec for managed service account (Windows only)',
+    { parse: credentialSpecOf },
+  ),
+  list('Mounts', '--mount', { parse: parseMount, key: (mount) => mount.Target }),
+  list('Secrets', '--secret', files('secret', 'Secret')),
+  list('Configs', '--config', files('config', 'Config')),
+  list('DNSConfig.Nameservers', '--dns', TEXTS),
+  list('DNSConfig.Search', '--dns-search', TEXTS),
+  list('DNSConfig.Options', '--dns-option', TEXTS),
+  list('Hosts', '--host', { parse: hostEntry, parseKey: (text) => (/[:=]/.test(text) ? hostEntry(text) : text) }),
+  pairs('Sysctls', '--sysctl'),
+  list('Ulimits', '--ulimit', {
+    parse: parseUlimit,
+    key: ({ Name }) => Name,
+    order: (a, b) => (a.Name < b.Name ? -1 : 1),
+  }),
+  computed(
+    'CapabilityAdd',
+    [{ flags: '--cap-add <list>', list: true, help: 'Add Linux capabilities' }],
+    ({ command, flags }) => (command === 'create' ? capabilitiesOf(flags).CapAdd : flags.list('cap-add')),
+  ),
+  computed(
+    'CapabilityDrop',
+    [{ flags: '--cap-drop <list>', list: true, help: 'Drop Linux capabilities' }],
+    ({ command, flags }) => (command === 'create' ? capabilitiesOf(flags).CapDrop : flags.list('cap-drop')),
+  ),
+  computed(
+    'Healthcheck',
+    [
+      { flags: '--health-cmd <string>', help: 'Command to run to check health' },
+      { flags: '--health-interval <duration>', help: 'Time between running the check (ms|s|m|h)' },
+      { flags: '--health-retries <int>', help: 'Consecutive failures needed to report unhealthy' },
+      {
+        flags: '--health-start-interval <duration>',
+        help: 'Time between running the check during the start period (ms|s|m|h)',
+      },
+      {
+        flags: '--health-start-period <duration>',
+        help: 'Start period for the container to initialize before counting retries towards unstable (ms|s|m|h)',
+      },
+      { flags: '--health-timeout <duration>', help: 'Maximum time to allow one check to run (ms|s|m|h)' },
+      { flags: '--no-healthcheck', help: 'Disable any container-specified HEALTHCHECK' },
+    ],
+    ({ flags }, before) => {
+      const health = healthOf(flags)
+      return health === undefined || 'Test' in health ? health : { ...(before as Json | undefined), ...health }
+    },
+  ),
+  single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)'),
+  single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
+  single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
+  single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
+  list('Devices', '--device', { parse: parseDevice, key: (device) => device.PathInContainer }),
+  list('SecurityOpt', '--security-opt', { parse: securityOption }),
+]
+
+const RESOURCES = [
+  single('Limits.NanoCPUs', '--limit-cpu <decimal>', 'Limit CPUs', { parse: nanoCpus }),
+  single('Limits.MemoryBytes', '--limit-memory <bytes>', 'Limit Memory'),
+  single('Limits.Pids', '--limit-pids <int>', 'Limit maximum number of processes (default 0 = unlimited)'),
+  single('Reservations.NanoCPUs', '--reserve-cpu <decimal>', 'Reserve CPUs', { parse: nanoCpus }),
+  single('Reservations.MemoryBytes', '--reserve-memory <bytes>', 'Reserve Memory'),
+  list<Json>('Reservations.GenericResources', '--generic-resource', {
+    parse: parseGenericResource,
+    key: (resource) => ((resource['DiscreteResourceSpec'] ?? resource['NamedResourceSpec']) as Json)['Kind'],
+  }),
+  single(
+    'Reservations.Devices',
+    '--gpus <gpu-request>',
+    'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
+    { parse: (text) => (text === '0' ? [] : [parseGpus(text)]) },
+  ),
+  single('SwapBytes', '--memory-swap <bytes>', 'Swap Bytes (-1 for unlimited)', {
+    parse: (text, flag, flags) => (text === '-1' ? -1 : flags.bytes(flag)),
+  }),
+  single('MemorySwappiness', '--memory-swappiness <int>', 'Tune memory swappiness (0-100), -1 to reset to default'),
+]
+
+const RESTART = [
+  single(
+    'Condition',
+    '--restart-condition <condition>',
+    'Restart when condition is met ("none", "on-failure", "any") (default "any")',
+    { choices: ['none', 'on-failure', 'any'] },
+  ),
+  single('Delay', '--restart-delay <duration>', 'Delay between restart attempts (ns|us|ms|s|m|h) (default 5s)'),
+  single('MaxAttempts', '--restart-max-attempts <uint>', 'Maximum number of restarts before giving up'),
+  single('Window', '--restart-window <duration>', 'Window used to evaluate the restart policy (ns|us|ms|s|m|h)'),
+]
+
+const PLACEMENT = [
+  list('Constraints', '--constraint', TEXTS),
+  list('Preferences', '--placement-pref', {
+    parse: preferenceOf,
+    key: (preference) => JSON.stringify(preference),
+    parseKey: (text) => JSON.stringify(preferenceOf(text)),
+  }),
+  single('MaxReplicas', '--replicas-max-per-node <uint>', 'Maximum number of tasks per node (default 0 = unlimited)'),
+  single(
+    'Strategy',
+    '--placement-strategy <strategy>',
+    'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
+    { choices: ['binpack', 'spread', 'pack'] },
+  ),
+]
+
+const TASK = [
+  ...under('ContainerSpec', CONTAINER),
+  ...under('Resources', RESOURCES),
+  ...under('RestartPolicy', RESTART),
+  ...under('Placement', PLACEMENT),
+  list('Networks', '--network', NETWORKS),
+  computed(
+    'LogDriver',
+    [
+      { flags: '--log-driver <string>', help: 'Logging driver for service' },
+      { flags: '--log-opt <list>', list: true, help: 'Logging driver options' },
+    ],
+    ({ flags }) => {
+      const options = flags.list('log-opt')
+      return givenOrNone({ Name: flags.text('log-driver'), Options: options && parsePairs(options) })
+    },
+  ),
+  only(
+    'update',
+    computed(
+      'ForceUpdate',
+      [{ flags: '--force', help: 'Force update even if no changes require it' }],
+      ({ flags }, before) => Number(before ?? 0) + (flags.flag('force') === true ? 1 : 0),
+    ),
+  ),
+]
+
+function updateRows(what: 'update' | 'rollback'): readonly Row[] {
   const actions = what === 'update' ? ['pause', 'continue', 'rollback'] : ['pause', 'continue']
   return [
-    { flags: `--${what}-delay <duration>`, help: `Delay between task ${what}s (ns|us|ms|s|m|h) (default 0s)` },
-    {
-      flags: `--${what}-failure-action <action>`,
-      help: `Action on ${what} failure (${actions.map((each) => `"${each}"`).join(', ')}) (default "pause")`,
-      choices: actions,
-    },
-    { flags: `--${what}-max-failure-ratio <float>`, help: `Failure rate to tolerate during a ${what} (default 0)` },
-    {
-      flags: `--${what}-monitor <duration>`,
-      help: `Duration after each task ${what} to monitor for failure (ns|us|ms|s|m|h) (default 5s)`,
-    },
-    {
-      flags: `--${what}-order <order>`,
-      help: `${what === 'update' ? 'Update' : 'Rollback'} order ("start-first", "stop-first") (default "stop-first")`,
-      choices: ['start-first', 'stop-first'],
-    },
-    {
-      flags: `--${what}-parallelism <uint>`,
-      help: `Maximum number of tasks ${what === 'update' ? 'updated' : 'rolled back'} simultaneously (0 to ${what === 'update' ? 'update' : 'roll back'} all at once)`,
-    },
+    single('Delay', `--${what}-delay <duration>`, `Delay between task ${what}s (ns|us|ms|s|m|h) (default 0s)`),
+    single(
+      'FailureAction',
+      `--${what}-failure-action <action>`,
+      `Action on ${what} failure (${actions.map((each) => `"${each}"`).join(', ')}) (default "pause")`,
+      { choices: actions },
+    ),
+    single(
+      'MaxFailureRatio',
+      `--${what}-max-failure-ratio <float>`,
+      `Failure rate to tolerate during a ${what} (default 0)`,
+    ),
+    single(
+      'Monitor',
+      `--${what}-monitor <duration>`,
+      `Duration after each task ${what} to monitor for failure (ns|us|ms|s|m|h) (default 5s)`,
+    ),
+    single(
+      'Order',
+      `--${what}-order <order>`,
+      `${what === 'update' ? 'Update' : 'Rollback'} order ("start-first", "stop-first") (default "stop-first")`,
+      { choices: ['start-first', 'stop-first'] },
+    ),
+    single(
+      'Parallelism',
+      `--${what}-parallelism <uint>`,
+      `Maximum number of tasks ${what === 'update' ? 'updated' : 'rolled back'} simultaneously (0 to ${what === 'update' ? 'update' : 'roll back'} all at once)`,
+    ),
   ]
 }
 
-const DETACH: readonly OptionSpec[] = [
+export const SERVICE_OPTIONS: readonly Row[] = [
+  ...SERVICE,
+  ...under('TaskTemplate', TASK),
+  ...under('UpdateConfig', updateRows('update')),
+  ...under('RollbackConfig', updateRows('rollback')),
+]
+
+/** Flags that control the command and are not part of the spec. */
+const COMMAND_FLAGS: readonly OptionSpec[] = [
   { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the service to converge' },
   { flags: '-q, --quiet', help: 'Suppress progress output' },
+  { flags: '--no-resolve-image', help: 'Do not query the registry to resolve image digest and supported platforms' },
+  { flags: '--with-registry-auth', help: 'Send registry authentication details to swarm agents' },
 ]
 
-/** Flags that are lists for `create`. For `update`, each becomes two flags with `-add` and `-rm`. */
-export const LISTS = [
-  'cap-add',
-  'cap-drop',
-  'config',
-  'constraint',
-  'container-label',
-  'device',
-  'dns',
-  'dns-option',
-  'dns-search',
-  'env',
-  'env-file',
-  'generic-resource',
-  'group',
-  'host',
-  'label',
-  'mount',
-  'network',
-  'placement-pref',
-  'publish',
-  'secret',
-  'security-opt',
-  'sysctl',
-  'ulimit',
-] as const
-
-const SHORT: Readonly<Record<string, string>> = { env: '-e, ', label: '-l, ', publish: '-p, ' }
-/** Lists that keep their flag for `update`. */
-const SAME_AT_UPDATE = new Set(['cap-add', 'cap-drop'])
-
-export const CREATE_OPTIONS: readonly OptionSpec[] = [
-  ...DETACH,
-  ...SCALARS,
-  { flags: '--name <string>', help: 'Service name' },
-  {
-    flags: '--mode <mode>',
-    help: 'Service mode ("replicated", "global", "replicated-job", "global-job")',
-    default: 'replicated',
-    choices: ['replicated', 'global', 'replicated-job', 'global-job'],
-  },
-  { flags: '--log-opt <list>', list: true, help: 'Logging driver options' },
-  ...LISTS.map((name): OptionSpec => ({
-    flags: `${SHORT[name] ?? ''}--${name} <${name}>`,
-    list: true,
-    help: `Set ${name.replaceAll('-', ' ')}`,
-  })),
-]
+export const CREATE_OPTIONS: readonly OptionSpec[] = [...COMMAND_FLAGS, ...SERVICE_OPTIONS.flatMap((row) => row.create)]
 
 export const UPDATE_OPTIONS: readonly OptionSpec[] = [
-  ...DETACH,
-  ...SCALARS,
-  { flags: '--args <command>', help: 'Service command args' },
-  { flags: '--force', help: 'Force update even if no changes require it' },
-  { flags: '--image <string>', help: 'Service image tag' },
+  ...COMMAND_FLAGS,
   { flags: '--rollback', help: 'Rollback to previous specification' },
-  { flags: '--log-opt <list>', list: true, help: 'Logging driver options' },
-  ...LISTS.filter((name) => SAME_AT_UPDATE.has(name)).map((name): OptionSpec => ({
-    flags: `--${name} <list>`,
-    list: true,
-    help: `Set ${name.replaceAll('-', ' ')}`,
-  })),
-  ...LISTS.filter((name) => !SAME_AT_UPDATE.has(name) && name !== 'env-file').flatMap((name): readonly OptionSpec[] => [
-    { flags: `--${name}-add <${name}>`, list: true, help: `Add or update ${name.replaceAll('-', ' ')}` },
-    { flags: `--${name}-rm <${name}>`, list: true, help: `Remove ${name.replaceAll('-', ' ')}` },
-  ]),
+  ...SERVICE_OPTIONS.flatMap((row) => row.update),
 ]

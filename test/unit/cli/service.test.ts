@@ -1,8 +1,7 @@
 /** What the flags of `service update` make of a specification. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { changedSpec } from '../../../src/cli/service/change.ts'
-import { specOfFlags } from '../../../src/cli/service/spec.ts'
+import { changedSpec, specOfFlags } from '../../../src/cli/service/spec.ts'
 
 const never = (): Promise<string> => Promise.reject(new Error('nothing is looked up'))
 const AROUND = { env: {}, lookup: { secret: never, config: never }, network: never }

@@ -1,0 +1,135 @@
+/** The kinds of rows in the table of service options (`options.ts`). */
+import type { OptionSpec } from '../command.ts'
+import { flagOf } from '../flags/index.ts'
+import type { Flags, Json } from '../parse/given-flags.ts'
+import { parsePairs } from '../values.ts'
+import type { Lookup } from './values.ts'
+
+/** The command line, and the means to resolve what it refers to. */
+export interface Input {
+  readonly command: 'create' | 'update'
+  readonly flags: Flags
+  readonly env: NodeJS.ProcessEnv
+  readonly lookup: Lookup
+  /** Returns the value by which the spec refers to a network. */
+  network(nameOrId: string): Promise<string>
+}
+
+/** One field of the Engine API's ServiceSpec, with the flags that set it. */
+export interface Row {
+  readonly path: readonly string[]
+  readonly create: readonly OptionSpec[]
+  readonly update: readonly OptionSpec[]
+  /** Returns or resolves with the field's new value. Undefined leaves the field as it is. */
+  value(input: Input, before: unknown): unknown
+}
+
+/** Puts rows below an object of the spec, such as `TaskTemplate.Placement`. */
+export function under(prefix: string, rows: readonly Row[]): readonly Row[] {
+  return rows.map((row) => ({ ...row, path: [...prefix.split('.'), ...row.path] }))
+}
+
+/** Offers a row's flags in one of the two commands only. */
+export function only(command: Input['command'], row: Row): Row {
+  return { ...row, create: [], update: [], [command]: row[command] }
+}
+
+/** A field that is computed from several flags, or from its previous value. */
+export function computed(field: string, options: readonly OptionSpec[], value: Row['value']): Row {
+  return { path: field.split('.'), create: options, update: options, value }
+}
+
+/** Maps the placeholder of a flag to the method of `Flags` that parses it. All others are texts. */
+const PARSERS: Readonly<Record<string, keyof Flags>> = {
+  bool: 'flag',
+  int: 'integer',
+  uint: 'integer',
+  float: 'decimal',
+  duration: 'duration',
+  bytes: 'bytes',
+}
+
+interface SingleOptions extends Pick<OptionSpec, 'choices'> {
+  /** Replaces the placeholder's parser. Called only if the flag is given. */
+  readonly parse?: (text: string, flag: string, flags: Flags) => unknown
+}
+
+/** A flag with one value. Its placeholder selects the parser: `--shm-size <bytes>` accepts `64m`. */
+export function single(field: string, usage: string, help: string, { parse, ...more }: SingleOptions = {}): Row {
+  const { long, value } = flagOf({ flags: usage, help })
+  return computed(field, [{ flags: usage, help, ...(value === 'bool' && { bool: true }), ...more }], ({ flags }) => {
+    const text = flags.text(long)
+    return parse && text !== undefined ? parse(text, long, flags) : flags[PARSERS[value] ?? 'text'](long)
+  })
+}
+
+/** Returns `--name` for `create`, and `--name-add` and `--name-rm` for `update`. */
+function repeatable(field: string, usage: string): Omit<Row, 'value'> & { readonly name: string } {
+  const name = flagOf({ flags: usage, help: '' }).long
+  const option = (flag: string, verb: string): OptionSpec => ({
+    flags: `${flag} <${name}>`,
+    list: true,
+    help: `${verb} ${name.replaceAll('-', ' ')}`,
+  })
+  return {
+    name,
+    path: field.split('.'),
+    create: [option(usage, 'Set')],
+    update: [option(`--${name}-add`, 'Add or update'), option(`--${name}-rm`, 'Remove')],
+  }
+}
+
+/** A repeatable flag with `key=value` pairs. */
+export function pairs(field: string, usage: string): Row {
+  const { name, ...row } = repeatable(field, usage)
+  return {
+    ...row,
+    value({ command, flags }, before) {
+      const added = flags.list(command === 'create' ? name : `${name}-add`)
+      const removed = flags.list(`${name}-rm`)
+      if (!added && !removed) return undefined
+      const all = { ...(before as Json | undefined), ...parsePairs(added) }
+      return Object.fromEntries(Object.entries(all).filter(([key]) => !removed?.includes(key)))
+    },
+  }
+}
+
+type Parser<T> = (text: string, flag: string, input: Input) => T | readonly T[] | Promise<T>
+
+export interface Items<T> {
+  /** Converts one value of the flag to one or more items. */
+  readonly parse: Parser<T>
+  /** Identifies an item: `-rm` removes the items with a key, and `-add` replaces them. Default: the item's text. */
+  readonly key?: (item: T) => unknown
+  /** Converts a value of `-rm` to keys. Default: the value is the key. */
+  readonly parseKey?: Parser<string>
+  /** Replaces `key` for `-add`. */
+  readonly addKey?: (item: T) => unknown
+  /** Sorts the items of a new service. */
+  readonly order?: (left: T, right: T) => number
+}
+
+export const TEXTS: Items<string> = { parse: (text) => text }
+
+/** A repeatable flag that fills a list. */
+export function list<T>(field: string, usage: string, items: Items<T>): Row {
+  const { name, ...row } = repeatable(field, usage)
+  const { parse, key = String, addKey = key, parseKey = TEXTS.parse, order = () => 0 } = items
+  return {
+    ...row,
+    async value(input, before) {
+      const old = (before ?? []) as readonly T[]
+      const added = await parseAll(input, input.command === 'create' ? name : `${name}-add`, parse)
+      const removed = new Set<unknown>(await parseAll(input, `${name}-rm`, parseKey))
+      if (added.length === 0 && removed.size === 0) return undefined
+      if (input.command === 'create') return [...old, ...added.sort(order)]
+      const replaced = new Set(added.map((item) => addKey(item)))
+      return [...old.filter((item) => !removed.has(key(item)) && !replaced.has(addKey(item))), ...added]
+    },
+  }
+}
+
+async function parseAll<T>(input: Input, flag: string, parse: Parser<T>): Promise<T[]> {
+  const parsed = await Promise.all((input.flags.list(flag) ?? []).map(async (text) => parse(text, flag, input)))
+  return parsed.flat() as T[]
+}

@@ -1,0 +1,142 @@
+/** Parses the values of service flags. `run` and stack files use some of them too. */
+import { readFileSync } from 'node:fs'
+import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { flagError } from '../parse/csv.ts'
+import type { ServiceSpec } from '../swarm-types.ts'
+import { Flags, given, type Json } from '../parse/given-flags.ts'
+
+/** Finds the ids of secrets and configs by their names. */
+export interface Lookup {
+  secret(name: string): Promise<string>
+  config(name: string): Promise<string>
+}
+
+export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly string[] {
+  let text: string
+  try {
+    text = readFileSync(file, 'utf8')
+  } catch (error) {
+    throw invalidArgument(
+      'env-file',
+      `open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
+    )
+  }
+  return text
+    .split(/\r?\n/)
+    .map((line) => line.trimStart())
+    .filter((line) => line !== '' && !line.startsWith('#'))
+    .flatMap((line) => (line.includes('=') || env[line] !== undefined ? envEntry(line, env) : []))
+}
+
+/**
+ * Converts an `--env` value. `NAME` without a value is read from the client's environment. If it is not set there,
+ * `NAME` alone removes the image's variable.
+ */
+export function envEntry(entry: string, env: NodeJS.ProcessEnv): readonly string[] {
+  if (entry.includes('=')) return [entry]
+  const value = env[entry]
+  return [value === undefined ? entry : `${entry}=${value}`]
+}
+
+/** Converts `host:1.2.3.4` or `host=1.2.3.4` to `1.2.3.4 host`, the format of /etc/hosts. */
+export function hostEntry(entry: string): string {
+  const found = /^([^:=]+)[:=](.+)$/.exec(entry)
+  if (found?.[1] === undefined || found[2] === undefined)
+    throw flagError('host', entry, `bad format for add-host: "${entry}"`)
+  return `${found[2].replace(/^\[|\]$/g, '')} ${found[1]}`
+}
+
+export function healthOf(flags: Flags): Json | undefined {
+  const test = flags.text('health-cmd')
+  const timing = given({
+    Interval: flags.duration('health-interval'),
+    Timeout: flags.duration('health-timeout'),
+    StartPeriod: flags.duration('health-start-period'),
+    StartInterval: flags.duration('health-start-interval'),
+    Retries: flags.integer('health-retries'),
+  })
+  if (flags.flag('healthcheck') === false) {
+    if (test !== undefined || Object.keys(timing).length > 0)
+      throw invalidArgument('flag', '--no-healthcheck conflicts with --health-* options')
+    return { Test: ['NONE'] }
+  }
+  return test === undefined && Object.keys(timing).length === 0
+    ? undefined
+    : { ...(test !== undefined && { Test: ['CMD-SHELL', test] }), ...timing }
+}
+
+export function preferenceOf(text: string): Json {
+  const [strategy, descriptor = ''] = text.split(/=(.*)/s)
+  if (strategy !== 'spread' || descriptor === '')
+    throw flagError(
+      'placement-pref',
+      text,
+      text.includes('=')
+        ? `unsupported placement preference ${String(strategy)} (only spread is supported)`
+        : 'placement preference must be of the format "<strategy>=<arg>"',
+    )
+  return { Spread: { SpreadDescriptor: descriptor } }
+}
+
+export function modeOf(flags: Flags): Json {
+  const mode = flags.text('mode') ?? 'replicated'
+  const replicas = flags.integer('replicas')
+  const concurrent = flags.integer('max-concurrent')
+  if (replicas !== undefined && mode.startsWith('global'))
+    throw invalidArgument('flag', 'replicas can only be used with replicated or replicated-job mode')
+  if (concurrent !== undefined && mode !== 'replicated-job')
+    throw invalidArgument('flag', 'max-concurrent can only be used with replicated-job mode')
+  switch (mode) {
+    case 'global':
+      return { Global: {} }
+    case 'global-job':
+      return { GlobalJob: {} }
+    case 'replicated-job':
+      return { ReplicatedJob: given({ MaxConcurrent: concurrent ?? replicas, TotalCompletions: replicas }) }
+    case 'replicated':
+      return { Replicated: given({ Replicas: replicas ?? 1 }) }
+    default:
+      throw invalidArgument('flag', `Unknown mode: ${mode}, only replicated and global supported`)
+  }
+}
+
+export function changedMode(before: ServiceSpec['Mode'], flags: Flags): ServiceSpec['Mode'] {
+  const replicas = flags.integer('replicas')
+  const concurrent = flags.integer('max-concurrent')
+  if (replicas === undefined && concurrent === undefined) return before
+  if (before?.Replicated !== undefined && concurrent === undefined) return { Replicated: { Replicas: replicas ?? 0 } }
+  if (before?.ReplicatedJob !== undefined) {
+    return {
+      ReplicatedJob: {
+        ...before.ReplicatedJob,
+        ...(replicas !== undefined && { TotalCompletions: replicas }),
+        ...(concurrent !== undefined && { MaxConcurrent: concurrent }),
+      },
+    }
+  }
+  throw invalidArgument(
+    'flag',
+    replicas === undefined
+      ? 'max-concurrent can only be used with replicated-job mode'
+      : 'replicas can only be used with replicated mode',
+  )
+}
+
+const CREDENTIAL_SOURCES = { 'config://': 'Config', 'file://': 'File', 'registry://': 'Registry' } as const
+
+/** Returns the credential spec. Only Windows supports it, and the engine refuses it with an error. */
+export function credentialSpecOf(text: string): Json {
+  const found = Object.entries(CREDENTIAL_SOURCES).find(([prefix]) => text.startsWith(prefix))
+  if (found === undefined)
+    throw flagError(
+      'credential-spec',
+      text,
+      'invalid credential spec: value must be prefixed with "config://", "file://", or "registry://"',
+    )
+  return { [found[1]]: text.slice(found[0].length) }
+}
+
+export function checkEnv(flags: Flags, name: string): void {
+  const bad = (flags.list(name) ?? []).find((entry) => entry === '' || entry.startsWith('='))
+  if (bad !== undefined) throw flagError(name, bad, `invalid environment variable: ${bad}`)
+}
