@@ -46,7 +46,7 @@ const PURE = [
 
 // ESLint ignores a pattern that matches nothing, so renaming a file would silently end its check.
 for (const pattern of PURE)
-if (globSync(pattern, { cwd: import.meta.dirname }).length === 0) throw new Error(`PURE: no file matches ${pattern}`)
+  if (globSync(pattern, { cwd: import.meta.dirname }).length === 0) throw new Error(`PURE: no file matches ${pattern}`)
 
 /** This code handles files that containers, images or builds write. A symbolic link among them can point to the host. */
 const HOSTILE_TREES = {
@@ -68,7 +68,8 @@ const HOSTILE_TREES = {
       {
         selector:
           'CallExpression[callee.name="join"] > :matches(Identifier[name=/^(rootfs|merged|upperDir)$/], MemberExpression[property.name=/^(rootfs|merged|upperDir)$/])',
-        message: 'The path may contain a symbolic link: use openInRoot, readTextInRoot or statInRoot (src/runtime/tree).',
+        message:
+          'The path may contain a symbolic link: use openInRoot, readTextInRoot or statInRoot (src/runtime/tree).',
       },
       {
         selector: 'TemplateLiteral > TemplateElement[value.raw=/^.root(.|$)/]',

@@ -1,201 +1,170 @@
-/** Converts the task template of a service. */
+/** The fields of a service's task template. `codec.ts` explains the rows. */
+import * as stored from '../../../proto/gen/objects.ts'
+import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../../engine-api/swarm.ts'
 import {
-  RestartCondition,
-  type GenericResource,
-  type NetworkAttachmentConfig,
-  type Placement,
-  type ResourceRequirements,
-  type RestartPolicy,
-  type TaskSpec,
-} from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../base/errors.ts'
-import type {
-  GenericResource as GenericJson,
-  NetworkAttachmentConfig as NetworkJson,
-  Placement as PlacementJson,
-  ResourceRequirements as ResourcesJson,
-  TaskRestartPolicy,
-  TaskSpec as TaskSpecJson,
-} from '../../engine-api/swarm.ts'
-import { containerFromJson, containerToJson } from './containers.ts'
-import { driverFromJson, driverToJson, omitEmpty, omitUndefined } from './json.ts'
+  always,
+  checked,
+  choice,
+  integer,
+  labels,
+  listOf,
+  lists,
+  refused,
+  reshaped,
+  table,
+  text,
+  texts,
+} from './codec.ts'
+import { CONTAINER } from './container-spec.ts'
 
-const CONDITIONS: Readonly<Record<string, RestartCondition>> = {
-  any: RestartCondition.ANY,
-  none: RestartCondition.NONE,
-  'on-failure': RestartCondition.ON_FAILURE,
-}
-const CONDITION_NAMES = new Map(Object.entries(CONDITIONS).map(([name, condition]) => [condition, name]))
+const LIMITS = table(stored.Limits.create(), [
+  ['NanoCPUs', 'nanoCpus', integer, 'CPU limit, 10⁻⁹ cores'],
+  ['MemoryBytes', 'memoryBytes', integer, 'memory limit'],
+  ['Pids', 'pids', integer, 'limit of processes', { since: 41 }],
+])
 
-export function taskSpecFromJson(json: TaskSpecJson, registryAuth: string): TaskSpec {
-  if (!['', 'container'].includes(json.Runtime ?? '')) {
-    throw invalidArgument('unsupported-runtime', `unsupported runtime: "${json.Runtime ?? ''}"`, {
-      facts: { field: 'TaskTemplate.Runtime' },
-    })
-  }
-  if (!json.ContainerSpec) {
-    throw invalidArgument('mismatched-runtime', 'mismatched Runtime and *Spec fields', {
-      facts: { field: 'TaskTemplate.ContainerSpec' },
-    })
-  }
-  return {
-    runtime: { $case: 'container', value: containerFromJson(json.ContainerSpec, registryAuth) },
-    resources: json.Resources ? resourcesFromJson(json.Resources) : undefined,
-    restart: json.RestartPolicy ? restartFromJson(json.RestartPolicy) : undefined,
-    placement: json.Placement ? placementFromJson(json.Placement) : undefined,
-    logDriver: driverFromJson(json.LogDriver),
-    networks: networksFromJson(json.Networks),
-    forceUpdate: json.ForceUpdate ?? 0,
-  }
-}
+const COUNTED_RESOURCE = table<stored.GenericResource>({ kind: '', discrete: 0 }, [
+  ['Kind', 'kind', always(text), 'kind'],
+  ['Value', 'discrete', always(integer), 'count'],
+])
 
-export function networksFromJson(
-  networks: readonly NetworkJson[] | null | undefined,
-): readonly NetworkAttachmentConfig[] {
-  return (networks ?? []).map(({ Target = '', Aliases, DriverOpts }) => ({
-    target: Target,
-    aliases: Aliases ?? [],
-    driverOptions: { ...DriverOpts },
-    addresses: [],
-  }))
-}
+const NAMED_RESOURCE = table<stored.GenericResource>({ kind: '', named: '' }, [
+  ['Kind', 'kind', always(text), 'kind'],
+  ['Value', 'named', always(text), 'name'],
+])
 
-function resourcesFromJson({ Limits, Reservations, SwapBytes, MemorySwappiness }: ResourcesJson): ResourceRequirements {
-  return {
-    limits: Limits
-      ? { nanoCpus: Limits.NanoCPUs ?? 0, memoryBytes: Limits.MemoryBytes ?? 0, pids: Limits.Pids ?? 0 }
-      : undefined,
-    reservations: Reservations
-      ? {
-          nanoCpus: Reservations.NanoCPUs ?? 0,
-          memoryBytes: Reservations.MemoryBytes ?? 0,
-          generic: (Reservations.GenericResources ?? []).map(genericFromJson),
-        }
-      : undefined,
-    devices: (Reservations?.Devices ?? []).map(({ Driver = '', Count = 0, DeviceIDs, Capabilities }) => ({
-      driver: Driver,
-      count: Count,
-      ids: DeviceIDs ?? [],
-      capabilities: Capabilities?.flat() ?? [],
-    })),
-    swapBytes: SwapBytes ?? undefined,
-    memorySwappiness: MemorySwappiness ?? undefined,
-  }
-}
+const GENERIC_RESOURCE = reshaped(
+  table<{ counted?: stored.GenericResource; named?: stored.GenericResource }>({}, [
+    ['DiscreteResourceSpec', 'counted', COUNTED_RESOURCE, 'a number of resources of one kind'],
+    ['NamedResourceSpec', 'named', NAMED_RESOURCE, 'refused: only nodes name resources, and tasks ask for a number'],
+  ]),
+  ({ named, counted }) => named ?? counted ?? { kind: '', discrete: 0 },
+  (resource) => (resource.named === undefined ? { counted: resource } : { named: resource }),
+)
 
-function genericFromJson({ NamedResourceSpec: named, DiscreteResourceSpec: discrete }: GenericJson): GenericResource {
-  return named
-    ? { kind: named.Kind ?? '', named: named.Value ?? '' }
-    : { kind: discrete?.Kind ?? '', discrete: discrete?.Value ?? 0 }
-}
+const DEVICE_CLASSES = reshaped(
+  lists,
+  (classes): readonly string[] => classes.flat(),
+  (classes) => (classes.length === 0 ? [] : [classes]),
+)
 
-function restartFromJson({ Condition = '', Delay, MaxAttempts, Window }: TaskRestartPolicy): RestartPolicy {
-  const condition = Condition === '' ? RestartCondition.ANY : CONDITIONS[Condition]
-  if (condition === undefined) {
-    throw invalidArgument('bad-restart-condition', `invalid RestartCondition: "${Condition}"`, {
-      facts: { field: 'TaskTemplate.RestartPolicy.Condition' },
-    })
-  }
-  return { condition, delayNs: Delay ?? undefined, maxAttempts: MaxAttempts ?? 0, windowNs: Window ?? undefined }
-}
+export const DEVICE_REQUEST = table(stored.DeviceRequest.create(), [
+  ['Driver', 'driver', text, 'a vendor such as nvidia, a CDI kind, or cdi; any vendor when empty'],
+  ['Count', 'count', integer, 'number of devices; -1: all'],
+  ['DeviceIDs', 'ids', texts, 'names of devices, instead of a number'],
+  ['Capabilities', 'capabilities', DEVICE_CLASSES, 'class of the devices, such as gpu'],
+  refused('Options', 'labels', 'CDI devices have no options'),
+])
 
-function placementFromJson(json: PlacementJson): Placement {
-  return {
-    constraints: json.Constraints ?? [],
-    preferences: (json.Preferences ?? []).flatMap(({ Spread }) =>
-      Spread ? [{ spreadDescriptor: Spread.SpreadDescriptor ?? '' }] : [],
-    ),
-    maxReplicasPerNode: json.MaxReplicas ?? 0,
-    platforms: (json.Platforms ?? []).map(({ Architecture = '', OS = '' }) => ({ architecture: Architecture, os: OS })),
-    strategy: json.Strategy ?? '',
-  }
-}
+/** The devices are part of the reservations in JSON, and stored beside them. */
+const RESERVATIONS = reshaped(
+  table<stored.Resources & Pick<stored.ResourceRequirements, 'devices'>>(
+    { ...stored.Resources.create(), devices: [] },
+    [
+      ['NanoCPUs', 'nanoCpus', integer, 'reserved CPU, 10⁻⁹ cores'],
+      ['MemoryBytes', 'memoryBytes', integer, 'reserved memory'],
+      ['GenericResources', 'generic', listOf(GENERIC_RESOURCE), 'other reserved resources'],
+      ['Devices', 'devices', listOf(DEVICE_REQUEST), 'GPUs and other CDI devices (Essaim)', { own: true }],
+    ],
+  ),
+  ({ devices, ...reservations }): Partial<stored.ResourceRequirements> => ({ reservations, devices }),
+  ({ reservations, devices = [] }) => reservations && { ...reservations, devices },
+)
 
-export function taskSpecToJson(spec: TaskSpec | undefined): TaskSpecJson {
+const RESOURCES = table(stored.ResourceRequirements.create(), [
+  ['Limits', 'limits', LIMITS, 'what a task may use'],
+  ['Reservations', undefined, RESERVATIONS, 'what a node must have free'],
+  ['SwapBytes', 'swapBytes', always(integer), 'swap in addition to memory; -1: unlimited', { since: 52 }],
+  ['MemorySwappiness', 'memorySwappiness', always(integer), '0 to 100', { since: 52 }],
+])
+
+const { ANY, NONE, ON_FAILURE } = stored.RestartCondition
+const CONDITION = choice(
+  { any: ANY, none: NONE, 'on-failure': ON_FAILURE, '': ANY },
+  { code: 'bad-restart-condition', message: (name) => `invalid RestartCondition: "${name}"` },
+)
+
+const RESTART_POLICY = table(stored.RestartPolicy.create({ condition: ANY }), [
+  ['Condition', 'condition', CONDITION, 'any, on-failure or none'],
+  ['Delay', 'delayNs', always(integer), 'pause before a restart, ns'],
+  ['MaxAttempts', 'maxAttempts', always(integer), 'limit of restarts per slot; 0: unlimited'],
+  ['Window', 'windowNs', always(integer), 'older restarts do not count for the limit, ns'],
+])
+
+const SPREAD = table(stored.Placement_Preference.create(), [
+  ['SpreadDescriptor', 'spreadDescriptor', always(text), 'key of the label'],
+])
+
+/** Preferences of other kinds than `Spread` are ignored. */
+const PREFERENCES = reshaped(
+  listOf(
+    table<{ spread?: stored.Placement_Preference }>({}, [
+      ['Spread', 'spread', SPREAD, 'spreads tasks over the values of a label'],
+    ]),
+  ),
+  (preferences): stored.Placement['preferences'] => preferences.flatMap(({ spread }) => spread ?? []),
+  (preferences) => preferences.map((spread) => ({ spread })),
+)
+
+const PLATFORM = table(stored.Platform.create(), [
+  ['Architecture', 'architecture', text, 'architecture'],
+  ['OS', 'os', text, 'operating system'],
+])
+
+const PLACEMENT = table(stored.Placement.create(), [
+  ['Constraints', 'constraints', texts, 'conditions that a node must meet'],
+  ['Preferences', 'preferences', PREFERENCES, 'how tasks are distributed'],
+  ['MaxReplicas', 'maxReplicasPerNode', integer, 'limit of tasks per node', { since: 40 }],
+  ['Platforms', 'platforms', listOf(PLATFORM), 'platforms of the image'],
+  ['Strategy', 'strategy', text, 'binpack, spread or pack (Essaim)', { own: true }],
+])
+
+const LOG_DRIVER = table(stored.Driver.create(), [
+  ['Name', 'name', text, 'name of the driver'],
+  ['Options', 'options', labels, 'options of the driver'],
+])
+
+export const NETWORK = table(stored.NetworkAttachmentConfig.create(), [
+  ['Target', 'target', text, 'name or id of the network'],
+  ['Aliases', 'aliases', texts, 'additional names of the service on the network'],
+  ['DriverOpts', 'driverOptions', labels, 'options of the attachment'],
+])
+
+const CONTAINER_RUNTIME = reshaped(
+  CONTAINER,
+  (value): NonNullable<stored.TaskSpec['runtime']> => ({ $case: 'container', value }),
+  (runtime) => (runtime.$case === 'container' ? runtime.value : undefined),
+)
+
+/** The name is not stored, because it follows from the kind of spec. */
+const RUNTIME_NAME = reshaped(
+  checked(text, 'unsupported-runtime', (name) => !['', 'container'].includes(name) && `unsupported runtime: "${name}"`),
+  (): Partial<stored.TaskSpec> => ({}),
+  ({ runtime }) => runtime?.$case ?? 'container',
+)
+
+export const TASK = table(stored.TaskSpec.create(), [
+  ['ContainerSpec', 'runtime', CONTAINER_RUNTIME, 'the container'],
+  refused('PluginSpec', 'object', 'plugins as services are not supported'),
+  refused('NetworkAttachmentSpec', 'object', 'invalid task spec: spec type "attachment" not supported'),
+  ['Resources', 'resources', RESOURCES, 'limits and reservations'],
+  ['RestartPolicy', 'restart', RESTART_POLICY, 'when a task that ended is replaced'],
+  ['Placement', 'placement', PLACEMENT, 'which nodes run the tasks'],
+  ['LogDriver', 'logDriver', LOG_DRIVER, 'where the output goes'],
+  ['Networks', 'networks', listOf(NETWORK), 'networks of the tasks'],
+  ['ForceUpdate', 'forceUpdate', always(integer), 'a new value replaces the tasks'],
+  ['Runtime', undefined, RUNTIME_NAME, 'must be container'],
+])
+
+export function taskSpecToJson(spec: stored.TaskSpec | undefined): TaskSpecJson {
   if (spec === undefined) return { ForceUpdate: 0 }
-  const { runtime, resources, restart, placement, logDriver, networks, forceUpdate } = spec
+  const { runtime } = spec
   return {
-    ...runtimeToJson(runtime),
-    ...omitUndefined({
-      Resources: resources && resourcesToJson(resources),
-      RestartPolicy: restart && restartToJson(restart),
-      Placement: placement && placementToJson(placement),
-      LogDriver: driverToJson(logDriver),
-    }),
-    ...(networks.length === 0 ? {} : { Networks: networks.map(networkToJson) }),
-    ForceUpdate: forceUpdate,
-    Runtime: runtime?.$case === 'attachment' ? 'attachment' : 'container',
+    ...(runtime?.$case === 'attachment' && { NetworkAttachmentSpec: { ContainerID: runtime.value.containerId } }),
+    ...(TASK.write(spec) as TaskSpecJson),
   }
 }
 
-function runtimeToJson(runtime: TaskSpec['runtime']): Partial<TaskSpecJson> {
-  if (runtime?.$case === 'container') return { ContainerSpec: containerToJson(runtime.value) }
-  if (runtime?.$case === 'attachment') return { NetworkAttachmentSpec: { ContainerID: runtime.value.containerId } }
-  return {}
-}
-
-function networkToJson({ target, aliases, driverOptions }: NetworkAttachmentConfig): NetworkJson {
-  return omitEmpty({ Target: target, Aliases: aliases, DriverOpts: driverOptions })
-}
-
-function resourcesToJson({
-  limits,
-  reservations,
-  devices,
-  swapBytes,
-  memorySwappiness,
-}: ResourceRequirements): ResourcesJson {
-  return omitUndefined({
-    Limits: limits && omitEmpty({ NanoCPUs: limits.nanoCpus, MemoryBytes: limits.memoryBytes, Pids: limits.pids }),
-    Reservations:
-      reservations &&
-      omitEmpty({
-        NanoCPUs: reservations.nanoCpus,
-        MemoryBytes: reservations.memoryBytes,
-        GenericResources: genericsToJson(reservations.generic),
-        Devices: devices.map(({ driver, count, ids, capabilities }) =>
-          omitEmpty({
-            Driver: driver,
-            Count: count,
-            DeviceIDs: ids,
-            Capabilities: capabilities.length === 0 ? [] : [capabilities],
-          }),
-        ),
-      }),
-    SwapBytes: swapBytes,
-    MemorySwappiness: memorySwappiness,
-  })
-}
-
-export function genericsToJson(resources: readonly GenericResource[]): readonly GenericJson[] {
-  return resources.map(({ kind, named, discrete }) =>
-    named === undefined
-      ? { DiscreteResourceSpec: { Kind: kind, Value: discrete ?? 0 } }
-      : { NamedResourceSpec: { Kind: kind, Value: named } },
-  )
-}
-
-function restartToJson({ condition, delayNs, maxAttempts, windowNs }: RestartPolicy): TaskRestartPolicy {
-  return omitUndefined({
-    Condition: CONDITION_NAMES.get(condition) ?? 'any',
-    Delay: delayNs,
-    MaxAttempts: maxAttempts,
-    Window: windowNs,
-  })
-}
-
-function placementToJson({
-  constraints,
-  preferences,
-  maxReplicasPerNode,
-  platforms,
-  strategy,
-}: Placement): PlacementJson {
-  return omitEmpty({
-    Constraints: constraints,
-    Preferences: preferences.map(({ spreadDescriptor }) => ({ Spread: { SpreadDescriptor: spreadDescriptor } })),
-    MaxReplicas: maxReplicasPerNode,
-    Platforms: platforms.map(({ architecture, os }) => omitEmpty({ Architecture: architecture, OS: os })),
-    Strategy: strategy,
-  })
+export function genericsToJson(resources: readonly stored.GenericResource[]): readonly GenericJson[] {
+  return resources.map((resource) => GENERIC_RESOURCE.write(resource) as GenericJson)
 }

@@ -6,7 +6,7 @@ import type {
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
 } from '../../engine-api/swarm.ts'
-import { portToJson } from './endpoints.ts'
+import { portToJson } from './service-spec.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from './task-spec.ts'
 

@@ -4,7 +4,7 @@
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/fields.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../convert/field.ts'
-import { deviceRequestLines } from '../convert/fields.ts'
+import { DEVICE_REQUEST } from '../convert/task-spec.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 
@@ -138,7 +138,7 @@ function fieldOf(prefix: string, name: string, rule: FieldRule): Field {
 export const CONTAINER_CREATE_FIELDS: readonly Field[] = [
   ...Object.entries(CONFIG_FIELDS).map(([name, rule]) => fieldOf('', name, rule)),
   ...Object.entries(HOST_CONFIG_FIELDS).map(([name, rule]) => fieldOf('HostConfig.', name, rule)),
-  ...fieldsUnder('HostConfig', deviceRequestLines('DeviceRequests[]')),
+  ...DEVICE_REQUEST.fields.map((field) => ({ ...field, path: `HostConfig.DeviceRequests[].${field.path}` })),
 ]
 
 const UPDATE = 'test/integration/engine/containers.test.ts: limits stand in the cgroups, and update changes them'

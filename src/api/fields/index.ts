@@ -7,7 +7,7 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 import type { Field } from '../convert/field.ts'
-import { SERVICE_FIELDS } from '../convert/fields.ts'
+import { SERVICE_FIELDS } from '../convert/service-spec.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payload-fields.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { Field } from '../../../../src/api/convert/field.ts'
-import { SERVICE_FIELDS } from '../../../../src/api/convert/fields.ts'
+import { SERVICE_FIELDS } from '../../../../src/api/convert/service-spec.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 
 const NEWEST = 55
