@@ -5,7 +5,7 @@ import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
 import { drained } from '../base/streams.ts'
-import { Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
+import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
 import { replyOfError } from './status.ts'
 
 /** Maximum size of a JSON body. No request of the Engine API needs more. */
@@ -160,15 +160,16 @@ export class Exchange implements RouteContext {
     return response
   }
 
-  jsonStream(status = 200): JsonStream {
+  jsonStream(status = 200, contentType = 'application/json'): JsonStream {
     this.#answer('json-stream')
     const { response } = this.#input
-    response.writeHead(status, { 'Content-Type': 'application/json' })
+    response.writeHead(status, { 'Content-Type': contentType })
+    const [before, after] = contentType === JSON_SEQUENCE ? ['\x1e', '\n'] : ['', '\r\n']
     response.flushHeaders()
     return {
       async write(message) {
         if (response.destroyed || response.writableEnded) return
-        response.write(`${JSON.stringify(message)}\r\n`)
+        response.write(`${before}${JSON.stringify(message)}${after}`)
         if (response.writableLength > STREAM_HIGH_WATER_BYTES) await drained(response)
       },
       end: () => void response.end(),
@@ -184,7 +185,8 @@ export class Exchange implements RouteContext {
     if (socket === undefined) return safe(plainDuplex(request, response, contentType))
     response.detachSocket(socket)
     const protocol = request.headers.upgrade
-    socket.write(
+    // A client that has started with HTTP/2 expects no response of HTTP/1.
+    if (request.httpVersionMajor !== 2) socket.write(
       protocol === undefined
         ? `HTTP/1.1 200 OK\r\nContent-Type: ${contentType}\r\n\r\n`
         : `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,
@@ -209,7 +211,7 @@ export class Exchange implements RouteContext {
     const { upgradeToWebSocket } = await import('./web-socket.ts')
     response.detachSocket(socket)
     try {
-      const connection = upgradeToWebSocket(request, socket)
+      const connection = upgradeToWebSocket(request, socket, { text: this.version < 28 })
       this.#answer('hijacked')
       return safe(connection)
     } catch (error) {

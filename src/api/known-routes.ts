@@ -1,5 +1,5 @@
 /**
- * All routes of the Engine API up to version 1.50. Routes that are not implemented return 501 with their name. A test
+ * All routes of the Engine API up to version 1.55. Routes that are not implemented return 501 with their name. A test
  * compares this list with the implemented routes. `scripts/check-engine-api.ts` compares it with the API's
  * specification.
  */
@@ -55,6 +55,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'GET /images/{name...}/get',
   'GET /images/{name...}/json',
   'GET /images/{name...}/history',
+  'GET /images/{name...}/attestations',
   'POST /images/{name...}/push',
   'POST /images/{name...}/tag',
   'DELETE /images/{name...}',

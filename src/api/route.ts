@@ -45,7 +45,7 @@ export interface RouteContext {
   /** Starts a streamed response. The caller writes to the returned stream and ends it. */
   stream(status: number, contentType: string, headers?: Readonly<Record<string, string>>): Writable
   /** Starts a response of JSON messages, one per line (pull, push, build, load, events, stats). */
-  jsonStream(status?: number): JsonStream
+  jsonStream(status?: number, contentType?: string): JsonStream
   /**
    * Takes over the connection (attach, exec) and returns it as a raw stream. Responds with 101 UPGRADED if the client
    * requested an upgrade, and otherwise with 200. Only for routes with `takesOver`.
@@ -53,12 +53,15 @@ export interface RouteContext {
   hijack(contentType: string): Duplex
   /**
    * Takes over the connection as a WebSocket. Returns a stream of the messages' content. Written data is sent as binary
-   * messages, and ending the stream closes the WebSocket.
+   * messages (as text before API 1.28), and ending the stream closes the WebSocket.
    *
    * @throws invalid-argument `not-websocket` when the client did not request a WebSocket
    */
   webSocket(): Promise<Duplex>
 }
+
+/** The content type of JSON messages that each start with a record separator (RFC 7464). */
+export const JSON_SEQUENCE = 'application/json-seq'
 
 export interface JsonStream {
   /** Writes a message. Resolves when the client can receive more. */

@@ -13,6 +13,7 @@ import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, n
 import type { Logger } from '../base/logger.ts'
 import { ConnectionBound } from './connections.ts'
 import { Exchange } from './exchange.ts'
+import { takeOverHttp2 } from './http2-preface.ts'
 import { KNOWN_ROUTES } from './known-routes.ts'
 import type { Query, Route, Method } from './route.ts'
 import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type Router } from './router.ts'
@@ -124,6 +125,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         answer(request, response, share, socket)
       })
       server.on('clientError', (error: Error, socket: Duplex) => {
+        if (takeOverHttp2(server, socket, error)) return
         logger.debug({ error: error.message }, 'malformed HTTP request')
         refuseMalformed(error, socket)
       })

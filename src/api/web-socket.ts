@@ -1,7 +1,7 @@
 /** Converts a WebSocket connection (RFC 6455) to a stream of its messages' content. */
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
-import type { Duplex } from 'node:stream'
+import { PassThrough, type Duplex } from 'node:stream'
 import { createWebSocketStream, WebSocketServer, type WebSocket } from 'ws'
 import { internalError, invalidArgument } from '../base/errors.ts'
 
@@ -19,9 +19,10 @@ const server = new WebSocketServer({
  * Upgrades a connection to a WebSocket.
  *
  * @param socket the connection after the request's headers
+ * @param options.text sends text messages instead of binary ones
  * @throws invalid-argument `not-websocket`. In this case, nothing has been written
  */
-export function upgradeToWebSocket(request: IncomingMessage, socket: Socket): Duplex {
+export function upgradeToWebSocket(request: IncomingMessage, socket: Socket, { text }: { readonly text: boolean }): Duplex {
   const outcome: { webSocket?: WebSocket; refusal?: Error } = {}
   // The handshake is synchronous: all events are emitted before `handleUpgrade` returns.
   const refused = (error: Error): void => {
@@ -38,5 +39,7 @@ export function upgradeToWebSocket(request: IncomingMessage, socket: Socket): Du
   if (outcome.refusal) throw invalidArgument('not-websocket', `not websocket protocol: ${outcome.refusal.message}`)
   if (!outcome.webSocket)
     throw internalError('websocket', 'the client closed the connection in the middle of its handshake')
-  return createWebSocketStream(outcome.webSocket)
+  if (!text) return createWebSocketStream(outcome.webSocket)
+  // Strings become text messages. The decoder joins characters that are split between two chunks.
+  return new PassThrough({ encoding: 'utf8' }).compose(createWebSocketStream(outcome.webSocket, { decodeStrings: false }))
 }

@@ -188,8 +188,7 @@ async function diskUsage(
     LayersSize: types.has('image') ? images.layersSize() : 0,
     Images: types.has('image')
       ? images
-          .list({ filters: ALL_FILTERS, sharedSize: true })
-          .map((image) => ({ ...image, Containers: engine.imageUsers(image.Id).length }))
+          .list({ filters: ALL_FILTERS, sharedSize: true, containerCount: true })
       : [],
     Containers: containers,
     Volumes: used,

@@ -1,5 +1,5 @@
 /**
- * Engine API: the swarm and its nodes, versions 1.24 to 1.50.
+ * Engine API: the swarm and its nodes, versions 1.24 to 1.55.
  *
  * Fields that a request may omit or send as null are `Nullable`. Durations are in nanoseconds.
  */

@@ -1,5 +1,5 @@
 /**
- * Engine API: containers and execs, versions 1.24 to 1.50.
+ * Engine API: containers and execs, versions 1.24 to 1.55.
  *
  * Requests are `Partial`: a client may omit any field, or send null where Go does. Responses have all fields.
  */
@@ -386,6 +386,7 @@ export interface ContainerSummary {
   readonly SizeRootFs?: number
   readonly Labels: Readonly<Record<string, string>>
   readonly State: ContainerStatus
+  readonly Health: Pick<Health, 'Status' | 'FailingStreak'>
   /** For example `Up 5 minutes (healthy)`. */
   readonly Status: string
   readonly HostConfig: { readonly NetworkMode: string; readonly Annotations?: Readonly<Record<string, string>> }
@@ -430,6 +431,7 @@ export interface InterfaceStats {
 
 /** One sample of `GET /containers/{id}/stats`. The API adds the previous sample as `preread` and `precpu_stats`. */
 export interface ContainerStats {
+  readonly os_type: 'linux'
   readonly name: string
   readonly id: string
   readonly read: string

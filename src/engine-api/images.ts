@@ -1,4 +1,4 @@
-/** Engine API: images, commit, distribution and the lines of progress streams, versions 1.24 to 1.50. */
+/** Engine API: images, commit, distribution and the lines of progress streams, versions 1.24 to 1.55. */
 import type { HealthConfig, StringSet } from './containers.ts'
 
 export interface OciPlatform {
@@ -88,6 +88,37 @@ export interface ImageInspect {
   readonly RootFS: { readonly Type: string; readonly Layers?: readonly string[] }
   readonly Metadata: { readonly LastTagTime: string }
   readonly Descriptor?: OciDescriptor
+  readonly Identity?: ImageIdentity | undefined
+}
+
+/** Where an image came from, as this node has seen it. An archive or a tag cannot claim it. */
+export interface ImageIdentity {
+  readonly Pull?: readonly { readonly Repository: string }[]
+  readonly Build?: readonly { readonly CreatedAt: string | undefined }[]
+}
+
+/** An entry of an image's index, or its only manifest. Sizes are in bytes, and count what is on this node. */
+export interface ManifestSummary {
+  readonly ID: string
+  readonly Descriptor: OciDescriptor
+  readonly Available: boolean
+  readonly Size: { readonly Content: number; readonly Total: number }
+  readonly Kind: 'image' | 'attestation' | 'unknown'
+  readonly ImageData?: {
+    readonly Platform: OciPlatform
+    readonly Identity: ImageIdentity | undefined
+    readonly Size: { readonly Unpacked: number }
+    readonly Containers: readonly string[]
+  }
+  /** The digest of the manifest that the attestation describes. */
+  readonly AttestationData?: { readonly For: string }
+}
+
+/** `GET /images/{name}/attestations`. */
+export interface AttestationStatement {
+  readonly Descriptor: OciDescriptor
+  readonly PredicateType: string
+  readonly Statement?: unknown
 }
 
 /** `GET /images/{name}/history`, newest first. */

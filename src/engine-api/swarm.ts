@@ -1,5 +1,5 @@
 /**
- * Engine API: services, tasks, secrets and configs, versions 1.24 to 1.50.
+ * Engine API: services, tasks, secrets and configs, versions 1.24 to 1.55.
  *
  * Fields that a request may omit or send as null are `Nullable`. Responses omit the same fields as Docker's.
  */

@@ -93,6 +93,8 @@ export interface MemoryFile {
 }
 
 export interface CreateOptions {
+  /** Leaves the mounts below read-only binds writable, as Docker did before API 1.44. */
+  readonly readOnlyNonRecursive?: boolean
   readonly name?: string
   readonly platform?: string
   readonly request: ContainerCreateRequest

@@ -197,6 +197,8 @@ async function build(
   try {
     mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
     mounts = withImageIds(services, mounts)
+    if (options.readOnlyNonRecursive === true)
+ mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
     await prepareImages(services.snapshots, id, mounts)
     await services.snapshots.prepareRootfs(id, image.id)
     const record: ContainerRecord = {

@@ -362,12 +362,14 @@ export class Lifecycle {
           })
     progress.status = decision.restart ? 'restarting' : 'exited'
     container.hub.finish()
-    events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     const leaves = !decision.restart && container.removesItself
     await this.#release(container)
     // Keep the exit file until the record is written, because the next start of the daemon may need it. The record of a
     // container that removes itself is no longer written.
     if (leaves || records.note(container.record)) exits.discard(container.id)
+    // As in Docker, the event follows the release: its readers may use the container's ports at once. Compose 2.26
+    // even panics if it has handled this event before its request to stop the container is answered.
+    events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     container.runEnded({ exitCode })
     if (decision.restart) this.#restartLater(container, decision.delayMs)
     else if (leaves) this.onAutoRemove(container)

@@ -23,7 +23,7 @@ export function mountRequests(
 ): readonly MountRequest[] {
   const explicit = [
     ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
-    ...(hostConfig.Mounts ?? []).map((mount) => parseMount(mount, hostConfig.VolumeDriver)),
+    ...(hostConfig.Mounts ?? []).map(parseMount),
     ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsRequest(target, options)),
   ]
   const seen = new Set<string>()
@@ -142,7 +142,7 @@ function parseMode(
   }
 }
 
-function parseMount(mount: Mount, driver: string): MountRequest {
+function parseMount(mount: Mount): MountRequest {
   const destination = cleanDestination(mount.Target ?? '')
   const refuse = (reason: string): never => {
     throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
@@ -177,7 +177,7 @@ function parseMount(mount: Mount, driver: string): MountRequest {
     }
     case 'volume': {
       const options = mount.VolumeOptions
-      const volumeDriver = options?.DriverConfig?.Name || driver
+      const volumeDriver = options?.DriverConfig?.Name
       if (leavesRoot(options?.Subpath ?? '')) refuse('must be a relative path within the volume')
       return {
         ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },

@@ -1,7 +1,7 @@
 /** Implements `docker update`: changes the limits of a container, also while it runs. */
 import { conflict, invalidArgument, messageOf } from '../base/errors.ts'
 import type { ContainerUpdateRequest, HostConfig, Resources } from '../engine-api/containers.ts'
-import { planResources, version1Writes, version2Writes } from '../runtime/spec/index.ts'
+import { deviceLimitWrites, planResources, version1Writes, version2Writes, type LimitWrite } from '../runtime/spec/index.ts'
 import type { OciResources } from '../runtime/oci/runtime-spec.ts'
 import type { Container } from './container.ts'
 import { cgroupOf, type EngineContext } from './context.ts'
@@ -23,6 +23,9 @@ const CHANGEABLE = [
   'PidsLimit',
 ] as const
 
+/** Limits for single block devices. A list in the request replaces the previous one, also if it is empty. */
+export const DEVICE_LIMITS: readonly (keyof Resources)[] = ['BlkioWeightDevice', 'BlkioDeviceReadBps', 'BlkioDeviceWriteBps', 'BlkioDeviceReadIOps', 'BlkioDeviceWriteIOps']
+
 /** Applies the changes. @returns warnings. @throws invalid-argument; internal `update-failed` */
 export function applyUpdate(
   context: EngineContext,
@@ -43,6 +46,7 @@ export function applyUpdate(
   const updated: HostConfig = {
     ...hostConfig,
     ...(changed as Partial<Resources>),
+    ...Object.fromEntries(DEVICE_LIMITS.map((key) => [key, request[key] ?? hostConfig[key]])),
     ...swapOf(hostConfig, changed),
     RestartPolicy: policy,
   }
@@ -57,6 +61,7 @@ export function applyUpdate(
   validateProcessors(changed as Partial<Resources>, context.machine)
   const plan = planResources(updated, [], context.machine.cgroups, deviceNumbers)
   if (container.running) writeLimits(context, cgroupOf(context, container), plan.resources, updated)
+  if (container.running && DEVICE_LIMITS.some((key) => request[key])) writeDeviceLimits(context, cgroupOf(context, container), plan.resources)
   container.facts.hostConfig = updated
   context.records.save(container.record)
   return plan.warnings
@@ -75,7 +80,7 @@ function swapOf(before: HostConfig, changed: Readonly<Record<string, number | st
 }
 
 function refuseOthers(request: ContainerUpdateRequest): void {
-  const known: readonly string[] = [...CHANGEABLE, 'RestartPolicy', 'KernelMemory']
+  const known: readonly string[] = [...CHANGEABLE, ...DEVICE_LIMITS, 'RestartPolicy', 'KernelMemory']
   for (const [key, value] of Object.entries(request)) {
     const empty =
       value === null ||
@@ -103,6 +108,16 @@ function writeLimits(context: EngineContext, cgroup: string, resources: OciResou
           unlimitedPids,
           Number(cgroups.read('memory', cgroup, 'memory.memsw.limit_in_bytes') ?? 0),
         )
+  writeAll(context, cgroup, writes)
+}
+
+function writeDeviceLimits(context: EngineContext, cgroup: string, resources: OciResources): void {
+  const { cgroups } = context
+  const read = (controller: string, file: string): string | undefined => cgroups.read(controller, cgroup, file)
+  writeAll(context, cgroup, deviceLimitWrites(resources, cgroups.version, read))
+}
+
+function writeAll({ cgroups }: EngineContext, cgroup: string, writes: readonly LimitWrite[]): void {
   for (const { controller, file, value } of writes) {
     try {
       cgroups.write(controller, cgroup, file, value)

@@ -26,7 +26,8 @@ export interface Pair {
 }
 
 export function makePair(socket: string, env: NodeJS.ProcessEnv): Pair {
-  const full = { ...process.env, TZ: 'UTC', DOCKER_HOST: `unix://${socket}`, ...env }
+  // Both clients must use the same API version, because the responses differ.
+  const full = { ...process.env, DOCKER_API_VERSION: '1.50', TZ: 'UTC', DOCKER_HOST: `unix://${socket}`, ...env }
   return {
     docker: (line, input) => answer(DOCKER, wordsOf(line), full, input),
     essaim: (line, input) => answer(join(PRODUCT, 'bin/essaim'), wordsOf(line), full, input),

@@ -3,6 +3,7 @@
  * container.
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/fields.ts'
+import { DEVICE_LIMITS } from '../../engine/update.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../convert/field.ts'
 import { DEVICE_REQUEST } from '../convert/task-spec.ts'
 
@@ -167,4 +168,5 @@ export const CONTAINER_UPDATE_FIELDS: readonly Field[] = [...RESOURCES, 'Restart
   kind: kindOf(name),
   effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused by the engine when it is set: of creation alone',
   test: UPDATE,
+  ...(DEVICE_LIMITS.some((each) => each === name) && { since: 55, effect: 'replaces these limits of block devices', test: 'test/integration/daemon/api-versions.test.ts: limits of block devices' }),
 }))

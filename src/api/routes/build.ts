@@ -1,6 +1,6 @@
 /**
  * Routes for builds. `/build` and `/build/prune` are the classic builder's protocol. `/grpc` and `/session` are
- * BuildKit's. Source: Engine API 1.24 to 1.50.
+ * BuildKit's. Source: Engine API 1.24 to 1.55.
  */
 import type { Duplex } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'

@@ -1,9 +1,10 @@
 /** The routes `/containers/*`. */
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerCreateRequest, ContainerInspect, ContainerStats } from '../../engine-api/containers.ts'
+import type { ContainerStats } from '../../engine-api/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { bodyOf } from '../fields/index.ts'
-import { follows, type ApiVersion, type Route, type RouteContext } from '../route.ts'
+import { follows, type Route, type RouteContext } from '../route.ts'
+import { containerFor, containerSummaryFor, createRequestFrom, createWarnings } from '../versions/containers.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { logs } from './container-logs.ts'
 import { pump, streamType } from './stdio-stream.ts'
@@ -126,34 +127,19 @@ async function list(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
     size: ctx.query.flag('size'),
     filters: ctx.query.filters(),
   })
-  ctx.json(200, containers)
+  ctx.json(200, containers.map((container) => containerSummaryFor(ctx.version, container)))
 }
 
 async function create(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const request = withOldFields(await bodyOf(ctx, 'POST /containers/create'), ctx.version)
+  const request = createRequestFrom(ctx.version, await bodyOf(ctx, 'POST /containers/create'))
   const [name, platform] = [ctx.query.text('name'), ctx.query.text('platform')]
   const { id: created, warnings } = await engine.create({
     request,
+    readOnlyNonRecursive: ctx.version < 44,
     ...(name ? { name } : {}),
     ...(platform ? { platform } : {}),
   })
-  ctx.json(201, { Id: created, Warnings: warnings })
-}
-
-/**
- * Fills in the defaults of old API versions. Before 1.40, the default IPC mode was `shareable`. Before 1.41, the
- * default cgroup namespace was the host's.
- */
-function withOldFields(request: ContainerCreateRequest, version: ApiVersion): ContainerCreateRequest {
-  const hostConfig = request.HostConfig ?? {}
-  return {
-    ...request,
-    HostConfig: {
-      ...hostConfig,
-      ...(version < 40 && !hostConfig.IpcMode ? { IpcMode: 'shareable' } : {}),
-      ...(version < 41 && !hostConfig.CgroupnsMode ? { CgroupnsMode: 'host' } : {}),
-    },
-  }
+  ctx.json(201, { Id: created, Warnings: [...warnings, ...createWarnings(ctx.version, request)] })
 }
 
 async function prune(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
@@ -162,20 +148,7 @@ async function prune(ctx: RouteContext, engine: ContainerEngine): Promise<void> 
 }
 
 async function inspect(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  ctx.json(200, forVersion(await engine.inspect(id(ctx), { size: ctx.query.flag('size') }), ctx.version))
-}
-
-/** Converts the response for clients before API 1.44, which has generated DNS names in `Aliases`. */
-function forVersion(found: ContainerInspect, version: ApiVersion): ContainerInspect {
-  if (version >= 44) return found
-  const networks = Object.entries(found.NetworkSettings.Networks).map(([name, { DNSNames, ...settings }]) => {
-    // The default bridge has no aliases. A client that recreates the container from this response would be refused if
-    // it sent any.
-    const generated = DNSNames?.length && name !== 'bridge' ? [found.Id.slice(0, 12), found.Config.Hostname] : []
-    const aliases = new Set([...(settings.Aliases ?? []), ...generated])
-    return [name, { ...settings, Aliases: aliases.size > 0 ? [...aliases] : null }] as const
-  })
-  return { ...found, NetworkSettings: { ...found.NetworkSettings, Networks: Object.fromEntries(networks) } }
+  ctx.json(200, containerFor(ctx.version, await engine.inspect(id(ctx), { size: ctx.query.flag('size') })))
 }
 
 async function exportTar(ctx: RouteContext, engine: ContainerEngine): Promise<void> {

@@ -1,101 +1,18 @@
-/** The routes `/images/…` and `/commit`. Source: Engine API 1.24 to 1.50. */
-import type { Readable } from 'node:stream'
+/** The routes `/images/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type {
   AuthConfig,
   ImageConfig,
   ImageDeleteItem,
-  ImageHistoryItem,
-  ImageInspect,
-  ImageSearchResult,
-  ImageSummary,
-  ImagesPruneReport,
-  ProgressMessage,
 } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
-import type { Filters } from '../../engine/contract.ts'
-import { checkFilterKeys, type JsonStream, type Route, type RouteContext } from '../route.ts'
+import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
+import { checkFilterKeys, type ApiVersion, type JsonStream, type Route, type RouteContext } from '../route.ts'
+import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
 import { sendStream } from './streamed-answer.ts'
 
-type ProgressSink = (message: ProgressMessage) => void
-
 /** The functions of the image service that these routes use. */
-export interface ImageRouteService {
-  list(options: {
-    readonly all?: boolean
-    readonly filters: Filters
-    readonly sharedSize?: boolean
-  }): readonly ImageSummary[]
-  inspect(reference: string): ImageInspect
-  history(reference: string): readonly ImageHistoryItem[]
-  load(
-    archive: Readable,
-    options: {
-      readonly progress: ProgressSink
-      readonly signal: AbortSignal
-      readonly platform?: string
-      readonly quiet: boolean
-    },
-  ): Promise<readonly string[]>
-  import(
-    rootfs: Readable,
-    options: {
-      readonly reference?: string
-      readonly message: string
-      readonly changes: readonly string[]
-      readonly platform?: string
-      readonly progress: ProgressSink
-      readonly signal: AbortSignal
-    },
-  ): Promise<string>
-  openUrl(url: string, signal: AbortSignal): Promise<Readable>
-  pull(
-    reference: string,
-    options: {
-      readonly auth: AuthConfig
-      readonly platform?: string
-      readonly allTags: boolean
-      readonly progress: ProgressSink
-      readonly signal: AbortSignal
-    },
-  ): Promise<void>
-  push(
-    reference: string,
-    options: {
-      readonly auth: AuthConfig
-      readonly allTags: boolean
-      readonly progress: ProgressSink
-      readonly signal: AbortSignal
-    },
-  ): Promise<void>
-  save(
-    references: readonly string[],
-    options: { readonly platform?: string; readonly signal: AbortSignal },
-  ): Promise<Readable>
-  tag(source: string, target: string): Promise<void>
-  remove(
-    reference: string,
-    options: { readonly force: boolean; readonly prune: boolean },
-  ): Promise<readonly ImageDeleteItem[]>
-  prune(filters: Filters): Promise<ImagesPruneReport>
-  search(
-    term: string,
-    options: {
-      readonly limit?: number
-      readonly filters: Filters
-      readonly auth: AuthConfig
-      readonly signal: AbortSignal
-    },
-  ): Promise<readonly ImageSearchResult[]>
-  commit(
-    options: CommitSource & {
-      readonly author: string
-      readonly comment: string
-      readonly changes: readonly string[]
-      readonly reference?: string
-    },
-  ): Promise<string>
-}
+export type ImageRouteService = Pick<ImageService, 'list' | 'inspect' | 'history' | 'variant' | 'manifests' | 'attestations' | 'load' | 'import' | 'openUrl' | 'pull' | 'push' | 'save' | 'tag' | 'remove' | 'prune' | 'search' | 'commit'>
 
 /** The container's data for a commit. */
 export interface CommitSource {
@@ -122,19 +39,20 @@ export interface ImageRouteDeps {
 export function imageRoutes(deps: ImageRouteDeps): readonly Route[] {
   const { images } = deps
   return [
-    { method: 'GET', path: '/images/json', handle: async (ctx) => list(ctx, images) },
+    { method: 'GET', path: '/images/json', handle: (ctx) => list(ctx, images) },
     { method: 'POST', path: '/images/create', long: true, handle: (ctx) => create(ctx, images) },
     { method: 'POST', path: '/images/load', long: true, handle: (ctx) => load(ctx, images) },
     { method: 'GET', path: '/images/search', handle: (ctx) => search(ctx, images) },
     { method: 'GET', path: '/images/get', long: true, handle: (ctx) => save(ctx, images, ctx.query.all('names')) },
     { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, images) },
     { method: 'GET', path: '/images/{name...}/get', long: true, handle: (ctx) => save(ctx, images, [nameOf(ctx)]) },
-    { method: 'GET', path: '/images/{name...}/json', handle: async (ctx) => inspect(ctx, images) },
+    { method: 'GET', path: '/images/{name...}/json', handle: (ctx) => inspect(ctx, images) },
     {
       method: 'GET',
       path: '/images/{name...}/history',
-      handle: async (ctx) => ctx.json(200, images.history(nameOf(ctx))),
+      handle: async (ctx) => ctx.json(200, images.history(variantOf(ctx, images, 48))),
     },
+    { method: 'GET', path: '/images/{name...}/attestations', since: 55, handle: (ctx) => attestations(ctx, images) },
     { method: 'POST', path: '/images/{name...}/push', long: true, handle: (ctx) => push(ctx, images) },
     { method: 'POST', path: '/images/{name...}/tag', handle: (ctx) => tag(ctx, images) },
     { method: 'DELETE', path: '/images/{name...}', handle: (ctx) => remove(ctx, images) },
@@ -149,6 +67,20 @@ function nameOf(ctx: RouteContext): string {
 function optionalText(ctx: RouteContext, name: string): string | undefined {
   const text = ctx.query.text(name)
   return text === '' ? undefined : text
+}
+
+/** Returns the image for the request's name and its parameter `platform`, which API version `since` has introduced. */
+function variantOf(ctx: RouteContext, images: ImageRouteService, since: ApiVersion): string {
+  const platform = ctx.version >= since ? optionalText(ctx, 'platform') : undefined
+  return platform === undefined ? nameOf(ctx) : images.variant(nameOf(ctx), platform)
+}
+
+/** Returns the platforms to save or load. */
+function platformsOf(ctx: RouteContext): readonly string[] {
+  const platforms = ctx.version < 48 ? [] : ctx.query.all('platform').filter((text) => text !== '')
+  if (platforms.length > 1 && ctx.version < 52)
+    throw invalidArgument('api-version', 'multiple platform parameters are not supported in this API version; use API version 1.52 or later')
+  return platforms
 }
 
 export function registryAuth(ctx: RouteContext): AuthConfig {
@@ -178,7 +110,7 @@ function progressTo(ctx: RouteContext): { readonly sink: ProgressSink; readonly 
 
 const LIST_FILTERS = ['dangling', 'label', 'label!', 'before', 'since', 'reference', 'until']
 
-function list(ctx: RouteContext, images: ImageRouteService): void {
+async function list(ctx: RouteContext, images: ImageRouteService): Promise<void> {
   const filters = new Map(ctx.query.filters())
   // API versions before 1.41 use this parameter.
   const old = optionalText(ctx, 'filter')
@@ -188,39 +120,27 @@ function list(ctx: RouteContext, images: ImageRouteService): void {
     all: ctx.query.flag('all'),
     filters,
     sharedSize: ctx.version >= 42 && ctx.query.flag('shared-size'),
+    containerCount: ctx.version >= 51,
   })
-  ctx.json(
-    200,
-    listed.map((image) => summaryFor(image, ctx.version)),
-  )
-}
-
-/** Returns the fields that the client's API version has. */
-export function summaryFor(image: ImageSummary, version: number): ImageSummary {
-  const { Descriptor, ...plain } = image
-  const hasNames = (image.RepoTags ?? []).length > 0 || (image.RepoDigests ?? []).length > 0
-  return {
-    ...plain,
-    ...(version < 43 && !hasNames ? { RepoTags: ['<none>:<none>'], RepoDigests: ['<none>@<none>'] } : {}),
-    ...(version < 44 ? { VirtualSize: image.Size } : {}),
-    ...(version < 48 || Descriptor === undefined ? {} : { Descriptor }),
+  const identity = ctx.version >= 54 && ctx.query.flag('identity')
+  const withManifests = identity || (ctx.version >= 47 && ctx.query.flag('manifests'))
+  const shown: object[] = []
+  for (const image of listed) {
+    const Manifests = withManifests ? await images.manifests(image.Id, { identity }) : undefined
+    shown.push({ ...imageSummaryFor(ctx.version, image), Manifests })
   }
+  ctx.json(200, shown)
 }
 
-function inspect(ctx: RouteContext, images: ImageRouteService): void {
-  const platform = ctx.version >= 49 ? optionalText(ctx, 'platform') : undefined
-  if (platform !== undefined && ctx.query.flag('manifests')) {
+async function inspect(ctx: RouteContext, images: ImageRouteService): Promise<void> {
+  const withManifests = ctx.version >= 48 && ctx.query.flag('manifests')
+  if (withManifests && ctx.version >= 49 && optionalText(ctx, 'platform') !== undefined)
     throw invalidArgument('bad-parameter', 'conflicting options: manifests and platform options cannot both be set')
-  }
-  const image = images.inspect(nameOf(ctx))
-  checkPlatform(image, platform)
-  ctx.json(
-    200,
-    inspectFor(image, readsContainerConfig(ctx) ? Math.min(ctx.version, LAST_WITH_CONTAINER_CONFIG) : ctx.version),
-  )
+  const image = images.inspect(variantOf(ctx, images, 49))
+  const version = readsContainerConfig(ctx) ? Math.min(ctx.version, LAST_WITH_CONTAINER_CONFIG) : ctx.version
+  const Manifests = withManifests ? await images.manifests(nameOf(ctx), { identity: false }) : undefined
+  ctx.json(200, { ...imageFor(version, image), Manifests })
 }
-
-const LAST_WITH_CONTAINER_CONFIG = 44
 
 /**
  * Returns whether the client is Compose 1. It works with all API versions, but needs the field `ContainerConfig` to
@@ -230,65 +150,10 @@ function readsContainerConfig(ctx: RouteContext): boolean {
   return ctx.headers['user-agent']?.startsWith('docker-compose/1.') === true
 }
 
-function checkPlatform(image: ImageInspect, text: string | undefined): void {
-  if (text === undefined) return
-  const wanted = readPlatform(text)
-  if (wanted.os === image.Os && wanted.architecture === image.Architecture) return
-  throw notFound(
-    'no-such-platform',
-    `image with reference ${image.RepoTags[0] ?? image.Id} was found but does not provide the specified platform (${wanted.os}/${wanted.architecture})`,
-  )
-}
-
-function readPlatform(text: string): { readonly os: string; readonly architecture: string } {
-  try {
-    const value = JSON.parse(text) as { readonly os?: unknown; readonly architecture?: unknown }
-    if (typeof value.os === 'string' && typeof value.architecture === 'string')
-      return { os: value.os, architecture: value.architecture }
-  } catch {
-    // Reported below.
-  }
-  throw invalidArgument('bad-platform', `failed to parse platform: ${text}`)
-}
-
-function inspectFor(image: ImageInspect, version: number): object {
-  const { Container, ContainerConfig, Descriptor, ...plain } = image
-  return {
-    ...plain,
-    ...(version < 44 ? { VirtualSize: image.Size } : {}),
-    // Many images have no `ContainerConfig`. Use the image's config instead, because clients read the volumes of a new
-    // container there.
-    ...(version <= LAST_WITH_CONTAINER_CONFIG
-      ? { Container: Container ?? '', ContainerConfig: configFor(ContainerConfig ?? image.Config ?? {}, version) }
-      : {}),
-    ...(version < 48 || Descriptor === undefined ? {} : { Descriptor }),
-    Config: configFor(image.Config, version),
-  }
-}
-
-/** Before API 1.50, an image's config had all fields of a container's config. */
-function configFor(config: ImageConfig | null, version: number): object | null {
-  if (config === null || version >= 50) return config
-  return {
-    Hostname: '',
-    Domainname: '',
-    User: '',
-    AttachStdin: false,
-    AttachStdout: false,
-    AttachStderr: false,
-    Tty: false,
-    OpenStdin: false,
-    StdinOnce: false,
-    Env: null,
-    Cmd: null,
-    Image: '',
-    Volumes: null,
-    WorkingDir: '',
-    Entrypoint: null,
-    OnBuild: null,
-    Labels: null,
-    ...config,
-  }
+async function attestations(ctx: RouteContext, images: ImageRouteService): Promise<void> {
+  if (ctx.query.all('platform').length > 1) throw invalidArgument('bad-parameter', 'only one platform value is currently supported')
+  const types = ctx.query.all('type').filter((type) => type !== '')
+  ctx.json(200, await images.attestations(variantOf(ctx, images, 55), { types, withStatements: ctx.query.flag('statement') }))
 }
 
 async function create(ctx: RouteContext, images: ImageRouteService): Promise<void> {
@@ -348,20 +213,18 @@ async function importSource(
 
 async function load(ctx: RouteContext, images: ImageRouteService): Promise<void> {
   const progress = progressTo(ctx)
-  const platform = ctx.version >= 48 ? optionalText(ctx, 'platform') : undefined
   await images.load(ctx.bodyStream, {
     progress: progress.sink,
     signal: ctx.signal,
     quiet: ctx.query.flag('quiet', true),
-    ...(platform === undefined ? {} : { platform }),
+    platforms: platformsOf(ctx),
   })
   progress.end()
 }
 
 async function save(ctx: RouteContext, images: ImageRouteService, names: readonly string[]): Promise<void> {
   if (names.length === 0) throw invalidArgument('bad-parameter', 'no image name was given')
-  const platform = ctx.version >= 48 ? optionalText(ctx, 'platform') : undefined
-  const archive = await images.save(names, { signal: ctx.signal, ...(platform === undefined ? {} : { platform }) })
+  const archive = await images.save(names, { signal: ctx.signal, platforms: platformsOf(ctx) })
   await sendStream(ctx, archive, { contentType: 'application/x-tar' })
 }
 
@@ -370,6 +233,9 @@ async function push(ctx: RouteContext, images: ImageRouteService): Promise<void>
   const progress = progressTo(ctx)
   // Older clients send the tag in the name. The parameter takes precedence.
   const { reference } = pullTarget(nameOf(ctx), tag)
+  const platform = ctx.version >= 46 ? optionalText(ctx, 'platform') : undefined
+  if (platform !== undefined && images.variant(reference, platform) !== reference)
+    throw notFound('no-such-platform', `${reference} names the image of another platform: tag the wanted image first`)
   await images.push(reference, {
     auth: registryAuth(ctx),
     allTags: tag === undefined && !hasTag(nameOf(ctx)),
@@ -393,7 +259,12 @@ async function tag(ctx: RouteContext, images: ImageRouteService): Promise<void> 
 async function remove(ctx: RouteContext, images: ImageRouteService): Promise<void> {
   const name = nameOf(ctx)
   if (name.trim() === '') throw invalidArgument('bad-parameter', 'image name cannot be blank')
-  ctx.json(200, await images.remove(name, { force: ctx.query.flag('force'), prune: !ctx.query.flag('noprune') }))
+  const platforms = ctx.version < 50 ? [] : ctx.query.all('platforms')
+  const references = platforms.length === 0 ? [name] : platforms.map((platform) => images.variant(name, platform))
+  const options = { force: ctx.query.flag('force'), prune: !ctx.query.flag('noprune') }
+  const removed: ImageDeleteItem[] = []
+  for (const reference of new Set(references)) removed.push(...(await images.remove(reference, options)))
+  ctx.json(200, removed)
 }
 
 const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']

@@ -1,5 +1,5 @@
 /**
- * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.50.
+ * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.55.
  */
 import { EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'

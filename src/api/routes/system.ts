@@ -5,7 +5,7 @@ import type { AuthConfig } from '../../engine-api/images.ts'
 import { badAuthField } from '../../engine-api/registry-auth.ts'
 import type { DiskUsage, SystemInfo, VersionReply } from '../../engine-api/system.ts'
 import { checkFilterKeys, type JsonStream, type Route, type RouteContext } from '../route.ts'
-import { summaryFor } from './images.ts'
+import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
 import { eventFits, EVENT_FILTERS } from './event-filters.ts'
 
 /** Maximum number of queued events. A client that reads too slowly is disconnected at this limit. */
@@ -32,7 +32,7 @@ export function systemRoutes(deps: SystemDeps): readonly Route[] {
     { method: 'GET', path: '/_ping', handle: async (ctx) => ping(ctx, deps, 'OK') },
     { method: 'HEAD', path: '/_ping', handle: async (ctx) => ping(ctx, deps, '') },
     { method: 'GET', path: '/version', handle: async (ctx) => ctx.json(200, await deps.version()) },
-    { method: 'GET', path: '/info', handle: async (ctx) => ctx.json(200, await deps.info()) },
+    { method: 'GET', path: '/info', handle: async (ctx) => ctx.json(200, infoFor(ctx.version, await deps.info())) },
     { method: 'GET', path: '/events', long: true, handle: (ctx) => events(ctx, deps) },
     { method: 'GET', path: '/system/df', handle: (ctx) => diskUsage(ctx, deps) },
     { method: 'POST', path: '/auth', handle: (ctx) => login(ctx, deps) },
@@ -63,13 +63,13 @@ async function login(ctx: RouteContext, deps: SystemDeps): Promise<void> {
 const USAGE_TYPES = ['container', 'image', 'volume', 'build-cache']
 
 async function diskUsage(ctx: RouteContext, deps: SystemDeps): Promise<void> {
-  const types = ctx.query.all('type')
+  const types = ctx.version < 42 ? [] : ctx.query.all('type')
   for (const type of types) {
     if (!USAGE_TYPES.includes(type))
       throw invalidArgument('bad-parameter', `unknown object type: ${type}: one of ${USAGE_TYPES.join(', ')}`)
   }
-  const usage = await deps.diskUsage(new Set(types.length === 0 ? USAGE_TYPES : types))
-  ctx.json(200, { ...usage, Images: usage.Images.map((image) => summaryFor(image, ctx.version)) })
+  const wanted = { types: new Set(types.length === 0 ? USAGE_TYPES : types), verbose: ctx.query.flag('verbose') }
+  ctx.json(200, diskUsageFor(ctx.version, await deps.diskUsage(wanted.types), wanted))
 }
 
 /**
@@ -105,11 +105,11 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   if (since !== undefined && until !== undefined && until < since)
     throw invalidArgument('bad-parameter', '`since` time must be before `until` time')
   const wanted = (event: EngineEvent): boolean =>
-    eventFits(event, filters) &&
+hasEvent(ctx.version, event) &&     eventFits(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
   const queue: EngineEvent[] = since === undefined && until === undefined ? [] : deps.history().filter(wanted)
-  const stream = ctx.jsonStream()
+  const stream = ctx.jsonStream(200, eventContentType(ctx.version, ctx.headers.accept))
   await follow(ctx, deps, stream, queue, wanted, until)
   stream.end()
 }
@@ -143,7 +143,7 @@ async function follow(
   try {
     for (;;) {
       const event = queue.shift()
-      if (event !== undefined) await stream.write(event)
+      if (event !== undefined) await stream.write(eventFor(ctx.version, event))
       else if (state.ended || ctx.signal.aborted) return
       else await new Promise<void>((resolve) => (wake = resolve))
     }

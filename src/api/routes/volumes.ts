@@ -1,4 +1,4 @@
-/** The routes `/volumes`. Source: Engine API 1.24 to 1.50. */
+/** The routes `/volumes`. Source: Engine API 1.24 to 1.55. */
 import type { Volume, VolumeCreateRequest, VolumesPruneReport } from '../../engine-api/volumes.ts'
 import type { Filters } from '../../engine/contract.ts'
 import { readFields } from '../fields/index.ts'

@@ -4,7 +4,7 @@ import { dirname } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { CommandSpec } from '../command.ts'
+import type { CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
 import { showProgress, type ProgressMessage } from '../output/progress.ts'
 import { platformQuery, splitReference } from './reference.ts'
@@ -59,20 +59,25 @@ export const importCommand: CommandSpec = {
   },
 }
 
+function platformsOf(options: OptionValues): readonly string[] | undefined {
+  const lists = options['platform'] as readonly string[] | undefined
+  return lists?.flatMap((list) => list.split(',')).flatMap((text) => platformQuery(text) ?? [])
+}
+
 export const load: CommandSpec = {
   name: 'load',
   help: 'Load an image from a tar archive or STDIN',
   options: [
     { flags: '-i, --input <file>', help: 'Read from tar archive file, instead of STDIN' },
     { flags: '-q, --quiet', help: 'Suppress the load output' },
-    { flags: '--platform <string>', help: 'Load only the given platform variant' },
+    { flags: '--platform <strings>', list: true, help: 'Load only the given platforms, separated by commas' },
   ],
   async run(cli, _args, options) {
     const input = options['input'] as string | undefined
     if (input === undefined && cli.stdin.isTTY)
       throw invalidArgument('load', 'requested load from stdin, but stdin is empty')
     const messages = cli.client().messages<ProgressMessage>('POST', '/images/load', {
-      query: { quiet: options['quiet'] === true ? '1' : '0', platform: options['platform'] },
+      query: { quiet: options['quiet'] === true ? '1' : '0', platform: platformsOf(options) },
       stream: input === undefined ? cli.stdin : fileStream(input),
     })
     await showProgress(messages, cli.stdout)
@@ -86,7 +91,7 @@ export const save: CommandSpec = {
   help: 'Save one or more images to a tar archive (streamed to STDOUT by default)',
   options: [
     { flags: '-o, --output <file>', help: 'Write to a file, instead of STDOUT' },
-    { flags: '--platform <string>', help: 'Save only the given platform variant' },
+    { flags: '--platform <strings>', list: true, help: 'Save only the given platforms, separated by commas' },
   ],
   async run(cli, args, options) {
     const output = options['output'] as string | undefined
@@ -94,7 +99,7 @@ export const save: CommandSpec = {
       throw failedPrecondition('save', 'cowardly refusing to save to a terminal. Use the -o flag or redirect')
     if (output !== undefined) checkOutput(output)
     const response = await cli.client().raw('GET', '/images/get', {
-      query: { names: args, platform: platformQuery(options['platform'] as string | undefined) },
+      query: { names: args, platform: platformsOf(options) },
       signal: cli.signal,
     })
     await (output === undefined ? pipeline(response, cli.stdout) : writeOutput(response, output))

@@ -1,109 +1,25 @@
 /** The command `system df`. Follows docker/cli, cli/command/formatter/disk_usage.go. */
 import type { ContainerSummary } from '../../engine-api/containers.ts'
+import { usageTotals, type DiskUsageReply } from '../../engine-api/disk-usage.ts'
+import type { ImageSummary } from '../../engine-api/images.ts'
+import type { BuildCacheRecord } from '../../engine-api/system.ts'
+import type { Volume } from '../../engine-api/volumes.ts'
 import { cutId, ellipsis, imageOf } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
 import { humanDuration, humanSize } from '../output/units.ts'
 
-interface ImageUsage {
-  readonly Id: string
-  readonly RepoTags?: readonly string[] | null
-  readonly RepoDigests?: readonly string[] | null
-  readonly Created: number
-  readonly Size: number
-  readonly SharedSize: number
-  /** -1 when the engine did not count them. */
-  readonly Containers: number
-}
-
-interface VolumeUsage {
-  readonly Name: string
-  readonly UsageData?: { readonly RefCount: number; readonly Size: number } | null
-}
-
-interface CacheUsage {
-  readonly ID: string
-  readonly Type: string
-  readonly Size: number
-  readonly InUse: boolean
-  readonly Shared: boolean
-  readonly CreatedAt: string
-  readonly LastUsedAt?: string | null
-  readonly UsageCount: number
-}
-
-export interface DiskUsageReply {
-  readonly LayersSize: number
-  readonly Images: readonly ImageUsage[] | null
-  readonly Containers: readonly ContainerSummary[] | null
-  readonly Volumes: readonly VolumeUsage[] | null
-  readonly BuildCache?: readonly CacheUsage[] | null
-}
-
-interface Total {
-  readonly type: string
-  readonly total: number
-  readonly active: number
-  readonly size: number
-  readonly reclaimable: number
-}
-
-const sum = <T>(values: readonly T[], of: (value: T) => number): number =>
-  values.reduce((total, value) => total + of(value), 0)
-const isActive = ({ State }: ContainerSummary): boolean => ['running', 'paused', 'restarting'].includes(State)
-
-/** Returns a cache entry's own size. Shared files are counted with their image. */
-const ownSize = ({ Shared, Size }: CacheUsage): number => (Shared ? 0 : Size)
-
-export function totalsOf({ LayersSize, Images, Containers, Volumes, BuildCache }: DiskUsageReply): readonly Total[] {
-  const images = Images ?? []
-  const containers = Containers ?? []
-  const volumes = Volumes ?? []
-  const cache = BuildCache ?? []
-  const used = images.filter(
-    ({ Containers: count, Size, SharedSize }) => count !== 0 && Size !== -1 && SharedSize !== -1,
-  )
-  return [
-    {
-      type: 'Images',
-      total: images.length,
-      active: images.filter(({ Containers: count }) => count > 0).length,
-      size: LayersSize,
-      reclaimable: LayersSize - sum(used, ({ Size, SharedSize }) => Size - SharedSize),
-    },
-    {
-      type: 'Containers',
-      total: containers.length,
-      active: containers.filter(isActive).length,
-      size: sum(containers, ({ SizeRw = 0 }) => SizeRw),
-      reclaimable: sum(containers, (each) => (isActive(each) ? 0 : (each.SizeRw ?? 0))),
-    },
-    {
-      type: 'Local Volumes',
-      total: volumes.length,
-      active: volumes.filter(({ UsageData }) => (UsageData?.RefCount ?? 0) > 0).length,
-      size: sum(volumes, ({ UsageData }) => Math.max(0, UsageData?.Size ?? 0)),
-      reclaimable: sum(volumes, ({ UsageData }) => (UsageData?.RefCount === 0 ? Math.max(0, UsageData.Size) : 0)),
-    },
-    {
-      type: 'Build Cache',
-      total: cache.length,
-      active: cache.filter(({ InUse }) => InUse).length,
-      size: sum(cache, ownSize),
-      reclaimable: sum(cache, (each) => (each.InUse ? 0 : ownSize(each))),
-    },
-  ]
-}
-
 export function renderTotals(usage: DiskUsageReply, format: string | undefined): string {
-  return renderListing(totalsOf(usage), {
+  const { images, containers, volumes, buildCache } = usageTotals(usage)
+  const rows = [{ type: 'Images', ...images }, { type: 'Containers', ...containers }, { type: 'Local Volumes', ...volumes }, { type: 'Build Cache', ...buildCache }]
+  return renderListing(rows, {
     fields: {
       Type: ['TYPE', ({ type }) => type],
-      TotalCount: ['TOTAL', ({ total }) => String(total)],
-      Active: ['ACTIVE', ({ active }) => String(active)],
-      Size: ['SIZE', ({ size }) => humanSize(size)],
+      TotalCount: ['TOTAL', ({ TotalCount }) => String(TotalCount)],
+      Active: ['ACTIVE', ({ ActiveCount }) => String(ActiveCount)],
+      Size: ['SIZE', ({ TotalSize }) => humanSize(TotalSize)],
       Reclaimable: [
         'RECLAIMABLE',
-        ({ size, reclaimable }) =>
+        ({ TotalSize: size, Reclaimable: reclaimable }) =>
           `${humanSize(reclaimable)}${size > 0 ? ` (${Math.floor((reclaimable * 100) / size)}%)` : ''}`,
       ],
     },
@@ -121,14 +37,14 @@ export function renderDetails({ Images, Containers, Volumes, BuildCache }: DiskU
     containerTable(Containers ?? [], ago),
     '\nLocal Volumes space usage:\n\n',
     volumeTable(Volumes ?? []),
-    `\nBuild cache usage: ${humanSize(sum(BuildCache ?? [], ownSize))}\n\n`,
+    `\nBuild cache usage: ${humanSize(usageTotals({ BuildCache: BuildCache ?? [] }).buildCache.TotalSize)}\n\n`,
     cacheTable(BuildCache ?? [], ago),
   ].join('')
 }
 
 type Ago = (seconds: number) => string
 
-function imageTable(images: readonly ImageUsage[], ago: Ago): string {
+function imageTable(images: readonly ImageSummary[], ago: Ago): string {
   const rows = images.flatMap((image) =>
     ((image.RepoTags ?? []).length > 0 ? (image.RepoTags ?? []) : ['<none>:<none>']).map((name) => ({ image, name })),
   )
@@ -172,7 +88,7 @@ function containerTable(containers: readonly ContainerSummary[], ago: Ago): stri
   })
 }
 
-function volumeTable(volumes: readonly VolumeUsage[]): string {
+function volumeTable(volumes: readonly Volume[]): string {
   return renderListing(volumes, {
     fields: {
       Name: ['VOLUME NAME', ({ Name }) => Name],
@@ -189,7 +105,7 @@ function volumeTable(volumes: readonly VolumeUsage[]): string {
   })
 }
 
-function cacheTable(cache: readonly CacheUsage[], ago: Ago): string {
+function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
   return renderListing(cache, {
     fields: {
       ID: ['CACHE ID', ({ ID }) => ID.slice(0, 12)],

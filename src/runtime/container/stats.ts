@@ -31,6 +31,7 @@ const NS_PER_US = 1000
 export function idleSample(id: string, name: string): ContainerStats {
   return {
     name,
+    os_type: 'linux',
     id,
     read: NEVER,
     preread: NEVER,
@@ -56,6 +57,7 @@ export function sample(
   const networks = identity.pid === undefined ? undefined : interfacesOf(identity.pid)
   return {
     name: identity.name,
+    os_type: 'linux',
     id: identity.id,
     read: readAt,
     preread: NEVER,

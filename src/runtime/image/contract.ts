@@ -8,18 +8,7 @@
  * recorded after all its layers. Blobs that no image, container or running transfer needs are deleted.
  */
 import type { Readable } from 'node:stream'
-import type {
-  AuthConfig,
-  DistributionInspect,
-  ImageConfig,
-  ImageDeleteItem,
-  ImageHistoryItem,
-  ImageInspect,
-  ImageSearchResult,
-  ImageSummary,
-  ImagesPruneReport,
-  ProgressMessage,
-} from '../../engine-api/images.ts'
+import type { AttestationStatement, AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSearchResult, ImagesPruneReport, ImageSummary, ManifestSummary, ProgressMessage } from '../../engine-api/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 
 export type ImageFilters = ReadonlyMap<string, readonly string[]>
@@ -122,6 +111,13 @@ export interface ListOptions {
   /** Supported filters: before, since, dangling, label, reference, until. */
   readonly filters: ImageFilters
   readonly sharedSize?: boolean
+  readonly containerCount?: boolean
+}
+
+export interface AttestationQuery {
+  /** Predicate types. Empty means all. */
+  readonly types: readonly string[]
+  readonly withStatements: boolean
 }
 
 /** A blob that can be sent to another node. */
@@ -142,7 +138,7 @@ export interface ImageService {
    */
   load(
     archive: Readable,
-    options: Transfer & { readonly platform?: string; readonly quiet?: boolean },
+    options: Transfer & { readonly platforms?: readonly string[]; readonly quiet?: boolean },
   ): Promise<readonly string[]>
   /**
    * Creates an image from a root file system (`docker import`).
@@ -157,7 +153,7 @@ export interface ImageService {
   /** Returns a tar archive that `docker load`, skopeo and `load` can read. */
   save(
     references: readonly string[],
-    options: { readonly platform?: string; readonly signal?: AbortSignal },
+    options: { readonly platforms?: readonly string[]; readonly signal?: AbortSignal },
   ): Promise<Readable>
   /** Emits the event that a build has created an image. */
   announceBuilt(id: string): void
@@ -191,6 +187,18 @@ export interface ImageService {
    * transfer.
    */
   ensure(reference: string, options: EnsureOptions): Promise<ResolvedImage>
+
+  /**
+   * Returns the reference itself if its image has this platform. Otherwise, returns the id of the image that this node
+   * has for this platform from the same index.
+   *
+   * @throws not-found `no-such-image`, `no-such-platform`
+   */
+  variant(reference: string, platform: string): string
+  /** Returns the entries of an image's index, or its only manifest. Empty if the image does not exist. */
+  manifests(reference: string, options: { readonly identity: boolean }): Promise<readonly ManifestSummary[]>
+  /** @throws not-found `no-such-image` */
+  attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]>
 
   inspect(reference: string): ImageInspect
   list(options: ListOptions): readonly ImageSummary[]

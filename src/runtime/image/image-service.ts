@@ -1,37 +1,13 @@
 /** Combines the operations of this folder into the image service. contract.ts describes what it guarantees. */
 import type { Readable } from 'node:stream'
-import type {
-  AuthConfig,
-  DistributionInspect,
-  ImageDeleteItem,
-  ImageHistoryItem,
-  ImageInspect,
-  ImageSearchResult,
-  ImageSummary,
-  ImagesPruneReport,
-  OciPlatform,
-  ProgressMessage,
-} from '../../engine-api/images.ts'
-import { conflict, invalidArgument, notFound } from '../../base/errors.ts'
+import type { AttestationStatement, AuthConfig, DistributionInspect, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSearchResult, ImagesPruneReport, ImageSummary, ManifestSummary, OciPlatform, ProgressMessage } from '../../engine-api/images.ts'
+import { invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
 import type { Snapshots } from '../snapshot/snapshots.ts'
-import type {
-  CommitOptions,
-  ContentBlob,
-  EnsureOptions,
-  ImageEvent,
-  ImageFilters,
-  ImageService,
-  ImageUser,
-  ImportOptions,
-  ListOptions,
-  ProgressSink,
-  PullOptions,
-  PushOptions,
-  ResolvedImage,
-} from './contract.ts'
+import { readStatements } from './attestations.ts'
+import type { AttestationQuery, CommitOptions, ContentBlob, EnsureOptions, ImageEvent, ImageFilters, ImageService, ImageUser, ImportOptions, ListOptions, ProgressSink, PullOptions, PushOptions, ResolvedImage } from './contract.ts'
 import { BlobRepair } from './blob-repair.ts'
 import { fetchForTask } from './for-task.ts'
 import { digestsOf, noSuchImage, type ImageStore } from './image-store.ts'
@@ -52,6 +28,7 @@ import {
 import { pruneImages, removeImage } from './remove.ts'
 import { saveImages } from './save.ts'
 import type { ImageTransfers, TransferContext } from './transfers.ts'
+import { manifestSummaries, variantFor } from './variants.ts'
 import { imageHistory, inspectImage, listImages, resolved } from './views.ts'
 
 export interface ImageServiceParts {
@@ -119,7 +96,7 @@ export class Images implements ImageService {
     options: {
       readonly progress?: ProgressSink
       readonly signal?: AbortSignal
-      readonly platform?: string
+      readonly platforms?: readonly string[]
       readonly quiet?: boolean
     },
   ): Promise<readonly string[]> {
@@ -128,7 +105,7 @@ export class Images implements ImageService {
       archive,
       progress: options.quiet === true ? nobody : progress,
       machine: this.#machine,
-      platform: this.#platform(options.platform),
+      platforms: (options.platforms ?? []).map((text) => parsePlatform(text, this.#machine)),
       signal: options.signal,
     })
     const shown: string[] = []
@@ -216,24 +193,14 @@ export class Images implements ImageService {
       .sort()
   }
 
-  save(
-    references: readonly string[],
-    options: { readonly platform?: string; readonly signal?: AbortSignal },
-  ): Promise<Readable> {
-    const platform = this.#platform(options.platform)
+  save(names: readonly string[], { platforms = [] }: { readonly platforms?: readonly string[] }): Promise<Readable> {
     return Promise.resolve().then(() => {
-      for (const reference of references) this.#checkPlatform(reference, platform)
+      const references = platforms.length === 0 ? names : names.flatMap((name) => platforms.map((each) => this.variant(name, each)))
       const archive = saveImages(this.#store, references)
       for (const reference of references)
         this.#emit('save', this.#store.find(reference)?.id ?? reference, this.#store.find(reference)?.id)
       return archive
     })
-  }
-
-  #checkPlatform(reference: string, platform: OciPlatform | undefined): void {
-    const image = this.#store.find(reference)
-    if (platform === undefined || image === undefined) return
-    if (platformFit(platform, platformOf(image.document)) === undefined) throw wrongPlatform(image, platform)
   }
 
   async tag(source: string, target: string): Promise<void> {
@@ -342,7 +309,22 @@ export class Images implements ImageService {
   }
 
   list(options: ListOptions): readonly ImageSummary[] {
-    return listImages(this.#store, options)
+    const images = listImages(this.#store, options)
+    if (options.containerCount !== true) return images
+    return images.map((image) => ({ ...image, Containers: this.#usersOf(image.Id).length }))
+  }
+
+  variant(reference: string, platform: string): string {
+    return variantFor(this.#store, reference, parsePlatform(platform, this.#machine))
+  }
+
+  manifests(reference: string, { identity }: { readonly identity: boolean }): Promise<readonly ManifestSummary[]> {
+    return manifestSummaries(this.#store, reference, { identity, usersOf: this.#usersOf })
+  }
+
+  async attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]> {
+    const form = this.#store.formOf(reference, this.#store.need(reference))
+    return await readStatements(this.#store.content, form?.attestations ?? [], query)
   }
 
   history(reference: string): readonly ImageHistoryItem[] {
@@ -455,11 +437,4 @@ export class Images implements ImageService {
 
 function isId(text: string): boolean {
   return isImageId(text.startsWith('sha256:') ? text.slice('sha256:'.length) : text)
-}
-
-function wrongPlatform(image: StoredImage, platform: OciPlatform): Error {
-  return conflict(
-    'wrong-platform',
-    `image with reference ${image.id} was found but does not provide the specified platform (${platform.os}/${platform.architecture})`,
-  )
 }

@@ -5,6 +5,7 @@ import { invalidArgument, notFound } from '../../base/errors.ts'
 import { chainsOf } from '../snapshot/chain.ts'
 import { detectCompression } from '../snapshot/compression.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'
+import { withAttestations } from './attestations.ts'
 import type { ProgressSink } from './contract.ts'
 import { configDescriptor, type ImageStore, type Lease } from './image-store.ts'
 import {
@@ -25,12 +26,15 @@ export interface LoadOptions {
   readonly archive: Readable
   readonly progress: ProgressSink
   readonly machine: OciPlatform
-  /**
-   * The platform that the user requested. When undefined, the machine's own platform is preferred and any other is
-   * accepted.
-   */
-  readonly platform: OciPlatform | undefined
+  /** The platforms that the user requested. Without any, the machine's own is preferred and any other is accepted. */
+  readonly platforms: readonly OciPlatform[]
   readonly signal: AbortSignal | undefined
+}
+
+/** Which platform to take from an archive. */
+interface Selection {
+  readonly machine: OciPlatform
+  readonly platform: OciPlatform | undefined
 }
 
 export interface LoadedImage {
@@ -58,15 +62,29 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
       lease,
       signal: options.signal,
     })
-    const layout = await readLayout(store, archive, options)
-    const docker = await readDockerManifest(store, archive, layout, options.platform)
+    const candidates = await selectCandidates(store, archive, options)
     const loaded: LoadedImage[] = []
-    for (const candidate of docker ?? layout) loaded.push(await loadOne(store, candidate, lease, options))
+    for (const candidate of candidates) loaded.push(await loadOne(store, candidate, lease, options))
     return loaded
   } finally {
     lease.release()
     await store.collect()
   }
+}
+
+/** Returns the images to load. A name points to one image, so the machine's own platform comes last and keeps it. */
+async function selectCandidates(store: ImageStore, archive: ImageArchive, { machine, platforms }: LoadOptions): Promise<readonly Candidate[]> {
+  const rank = (platform: OciPlatform): number => platformFit(machine, platform) ?? -1
+  const candidates: Candidate[] = []
+  for (const platform of platforms.length === 0 ? [undefined] : platforms.toSorted((a, b) => rank(a) - rank(b))) {
+    const layout = await readLayout(store, archive, { machine, platform })
+    const docker = await readDockerManifest(store, archive, layout, platform)
+    // Docker lists only one platform of an index in `manifest.json`.
+    const found = docker !== undefined && docker.length > 0 ? docker : layout
+    if (found.length === 0 && platform !== undefined) throw noPlatform(platform)
+    candidates.push(...found)
+  }
+  return candidates
 }
 
 async function loadOne(
@@ -96,7 +114,7 @@ async function loadOne(
       ...(options.signal === undefined ? {} : { signal: options.signal }),
     })
   }
-  const form = candidate.form ?? (await makeForm(store, candidate, lease))
+  const form = candidate.form === undefined ? await makeForm(store, candidate, lease) : await withAttestations(store.content, candidate.form, ({ digest }) => lease.blob(digest))
   for (const name of candidate.names) sayRenamed(store, name, candidate.config.digest, options.progress)
   await store.add({ id: candidate.config.digest, form, names: candidate.names, tagged: true })
   return { id: candidate.config.digest, names: candidate.names }
@@ -163,7 +181,6 @@ async function readDockerManifest(
       form,
     })
   }
-  if (candidates.length === 0 && platform !== undefined) throw noPlatform(platform)
   return candidates
 }
 
@@ -171,7 +188,7 @@ async function readDockerManifest(
 async function readLayout(
   store: ImageStore,
   archive: ImageArchive,
-  options: LoadOptions,
+  options: Selection,
 ): Promise<readonly Candidate[]> {
   const content = archive.document('index.json')
   if (content === undefined) return []
@@ -183,6 +200,7 @@ async function readLayout(
     // Artifacts and attestations have a config that is not an image config.
     if (config.mediaType !== MEDIA.ociConfig && config.mediaType !== MEDIA.dockerConfig) continue
     const document = readImageDocument(await store.content.read(config.digest))
+    if (options.platform !== undefined && platformFit(options.platform, platformOf(document)) === undefined) continue
     if (layers.some((layer) => !store.content.has(layer.digest)))
       throw invalidArgument('bad-archive', `a layer of ${target.digest} is not in the archive`)
     checkCount(layers.length, document)
@@ -196,7 +214,7 @@ async function readLayout(
 async function manifestFor(
   store: ImageStore,
   target: OciDescriptor,
-  options: LoadOptions,
+  options: Selection,
 ): Promise<OciDescriptor | undefined> {
   // This platform of a multi-platform image was left out when the image was saved.
   if (!store.content.has(target.digest)) return undefined

@@ -4,6 +4,7 @@
  * Source: OCI image specification 1.1; Docker image manifest version 2, schema 2.
  */
 import { invalidArgument } from '../../base/errors.ts'
+import { isText, listOf, mapOf, shapeOf, type Check } from '../../base/json-shape.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { malformedField } from './document-shape.ts'
 import { isDigest } from './reference.ts'
@@ -75,13 +76,25 @@ function record(value: unknown, what: string): Readonly<Record<string, unknown>>
   return value as Readonly<Record<string, unknown>>
 }
 
+const isPlatform = shapeOf({ os: isText, architecture: isText, variant: isText, 'os.version': isText, 'os.features': listOf(isText) })
+
+/** The optional fields of a descriptor that are kept. */
+const OPTIONAL_FIELDS: Readonly<Record<string, Check>> = {
+  urls: listOf(isText),
+  annotations: mapOf(isText),
+  artifactType: isText,
+  platform: (value) => isPlatform(value) && isText((value as OciPlatform).os) && isText((value as OciPlatform).architecture),
+}
+
 function descriptor(value: unknown, what: string): OciDescriptor {
   const fields = record(value, what)
   const { digest, size, mediaType } = fields
   if (typeof digest !== 'string' || !isDigest(digest)) throw malformed(what, `bad digest ${String(digest)}`)
   if (typeof size !== 'number' || !Number.isSafeInteger(size) || size < 0)
     throw malformed(what, `bad size ${String(size)}`)
-  return { ...fields, mediaType: typeof mediaType === 'string' ? mediaType : '', digest, size }
+  // Clients receive descriptors in the list of images. One wrong type would make the whole list unreadable for them.
+  const wellTyped = Object.entries(OPTIONAL_FIELDS).filter(([key, check]) => check(fields[key])).map(([key]) => [key, fields[key]] as const)
+  return { ...Object.fromEntries(wellTyped), mediaType: typeof mediaType === 'string' ? mediaType : '', digest, size }
 }
 
 function descriptors(value: unknown, what: string): readonly OciDescriptor[] {

@@ -25,6 +25,14 @@ export interface ImageForm {
   readonly target: OciDescriptor
   readonly manifest: OciDescriptor
   readonly layers: readonly OciDescriptor[]
+  readonly attestations?: readonly Attestation[]
+  /** The repositories from which this node has pulled this form, such as `docker.io/library/nginx`. */
+  readonly pulledFrom?: readonly string[]
+}
+
+export interface Attestation {
+  readonly manifest: OciDescriptor
+  readonly statements: readonly OciDescriptor[]
 }
 
 export interface ImageRecord {
@@ -61,6 +69,8 @@ export interface StoredReference {
 
 /** Maximum number of forms per image. The first and the newest are kept. */
 const MOST_FORMS = 8
+/** Maximum length of `pulledFrom`. The newest entries are kept. */
+const MOST_REPOSITORIES = 16
 
 export class ImageRecords {
   readonly #records: string
@@ -220,11 +230,14 @@ export class ImageRecords {
 }
 
 function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 'id'> {
-  const isNew = (form: ImageForm): boolean =>
-    !known.forms.some(
-      (other) => other.target.digest === form.target.digest && other.manifest.digest === form.manifest.digest,
-    )
-  const [first, ...others] = [...known.forms, ...added.forms.filter(isNew)]
+  const forms = new Map<string, ImageForm>()
+  for (const form of [...known.forms, ...added.forms]) {
+    const key = `${form.target.digest} ${form.manifest.digest}`
+    const before = forms.get(key)
+    const pulledFrom = [...new Set([...(before?.pulledFrom ?? []), ...(form.pulledFrom ?? [])])].slice(-MOST_REPOSITORIES)
+    forms.set(key, { ...form, ...before, pulledFrom })
+  }
+  const [first, ...others] = forms.values()
   return {
     forms: first === undefined ? [] : [first, ...others.slice(-(MOST_FORMS - 1))],
     parent: known.parent === '' ? added.parent : known.parent,

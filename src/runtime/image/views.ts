@@ -1,12 +1,6 @@
 /** Converts images to the Engine API's JSON. Only reads the store. */
 import { join } from 'node:path'
-import type {
-  GraphDriverData,
-  ImageConfig,
-  ImageHistoryItem,
-  ImageInspect,
-  ImageSummary,
-} from '../../engine-api/images.ts'
+import type { GraphDriverData, ImageConfig, ImageHistoryItem, ImageIdentity, ImageInspect, ImageSummary } from '../../engine-api/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'
@@ -73,7 +67,15 @@ export function inspectImage(store: ImageStore, image: StoredImage): ImageInspec
     RootFS: { Type: 'layers', ...(document.rootfs.diff_ids.length === 0 ? {} : { Layers: document.rootfs.diff_ids }) },
     Metadata: { LastTagTime: image.lastTagMs === 0 ? ZERO_TIME : new Date(image.lastTagMs).toISOString() },
     ...(target === undefined ? {} : { Descriptor: target }),
+    Identity: identityOf(image),
   }
+}
+
+/** Returns undefined for an image that this node has neither pulled from a registry nor built. */
+export function identityOf({ forms, isBuildStep = false, document }: StoredImage): ImageIdentity | undefined {
+  const Pull = [...new Set(forms.flatMap((form) => form.pulledFrom ?? []))].map((Repository) => ({ Repository }))
+  if (Pull.length === 0 && !isBuildStep) return undefined
+  return { ...(Pull.length > 0 && { Pull }), ...(isBuildStep && { Build: [{ CreatedAt: document.created }] }) }
 }
 
 function graphDriver(store: ImageStore, image: StoredImage): GraphDriverData {

@@ -7,6 +7,7 @@
 import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue, Semaphore } from '../../base/lifecycle.ts'
+import { withAttestations } from '../image/attestations.ts'
 import { chainsOf } from '../snapshot/chain.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
 import {
@@ -40,6 +41,8 @@ export interface FetchRequest {
   readonly context: TransferContext
   /** Names that the image gets on this node. */
   readonly names: readonly ImageReference[]
+  /** The repository, if the source is a registry. */
+  readonly repository?: string
 }
 
 export class ImageFetcher {
@@ -64,7 +67,7 @@ export class ImageFetcher {
       if (layers.length !== document.rootfs.diff_ids.length)
         throw invalidArgument('bad-manifest', "layers from manifest don't match image configuration")
       await this.#layers(request, layers, document, lease)
-      const form: ImageForm = { target, manifest: descriptorOf(manifest), layers }
+      const form = await this.#withOrigin(request, { target, manifest: descriptorOf(manifest), layers }, lease)
       return await this.#store.add({
         id: config.digest,
         form,
@@ -81,6 +84,19 @@ export class ImageFetcher {
     } finally {
       lease.release()
     }
+  }
+
+  /** Adds the repository and the attestations. Tasks start sooner without the latter, so only users' pulls fetch them. */
+  async #withOrigin({ repository, source, context }: FetchRequest, form: ImageForm, lease: Lease): Promise<ImageForm> {
+    if (repository === undefined) return form
+    const pulled = { ...form, pulledFrom: [repository] }
+    if (context.ofTask === true) return pulled
+    const { content } = this.#store
+    return await withAttestations(content, pulled, async (blob, kind) => {
+      lease.blob(blob.digest)
+      if (content.has(blob.digest)) return
+      await content.put(kind === 'manifest' ? (await source.manifest(blob.digest)).content : await source.document(blob))
+    })
   }
 
   /** Stores the manifest for the platform, and the index if there is one. */

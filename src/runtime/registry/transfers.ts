@@ -14,7 +14,7 @@ import { booleanFilter, type FilterValues } from '../image/filters.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { manifestKind, platformOf, readImageDocument, readIndex, readManifest } from '../image/manifest.ts'
 import type { StoredImage } from '../image/records.ts'
-import { DEFAULT_DOMAIN, DEFAULT_TAG, familiarString, referenceKey, type ImageReference } from '../image/reference.ts'
+import { canonicalName, DEFAULT_DOMAIN, DEFAULT_TAG, familiarString, referenceKey, type ImageReference } from '../image/reference.ts'
 import type { ImageTransfers, TransferContext } from '../image/transfers.ts'
 import type { FetchedManifest, RegistryClient } from './client.ts'
 import type { RegistryConnections } from './connections.ts'
@@ -87,6 +87,7 @@ export class RegistryTransfers implements ImageTransfers {
       source: registrySource(client, reference.path, context.signal),
       context,
       names: namesFor(reference, target.digest),
+      repository: canonicalName(reference),
     })
     context.progress({ status: `Digest: ${target.digest}` })
     const status = before === image.id ? 'Image is up to date for' : 'Downloaded newer image for'

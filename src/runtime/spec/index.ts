@@ -25,7 +25,7 @@ export {
   type SpecInput,
 } from './build.ts'
 export { parseDeviceRule, type GrantedDevice, type HostDevice } from './devices.ts'
-export { version1Writes, version2Writes, type LimitWrite } from './limit-writes.ts'
+export { deviceLimitWrites, version1Writes, version2Writes, type LimitWrite } from './limit-writes.ts'
 export type { PlannedMount } from './mounts.ts'
 export { planResources, type CgroupFeatures, type DeviceNumbers } from './resources.ts'
 export { customSeccomp, defaultSeccomp } from './seccomp.ts'

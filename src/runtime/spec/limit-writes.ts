@@ -4,7 +4,7 @@
  * Values are converted between cgroup versions as the OCI runtimes do it. A limit therefore has the same effect at the
  * start and later. Source: the kernel's cgroup-v1/*.rst and cgroup-v2.rst.
  */
-import type { OciResources } from '../oci/runtime-spec.ts'
+import type { OciResources, OciThrottle } from '../oci/runtime-spec.ts'
 
 export interface LimitWrite {
   readonly controller: string
@@ -86,6 +86,34 @@ export function version2Writes(
       weightFile === 'io.bfq.weight' ? weight : `default ${weightOfBlockIo(weight)}`,
     ),
   ]
+}
+
+const THROTTLES = [
+  { field: 'throttleReadBpsDevice', version1File: 'blkio.throttle.read_bps_device', version2Key: 'rbps' },
+  { field: 'throttleWriteBpsDevice', version1File: 'blkio.throttle.write_bps_device', version2Key: 'wbps' },
+  { field: 'throttleReadIOPSDevice', version1File: 'blkio.throttle.read_iops_device', version2Key: 'riops' },
+  { field: 'throttleWriteIOPSDevice', version1File: 'blkio.throttle.write_iops_device', version2Key: 'wiops' },
+] as const
+
+/**
+ * Returns the writes that set the limits of single block devices, and remove those of all other devices.
+ *
+ * @param read returns the content of one of the cgroup's files, or undefined if the kernel does not have it
+ */
+export function deviceLimitWrites({ blockIO }: OciResources, version: 1 | 2, read: (controller: string, file: string) => string | undefined): readonly LimitWrite[] {
+  const controller = version === 1 ? 'blkio' : 'io'
+  // The rate 0 means no limit.
+  const replace = (file: string, wanted: readonly OciThrottle[], text: (rate: number) => string | number): readonly LimitWrite[] => {
+    const rates = new Map(read(controller, file)?.match(/^\d+:\d+/gm)?.map((device) => [device, 0]))
+    for (const { major, minor, rate } of wanted) rates.set(`${major}:${minor}`, rate)
+    return [...rates].map(([device, rate]) => ({ controller, file, value: `${device} ${text(rate)}` }))
+  }
+  const throttles = THROTTLES.flatMap(({ field, version1File, version2Key }) =>
+    version === 1 ? replace(version1File, blockIO?.[field] ?? [], same) : replace('io.max', blockIO?.[field] ?? [], (rate) => `${version2Key}=${rate || 'max'}`),
+  )
+  const weights = (blockIO?.weightDevice ?? []).map(({ weight, ...device }) => ({ ...device, rate: weight }))
+  const weightFile = version === 1 ? 'blkio.bfq.weight_device' : 'io.bfq.weight'
+  return [...throttles, ...replace(weightFile, weights, (weight) => weight || 'default')]
 }
 
 function bytesOrMax(bytes: number): string | number {

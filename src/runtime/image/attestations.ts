@@ -1,0 +1,79 @@
+/**
+ * Keeps the attestations of images: in-toto statements such as a bill of materials or the provenance of a build. They
+ * are the layers of additional manifests in the image's index.
+ *
+ * Source: BuildKit, docs/attestations/attestation-storage.md.
+ */
+import { json } from 'node:stream/consumers'
+import { dataLoss, messageOf } from '../../base/errors.ts'
+import type { AttestationStatement, OciDescriptor } from '../../engine-api/images.ts'
+import type { ContentStore } from './content-store.ts'
+import type { AttestationQuery } from './contract.ts'
+import { readIndex, readManifest } from './manifest.ts'
+import type { Attestation, ImageForm } from './records.ts'
+
+const PREDICATE_TYPE = 'in-toto.io/predicate-type'
+
+/** Limits for one image. Further manifests and statements are not kept. BuildKit writes one manifest. */
+const MOST_MANIFESTS = 4
+const MOST_STATEMENTS = 16
+/** For all statements together. They are parsed on the main thread. */
+const MOST_BYTES = 16 * 1024 * 1024
+
+/** Returns the digest of the manifest that an entry of an index attests, or undefined for other entries. */
+export function attestedBy({ annotations }: OciDescriptor): string | undefined {
+  const isAttestation = annotations?.['vnd.docker.reference.type'] === 'attestation-manifest'
+  return isAttestation ? annotations['vnd.docker.reference.digest'] : undefined
+}
+
+/** Returns the entries of a form's index, or its only manifest. */
+export async function entriesOf(content: ContentStore, { target, manifest }: ImageForm): Promise<readonly OciDescriptor[]> {
+  return target.digest === manifest.digest ? [manifest] : readIndex(await content.readJson(target.digest)).manifests
+}
+
+/**
+ * Returns the form with its attestations. Those that are missing or invalid are left out, because the image works
+ * without them.
+ *
+ * @param obtain stores a blob if it can, and protects it from collection
+ */
+export async function withAttestations(
+  content: ContentStore,
+  form: ImageForm,
+  obtain: (blob: OciDescriptor, kind: 'manifest' | 'statement') => Promise<void> | void,
+): Promise<ImageForm> {
+  const entries = (await entriesOf(content, form)).filter((entry) => attestedBy(entry) === form.manifest.digest)
+  const attestations: Attestation[] = []
+  let freeBytes = MOST_BYTES
+  for (const manifest of entries.slice(0, MOST_MANIFESTS)) {
+    const statements: OciDescriptor[] = []
+    try {
+      await obtain(manifest, 'manifest')
+      for (const layer of readManifest(await content.readJson(manifest.digest)).layers.slice(0, MOST_STATEMENTS)) {
+        if (layer.annotations?.[PREDICATE_TYPE] === undefined || layer.size > freeBytes) continue
+        freeBytes -= layer.size
+        await obtain(layer, 'statement')
+        if (content.size(layer.digest) === layer.size) statements.push(layer)
+      }
+      attestations.push({ manifest, statements })
+    } catch {
+      // The list of images shows this manifest as not available.
+    }
+  }
+  return attestations.length === 0 ? form : { ...form, attestations }
+}
+
+/** @throws data-loss `bad-statement` */
+export async function readStatements(content: ContentStore, attestations: readonly Attestation[], { types, withStatements }: AttestationQuery): Promise<readonly AttestationStatement[]> {
+  const found: AttestationStatement[] = []
+  for (const Descriptor of attestations.flatMap(({ statements }) => statements)) {
+    const PredicateType = Descriptor.annotations?.[PREDICATE_TYPE] ?? ''
+    if (types.length > 0 && !types.includes(PredicateType)) continue
+    try {
+      found.push({ Descriptor, PredicateType, ...(withStatements && { Statement: await json(content.open(Descriptor.digest)) }) })
+    } catch (cause) {
+      throw dataLoss('bad-statement', `cannot read the statement ${Descriptor.digest}: ${messageOf(cause)}`, { cause })
+    }
+  }
+  return found
+}
