@@ -18,21 +18,21 @@ declare -A packages=(
 )
 # Additional package for `npm run test:systems`.
 [ "${1:-}" != systems ] || packages+=([debootstrap]=debootstrap)
-# Debian 12 has no package for buildx, but the one of Debian 13 works. It is installed in a separate folder, so that
-# only tests for buildx use it.
-install_buildx() {
-  local plugins=/usr/local/lib/essaim-tests/cli-plugins state
-  [ ! -x $plugins/docker-buildx ] || return 0
-  echo 'installing docker-buildx'
+# Debian 12 has no packages for buildx and Compose 2, but those of Debian 13 work. They are installed in a separate
+# folder, so that only their tests use them.
+install_plugin() {
+  local name=$1 plugins=/usr/local/lib/essaim-tests/cli-plugins state
+  [ ! -x "$plugins/$name" ] || return 0
+  echo "installing $name"
   state=$(mktemp -d)
   mkdir -p "$state"/{lists,cache}/partial "$state/cache/archives/partial" $plugins
   echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >"$state/sources.list"
   local options=(-qq -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$state/lists" -o Dir::Cache="$state/cache" -o APT::Sandbox::User=root)
-  (cd "$state" && apt-get "${options[@]}" update && apt-get "${options[@]}" download docker-buildx && dpkg-deb -x docker-buildx_*.deb files && cp files/usr/libexec/docker/cli-plugins/docker-buildx $plugins/) ||
-    echo 'docker-buildx could not be installed: tests of it are skipped' >&2
+  (cd "$state" && apt-get "${options[@]}" update && apt-get "${options[@]}" download "$name" && dpkg-deb -x "$name"_*.deb files && cp "files/usr/libexec/docker/cli-plugins/$name" $plugins/) ||
+    echo "$name could not be installed: tests of it are skipped" >&2
   rm -rf "$state"
 }
-[ "${1:-}" = vagrant ] || install_buildx
+[ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do install_plugin $name; done
 missing=()
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")

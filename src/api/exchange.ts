@@ -186,11 +186,12 @@ export class Exchange implements RouteContext {
     response.detachSocket(socket)
     const protocol = request.headers.upgrade
     // A client that has started with HTTP/2 expects no response of HTTP/1.
-    if (request.httpVersionMajor !== 2) socket.write(
-      protocol === undefined
-        ? `HTTP/1.1 200 OK\r\nContent-Type: ${contentType}\r\n\r\n`
-        : `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,
-    )
+    if (request.httpVersionMajor !== 2)
+      socket.write(
+        protocol === undefined
+          ? `HTTP/1.1 200 OK\r\nContent-Type: ${contentType}\r\n\r\n`
+          : `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,
+      )
     this.#closeOnceFinished(socket)
     return safe(socket)
   }

@@ -36,8 +36,16 @@ export function takeOverHttp2(server: Server, socket: Duplex, { code, rawPacket,
   if (!(socket instanceof Socket) || socket.bytesRead !== head.length) return false
   takenOver.add(socket)
   // Node's parser reads from the kernel by itself until someone else listens for data.
-  socket.on('data', () => undefined).removeAllListeners('data').pause()
-  const request = Object.assign(new IncomingMessage(socket), { method: 'POST', url: '/grpc', httpVersionMajor: 2, headers: { upgrade: 'h2c' } })
+  socket
+    .on('data', () => undefined)
+    .removeAllListeners('data')
+    .pause()
+  const request = Object.assign(new IncomingMessage(socket), {
+    method: 'POST',
+    url: '/grpc',
+    httpVersionMajor: 2,
+    headers: { upgrade: 'h2c' },
+  })
   server.emit('upgrade', request, socket, head)
   return true
 }

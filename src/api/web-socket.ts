@@ -22,7 +22,11 @@ const server = new WebSocketServer({
  * @param options.text sends text messages instead of binary ones
  * @throws invalid-argument `not-websocket`. In this case, nothing has been written
  */
-export function upgradeToWebSocket(request: IncomingMessage, socket: Socket, { text }: { readonly text: boolean }): Duplex {
+export function upgradeToWebSocket(
+  request: IncomingMessage,
+  socket: Socket,
+  { text }: { readonly text: boolean },
+): Duplex {
   const outcome: { webSocket?: WebSocket; refusal?: Error } = {}
   // The handshake is synchronous: all events are emitted before `handleUpgrade` returns.
   const refused = (error: Error): void => {
@@ -41,5 +45,7 @@ export function upgradeToWebSocket(request: IncomingMessage, socket: Socket, { t
     throw internalError('websocket', 'the client closed the connection in the middle of its handshake')
   if (!text) return createWebSocketStream(outcome.webSocket)
   // Strings become text messages. The decoder joins characters that are split between two chunks.
-  return new PassThrough({ encoding: 'utf8' }).compose(createWebSocketStream(outcome.webSocket, { decodeStrings: false }))
+  return new PassThrough({ encoding: 'utf8' }).compose(
+    createWebSocketStream(outcome.webSocket, { decodeStrings: false }),
+  )
 }

@@ -36,7 +36,7 @@ import { readBuildFacts } from './build-facts.ts'
 import type { ClusterWorker } from './node/agent.ts'
 import { withCommitSource } from './commit-source.ts'
 import type { Configuration } from './configuration.ts'
-import type { DiskWatch } from './disk-watch.ts'
+import { diskSpace, type DiskWatch } from './disk-watch.ts'
 import type { EventBus } from './event-bus.ts'
 import { createImageResolver } from './image-resolver.ts'
 import { systemInfo, versionReply, type ProductVersion } from './info.ts'
@@ -85,7 +85,13 @@ export function routesOf(parts: RouteParts): readonly Route[] {
       withCommitSource: (container, pause, action) =>
         committed(parts, () => withCommitSource(engine, container, pause, action)),
     }),
-    ...buildRoutes({ builder: parts.builder, buildkit: parts.buildkit, now: () => clock.wallMs() }),
+    ...buildRoutes({
+      builder: parts.builder,
+      buildkit: parts.buildkit,
+      now: () => clock.wallMs(),
+      freeBytes: async () => (await diskSpace(parts.configuration().dataRoot)).freeBytes,
+      onPruned: (bytes) => bus.emit('builder', 'prune', '', { reclaimed: String(bytes) }),
+    }),
     ...distributionRoutes({ images: resolver }),
     ...pluginRoutes(),
     ...volumeRoutes({ volumes }),
@@ -186,10 +192,7 @@ async function diskUsage(
   ])
   return {
     LayersSize: types.has('image') ? images.layersSize() : 0,
-    Images: types.has('image')
-      ? images
-          .list({ filters: ALL_FILTERS, sharedSize: true, containerCount: true })
-      : [],
+    Images: types.has('image') ? images.list({ filters: ALL_FILTERS, sharedSize: true, containerCount: true }) : [],
     Containers: containers,
     Volumes: used,
     BuildCache: cache,

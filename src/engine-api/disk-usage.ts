@@ -12,22 +12,49 @@ export interface UsageTotals {
 /** dockerd sends null for an empty list. */
 export type DiskUsageReply = { readonly [Key in keyof DiskUsage]?: DiskUsage[Key] | null }
 
-export function usageTotals(usage: DiskUsageReply): Readonly<Record<'images' | 'containers' | 'volumes' | 'buildCache', UsageTotals>> {
+export function usageTotals(
+  usage: DiskUsageReply,
+): Readonly<Record<'images' | 'containers' | 'volumes' | 'buildCache', UsageTotals>> {
   const layersSize = usage.LayersSize ?? 0
-  const images = totalsOf(usage.Images, ({ Containers }) => Containers > 0, ({ Size, SharedSize }) => Size - SharedSize)
+  const images = totalsOf(
+    usage.Images,
+    ({ Containers }) => Containers > 0,
+    ({ Size, SharedSize }) => Size - SharedSize,
+  )
   return {
     images: { ...images, TotalSize: layersSize, Reclaimable: layersSize - (images.TotalSize - images.Reclaimable) },
-    containers: totalsOf(usage.Containers, ({ State }) => ['running', 'paused', 'restarting'].includes(State), ({ SizeRw = 0 }) => SizeRw),
+    containers: totalsOf(
+      usage.Containers,
+      ({ State }) => ['running', 'paused', 'restarting'].includes(State),
+      ({ SizeRw = 0 }) => SizeRw,
+    ),
     // The size is -1 if the volume's driver does not know it.
-    volumes: totalsOf(usage.Volumes, ({ UsageData }) => UsageData.RefCount > 0, ({ UsageData }) => Math.max(0, UsageData.Size)),
+    volumes: totalsOf(
+      usage.Volumes,
+      ({ UsageData }) => UsageData.RefCount > 0,
+      ({ UsageData }) => Math.max(0, UsageData.Size),
+    ),
     // Shared files are counted with their image.
-    buildCache: totalsOf(usage.BuildCache, ({ InUse }) => InUse, ({ Shared, Size }) => (Shared ? 0 : Size)),
+    buildCache: totalsOf(
+      usage.BuildCache,
+      ({ InUse }) => InUse,
+      ({ Shared, Size }) => (Shared ? 0 : Size),
+    ),
   }
 }
 
-function totalsOf<T>(items: readonly T[] | null | undefined, isActive: (item: T) => boolean, sizeOf: (item: T) => number): UsageTotals {
+function totalsOf<T>(
+  items: readonly T[] | null | undefined,
+  isActive: (item: T) => boolean,
+  sizeOf: (item: T) => number,
+): UsageTotals {
   const all = items ?? []
   const unused = all.filter((item) => !isActive(item))
   const sum = (list: readonly T[]): number => list.reduce((total, item) => total + sizeOf(item), 0)
-  return { TotalCount: all.length, ActiveCount: all.length - unused.length, TotalSize: sum(all), Reclaimable: sum(unused) }
+  return {
+    TotalCount: all.length,
+    ActiveCount: all.length - unused.length,
+    TotalSize: sum(all),
+    Reclaimable: sum(unused),
+  }
 }

@@ -198,7 +198,7 @@ async function build(
     mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
- mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
+      mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
     await prepareImages(services.snapshots, id, mounts)
     await services.snapshots.prepareRootfs(id, image.id)
     const record: ContainerRecord = {

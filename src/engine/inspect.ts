@@ -130,7 +130,10 @@ export function summarise(
     ...(size === undefined ? {} : { SizeRw: size.rw, SizeRootFs: size.root }),
     Labels: facts.config.Labels,
     State: statusOf(container),
-    Health: { Status: container.progress.health?.Status ?? 'none', FailingStreak: container.progress.health?.FailingStreak ?? 0 },
+    Health: {
+      Status: container.progress.health?.Status ?? 'none',
+      FailingStreak: container.progress.health?.FailingStreak ?? 0,
+    },
     Status: statusText(container, nowNs(context)),
     HostConfig: {
       NetworkMode: facts.hostConfig.NetworkMode,

@@ -1,7 +1,13 @@
 /** Implements `docker update`: changes the limits of a container, also while it runs. */
 import { conflict, invalidArgument, messageOf } from '../base/errors.ts'
 import type { ContainerUpdateRequest, HostConfig, Resources } from '../engine-api/containers.ts'
-import { deviceLimitWrites, planResources, version1Writes, version2Writes, type LimitWrite } from '../runtime/spec/index.ts'
+import {
+  deviceLimitWrites,
+  planResources,
+  version1Writes,
+  version2Writes,
+  type LimitWrite,
+} from '../runtime/spec/index.ts'
 import type { OciResources } from '../runtime/oci/runtime-spec.ts'
 import type { Container } from './container.ts'
 import { cgroupOf, type EngineContext } from './context.ts'
@@ -24,7 +30,13 @@ const CHANGEABLE = [
 ] as const
 
 /** Limits for single block devices. A list in the request replaces the previous one, also if it is empty. */
-export const DEVICE_LIMITS: readonly (keyof Resources)[] = ['BlkioWeightDevice', 'BlkioDeviceReadBps', 'BlkioDeviceWriteBps', 'BlkioDeviceReadIOps', 'BlkioDeviceWriteIOps']
+export const DEVICE_LIMITS: readonly (keyof Resources)[] = [
+  'BlkioWeightDevice',
+  'BlkioDeviceReadBps',
+  'BlkioDeviceWriteBps',
+  'BlkioDeviceReadIOps',
+  'BlkioDeviceWriteIOps',
+]
 
 /** Applies the changes. @returns warnings. @throws invalid-argument; internal `update-failed` */
 export function applyUpdate(
@@ -61,7 +73,8 @@ export function applyUpdate(
   validateProcessors(changed as Partial<Resources>, context.machine)
   const plan = planResources(updated, [], context.machine.cgroups, deviceNumbers)
   if (container.running) writeLimits(context, cgroupOf(context, container), plan.resources, updated)
-  if (container.running && DEVICE_LIMITS.some((key) => request[key])) writeDeviceLimits(context, cgroupOf(context, container), plan.resources)
+  if (container.running && DEVICE_LIMITS.some((key) => request[key]))
+    writeDeviceLimits(context, cgroupOf(context, container), plan.resources)
   container.facts.hostConfig = updated
   context.records.save(container.record)
   return plan.warnings

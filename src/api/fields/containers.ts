@@ -168,5 +168,9 @@ export const CONTAINER_UPDATE_FIELDS: readonly Field[] = [...RESOURCES, 'Restart
   kind: kindOf(name),
   effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused by the engine when it is set: of creation alone',
   test: UPDATE,
-  ...(DEVICE_LIMITS.some((each) => each === name) && { since: 55, effect: 'replaces these limits of block devices', test: 'test/integration/daemon/api-versions.test.ts: limits of block devices' }),
+  ...(DEVICE_LIMITS.some((each) => each === name) && {
+    since: 55,
+    effect: 'replaces these limits of block devices',
+    test: 'test/integration/daemon/api-versions.test.ts: limits of block devices',
+  }),
 }))

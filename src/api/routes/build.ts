@@ -7,6 +7,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { Builder } from '../../build/contract.ts'
 import type { Buildkit } from '../../build/buildkit/index.ts'
 import { Printer, type BuildOutput } from '../../build/printer.ts'
+import { usageTotals } from '../../engine-api/disk-usage.ts'
 import type { ProgressMessage } from '../../engine-api/images.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import { buildRequestOf, parametersOf, registryConfigOf } from '../convert/build.ts'
@@ -17,6 +18,9 @@ export interface BuildRouteDeps {
   readonly builder: Builder
   readonly buildkit: Buildkit
   readonly now: () => number
+  /** Returns the free space on the disk of the build cache, in bytes. */
+  readonly freeBytes: () => Promise<number>
+  readonly onPruned: (reclaimedBytes: number) => void
 }
 
 export function buildRoutes(deps: BuildRouteDeps): readonly Route[] {
@@ -125,27 +129,36 @@ async function quietly(output: BuildOutput, work: (kept: BuildOutput) => Promise
 
 const PRUNE_FILTERS = ['until', 'id', 'unused-for', 'label', 'label!']
 
-async function prune(ctx: RouteContext, { builder, now }: BuildRouteDeps): Promise<void> {
+/** Returns the size to which the cache must shrink, or Infinity if it is within the limits of the request. */
+async function bytesToKeep({ query }: RouteContext, { builder, freeBytes }: BuildRouteDeps): Promise<number> {
+  const reserved = query.integer('reserved-space') ?? query.integer('keep-storage') ?? 0
+  const [maxUsed = 0, minFree = 0] = [query.integer('max-used-space'), query.integer('min-free-space')]
+  if (maxUsed <= 0 && minFree <= 0) return reserved
+  const used = usageTotals({ BuildCache: await builder.cache() }).buildCache.TotalSize
+  const excess = Math.max(maxUsed > 0 ? used - maxUsed : 0, minFree - (await freeBytes()))
+  return excess > 0 ? Math.max(reserved, used - excess) : Infinity
+}
+
+async function prune(ctx: RouteContext, deps: BuildRouteDeps): Promise<void> {
+  const { builder, now } = deps
   const filters = new Map(ctx.query.filters())
   checkFilterKeys(filters, PRUNE_FILTERS)
   const unusedFor = filters.get('unused-for')
   if (unusedFor !== undefined) filters.set('until', unusedFor)
-  for (const name of ['max-used-space', 'min-free-space']) {
-    if ((ctx.query.integer(name) ?? 0) !== 0)
-      throw invalidArgument('bad-parameter', `${name} is not supported: use reserved-space`)
-  }
+  const keepBytes = await bytesToKeep(ctx, deps)
   // `docker system prune` sends its label filter to all routes. The build cache has no labels, so nothing matches.
-  if (filters.has('label')) {
+  if (filters.has('label') || keepBytes === Infinity) {
     ctx.json(200, { CachesDeleted: null, SpaceReclaimed: 0 })
     return
   }
   const until = untilMs(filters, now())
   const report = await builder.prune({
     all: ctx.query.flag('all'),
-    keepBytes: ctx.query.integer('reserved-space') ?? ctx.query.integer('keep-storage') ?? 0,
+    keepBytes,
     ids: filters.get('id') ?? [],
     ...(until === undefined ? {} : { untilMs: until }),
   })
+  deps.onPruned(report.spaceReclaimed)
   ctx.json(200, {
     CachesDeleted: report.deleted.length === 0 ? null : report.deleted,
     SpaceReclaimed: report.spaceReclaimed,

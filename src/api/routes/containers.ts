@@ -127,7 +127,10 @@ async function list(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
     size: ctx.query.flag('size'),
     filters: ctx.query.filters(),
   })
-  ctx.json(200, containers.map((container) => containerSummaryFor(ctx.version, container)))
+  ctx.json(
+    200,
+    containers.map((container) => containerSummaryFor(ctx.version, container)),
+  )
 }
 
 async function create(ctx: RouteContext, engine: ContainerEngine): Promise<void> {

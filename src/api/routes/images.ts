@@ -1,10 +1,6 @@
 /** The routes `/images/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import type {
-  AuthConfig,
-  ImageConfig,
-  ImageDeleteItem,
-} from '../../engine-api/images.ts'
+import type { AuthConfig, ImageConfig, ImageDeleteItem } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
 import { checkFilterKeys, type ApiVersion, type JsonStream, type Route, type RouteContext } from '../route.ts'
@@ -12,7 +8,26 @@ import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versio
 import { sendStream } from './streamed-answer.ts'
 
 /** The functions of the image service that these routes use. */
-export type ImageRouteService = Pick<ImageService, 'list' | 'inspect' | 'history' | 'variant' | 'manifests' | 'attestations' | 'load' | 'import' | 'openUrl' | 'pull' | 'push' | 'save' | 'tag' | 'remove' | 'prune' | 'search' | 'commit'>
+export type ImageRouteService = Pick<
+  ImageService,
+  | 'list'
+  | 'inspect'
+  | 'history'
+  | 'variant'
+  | 'manifests'
+  | 'attestations'
+  | 'load'
+  | 'import'
+  | 'openUrl'
+  | 'pull'
+  | 'push'
+  | 'save'
+  | 'tag'
+  | 'remove'
+  | 'prune'
+  | 'search'
+  | 'commit'
+>
 
 /** The container's data for a commit. */
 export interface CommitSource {
@@ -79,7 +94,10 @@ function variantOf(ctx: RouteContext, images: ImageRouteService, since: ApiVersi
 function platformsOf(ctx: RouteContext): readonly string[] {
   const platforms = ctx.version < 48 ? [] : ctx.query.all('platform').filter((text) => text !== '')
   if (platforms.length > 1 && ctx.version < 52)
-    throw invalidArgument('api-version', 'multiple platform parameters are not supported in this API version; use API version 1.52 or later')
+    throw invalidArgument(
+      'api-version',
+      'multiple platform parameters are not supported in this API version; use API version 1.52 or later',
+    )
   return platforms
 }
 
@@ -151,9 +169,13 @@ function readsContainerConfig(ctx: RouteContext): boolean {
 }
 
 async function attestations(ctx: RouteContext, images: ImageRouteService): Promise<void> {
-  if (ctx.query.all('platform').length > 1) throw invalidArgument('bad-parameter', 'only one platform value is currently supported')
+  if (ctx.query.all('platform').length > 1)
+    throw invalidArgument('bad-parameter', 'only one platform value is currently supported')
   const types = ctx.query.all('type').filter((type) => type !== '')
-  ctx.json(200, await images.attestations(variantOf(ctx, images, 55), { types, withStatements: ctx.query.flag('statement') }))
+  ctx.json(
+    200,
+    await images.attestations(variantOf(ctx, images, 55), { types, withStatements: ctx.query.flag('statement') }),
+  )
 }
 
 async function create(ctx: RouteContext, images: ImageRouteService): Promise<void> {

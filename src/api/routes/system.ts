@@ -105,7 +105,8 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   if (since !== undefined && until !== undefined && until < since)
     throw invalidArgument('bad-parameter', '`since` time must be before `until` time')
   const wanted = (event: EngineEvent): boolean =>
-hasEvent(ctx.version, event) &&     eventFits(event, filters) &&
+    hasEvent(ctx.version, event) &&
+    eventFits(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
   const queue: EngineEvent[] = since === undefined && until === undefined ? [] : deps.history().filter(wanted)

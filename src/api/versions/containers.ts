@@ -16,7 +16,10 @@ export function createRequestFrom(version: ApiVersion, sent: ContainerCreateRequ
   for (const mount of hostConfig.Mounts ?? []) checkMount(version, mount)
   const networks = Object.keys(sent.NetworkingConfig?.EndpointsConfig ?? {})
   if (version < 44 && networks.length > 1)
-    throw invalidArgument('api-version', `Container cannot be created with multiple network endpoints: ${networks.join(', ')}`)
+    throw invalidArgument(
+      'api-version',
+      `Container cannot be created with multiple network endpoints: ${networks.join(', ')}`,
+    )
   return {
     ...sent,
     HostConfig: {
@@ -33,7 +36,12 @@ const MOUNT_FEATURES: readonly (readonly [name: string, since: ApiVersion, isUse
   ['Mount type "Image"', 48, (mount) => mount.Type === 'image'],
 ]
 
-const MOUNT_OPTIONS = { bind: 'BindOptions', volume: 'VolumeOptions', tmpfs: 'TmpfsOptions', image: 'ImageOptions' } as const
+const MOUNT_OPTIONS = {
+  bind: 'BindOptions',
+  volume: 'VolumeOptions',
+  tmpfs: 'TmpfsOptions',
+  image: 'ImageOptions',
+} as const
 
 function checkMount(version: ApiVersion, mount: Mount): void {
   for (const [name, since, isUsed] of MOUNT_FEATURES)
@@ -46,28 +54,41 @@ function checkMount(version: ApiVersion, mount: Mount): void {
 }
 
 /** Returns warnings about the parts of a request that are deprecated or have no effect. */
-export function createWarnings(version: ApiVersion, { HostConfig, MacAddress }: ContainerCreateRequest): readonly string[] {
+export function createWarnings(
+  version: ApiVersion,
+  { HostConfig, MacAddress }: ContainerCreateRequest,
+): readonly string[] {
   const { PortBindings, VolumeDriver, Mounts } = HostConfig ?? {}
   const warnings: string[] = []
   if (version >= 44 && MacAddress)
-    warnings.push('The container-wide MacAddress field is now deprecated. It should be specified in EndpointsConfig instead.')
+    warnings.push(
+      'The container-wide MacAddress field is now deprecated. It should be specified in EndpointsConfig instead.',
+    )
   const lacksDriver = (mount: Mount): boolean => mount.Type === 'volume' && !mount.VolumeOptions?.DriverConfig?.Name
   if (version >= 48 && VolumeDriver && Mounts?.some(lacksDriver))
-    warnings.push("WARNING: the container-wide volume-driver configuration is ignored for volumes specified via 'mount'. Use '--mount type=volume,volume-driver=...' instead")
+    warnings.push(
+      "WARNING: the container-wide volume-driver configuration is ignored for volumes specified via 'mount'. Use '--mount type=volume,volume-driver=...' instead",
+    )
   const unbound = Object.entries(PortBindings ?? {}).flatMap(([port, bindings]) => (bindings?.length ? [] : port))
   if (version >= 52 && unbound.length > 0)
-    warnings.push(`Following container port(s) have an empty list of port-bindings: ${unbound.join(', ')}. Such bindings will be discarded in a future version.`)
+    warnings.push(
+      `Following container port(s) have an empty list of port-bindings: ${unbound.join(', ')}. Such bindings will be discarded in a future version.`,
+    )
   return warnings
 }
 
 const SUMMARY: FieldVersions<ContainerSummary> = { Health: { since: 52 } }
 
 export function containerSummaryFor(version: ApiVersion, summary: ContainerSummary): object {
-  return { ...fieldsIn(version, summary, SUMMARY), HostConfig: fieldsIn(version, summary.HostConfig, { Annotations: { since: 46 } }) }
+  return {
+    ...fieldsIn(version, summary, SUMMARY),
+    HostConfig: fieldsIn(version, summary.HostConfig, { Annotations: { since: 46 } }),
+  }
 }
 
 export function containerFor(version: ApiVersion, found: ContainerInspect): object {
-  if (version < 45) return { ...found, NetworkSettings: { ...found.NetworkSettings, Networks: withOldAliases(version, found) } }
+  if (version < 45)
+    return { ...found, NetworkSettings: { ...found.NetworkSettings, Networks: withOldAliases(version, found) } }
   if (version < 52) return found
   const { SandboxID, SandboxKey, Ports, Networks } = found.NetworkSettings
   const { OnBuild } = found.Config
@@ -84,7 +105,8 @@ function withOldAliases(version: ApiVersion, found: ContainerInspect): NetworkSe
   const networks = Object.entries(found.NetworkSettings.Networks).map(([name, settings]) => {
     // The default bridge has no aliases. A client that recreates the container from this response would be refused if
     // it sent any.
-    const generated = settings.DNSNames?.length && name !== 'bridge' ? [found.Id.slice(0, 12), found.Config.Hostname] : []
+    const generated =
+      settings.DNSNames?.length && name !== 'bridge' ? [found.Id.slice(0, 12), found.Config.Hostname] : []
     const aliases = new Set([...(settings.Aliases ?? []), ...generated])
     const known = fieldsIn(version, settings, { DNSNames: { since: 44 } })
     return [name, { ...known, Aliases: aliases.size > 0 ? [...aliases] : null }] as const

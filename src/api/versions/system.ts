@@ -45,7 +45,10 @@ const EVENT_TYPES = ['application/jsonl', 'application/x-ndjson', JSON_SEQUENCE]
 export function eventContentType(version: ApiVersion, accept = ''): string {
   const [best] = accept
     .split(',')
-    .map((entry) => ({ type: entry.replace(/;.*/, '').trim(), quality: Number(/;\s*q=([\d.]+)/.exec(entry)?.[1] ?? 1) }))
+    .map((entry) => ({
+      type: entry.replace(/;.*/, '').trim(),
+      quality: Number(/;\s*q=([\d.]+)/.exec(entry)?.[1] ?? 1),
+    }))
     .filter(({ type, quality }) => quality > 0 && EVENT_TYPES.includes(type))
     .sort((left, right) => right.quality - left.quality)
   return best?.type ?? (version < 52 ? 'application/json' : 'application/jsonl')
@@ -55,12 +58,22 @@ export function eventContentType(version: ApiVersion, accept = ''): string {
  * Returns the lists before API 1.52, and since then totals for each requested type. Like dockerd, it keeps sending the
  * old lists unless the client asks for the new ones with `verbose`.
  */
-export function diskUsageFor(version: ApiVersion, usage: DiskUsage, { types, verbose }: { readonly types: ReadonlySet<string>; readonly verbose: boolean }): object {
+export function diskUsageFor(
+  version: ApiVersion,
+  usage: DiskUsage,
+  { types, verbose }: { readonly types: ReadonlySet<string>; readonly verbose: boolean },
+): object {
   const requested = <T>(type: string, value: T): T | undefined => (types.has(type) ? value : undefined)
   const lists = {
     ...fieldsIn(version, usage, { BuilderSize: { removedIn: 42 } }),
-    Images: requested('image', usage.Images.map((image) => imageSummaryFor(version, image))),
-    Containers: requested('container', usage.Containers.map((container) => containerSummaryFor(version, container))),
+    Images: requested(
+      'image',
+      usage.Images.map((image) => imageSummaryFor(version, image)),
+    ),
+    Containers: requested(
+      'container',
+      usage.Containers.map((container) => containerSummaryFor(version, container)),
+    ),
     Volumes: requested('volume', usage.Volumes),
     BuildCache: requested('build-cache', usage.BuildCache),
   }

@@ -10,7 +10,12 @@ import { humanDuration, humanSize } from '../output/units.ts'
 
 export function renderTotals(usage: DiskUsageReply, format: string | undefined): string {
   const { images, containers, volumes, buildCache } = usageTotals(usage)
-  const rows = [{ type: 'Images', ...images }, { type: 'Containers', ...containers }, { type: 'Local Volumes', ...volumes }, { type: 'Build Cache', ...buildCache }]
+  const rows = [
+    { type: 'Images', ...images },
+    { type: 'Containers', ...containers },
+    { type: 'Local Volumes', ...volumes },
+    { type: 'Build Cache', ...buildCache },
+  ]
   return renderListing(rows, {
     fields: {
       Type: ['TYPE', ({ type }) => type],

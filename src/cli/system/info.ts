@@ -30,7 +30,10 @@ export function renderServer(info: SystemInfo): string {
     ...given('Cgroup Version', all['CgroupVersion']),
     ...plugins(object(all['Plugins'])),
     ...section('CDI spec directories', list(all['CDISpecDirs']).map(text)),
-    ...section('Discovered Devices', (info.DiscoveredDevices ?? []).map(({ Source, ID }) => `${Source}: ${ID}`)),
+    ...section(
+      'Discovered Devices',
+      (info.DiscoveredDevices ?? []).map(({ Source, ID }) => `${Source}: ${ID}`),
+    ),
     ...swarm(object(all['Swarm'])),
     ...runtimes(all),
     ...securityOptions(list(all['SecurityOptions']).map(text)),

@@ -27,7 +27,10 @@ export function attestedBy({ annotations }: OciDescriptor): string | undefined {
 }
 
 /** Returns the entries of a form's index, or its only manifest. */
-export async function entriesOf(content: ContentStore, { target, manifest }: ImageForm): Promise<readonly OciDescriptor[]> {
+export async function entriesOf(
+  content: ContentStore,
+  { target, manifest }: ImageForm,
+): Promise<readonly OciDescriptor[]> {
   return target.digest === manifest.digest ? [manifest] : readIndex(await content.readJson(target.digest)).manifests
 }
 
@@ -64,13 +67,21 @@ export async function withAttestations(
 }
 
 /** @throws data-loss `bad-statement` */
-export async function readStatements(content: ContentStore, attestations: readonly Attestation[], { types, withStatements }: AttestationQuery): Promise<readonly AttestationStatement[]> {
+export async function readStatements(
+  content: ContentStore,
+  attestations: readonly Attestation[],
+  { types, withStatements }: AttestationQuery,
+): Promise<readonly AttestationStatement[]> {
   const found: AttestationStatement[] = []
   for (const Descriptor of attestations.flatMap(({ statements }) => statements)) {
     const PredicateType = Descriptor.annotations?.[PREDICATE_TYPE] ?? ''
     if (types.length > 0 && !types.includes(PredicateType)) continue
     try {
-      found.push({ Descriptor, PredicateType, ...(withStatements && { Statement: await json(content.open(Descriptor.digest)) }) })
+      found.push({
+        Descriptor,
+        PredicateType,
+        ...(withStatements && { Statement: await json(content.open(Descriptor.digest)) }),
+      })
     } catch (cause) {
       throw dataLoss('bad-statement', `cannot read the statement ${Descriptor.digest}: ${messageOf(cause)}`, { cause })
     }

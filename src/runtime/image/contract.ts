@@ -8,7 +8,20 @@
  * recorded after all its layers. Blobs that no image, container or running transfer needs are deleted.
  */
 import type { Readable } from 'node:stream'
-import type { AttestationStatement, AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSearchResult, ImagesPruneReport, ImageSummary, ManifestSummary, ProgressMessage } from '../../engine-api/images.ts'
+import type {
+  AttestationStatement,
+  AuthConfig,
+  DistributionInspect,
+  ImageConfig,
+  ImageDeleteItem,
+  ImageHistoryItem,
+  ImageInspect,
+  ImageSearchResult,
+  ImagesPruneReport,
+  ImageSummary,
+  ManifestSummary,
+  ProgressMessage,
+} from '../../engine-api/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 
 export type ImageFilters = ReadonlyMap<string, readonly string[]>

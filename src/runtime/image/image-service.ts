@@ -1,13 +1,41 @@
 /** Combines the operations of this folder into the image service. contract.ts describes what it guarantees. */
 import type { Readable } from 'node:stream'
-import type { AttestationStatement, AuthConfig, DistributionInspect, ImageDeleteItem, ImageHistoryItem, ImageInspect, ImageSearchResult, ImagesPruneReport, ImageSummary, ManifestSummary, OciPlatform, ProgressMessage } from '../../engine-api/images.ts'
+import type {
+  AttestationStatement,
+  AuthConfig,
+  DistributionInspect,
+  ImageDeleteItem,
+  ImageHistoryItem,
+  ImageInspect,
+  ImageSearchResult,
+  ImagesPruneReport,
+  ImageSummary,
+  ManifestSummary,
+  OciPlatform,
+  ProgressMessage,
+} from '../../engine-api/images.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
 import type { Snapshots } from '../snapshot/snapshots.ts'
 import { readStatements } from './attestations.ts'
-import type { AttestationQuery, CommitOptions, ContentBlob, EnsureOptions, ImageEvent, ImageFilters, ImageService, ImageUser, ImportOptions, ListOptions, ProgressSink, PullOptions, PushOptions, ResolvedImage } from './contract.ts'
+import type {
+  AttestationQuery,
+  CommitOptions,
+  ContentBlob,
+  EnsureOptions,
+  ImageEvent,
+  ImageFilters,
+  ImageService,
+  ImageUser,
+  ImportOptions,
+  ListOptions,
+  ProgressSink,
+  PullOptions,
+  PushOptions,
+  ResolvedImage,
+} from './contract.ts'
 import { BlobRepair } from './blob-repair.ts'
 import { fetchForTask } from './for-task.ts'
 import { digestsOf, noSuchImage, type ImageStore } from './image-store.ts'
@@ -195,7 +223,8 @@ export class Images implements ImageService {
 
   save(names: readonly string[], { platforms = [] }: { readonly platforms?: readonly string[] }): Promise<Readable> {
     return Promise.resolve().then(() => {
-      const references = platforms.length === 0 ? names : names.flatMap((name) => platforms.map((each) => this.variant(name, each)))
+      const references =
+        platforms.length === 0 ? names : names.flatMap((name) => platforms.map((each) => this.variant(name, each)))
       const archive = saveImages(this.#store, references)
       for (const reference of references)
         this.#emit('save', this.#store.find(reference)?.id ?? reference, this.#store.find(reference)?.id)

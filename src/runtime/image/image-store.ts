@@ -240,7 +240,7 @@ export class ImageStore {
       blobs.add(image.id)
       for (const form of image.forms) for (const digest of digestsOf(form)) blobs.add(digest)
       for (const { manifest, statements } of image.forms.flatMap((form) => form.attestations ?? []))
- for (const { digest } of [manifest, ...statements]) blobs.add(digest)
+        for (const { digest } of [manifest, ...statements]) blobs.add(digest)
     }
     const gone: string[] = []
     for (const layer of [...this.layers.all()]) {

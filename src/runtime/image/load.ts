@@ -73,7 +73,11 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
 }
 
 /** Returns the images to load. A name points to one image, so the machine's own platform comes last and keeps it. */
-async function selectCandidates(store: ImageStore, archive: ImageArchive, { machine, platforms }: LoadOptions): Promise<readonly Candidate[]> {
+async function selectCandidates(
+  store: ImageStore,
+  archive: ImageArchive,
+  { machine, platforms }: LoadOptions,
+): Promise<readonly Candidate[]> {
   const rank = (platform: OciPlatform): number => platformFit(machine, platform) ?? -1
   const candidates: Candidate[] = []
   for (const platform of platforms.length === 0 ? [undefined] : platforms.toSorted((a, b) => rank(a) - rank(b))) {
@@ -114,7 +118,10 @@ async function loadOne(
       ...(options.signal === undefined ? {} : { signal: options.signal }),
     })
   }
-  const form = candidate.form === undefined ? await makeForm(store, candidate, lease) : await withAttestations(store.content, candidate.form, ({ digest }) => lease.blob(digest))
+  const form =
+    candidate.form === undefined
+      ? await makeForm(store, candidate, lease)
+      : await withAttestations(store.content, candidate.form, ({ digest }) => lease.blob(digest))
   for (const name of candidate.names) sayRenamed(store, name, candidate.config.digest, options.progress)
   await store.add({ id: candidate.config.digest, form, names: candidate.names, tagged: true })
   return { id: candidate.config.digest, names: candidate.names }
@@ -185,11 +192,7 @@ async function readDockerManifest(
 }
 
 /** Reads the `index.json` of an OCI layout. */
-async function readLayout(
-  store: ImageStore,
-  archive: ImageArchive,
-  options: Selection,
-): Promise<readonly Candidate[]> {
+async function readLayout(store: ImageStore, archive: ImageArchive, options: Selection): Promise<readonly Candidate[]> {
   const content = archive.document('index.json')
   if (content === undefined) return []
   const candidates: Candidate[] = []

@@ -76,14 +76,21 @@ function record(value: unknown, what: string): Readonly<Record<string, unknown>>
   return value as Readonly<Record<string, unknown>>
 }
 
-const isPlatform = shapeOf({ os: isText, architecture: isText, variant: isText, 'os.version': isText, 'os.features': listOf(isText) })
+const isPlatform = shapeOf({
+  os: isText,
+  architecture: isText,
+  variant: isText,
+  'os.version': isText,
+  'os.features': listOf(isText),
+})
 
 /** The optional fields of a descriptor that are kept. */
 const OPTIONAL_FIELDS: Readonly<Record<string, Check>> = {
   urls: listOf(isText),
   annotations: mapOf(isText),
   artifactType: isText,
-  platform: (value) => isPlatform(value) && isText((value as OciPlatform).os) && isText((value as OciPlatform).architecture),
+  platform: (value) =>
+    isPlatform(value) && isText((value as OciPlatform).os) && isText((value as OciPlatform).architecture),
 }
 
 function descriptor(value: unknown, what: string): OciDescriptor {
@@ -93,7 +100,9 @@ function descriptor(value: unknown, what: string): OciDescriptor {
   if (typeof size !== 'number' || !Number.isSafeInteger(size) || size < 0)
     throw malformed(what, `bad size ${String(size)}`)
   // Clients receive descriptors in the list of images. One wrong type would make the whole list unreadable for them.
-  const wellTyped = Object.entries(OPTIONAL_FIELDS).filter(([key, check]) => check(fields[key])).map(([key]) => [key, fields[key]] as const)
+  const wellTyped = Object.entries(OPTIONAL_FIELDS)
+    .filter(([key, check]) => check(fields[key]))
+    .map(([key]) => [key, fields[key]] as const)
   return { ...Object.fromEntries(wellTyped), mediaType: typeof mediaType === 'string' ? mediaType : '', digest, size }
 }
 

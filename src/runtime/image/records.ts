@@ -234,7 +234,9 @@ function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 
   for (const form of [...known.forms, ...added.forms]) {
     const key = `${form.target.digest} ${form.manifest.digest}`
     const before = forms.get(key)
-    const pulledFrom = [...new Set([...(before?.pulledFrom ?? []), ...(form.pulledFrom ?? [])])].slice(-MOST_REPOSITORIES)
+    const pulledFrom = [...new Set([...(before?.pulledFrom ?? []), ...(form.pulledFrom ?? [])])].slice(
+      -MOST_REPOSITORIES,
+    )
     forms.set(key, { ...form, ...before, pulledFrom })
   }
   const [first, ...others] = forms.values()

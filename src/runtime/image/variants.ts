@@ -35,11 +35,18 @@ export function variantFor(store: ImageStore, reference: string, platform: OciPl
   if (fits(named)) return reference
   const other = variantsOf(store, store.formOf(reference, named)?.target).find(({ image }) => fits(image))
   if (other !== undefined) return other.image.id
-  throw notFound('no-such-platform', `image with reference ${reference} was found but does not provide the specified platform (${formatPlatform(platform)})`)
+  throw notFound(
+    'no-such-platform',
+    `image with reference ${reference} was found but does not provide the specified platform (${formatPlatform(platform)})`,
+  )
 }
 
 /** See `ImageService.manifests`. */
-export async function manifestSummaries(store: ImageStore, reference: string, options: SummaryOptions): Promise<readonly ManifestSummary[]> {
+export async function manifestSummaries(
+  store: ImageStore,
+  reference: string,
+  options: SummaryOptions,
+): Promise<readonly ManifestSummary[]> {
   const image = store.find(reference)
   const form = image && store.formOf(reference, image)
   if (form === undefined) return []
@@ -48,13 +55,26 @@ export async function manifestSummaries(store: ImageStore, reference: string, op
   const entries = await entriesOf(store.content, form).catch(() => [form.manifest])
   return entries.map((entry) => {
     const For = attestedBy(entry)
-    if (For === undefined) return imageSummary(store, entry, variants.find((each) => each.form.manifest.digest === entry.digest), options)
-    const kept = variants.flatMap((each) => each.form.attestations ?? []).find(({ manifest }) => manifest.digest === entry.digest)
+    if (For === undefined)
+      return imageSummary(
+        store,
+        entry,
+        variants.find((each) => each.form.manifest.digest === entry.digest),
+        options,
+      )
+    const kept = variants
+      .flatMap((each) => each.form.attestations ?? [])
+      .find(({ manifest }) => manifest.digest === entry.digest)
     return { ...commonFields(entry, kept?.statements, 0), Kind: 'attestation', AttestationData: { For } }
   })
 }
 
-function imageSummary(store: ImageStore, entry: OciDescriptor, variant: Variant | undefined, { identity, usersOf }: SummaryOptions): ManifestSummary {
+function imageSummary(
+  store: ImageStore,
+  entry: OciDescriptor,
+  variant: Variant | undefined,
+  { identity, usersOf }: SummaryOptions,
+): ManifestSummary {
   const image = variant?.image
   const Platform = entry.platform ?? (image && platformOf(image.document))
   const Unpacked = image === undefined ? 0 : store.sizeOf(image)
@@ -67,7 +87,16 @@ function imageSummary(store: ImageStore, entry: OciDescriptor, variant: Variant 
 }
 
 /** @param blobs what the manifest refers to; undefined if this node does not have it */
-function commonFields(entry: OciDescriptor, blobs: readonly { readonly size: number }[] | undefined, unpackedBytes: number): Omit<ManifestSummary, 'Kind'> {
+function commonFields(
+  entry: OciDescriptor,
+  blobs: readonly { readonly size: number }[] | undefined,
+  unpackedBytes: number,
+): Omit<ManifestSummary, 'Kind'> {
   const Content = blobs?.reduce((sum, { size }) => sum + size, entry.size) ?? 0
-  return { ID: entry.digest, Descriptor: entry, Available: blobs !== undefined, Size: { Content, Total: Content + unpackedBytes } }
+  return {
+    ID: entry.digest,
+    Descriptor: entry,
+    Available: blobs !== undefined,
+    Size: { Content, Total: Content + unpackedBytes },
+  }
 }

@@ -1,6 +1,13 @@
 /** Converts images to the Engine API's JSON. Only reads the store. */
 import { join } from 'node:path'
-import type { GraphDriverData, ImageConfig, ImageHistoryItem, ImageIdentity, ImageInspect, ImageSummary } from '../../engine-api/images.ts'
+import type {
+  GraphDriverData,
+  ImageConfig,
+  ImageHistoryItem,
+  ImageIdentity,
+  ImageInspect,
+  ImageSummary,
+} from '../../engine-api/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'

@@ -95,7 +95,9 @@ export class ImageFetcher {
     return await withAttestations(content, pulled, async (blob, kind) => {
       lease.blob(blob.digest)
       if (content.has(blob.digest)) return
-      await content.put(kind === 'manifest' ? (await source.manifest(blob.digest)).content : await source.document(blob))
+      await content.put(
+        kind === 'manifest' ? (await source.manifest(blob.digest)).content : await source.document(blob),
+      )
     })
   }
 

@@ -14,7 +14,14 @@ import { booleanFilter, type FilterValues } from '../image/filters.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { manifestKind, platformOf, readImageDocument, readIndex, readManifest } from '../image/manifest.ts'
 import type { StoredImage } from '../image/records.ts'
-import { canonicalName, DEFAULT_DOMAIN, DEFAULT_TAG, familiarString, referenceKey, type ImageReference } from '../image/reference.ts'
+import {
+  canonicalName,
+  DEFAULT_DOMAIN,
+  DEFAULT_TAG,
+  familiarString,
+  referenceKey,
+  type ImageReference,
+} from '../image/reference.ts'
 import type { ImageTransfers, TransferContext } from '../image/transfers.ts'
 import type { FetchedManifest, RegistryClient } from './client.ts'
 import type { RegistryConnections } from './connections.ts'

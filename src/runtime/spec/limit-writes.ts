@@ -100,16 +100,30 @@ const THROTTLES = [
  *
  * @param read returns the content of one of the cgroup's files, or undefined if the kernel does not have it
  */
-export function deviceLimitWrites({ blockIO }: OciResources, version: 1 | 2, read: (controller: string, file: string) => string | undefined): readonly LimitWrite[] {
+export function deviceLimitWrites(
+  { blockIO }: OciResources,
+  version: 1 | 2,
+  read: (controller: string, file: string) => string | undefined,
+): readonly LimitWrite[] {
   const controller = version === 1 ? 'blkio' : 'io'
   // The rate 0 means no limit.
-  const replace = (file: string, wanted: readonly OciThrottle[], text: (rate: number) => string | number): readonly LimitWrite[] => {
-    const rates = new Map(read(controller, file)?.match(/^\d+:\d+/gm)?.map((device) => [device, 0]))
+  const replace = (
+    file: string,
+    wanted: readonly OciThrottle[],
+    text: (rate: number) => string | number,
+  ): readonly LimitWrite[] => {
+    const rates = new Map(
+      read(controller, file)
+        ?.match(/^\d+:\d+/gm)
+        ?.map((device) => [device, 0]),
+    )
     for (const { major, minor, rate } of wanted) rates.set(`${major}:${minor}`, rate)
     return [...rates].map(([device, rate]) => ({ controller, file, value: `${device} ${text(rate)}` }))
   }
   const throttles = THROTTLES.flatMap(({ field, version1File, version2Key }) =>
-    version === 1 ? replace(version1File, blockIO?.[field] ?? [], same) : replace('io.max', blockIO?.[field] ?? [], (rate) => `${version2Key}=${rate || 'max'}`),
+    version === 1
+      ? replace(version1File, blockIO?.[field] ?? [], same)
+      : replace('io.max', blockIO?.[field] ?? [], (rate) => `${version2Key}=${rate || 'max'}`),
   )
   const weights = (blockIO?.weightDevice ?? []).map(({ weight, ...device }) => ({ ...device, rate: weight }))
   const weightFile = version === 1 ? 'blkio.bfq.weight_device' : 'io.bfq.weight'

@@ -100,7 +100,10 @@ test('the default bridge is as the flags say', async () => {
   }>()
   assert.deepEqual(bridge.IPAM.Config, [{ Subnet: '172.30.9.0/24', IPRange: '172.30.9.128/25', Gateway: '172.30.9.1' }])
   assert.equal(bridge.Options['com.docker.network.bridge.enable_ip_masquerade'], 'false')
-  assert.match((await inspect(await create({}))).NetworkSettings.Networks['bridge']?.IPAddress ?? '', /^172\.30\.9\.(1[3-9]\d|12[89]|2\d\d)$/)
+  assert.match(
+    (await inspect(await create({}))).NetworkSettings.Networks['bridge']?.IPAddress ?? '',
+    /^172\.30\.9\.(1[3-9]\d|12[89]|2\d\d)$/,
+  )
   assert.match(await printed('ip link show eth0'), /mtu 1400/)
   // Nothing of it leaves under the host's address: the set of bridges that do is empty.
   assert.doesNotMatch(machine.run('nft', 'list', 'set', 'ip', 'essaim', 'e_masq'), /elements/)

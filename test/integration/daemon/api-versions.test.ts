@@ -1,0 +1,194 @@
+/** What the versions of the Engine API have added and removed, seen by clients of a real daemon. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { connect } from 'node:http2'
+import { connect as connectSocket } from 'node:net'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { WebSocket } from 'ws'
+import { DOCKER, runCommand } from '../../kit/cluster.ts'
+import { Machine } from '../../kit/daemon-under-test.ts'
+import { OTHER_PLATFORM, OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
+
+const machine = new Machine('v')
+const daemon = machine.daemon()
+const [OWN, OTHER] = [OWN_PLATFORM, OTHER_PLATFORM].map((each) => encodeURIComponent(JSON.stringify(each))) as [
+  string,
+  string,
+]
+
+/** Runs a command line, which is split at spaces, with further arguments that are not. */
+async function docker(line: string, ...more: readonly string[]): Promise<string> {
+  const { status, stdout, stderr } = await runCommand(DOCKER, [
+    '-H',
+    `unix://${daemon.socket}`,
+    ...line.split(' '),
+    ...more,
+  ])
+  if (status !== 0) throw new Error(stderr)
+  return stdout.trim()
+}
+
+/** Returns a field of a response, such as `0.State.Status`. */
+async function field(version: number, path: string, name: string): Promise<unknown> {
+  const reply = await daemon.call('GET', `/v1.${version}${path}`)
+  assert.equal(reply.status, 200, reply.text)
+  return name
+    .split('.')
+    .reduce((value, key) => (value as Record<string, unknown> | undefined)?.[key], reply.json<unknown>())
+}
+
+before(async () => {
+  await daemon.start()
+  await daemon.importBox(['sh', 'cat', 'ls', 'touch'])
+  await docker('run -di --name box --annotation a=b box:1 cat')
+  const archive = readFileSync(writeMultiPlatformImage(join(machine.folder, 'layout'), 'multi:1'))
+  await daemon.call('POST', `/images/load?platform=${OWN}&platform=${OTHER}`, archive)
+})
+after(() => machine.remove())
+
+const CHANGES: readonly (readonly [version: number, path: string, field: string, before: unknown, since: unknown])[] = [
+  [42, '/system/df', 'BuilderSize', 0, undefined],
+  [42, '/system/df?type=image', 'Volumes', [], undefined],
+  [44, '/images/multi:1/json', 'Created', '0001-01-01T00:00:00Z', undefined],
+  [45, '/images/box:1/json', 'Container', '', undefined],
+  [46, '/containers/json', '0.HostConfig.Annotations', undefined, { a: 'b' }],
+  [47, '/images/json?manifests=1', '0.Manifests.0.ImageData.Containers.length', undefined, 1],
+  [47, '/info', 'RegistryConfig.AllowNondistributableArtifactsCIDRs', null, undefined],
+  [48, '/images/multi:1/json?manifests=1', 'Manifests.2.Kind', undefined, 'attestation'],
+  [48, `/images/multi:1/history?platform=${OTHER}`, '0.Tags', ['multi:1'], null],
+  [49, `/images/multi:1/json?platform=${OTHER}`, 'Architecture', OWN_PLATFORM.architecture, 's390x'],
+  [49, '/info', 'FirewallBackend.Driver', undefined, 'nftables'],
+  [50, '/images/box:1/json', 'Config.Tty', false, undefined],
+  [51, '/images/json', '0.Containers', -1, 1],
+  [52, '/images/box:1/json', 'Config.Cmd', null, undefined],
+  [52, '/images/box:1/json', 'Parent', '', undefined],
+  [52, '/containers/json', '0.Health', undefined, { Status: 'none', FailingStreak: 0 }],
+  [52, '/containers/box/json', 'NetworkSettings.IPPrefixLen', 16, undefined],
+  [52, '/containers/box/json', 'Config.OnBuild', null, undefined],
+  [52, '/system/df', 'ImageUsage.ActiveCount', undefined, 1],
+  [52, '/system/df?verbose=1', 'ContainerUsage.Items.0.Names', undefined, ['/box']],
+  [52, '/system/df?verbose=1', 'Containers.length', 1, undefined],
+  [54, '/images/json?identity=1', '0.Manifests.length', undefined, 1],
+]
+for (const [version, path, name, earlier, later] of CHANGES) {
+  test(`1.${version} changes ${name} of ${decodeURIComponent(path)}`, async () => {
+    assert.deepEqual([await field(version - 1, path, name), await field(version, path, name)], [earlier, later])
+  })
+}
+
+const mount = (settings: object): object => ({ HostConfig: { Mounts: [{ Target: '/m', ...settings }] } })
+const CREATIONS: readonly (readonly [version: number, request: object, answer: RegExp])[] = [
+  [41, mount({ Type: 'tmpfs', BindOptions: {} }), /^201/],
+  [42, mount({ Type: 'tmpfs', BindOptions: {} }), /^400.*BindOptions must not be specified/],
+  [47, mount({ Type: 'image', Source: 'box:1' }), /^400.*needs API v1.48/],
+  [48, mount({ Type: 'image', Source: 'none:1' }), /^404.*No such image: none:1/],
+  [48, mount({ Type: 'image', Source: 'box:1', ImageOptions: { Subpath: '../x' } }), /^400.*relative path/],
+  [52, { HostConfig: { PortBindings: { '80/tcp': [] } } }, /^201.*empty list of port-bindings: 80/],
+  [55, { HostConfig: { DeviceRequests: [{ Driver: 'cdi', DeviceIDs: ['x'] }] } }, /^400.*vendor.com\/class=name/],
+  [55, { HostConfig: { DeviceRequests: [{ DeviceIDs: 'x' }] } }, /^400.*DeviceIDs must be a list/],
+]
+for (const [version, request, answer] of CREATIONS) {
+  test(`1.${version} answers ${String(answer)} to a creation`, async () => {
+    const { status, text } = await daemon.call('POST', `/v1.${version}/containers/create`, {
+      Image: 'box:1',
+      Cmd: ['ls'],
+      ...request,
+    })
+    assert.match(`${status} ${text}`, answer)
+  })
+}
+
+test('attestations are selected by type and platform, and one platform can be removed', async () => {
+  const path = `/images/multi:1/attestations?type=${PREDICATES[1]}`
+  assert.equal(await field(55, path, '0.Statement'), undefined)
+  assert.equal(await field(55, `${path}&statement=1`, '0.Statement.predicateType'), PREDICATES[1])
+  assert.equal(await field(55, `${path}&platform=${OTHER}`, 'length'), 0)
+  assert.equal((await daemon.call('GET', `/v1.51/images/multi:1/get?platform=${OWN}&platform=${OTHER}`)).status, 400)
+  await docker('rmi --platform linux/s390x multi:1')
+  assert.equal(await field(55, '/images/multi:1/json?manifests=1', 'Manifests.1.Available'), false)
+})
+
+test('events have the content type that the client accepts, and their old fields before 1.52', async () => {
+  const events = async (version: number, accept: string): Promise<string> => {
+    const path = `/v1.${version}/events?since=1&until=0s&filters={"event":["start"]}`
+    const { headers, text } = await daemon.call('GET', path, undefined, { headers: { accept } })
+    return `${headers['content-type'] ?? ''} ${text}`
+  }
+  assert.match(await events(51, '*/*'), /^application\/json \{.*"status":"start"/)
+  assert.match(await events(53, '*/*'), /^application\/jsonl \{(?!.*"status")/)
+  assert.ok(
+    (await events(52, 'application/jsonl;q=0.5, application/json-seq')).startsWith('application/json-seq \x1e{'),
+  )
+})
+
+test('a container has left its network when the event "die" is sent', async () => {
+  await docker('run --name short box:1 ls')
+  assert.match((await daemon.call('GET', '/events?since=1&until=0s')).text, /"disconnect".*\s+.*"die"/)
+})
+
+test('WebSocket messages are text before 1.28', async () => {
+  for (const version of [27, 28]) {
+    const socket = new WebSocket(`ws+unix://${daemon.socket}:/v1.${version}/containers/box/attach/ws?stream=1`)
+    await once(socket, 'open')
+    socket.send('é\n')
+    assert.deepEqual(await once(socket, 'message'), [Buffer.from('é\n'), version === 28])
+    socket.close()
+    await once(socket, 'close')
+  }
+})
+
+test('gRPC is served directly on the socket', async (t) => {
+  const session = connect('http://engine', { createConnection: () => connectSocket(daemon.socket) })
+  t.after(() => session.destroy())
+  for (const method of ['Info', 'ListWorkers']) {
+    const call = session.request({
+      ':method': 'POST',
+      ':path': `/moby.buildkit.v1.Control/${method}`,
+      'content-type': 'application/grpc',
+    })
+    const [trailers] = (await once(call.end(Buffer.alloc(5)).resume(), 'trailers')) as [Record<string, string>]
+    assert.equal(trailers['grpc-status'], '0')
+  }
+})
+
+test('limits of block devices are set, kept and removed by updates', async () => {
+  const Path = `/dev/${readdirSync('/sys/block').find((name) => existsSync(`/dev/${name}`)) ?? ''}`
+  const limitsAfter = async (version: number, request: object): Promise<string> => {
+    const { status, text } = await daemon.call('POST', `/v1.${version}/containers/box/update`, request)
+    assert.equal(status, 200, text)
+    return await docker('exec -w /sys/fs/cgroup box sh -c', 'cat io.max || cat blkio/blkio.throttle.read_bps_device')
+  }
+  const limited = { BlkioDeviceReadBps: [{ Path, Rate: 123_456_789 }] }
+  assert.equal(await limitsAfter(54, limited), '')
+  assert.match(await limitsAfter(55, limited), /123456789/)
+  assert.match(await limitsAfter(55, { BlkioDeviceReadBps: null, BlkioDeviceWriteBps: [] }), /123456789/)
+  assert.equal(await limitsAfter(55, { BlkioDeviceReadBps: [] }), '')
+})
+
+test('a mounted image is read-only, confines its links, and lasts as long as the container', async () => {
+  await daemon.importImage('data:1', [], (tree) =>
+    machine.run('sh', '-c', `cd ${tree}; echo 42 >answer; ln -s /etc out`),
+  )
+  const image = '--mount type=image,src=data:1'
+  await assert.rejects(docker(`run --rm ${image},dst=/m box:1 touch /m/new`), /Read-only/)
+  await assert.rejects(docker(`run --rm ${image},dst=/m,image-subpath=out box:1 ls /m`), /cannot access path/)
+  await docker(
+    `create --name reader ${image},dst=/m ${image},dst=/file,image-subpath=answer box:1 sh -c`,
+    'echo $(ls -A /m; cat /file)',
+  )
+  await assert.rejects(docker('rmi data:1'), /is using its referenced image/)
+  await docker('rmi --force data:1')
+  await daemon.end('SIGKILL')
+  await daemon.start()
+  assert.equal(await docker('start --attach reader'), 'answer bin out 42')
+  assert.match(await docker('cp reader:/m/answer -'), /42\n/)
+  const id = await docker('inspect --format {{.Id}} reader')
+  await docker('rm reader')
+  assert.ok(!readFileSync('/proc/self/mountinfo', 'utf8').includes(id))
+  assert.equal(
+    machine.run('find', daemon.folder, '-ignore_readdir_race', '-maxdepth', '4', '-path', `*/containers/${id}*`),
+    '',
+  )
+})

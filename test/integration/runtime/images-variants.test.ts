@@ -1,0 +1,57 @@
+/** Images with several platforms and with attestations, from an archive and from a real registry. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { createReadStream } from 'node:fs'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
+import { createWorkplace, openStore, startRegistry } from './images-fixture.ts'
+
+const place = createWorkplace()
+const archive = writeMultiPlatformImage(join(place.folder, 'layout'), 'multi:1')
+const ALL = { types: [], withStatements: true }
+after(() => place.leave())
+
+test('several platforms are loaded and saved, and the name stays with the platform of the machine', async () => {
+  const [first, second] = [await openStore(place, 'first'), await openStore(place, 'second')]
+  const platforms = ['linux', 'linux/s390x']
+  await assert.rejects(first.images.load(createReadStream(archive), { platforms: ['linux', 'linux/mips'] }), {
+    code: 'no-such-platform',
+  })
+  assert.deepEqual(first.images.list({ filters: new Map() }), [])
+  await first.images.load(createReadStream(archive), { platforms })
+  assert.equal(first.images.inspect('multi:1').Architecture, OWN_PLATFORM.architecture)
+  assert.equal(first.images.inspect('multi:1').Identity, undefined)
+  await second.images.load(await first.images.save(['multi:1'], { platforms }), {})
+  assert.equal(second.images.inspect(first.images.variant('multi:1', 'linux/s390x')).Architecture, 's390x')
+  assert.equal(second.images.inspect('multi:1').Architecture, OWN_PLATFORM.architecture)
+})
+
+test('a pull records the repository and keeps the attestations, which the pull of a task skips', async () => {
+  const repository = `${(await startRegistry(place)).host}/multi`
+  execFileSync('skopeo', [
+    'copy',
+    '--all',
+    '--preserve-digests',
+    '--dest-tls-verify=false',
+    `oci-archive:${archive}`,
+    `docker://${repository}`,
+  ])
+  const { images } = await openStore(place, 'pulled')
+  await images.ensure(repository, { policy: 'missing' })
+  assert.deepEqual(await images.attestations(repository, ALL), [])
+  await images.pull(repository, {})
+  await images.tag(repository, 'trusted/name:1')
+  await images.prune(new Map())
+  assert.deepEqual(images.inspect('trusted/name:1').Identity, { Pull: [{ Repository: repository }] })
+  assert.deepEqual(
+    (await images.attestations(repository, ALL)).map(({ Statement }) => Statement),
+    PREDICATES.map((predicateType) => ({ predicateType })),
+  )
+  const manifests = await images.manifests(repository, { identity: true })
+  assert.deepEqual(
+    manifests.map(({ Kind, Available }) => `${Kind} ${Available}`),
+    ['image true', 'image false', 'attestation true'],
+  )
+  assert.deepEqual(manifests[0]?.ImageData?.Identity, { Pull: [{ Repository: repository }] })
+})
