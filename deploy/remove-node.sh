@@ -84,7 +84,8 @@ cgroups() {
 
 words() { tr '\0' '\n' <"$1"; }
 
-# Finds processes outside these cgroups: conmon by its bundle folder, the manager by its state file, and the process
+# Finds processes outside these cgroups: conmon by its bundle folder, HAProxy by its root folder,
+# the manager by its state file, and the process
 # that holds the DNS sockets by an environment variable. A process in another mount namespace belongs to another node,
 # even if the paths are equal.
 companions() {
@@ -95,6 +96,8 @@ companions() {
         *"
 $bundles"*) echo "${each#/proc/}" ;;
       esac
+    elif [ "$(readlink "$each/root")" = "$exec_root/http/sockets" ]; then
+      echo "${each#/proc/}"
     elif words "$each/cmdline" | grep -Fqx -e "$state" || words "$each/environ" | grep -Fqx -e "$holder"; then
       echo "${each#/proc/}"
     fi

@@ -26,6 +26,7 @@ import {
   ClusterSpec,
   Config,
   ConfigSpec,
+  HttpSettings,
   Network,
   NetworkSpec,
   Node,
@@ -207,6 +208,24 @@ export interface AttachNetworkRequest {
   /** Plain addresses that the user chose. */
   readonly addresses: readonly string[];
   readonly aliases: readonly string[];
+}
+
+/** Settings that are absent keep their value. */
+export interface UpdateHttpRequest {
+  readonly enabled: boolean;
+  readonly httpPort?: number | undefined;
+  readonly httpsPort?: number | undefined;
+  readonly trustedProxies: UpdateHttpRequest_Ranges | undefined;
+  readonly email?: string | undefined;
+}
+
+export interface UpdateHttpRequest_Ranges {
+  readonly ranges: readonly string[];
+}
+
+export interface HttpState {
+  readonly settings: HttpSettings | undefined;
+  readonly warnings: readonly string[];
 }
 
 export interface WatchRequest {
@@ -1971,6 +1990,200 @@ export const AttachNetworkRequest = {
   },
 };
 
+function createBaseUpdateHttpRequest(): UpdateHttpRequest {
+  return { enabled: false, httpPort: undefined, httpsPort: undefined, trustedProxies: undefined, email: undefined };
+}
+
+export const UpdateHttpRequest = {
+  encode(message: UpdateHttpRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.enabled !== false) {
+      writer.uint32(8).bool(message.enabled);
+    }
+    if (message.httpPort !== undefined) {
+      writer.uint32(16).int64(message.httpPort);
+    }
+    if (message.httpsPort !== undefined) {
+      writer.uint32(24).int64(message.httpsPort);
+    }
+    if (message.trustedProxies !== undefined) {
+      UpdateHttpRequest_Ranges.encode(message.trustedProxies, writer.uint32(34).fork()).ldelim();
+    }
+    if (message.email !== undefined) {
+      writer.uint32(42).string(message.email);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateHttpRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateHttpRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.enabled = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.httpPort = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.httpsPort = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.trustedProxies = UpdateHttpRequest_Ranges.decode(reader, reader.uint32());
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.email = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateHttpRequest>): UpdateHttpRequest {
+    return UpdateHttpRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateHttpRequest>): UpdateHttpRequest {
+    const message = createBaseUpdateHttpRequest() as any;
+    message.enabled = object.enabled ?? false;
+    message.httpPort = object.httpPort ?? undefined;
+    message.httpsPort = object.httpsPort ?? undefined;
+    message.trustedProxies = (object.trustedProxies !== undefined && object.trustedProxies !== null)
+      ? UpdateHttpRequest_Ranges.fromPartial(object.trustedProxies)
+      : undefined;
+    message.email = object.email ?? undefined;
+    return message;
+  },
+};
+
+function createBaseUpdateHttpRequest_Ranges(): UpdateHttpRequest_Ranges {
+  return { ranges: [] };
+}
+
+export const UpdateHttpRequest_Ranges = {
+  encode(message: UpdateHttpRequest_Ranges, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.ranges) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateHttpRequest_Ranges {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateHttpRequest_Ranges() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ranges.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateHttpRequest_Ranges>): UpdateHttpRequest_Ranges {
+    return UpdateHttpRequest_Ranges.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateHttpRequest_Ranges>): UpdateHttpRequest_Ranges {
+    const message = createBaseUpdateHttpRequest_Ranges() as any;
+    message.ranges = object.ranges?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHttpState(): HttpState {
+  return { settings: undefined, warnings: [] };
+}
+
+export const HttpState = {
+  encode(message: HttpState, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.settings !== undefined) {
+      HttpSettings.encode(message.settings, writer.uint32(10).fork()).ldelim();
+    }
+    for (const v of message.warnings) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpState {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpState() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.settings = HttpSettings.decode(reader, reader.uint32());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.warnings.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpState>): HttpState {
+    return HttpState.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpState>): HttpState {
+    const message = createBaseHttpState() as any;
+    message.settings = (object.settings !== undefined && object.settings !== null)
+      ? HttpSettings.fromPartial(object.settings)
+      : undefined;
+    message.warnings = object.warnings?.map((e) => e) || [];
+    return message;
+  },
+};
+
 function createBaseWatchRequest(): WatchRequest {
   return { kinds: [], afterStoreIndex: 0 };
 }
@@ -2574,6 +2787,24 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  getHttp: {
+    path: "/essaim.v1.Control/GetHttp",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: HttpState) => Buffer.from(HttpState.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HttpState.decode(value),
+  },
+  updateHttp: {
+    path: "/essaim.v1.Control/UpdateHttp",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateHttpRequest) => Buffer.from(UpdateHttpRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateHttpRequest.decode(value),
+    responseSerialize: (value: HttpState) => Buffer.from(HttpState.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HttpState.decode(value),
+  },
   watch: {
     path: "/essaim.v1.Control/Watch",
     requestStream: false,
@@ -2626,6 +2857,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getConfig: handleUnaryCall<GetRequest, Config>;
   updateConfig: handleUnaryCall<UpdateConfigRequest, Config>;
   removeConfig: handleUnaryCall<RemoveRequest, Empty>;
+  getHttp: handleUnaryCall<Empty, HttpState>;
+  updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
@@ -3035,6 +3268,33 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  getHttp(request: Empty, callback: (error: ServiceError | null, response: HttpState) => void): ClientUnaryCall;
+  getHttp(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  getHttp(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  updateHttp(
+    request: UpdateHttpRequest,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  updateHttp(
+    request: UpdateHttpRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  updateHttp(
+    request: UpdateHttpRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: HttpState) => void,
   ): ClientUnaryCall;
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;

@@ -123,4 +123,9 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'GET /configs/{id}',
   'POST /configs/{id}/update',
   'DELETE /configs/{id}',
+  'GET /http',
+  'POST /http/enable',
+  'POST /http/disable',
+  'GET /http/trace',
+  'GET /http/logs/{name}',
 ]

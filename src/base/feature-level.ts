@@ -21,6 +21,9 @@ export const LONG_CERTIFICATES_LEVEL = 2
  */
 export const LOCAL_VOLUMES_LEVEL = 3
 
+/** Needed for `Cluster.http` and `Endpoint.routed`. An earlier build drops these fields, and sends no routes. */
+export const HTTP_LEVEL = 4
+
 /** Needed for `ResourceRequirements.devices` and `Mount.image_subpath`, which an earlier build drops. */
 export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
 

@@ -10,6 +10,7 @@ type Loader = (words: readonly string[]) => Promise<Specs>
 
 const swarm: Loader = async () => (await import('./commands/swarm.ts')).default
 const node: Loader = async () => (await import('./commands/node.ts')).default
+const http: Loader = async () => (await import('./commands/http.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
 const secret: Loader = async () => (await import('./commands/secret.ts')).default
@@ -28,7 +29,7 @@ const each = (names: readonly string[], loader: Loader): readonly (readonly [str
   names.map((name) => [name, loader] as const)
 
 const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'system', 'volume'] as const
-const SWARM = ['config', 'node', 'secret', 'service', 'stack', 'swarm'] as const
+const SWARM = ['config', 'http', 'node', 'secret', 'service', 'stack', 'swarm'] as const
 const CONTAINER = [
   'attach',
   'commit',
@@ -74,6 +75,7 @@ const COMMON = [
 export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['swarm', swarm],
   ['node', node],
+  ['http', http],
   ['service', service],
   ['stack', stack],
   ['secret', secret],

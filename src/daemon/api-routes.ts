@@ -8,6 +8,7 @@ import { containerRoutes } from '../api/routes/containers.ts'
 import { distributionRoutes } from '../api/routes/distribution.ts'
 import { execRoutes } from '../api/routes/exec.ts'
 import { passedOn, type RemoteContainers } from '../api/routes/remote-containers.ts'
+import { httpRoutes } from '../api/routes/http.ts'
 import { imageRoutes } from '../api/routes/images.ts'
 import { networkRoutes } from '../api/routes/networks.ts'
 import { nodeRoutes } from '../api/routes/nodes.ts'
@@ -28,6 +29,7 @@ import type { ContainerEngine } from '../engine/contract.ts'
 import { fromServiceError } from '../manager/rpc/index.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
 import type { DeviceCatalog } from '../runtime/cdi/index.ts'
+import type { HttpProxy } from '../http/index.ts'
 import { madeUpName } from '../runtime/container/index.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 import type { SnapshotService } from '../runtime/snapshot/contract.ts'
@@ -45,6 +47,7 @@ import { PRODUCT_ROOT } from './paths.ts'
 import type { SwarmNode } from './node/swarm.ts'
 import { swarmHeader, swarmInfo } from './node/info.ts'
 import { toolVersions } from './tool-versions.ts'
+import { remoteEngine } from './node/task-containers.ts'
 
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
@@ -64,6 +67,7 @@ export interface RouteParts {
   readonly buildkit: Buildkit
   readonly engine: ContainerEngine
   readonly plane: NetworkPlane
+  readonly proxy: HttpProxy
   readonly swarm: SwarmNode
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
@@ -117,6 +121,14 @@ export function routesOf(parts: RouteParts): readonly Route[] {
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
+    ...httpRoutes({
+      control,
+      proxy: parts.proxy,
+      remoteEngine: (node) =>
+        node.id === swarm.identity()?.nodeId
+          ? undefined
+          : remoteEngine({ clock, identity: () => swarm.identity() }, node),
+    }),
   ]
 }
 

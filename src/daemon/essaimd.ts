@@ -80,6 +80,8 @@ async function startParts(parts: Parts): Promise<void> {
   await parts.builder.start()
   parts.agent.follow()
   await parts.swarm.start()
+  // An earlier process may have ended while the node was leaving the swarm.
+  if (parts.swarm.status().state === 'inactive') await parts.proxy.assign(undefined)
   parts.attachments.start()
   parts.collection.start()
   parts.devices.watch(parts.clock, () => parts.agent.describe())
@@ -104,6 +106,7 @@ async function stopParts(parts: Parts, listeners: Listeners | undefined, withMac
       .stop({ returning: !withMachine })
       .then(() => parts.swarm.stop({ keepManager: false, withinMs: MANAGER_END_MS })),
   ])
+  await parts.proxy.stop({ withMachine })
   if (withMachine) await parts.engine.endContainers(parts.configuration.shutdownTimeoutSeconds * 1000)
   await parts.engine.stop()
   await Promise.all([parts.plane.stop(), parts.images.stop(), parts.volumes.stop()])
@@ -130,6 +133,7 @@ function apiServerOf(parts: Parts): ApiServer {
   })
   const routes = routesOf({
     remote,
+    proxy: parts.proxy,
     configuration: () => parts.configuration,
     machine,
     version,

@@ -17,6 +17,10 @@ import type { Logger } from '../base/logger.ts'
 import { Buildkit } from '../build/buildkit/index.ts'
 import { createBuilder, type Builder } from '../build/index.ts'
 import { createContainerEngine, type ContainerEngine } from '../engine/index.ts'
+import { mountMemory } from '../engine/volumes.ts'
+import { HttpProxy } from '../http/index.ts'
+import { detachMount } from '../runtime/container/index.ts'
+import { nodeHttpRoutes } from '../api/routes/http.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { createImages } from '../runtime/image/index.ts'
@@ -74,6 +78,7 @@ export class Parts {
   readonly plane: NetworkPlane
   readonly attachments: NetworkAttachments
   readonly engine: ContainerEngine
+  readonly proxy: HttpProxy
   readonly collection: DiskCollection
   readonly disk: DiskWatch
   readonly buildkit: Buildkit
@@ -103,6 +108,7 @@ export class Parts {
     this.volumes = new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }) })
     this.devices = new DeviceCatalog(configuration.cdiFolders)
     this.engine = engineOf(this)
+    this.proxy = proxyOf(this)
     this.collection = collectionOf(this)
     this.disk = diskOf(this)
     this.builder = createBuilder({ dataRoot, clock, engine: this.engine, images: steps, library: images, snapshots })
@@ -181,6 +187,21 @@ function engineOf(parts: Parts): ContainerEngine {
   })
 }
 
+function proxyOf(parts: Parts): HttpProxy {
+  const { configuration, clock, logger, engine, images } = parts
+  return new HttpProxy(
+    {
+      clock,
+      logger: logger.child({ part: 'http' }),
+      engine,
+      memory: { mount: mountMemory, unmount: detachMount },
+      imageLabels: (imageId) => images.inspect(imageId).Config?.Labels ?? {},
+      domainsChanged: () => parts.agent.describe(),
+    },
+    configuration,
+  )
+}
+
 function collectionOf(parts: Parts): DiskCollection {
   const { configuration, clock, logger, engine, images } = parts
   const { dataRoot } = configuration
@@ -254,7 +275,7 @@ function blobsOf(parts: Parts): BlobExchange {
       containers: () =>
         createApiServer(
           {
-            routes: servedToManagers(ownContainerRoutes(engine, clock), engine),
+            routes: [...servedToManagers(ownContainerRoutes(engine, clock), engine), ...nodeHttpRoutes(parts.proxy)],
             logger: logger.child({ part: 'managers' }),
           },
           { version: version.product },
@@ -272,6 +293,7 @@ function agentOf(parts: Parts): ClusterWorker {
       blobs,
       swarm,
       plane,
+      proxy: parts.proxy,
       clock,
       random: systemRandom,
       logger,
@@ -298,6 +320,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
       volumes: () => volumes.ownData(),
       devices: async () => (await parts.devices.list()).devices,
       diskNearlyFull: () => disk.isNearlyFull,
+      httpDomains: () => parts.proxy.containerDomains(),
     },
     {
       engineVersion: version.product,

@@ -7,6 +7,7 @@ import { messageOf } from '../base/errors.ts'
 import type { Service } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
+import type { AssignedProxy } from '../http/contract.ts'
 import { Agent } from './agent/agent.ts'
 import { connectDispatcher, type ConnectDispatcher, type CredentialsProvider } from './agent/connection.ts'
 import { inlineHeartbeats, threadedHeartbeats, type Heartbeats } from './agent/heartbeats.ts'
@@ -14,6 +15,7 @@ import { StatusReporter } from './agent/reporter.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { Executor } from './executor/contract.ts'
 import { LogPublisher } from './log-publisher.ts'
+import { httpAssignment } from './network/http-assignment.ts'
 import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
@@ -40,7 +42,8 @@ export interface WorkerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  readonly traffic?: TrafficSource
+  /** The node's HTTP proxy. Simulations have none. */
+  readonly proxy?: AssignedProxy & TrafficSource
   /** Production uses `containerExecutor`. */
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */
@@ -143,6 +146,10 @@ class TaskWorker implements NodeWorker {
   #dataPathPort = 0
   #storeRetry: Timer | undefined
   #started = false
+  /** Sequences of assignments count only within one session. */
+  #sessionId = ''
+  /** False until a manager has sent all assignments. Those from the disk lack the HTTP items. */
+  #hasAllItems = false
 
   constructor(components: WorkerComponents, options: WorkerOptions) {
     this.#components = components
@@ -153,7 +160,8 @@ class TaskWorker implements NodeWorker {
       components.plane,
       components.clock,
       Math.floor(components.clock.monotonicMs()),
-      (sequence) => this.#agent?.programmed(sequence),
+      (sequence) => void this.#programmed(sequence),
+      () => void this.#assignProxy(),
     )
     this.#reporter = new StatusReporter(components.clock, options.statusMergeMs ?? DEFAULT_STATUS_MERGE_MS)
     const { clock, logger } = components
@@ -184,7 +192,7 @@ class TaskWorker implements NodeWorker {
     this.#usage = new UsageReporter({
       clock,
       logger,
-      traffic: components.traffic,
+      traffic: components.proxy,
       runners: () => this.#tasks.runners(),
       send: (report) => this.#agent?.reportUsage(report),
     })
@@ -314,6 +322,8 @@ class TaskWorker implements NodeWorker {
 
   async leave(): Promise<void> {
     await this.#agent?.stop()
+    this.#hasAllItems = false
+    await this.#components.proxy?.assign(undefined)
     await this.#tasks.removeAll()
     this.#network.leave()
     this.#keeper.flush()
@@ -322,6 +332,7 @@ class TaskWorker implements NodeWorker {
 
   #sessionStarted(welcome: Welcome): void {
     this.#set.sessionStarted()
+    this.#sessionId = welcome.sessionId
     this.#network.sessionStarted()
     this.#node = welcome.node
     this.#dataPathPort = welcome.dataPathPort
@@ -347,6 +358,7 @@ class TaskWorker implements NodeWorker {
       return false
     }
     const items = this.#set.items
+    this.#hasAllItems = true
     this.#dependencies.replace(items.secrets, items.configs)
     // Continue even if the disk is full: removing tasks may free space.
     await this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex))
@@ -369,6 +381,21 @@ class TaskWorker implements NodeWorker {
       })
     }
     return true
+  }
+
+  /**
+   * Gives the proxy the assignments that the kernel now has, and then tells the manager. The leader waits for this before
+   * it stops a task, so a task gets no request after its stop signal.
+   */
+  async #programmed(sequence: number): Promise<void> {
+    const sessionId = this.#sessionId
+    if (this.#components.proxy !== undefined) await this.#assignProxy()
+    if (this.#sessionId === sessionId) this.#agent?.programmed(sequence)
+  }
+
+  async #assignProxy(): Promise<void> {
+    if (this.#hasAllItems)
+      await this.#components.proxy?.assign(httpAssignment(this.#set.items, this.#network.silentNodes))
   }
 
   #report(taskId: string, status: TaskStatus): void {

@@ -29,7 +29,7 @@ debootstrap "${options[@]}" "$suite" "$work/root" "$mirror" "$script" >"$cache/$
 # debootstrap takes the first of several alternatives, and of some packages that is the wrong one.
 cp /etc/resolv.conf "$work/root/etc/resolv.conf"
 chroot "$work/root" sh -ec 'apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends crun conmon nftables iproute2 ca-certificates curl busybox-static xz-utils procps
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends crun conmon haproxy nftables iproute2 ca-certificates curl busybox-static xz-utils procps
   apt-get clean' >>"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
 mv "$work/root" "$root"
 echo "$root"

@@ -27,6 +27,7 @@ import {
   SWARM_UNLOCK_FIELDS,
 } from './swarm.ts'
 import { VOLUME_CREATE_FIELDS } from './volumes.ts'
+import { HTTP_ENABLE_FIELDS } from './http.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -68,6 +69,7 @@ export const REQUESTS = {
   'POST /secrets/{id}/update': { fields: SECRET_FIELDS, test: PAYLOAD },
   'POST /configs/create': { fields: CONFIG_FIELDS, test: PAYLOAD },
   'POST /configs/{id}/update': { fields: CONFIG_FIELDS, test: PAYLOAD },
+  'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

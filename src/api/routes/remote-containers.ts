@@ -196,19 +196,19 @@ async function createExec(
   ctx.json(answer.status, reply)
 }
 
-async function jsonOf(body: Readable): Promise<Record<string, unknown>> {
+/** Reads the answer of another node. @throws unavailable `node-answer` */
+export async function jsonOf(body: Readable, limitBytes = LONGEST_REPLY): Promise<Record<string, unknown>> {
   const chunks: Buffer[] = []
   let bytes = 0
   for await (const chunk of body as AsyncIterable<Buffer>) {
     bytes += chunk.length
-    if (bytes > LONGEST_REPLY)
-      throw unavailable('node-answer', 'the node of the container gave an answer that is too long')
+    if (bytes > limitBytes) throw unavailable('node-answer', 'the other node gave an answer that is too long')
     chunks.push(chunk)
   }
   try {
     return JSON.parse(Buffer.concat(chunks).toString()) as Record<string, unknown>
   } catch (error) {
-    throw unavailable('node-answer', 'the node of the container gave an answer that cannot be read', { cause: error })
+    throw unavailable('node-answer', 'the other node gave an answer that cannot be read', { cause: error })
   }
 }
 

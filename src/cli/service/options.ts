@@ -28,6 +28,7 @@ import {
   preferenceOf,
   readEnvFile,
 } from './values.ts'
+import { ROUTES } from './routes.ts'
 
 const ENV: Items<string> = {
   parse(text, flag, { flags, env }) {
@@ -69,6 +70,7 @@ const nanoCpus = (_text: string, flag: string, flags: Flags): number => Math.rou
 const SERVICE = [
   only('create', single('Name', '--name <string>', 'Service name')),
   pairs('Labels', '-l, --label'),
+  ROUTES,
   only(
     'create',
     computed(

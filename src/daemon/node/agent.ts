@@ -42,6 +42,7 @@ export interface ClusterWorkerComponents {
     'onIdentity' | 'noticeManagers' | 'noticeCertificate' | 'noticeRemoval' | 'dialAddress'
   >
   readonly plane: WorkerComponents['plane']
+  readonly proxy?: WorkerComponents['proxy']
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
@@ -192,10 +193,11 @@ export class ClusterWorker {
   }
 
   #create(identity: SwarmIdentity): NodeWorker {
-    const { swarm, plane, clock, random, logger, executor, describeNode } = this.#components
+    const { swarm, plane, proxy, clock, random, logger, executor, describeNode } = this.#components
     return createWorker(
       {
         plane,
+        ...(proxy && { proxy }),
         clock,
         random,
         logger: logger.child({ part: 'worker' }),

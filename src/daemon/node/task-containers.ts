@@ -7,7 +7,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Socket } from 'node:net'
-import type { Task } from '../../../proto/gen/objects.ts'
+import type { Node, Task } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type {
   RemoteAnswer,
@@ -70,13 +70,7 @@ async function containerOn(
   signal: AbortSignal,
 ): Promise<RemoteContainer> {
   const node = await components.control.getNode({ reference: task.nodeId }, signal)
-  const place = {
-    nodeId: node.id,
-    hostname: node.description?.hostname ?? node.id,
-    address: node.description?.blobAddress ?? '',
-  }
-  if (place.address === '') throw unreachable(place, 'it serves no other nodes')
-  return { containerId: containerOf(task), engine: engineOf(components, place) }
+  return { containerId: containerOf(task), engine: remoteEngine(components, node) }
 }
 
 interface Place {
@@ -87,11 +81,21 @@ interface Place {
 }
 
 const unreachable = ({ nodeId, hostname }: Place, why: string, cause?: unknown): Error =>
-  unavailable('node-unreachable', `the container is on node ${hostname} (${nodeId}), which cannot be asked: ${why}`, {
+  unavailable('node-unreachable', `cannot reach node ${hostname} (${nodeId}): ${why}`, {
     cause,
   })
 
-function engineOf(components: TaskContainersComponents, place: Place): RemoteEngine {
+/** Returns access to the routes that another node serves to managers. @throws unavailable `node-unreachable` */
+export function remoteEngine(
+  components: Pick<TaskContainersComponents, 'clock' | 'identity'>,
+  node: Node,
+): RemoteEngine {
+  const place = {
+    nodeId: node.id,
+    hostname: node.description?.hostname ?? node.id,
+    address: node.description?.blobAddress ?? '',
+  }
+  if (place.address === '') throw unreachable(place, 'it serves no other nodes')
   return {
     async ask(asked) {
       const own = components.identity()

@@ -8,6 +8,6 @@
 export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Balancer, Declarations, Router, Scheme } from './labels.ts'
-export { linkRoutes, type Route, type RouteSource } from './link.ts'
+export { linkRoutes, sourceOfService, warningsOf, type Route, type RouteSource } from './link.ts'
 export { parseUser, type Headers, type Middleware, type User } from './middlewares.ts'
 export { escapePattern, hostsOf, isExactHost, parseRule, type Condition, type Term } from './rule.ts'

@@ -4,9 +4,10 @@
  * A name is looked up in the router's own labels first, and then in all others. So two stacks can both have a middleware
  * `auth`, which Traefik would refuse.
  */
+import type { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { hasCode } from '../../base/errors.ts'
 import { badLabel } from './label-tree.ts'
-import type { Balancer, Declarations, Invalid, Router } from './labels.ts'
+import { parseRoutes, type Balancer, type Declarations, type Invalid, type Router } from './labels.ts'
 import { parseUser, type Middleware } from './middlewares.ts'
 
 /** A service or a container with routing labels. */
@@ -154,4 +155,26 @@ class Linker {
     this.pageRoutes.set(route.id, route)
     return route.id
   }
+}
+
+const serviceSources = new WeakMap<HttpService, RouteSource>()
+
+/** Reads the labels of a service. The result is cached, because a node links all routes after every change. */
+export function sourceOfService(service: HttpService): RouteSource {
+  const { id, name, labels, ports, userFiles, scalesToZero } = service
+  const source = serviceSources.get(service) ?? {
+    ...{ kind: 'service' as const, id, name, userFiles, scalesToZero },
+    declarations: parseRoutes(name, labels, ports),
+  }
+  serviceSources.set(service, source)
+  return source
+}
+
+/** Returns a sentence for each label of the source that has no effect, and for each of its routes that cannot work. */
+export function warningsOf(source: RouteSource, routes: readonly Route[]): readonly string[] {
+  const broken = routes.filter((route) => route.source === source && route.problem !== '')
+  return [
+    ...source.declarations.warnings.filter((warning) => !broken.some(({ problem }) => problem === warning)),
+    ...broken.map(({ router, problem }) => `router ${router.name} serves no requests: ${problem}`),
+  ]
 }

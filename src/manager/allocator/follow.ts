@@ -2,6 +2,7 @@
 import {
   PublishMode,
   TaskState,
+  type Cluster,
   type Endpoint,
   type Network,
   type Node,
@@ -31,6 +32,7 @@ export class Follower {
   /** Networks that could not be allocated. */
   readonly #failedNetworks = new Set<string>()
   readonly #nodeIds = new Set<string>()
+  readonly #serviceIds = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
 
@@ -66,6 +68,11 @@ export class Follower {
       case 'task':
         if (removed) this.#removeTask(change.object as Task)
         else this.#setTask(change.object as Task)
+        return
+      case 'cluster':
+        // Services with routes join or leave the ingress network.
+        if ((change.object as Cluster).http?.enabled !== (change.previous as Cluster | undefined)?.http?.enabled)
+          for (const id of this.#serviceIds) this.services.add(id)
         return
       default:
     }
@@ -135,11 +142,13 @@ export class Follower {
     this.books.holdPorts(service.id, ingressPorts(previous?.endpoint), ingressPorts(service.endpoint))
     this.#freed(this.books.hold(`service:${service.id}`, service.endpoint?.virtualIps ?? []))
     this.services.add(service.id)
+    this.#serviceIds.add(service.id)
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
   }
 
   #removeService(service: Service): void {
     this.services.delete(service.id)
+    this.#serviceIds.delete(service.id)
     this.serviceErrors.delete(service.id)
     this.books.holdPorts(service.id, ingressPorts(service.endpoint), [])
     this.#freed(this.books.hold(`service:${service.id}`, []))

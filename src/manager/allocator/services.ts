@@ -8,6 +8,7 @@ import {
   type PortConfig,
   type Service,
 } from '../../../proto/gen/objects.ts'
+import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Books } from './books.ts'
 import { findIngress, isAllocated } from './networks.ts'
@@ -16,10 +17,14 @@ export function needsIngress(service: Service): boolean {
   return (service.spec?.endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
 }
 
+/** Returns whether the HTTP proxies must reach the service's tasks. They do so through the ingress network. */
+const isRouted = (service: Service, view: ReadView): boolean =>
+  hasRoutes(service, view) && !isOnHostNetwork(service, view)
+
 /** Returns the network ids of a service's tasks. The ingress network comes first if the service needs it. */
 export function networksOf(service: Service, view: ReadView): readonly string[] {
   const named = (service.spec?.task?.networks ?? []).map((network) => network.target)
-  const ingress = needsIngress(service) ? findIngress(view)?.id : undefined
+  const ingress = needsIngress(service) || isRouted(service, view) ? findIngress(view)?.id : undefined
   return [...new Set(ingress === undefined ? named : [ingress, ...named])]
 }
 
@@ -36,7 +41,7 @@ export function allocateService(service: Service, view: ReadView, books: Books):
   if (ports === undefined) return { kind: 'failed', reason: 'no free published port between 30000 and 32767' }
   const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, books)
   if (typeof virtualIps === 'string') return { kind: 'failed', reason: virtualIps }
-  const endpoint: Endpoint = { spec, ports, virtualIps }
+  const endpoint: Endpoint = { spec, ports, virtualIps, routed: isRouted(service, view) || undefined }
   return JSON.stringify(endpoint) === JSON.stringify(service.endpoint)
     ? { kind: 'unchanged' }
     : { kind: 'allocated', endpoint }
@@ -47,6 +52,7 @@ export function isServiceAllocated(service: Service, view: ReadView): boolean {
   const { spec, endpoint } = service
   if (endpoint === undefined) return networksOf(service, view).length === 0 && (spec?.endpoint?.ports.length ?? 0) === 0
   if (JSON.stringify(endpoint.spec ?? null) !== JSON.stringify(spec?.endpoint ?? null)) return false
+  if ((endpoint.routed ?? false) !== isRouted(service, view)) return false
   if (spec?.endpoint?.mode === ResolutionMode.DNSRR) return true
   const wanted = networksOf(service, view).filter((id) => view.get('network', id)?.nodeLocal === false)
   return wanted.every((id) => endpoint.virtualIps.some((virtual) => virtual.networkId === id))

@@ -13,6 +13,7 @@ import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'
 import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
+import { httpVerbs } from './http.ts'
 import { networkVerbs } from './networks.ts'
 import type { ControlParts } from './parts.ts'
 import { configVerbs, secretVerbs } from './payloads.ts'
@@ -42,6 +43,7 @@ export function createControlHandlers(
     ...networkVerbs(parts),
     ...secretVerbs(parts),
     ...configVerbs(parts),
+    ...httpVerbs(parts),
     ...streamVerbs(parts),
   }
 }

@@ -95,6 +95,8 @@ function checkUnused(view: ReadView, network: Network): void {
     )
   }
   if (network.spec?.ingress === true) {
+    if (view.cluster()?.http?.enabled === true)
+      throw inUse('network', 'ingress network cannot be removed because the HTTP ingress depends on it')
     for (const service of view.list('service')) {
       if (!needsIngress(service)) continue
       throw inUse('network', `ingress network cannot be removed because service ${service.id} depends on it`)

@@ -33,6 +33,7 @@ import { requireSpecSeen } from '../store/spec-lock.ts'
 import type { ControlParts } from './parts.ts'
 import { Filters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
+import { checkHttpPorts, routeWarnings } from './http.ts'
 import { redactService } from './redact.ts'
 import { find } from './references.ts'
 import { badField, nameTaken } from './refusals.ts'
@@ -73,11 +74,12 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
           imageUpdate: undefined,
         }
         requireIngress(view, service)
+        checkHttpPorts(view, service)
         const warnings = checkLabels(view, service)
         view.create('service', withStatuses(service, clock.wallMs()))
         return warnings
       })
-      return { service: store.view((view) => reread(view, id)), warnings }
+      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...routeWarnings(view, id)] }))
     },
 
     async updateService(request: UpdateServiceRequest): Promise<ServiceReply> {
@@ -87,12 +89,13 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
         requireSpecSeen(service.meta, request.version)
         const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : respecified(view, service, request)
         requireIngress(view, next)
+        checkHttpPorts(view, next)
         const warnings = request.rollback ? [] : [...checkLabels(view, next), ...ignoredReplicas(service, next)]
         const updated = withNextIteration(withStatuses(next, clock.wallMs()), clock.wallMs())
         view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
         return { id: service.id, warnings }
       })
-      return { service: store.view((view) => reread(view, id)), warnings }
+      return store.view((view) => ({ service: reread(view, id), warnings: [...warnings, ...routeWarnings(view, id)] }))
     },
 
     async removeService({ reference }: RemoveRequest): Promise<Empty> {

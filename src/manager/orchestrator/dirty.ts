@@ -1,5 +1,12 @@
 /** Compares a task with the current spec of its service. */
-import type { Node, Service, Task, TaskSpec } from '../../../proto/gen/objects.ts'
+import {
+  PublishMode,
+  TaskState,
+  type Node,
+  type Service,
+  type Task,
+  type TaskSpec,
+} from '../../../proto/gen/objects.ts'
 import { nodeMatches, parseConstraints } from '../constraint/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
 
@@ -8,11 +15,18 @@ import { isSameEndpoint, isSameTask } from './same-spec.ts'
  * affect tasks are unchanged. It may also stay if only the placement changed and its node still satisfies it.
  */
 export function isTaskDirty(service: Service, task: Task, node: Node | undefined): boolean {
+  if (isOutOfProxyReach(service, task)) return true
   if (task.specVersion === service.specVersion) return false
   const wanted = service.spec?.task
   if (hasOtherEndpoint(service, task)) return true
   if (isSameTask(wanted, task.spec)) return false
   return !(differsInPlacementAlone(wanted, task.spec) && fits(wanted, node))
+}
+
+/** Returns true if the service has got HTTP routes after the task was given its networks, without the ingress network. */
+function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolean {
+  if (service.endpoint?.routed !== true || endpoint?.routed === true || status?.state === TaskState.NEW) return false
+  return !(endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
 }
 
 function hasOtherEndpoint(service: Service, task: Task): boolean {

@@ -114,7 +114,9 @@ class ServiceLoop extends RoundLoop {
       return
     }
     const iterated = service.jobStatus?.iteration !== previous?.jobStatus?.iteration
-    if (previous === undefined || service.specVersion !== previous.specVersion || iterated) this.#reread(service.id)
+    const rerouted = service.endpoint?.routed !== previous?.endpoint?.routed
+    if (previous === undefined || service.specVersion !== previous.specVersion || iterated || rerouted)
+      this.#reread(service.id)
     else this.#queue.add(service.id)
   }
 

@@ -55,6 +55,8 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     GetConfig: CONTROL,
     UpdateConfig: CONTROL,
     RemoveConfig: CONTROL,
+    GetHttp: CONTROL,
+    UpdateHttp: CONTROL,
     Watch: CONTROL_STREAM,
     Logs: CONTROL_STREAM,
   },

@@ -103,6 +103,6 @@ function meshPort(port: PortConfig): ClusterNetworkState['services'][number]['po
 }
 
 /** Returns the address of a CIDR without the prefix length. */
-function plain(address: string): string {
+export function plain(address: string): string {
   return address.split('/')[0] ?? address
 }

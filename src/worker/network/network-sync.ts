@@ -33,13 +33,23 @@ export class NetworkSync {
   /**
    * @param firstGeneration higher than all generations that an earlier driver used with this data plane
    * @param onProgrammed receives the newest sequence of this session whose state the kernel has
+   * @param onSilentChanged called when `silentNodes` has changed
    */
-  constructor(plane: ClusterPlane, clock: Clock, firstGeneration: number, onProgrammed: (sequence: number) => void) {
+  constructor(
+    plane: ClusterPlane,
+    clock: Clock,
+    firstGeneration: number,
+    onProgrammed: (sequence: number) => void,
+    onSilentChanged?: () => void,
+  ) {
     this.#plane = plane
     this.#watch = new PeerWatch(
       clock,
       (address) => plane.reaches(address),
-      () => this.#handOver(0),
+      () => {
+        this.#handOver(0)
+        onSilentChanged?.()
+      },
     )
     this.#onProgrammed = onProgrammed
     this.#generation = firstGeneration
@@ -47,6 +57,11 @@ export class NetworkSync {
     plane.onProgrammed((generation) => {
       if (!this.#closed) this.#programmed(generation)
     })
+  }
+
+  /** The nodes that do not answer while the managers have no leader. */
+  get silentNodes(): ReadonlySet<string> {
+    return this.#watch.silent
   }
 
   /** Starts a new session. The new manager does not know the sequences of the last one. */

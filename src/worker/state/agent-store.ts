@@ -31,8 +31,10 @@ function codec<T>(message: { encode(value: T): { finish(): Uint8Array }; decode(
   return { encode: (value) => message.encode(value as T).finish(), decode: (bytes) => message.decode(bytes) }
 }
 
-/** Secrets and tickets are never stored. */
-type KeptKind = Exclude<ItemKind, 'secrets' | 'tickets'>
+/** Secrets, tickets and the items of the HTTP ingress are never stored. */
+type KeptKind = Exclude<ItemKind, 'secrets' | 'tickets' | `http${string}`>
+
+const isKept = (kind: ItemKind): kind is KeptKind => kind in CODECS
 
 const CODECS: Readonly<Record<KeptKind, Codec>> = {
   tasks: codec(Task),
@@ -121,7 +123,7 @@ export class AgentStore {
   writeChanges(items: AssignedItems, changes: readonly ItemChange[], seenStoreIndex: number): Promise<void> {
     const operations: Operation[] = [{ type: 'put', key: 'fact:seen', value: text(String(seenStoreIndex)) }]
     for (const { kind, key, removed } of changes) {
-      if (kind === 'secrets' || kind === 'tickets') continue
+      if (!isKept(kind)) continue
       if (kind === 'tasks') operations.push(...this.#taskOperations(key, removed ? undefined : items.tasks.get(key)))
       const value = kind === 'tasks' ? optionalTask(items.tasks.get(key)) : items[kind].get(key)
       if (removed || value === undefined) operations.push({ type: 'del', key: `${kind}:${key}` })

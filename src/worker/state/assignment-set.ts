@@ -6,6 +6,10 @@
 import type {
   AssignmentChange,
   Assignments,
+  HttpCertificate,
+  HttpChallenge,
+  HttpListeners,
+  HttpService,
   NodePeer,
   ServiceEndpoint,
   TaskEndpoint,
@@ -24,17 +28,15 @@ export interface AssignedItems {
   readonly endpoints: ReadonlyMap<string, TaskEndpoint>
   /** By image digest. Never stored on the disk. */
   readonly tickets: ReadonlyMap<string, string>
+  /** Has one entry while the HTTP ingress is enabled. No HTTP item is stored on the disk. */
+  readonly httpListeners: ReadonlyMap<string, HttpListeners>
+  readonly httpServices: ReadonlyMap<string, HttpService>
+  readonly httpCertificates: ReadonlyMap<string, HttpCertificate>
+  readonly httpChallenges: ReadonlyMap<string, HttpChallenge>
 }
 
-interface MutableItems {
-  readonly tasks: Map<string, Task>
-  readonly secrets: Map<string, Secret>
-  readonly configs: Map<string, Config>
-  readonly networks: Map<string, Network>
-  readonly peers: Map<string, NodePeer>
-  readonly services: Map<string, ServiceEndpoint>
-  readonly endpoints: Map<string, TaskEndpoint>
-  readonly tickets: Map<string, string>
+type MutableItems = {
+  readonly [Kind in ItemKind]: AssignedItems[Kind] extends ReadonlyMap<string, infer Item> ? Map<string, Item> : never
 }
 
 export type ItemKind = keyof AssignedItems
@@ -71,6 +73,10 @@ const emptyItems = (): MutableItems => ({
   services: new Map(),
   endpoints: new Map(),
   tickets: new Map(),
+  httpListeners: new Map(),
+  httpServices: new Map(),
+  httpCertificates: new Map(),
+  httpChallenges: new Map(),
 })
 
 export class AssignmentSet {
@@ -177,6 +183,18 @@ function applyChange(items: MutableItems, change: AssignmentChange, out: ItemCha
       return
     case 'image':
       put('tickets', items.tickets, item.value.digest, item.value.ticket)
+      return
+    case 'httpListeners':
+      put('httpListeners', items.httpListeners, '', item.value)
+      return
+    case 'httpService':
+      put('httpServices', items.httpServices, item.value.id, item.value)
+      return
+    case 'httpCertificate':
+      put('httpCertificates', items.httpCertificates, item.value.id, item.value)
+      return
+    case 'httpChallenge':
+      put('httpChallenges', items.httpChallenges, item.value.token, item.value)
       return
     case undefined:
       return

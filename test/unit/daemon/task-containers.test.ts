@@ -227,7 +227,7 @@ describe('containers of tasks on another node', () => {
   test('nothing is said to a node that answers at the address of another', async () => {
     await assert.rejects(
       ask('manager', {}, 'elsewhere'),
-      /on node host \(elsewhere\), which cannot be asked: another node answers at its address/,
+      /cannot reach node host \(elsewhere\): another node answers at its address/,
     )
   })
 })

@@ -7,6 +7,7 @@
 import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
 import type { Network, Node, Service, Task } from '../../../../proto/gen/objects.ts'
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
+import { HttpChannel } from './http-channel.ts'
 import { isDown, meshPorts, networksOfService, peerOf, samePeer } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
@@ -22,6 +23,7 @@ export class AssignmentBoard {
   readonly #peers = new Map<string, NodePeer>()
   readonly #down = new Set<string>()
   readonly #meshServices = new Set<string>()
+  readonly #http = new HttpChannel()
   /**
    * All nodes know the managers, because the manager on which a service was created may be the only source of its
    * image.
@@ -47,8 +49,14 @@ export class AssignmentBoard {
       for (const network of view.list('network')) if (network.spec?.ingress === true) this.#ingressId = network.id
       for (const node of view.list('node')) this.#setNode(node.id, node)
       for (const service of view.list('service')) if (meshPorts(service).length > 0) this.#meshServices.add(service.id)
+      this.#http.refresh(view)
     })
-    this.#ingressWanted = this.#ingressId !== undefined && this.#meshServices.size > 0
+    this.#ingressWanted = this.#needsIngress()
+  }
+
+  /** Returns whether all nodes must be on the ingress network, to serve published ports or HTTP routes. */
+  #needsIngress(): boolean {
+    return this.#ingressId !== undefined && (this.#meshServices.size > 0 || this.#http.isEnabled)
   }
 
   /**
@@ -64,6 +72,7 @@ export class AssignmentBoard {
       for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
+    for (const [key, change] of this.#http.items()) feed.put(key, change)
     return feed
   }
 
@@ -114,7 +123,11 @@ export class AssignmentBoard {
 
   apply(commit: Commit): void {
     for (const change of commit.changes) this.#applyChange(change)
-    const wanted = this.#ingressId !== undefined && this.#meshServices.size > 0
+    if (commit.changes.some(HttpChannel.dependsOn)) {
+      for (const [key, change] of this.#store.view((view) => this.#http.refresh(view)))
+        for (const feed of this.#feeds.values()) feed.put(key, change)
+    }
+    const wanted = this.#needsIngress()
     if (wanted !== this.#ingressWanted && this.#ingressId !== undefined) {
       this.#ingressWanted = wanted
       for (const feed of this.#feeds.values()) feed.setIngress(this.#ingressId, wanted)

@@ -128,6 +128,8 @@ export function serviceEndpointOf(service: Service, networkId: string, ingress: 
   const attachment = service.spec?.task?.networks.find((candidate) => candidate.target === networkId)
   const mode = service.endpoint?.spec?.mode ?? service.spec?.endpoint?.mode ?? ResolutionMode.VIP
   const ports = ingress ? meshPorts(service) : []
+  // A service that is on the ingress network only for its HTTP routes needs no name there.
+  if (ingress && ports.length === 0) return undefined
   if (virtual === undefined && attachment === undefined && ports.length === 0) return undefined
   return {
     serviceId: service.id,
@@ -243,6 +245,7 @@ export const removedEndpoint = (taskId: string, networkId: string): AssignmentCh
  */
 export function roughBytes(change: AssignmentChange): number {
   const item = change.item
+  if (item?.$case === 'httpService' || item?.$case === 'httpCertificate') return JSON.stringify(item.value).length
   if (change.removed || item === undefined) return 64
   if (item.$case === 'secret' || item.$case === 'config') return 256 + (item.value.spec?.data.length ?? 0)
   return item.$case === 'task' ? 2_048 : 256

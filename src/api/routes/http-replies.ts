@@ -1,0 +1,31 @@
+/** Checks what other nodes say about their proxies, because a worker may be hostile. Loaded on demand. */
+import * as z from 'zod/mini'
+import { unavailable } from '../../base/errors.ts'
+import type { AccessLogEntry, NodeHttpReport } from '../../engine-api/http.ts'
+
+/** Texts end up on a terminal, where control characters are commands. */
+const text = z.string().check(z.overwrite((value) => value.replaceAll(/\p{Cc}/gu, '?')))
+const texts = z.array(text)
+const number = z.number()
+
+const ROUTE = z.object({
+  ...{ ID: text, Rule: text, Schemes: texts, Domains: texts, Service: text, Problem: text },
+  ...{ Tasks: number, HealthyTasks: number, RequestsPerSecond: number, ErrorsPerSecond: number },
+  Latencies: z.array(z.tuple([number, number])),
+})
+
+const LOG_ENTRY = z.object({
+  ...{ Time: text, Client: text, Method: text, URL: text, Router: text, Task: text },
+  ...{ Status: number, Bytes: number, DurationMs: number },
+})
+
+const parser =
+  <T>(schema: z.ZodMiniType<T>) =>
+  (json: unknown): T => {
+    const result = schema.safeParse(json)
+    if (!result.success) throw unavailable('node-answer', 'the answer of the node cannot be read')
+    return result.data
+  }
+
+export const parseReport = parser<NodeHttpReport>(z.object({ Problem: text, Warnings: texts, Routes: z.array(ROUTE) }))
+export const parseLog = parser<readonly AccessLogEntry[]>(z.array(LOG_ENTRY))

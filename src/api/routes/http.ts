@@ -1,0 +1,180 @@
+/**
+ * The routes `/http` of the HTTP ingress, which Docker does not have. Settings come from the leader. Traffic and logs
+ * come from the proxies: a manager asks every node, through the routes of `nodeHttpRoutes`.
+ */
+import { isIP } from 'node:net'
+import { NodeState, type Node } from '../../../proto/gen/objects.ts'
+import { UpdateHttpRequest } from '../../../proto/gen/control.ts'
+import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { Semaphore } from '../../base/lifecycle.ts'
+import type { AccessLogReply, HttpEnableRequest, HttpRoute, HttpStatus, NodeRoute } from '../../engine-api/http.ts'
+import { percentile, type HttpProxy } from '../../http/index.ts'
+import type { ControlClient } from '../control-client.ts'
+import { bodyOf } from '../fields/index.ts'
+import type { Route, RouteContext } from '../route.ts'
+import { jsonOf, type RemoteEngine } from './remote-containers.ts'
+
+export interface HttpRouteDeps {
+  readonly control: ControlClient
+  readonly proxy: HttpProxy
+  /** Returns undefined for this node itself. */
+  remoteEngine(node: Node): RemoteEngine | undefined
+}
+
+/** Prefix of the routes between nodes. They are not part of the Engine API. */
+const OF_NODE = '/node'
+const NODES_AT_ONCE = 32
+const NODE_TIMEOUT_MS = 10_000
+const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
+const TAIL_LIMIT = 10_000
+
+export function httpRoutes(deps: HttpRouteDeps): readonly Route[] {
+  return [
+    { method: 'GET', path: '/http', handle: (ctx) => status(ctx, deps) },
+    { method: 'POST', path: '/http/enable', handle: (ctx) => enable(ctx, deps) },
+    { method: 'POST', path: '/http/disable', handle: (ctx) => disable(ctx, deps) },
+    { method: 'GET', path: '/http/trace', handle: (ctx) => trace(ctx, deps) },
+    { method: 'GET', path: '/http/logs/{name}', handle: (ctx) => logs(ctx, deps) },
+  ]
+}
+
+/** Returns the routes that managers may call on this node. */
+export function nodeHttpRoutes(proxy: HttpProxy): readonly Route[] {
+  return [
+    { method: 'GET', path: `${OF_NODE}/http`, handle: async (ctx) => ctx.json(200, await proxy.report()) },
+    {
+      method: 'GET',
+      path: `${OF_NODE}/http/logs/{name}`,
+      handle: async (ctx) => ctx.json(200, await ownLogs(ctx, proxy)),
+    },
+  ]
+}
+
+async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+  const body: HttpEnableRequest = await bodyOf(ctx, 'POST /http/enable')
+  const request: UpdateHttpRequest = {
+    enabled: true,
+    httpPort: body.HttpPort,
+    httpsPort: body.HttpsPort,
+    trustedProxies: body.TrustedProxies && { ranges: body.TrustedProxies },
+    email: body.Email,
+  }
+  await control.updateHttp(request, ctx.signal)
+  ctx.empty(200)
+}
+
+async function disable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+  await control.updateHttp(UpdateHttpRequest.create({ enabled: false }), ctx.signal)
+  ctx.empty(200)
+}
+
+async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
+  const { settings, warnings } = await deps.control.getHttp({}, ctx.signal)
+  const { parseReport } = await import('./http-replies.ts')
+  const answers = settings?.enabled === true ? await askNodes(ctx, deps, () => deps.proxy.report(), parseReport) : []
+  const reports = answers.flatMap(({ value }) => value ?? [])
+  const reply: HttpStatus = {
+    Enabled: settings?.enabled ?? false,
+    HttpPort: settings?.httpPort ?? 0,
+    HttpsPort: settings?.httpsPort ?? 0,
+    TrustedProxies: settings?.trustedProxies ?? [],
+    Email: settings?.acme?.email ?? '',
+    Nodes: answers.map(({ id, name, value, error }) => ({ ID: id, Hostname: name, Problem: value?.Problem ?? error })),
+    Routes: mergeRoutes(reports.flatMap(({ Routes }) => Routes)),
+    Warnings: [...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings)])],
+  }
+  ctx.json(200, reply)
+}
+
+/** Adds up the traffic of each route. A task counts as healthy only if it is so for every node. */
+function mergeRoutes(routes: readonly NodeRoute[]): readonly HttpRoute[] {
+  return [...Map.groupBy(routes, ({ ID }) => ID).values()].map((views) => {
+    const { Latencies: _, ...merged } = views.reduce((sum, view) => ({
+      ...sum,
+      HealthyTasks: Math.min(sum.HealthyTasks, view.HealthyTasks),
+      RequestsPerSecond: sum.RequestsPerSecond + view.RequestsPerSecond,
+      ErrorsPerSecond: sum.ErrorsPerSecond + view.ErrorsPerSecond,
+    }))
+    const latencies = views.flatMap(({ Latencies }) => Latencies)
+    return { ...merged, P50Ms: percentile(latencies, 0.5), P99Ms: percentile(latencies, 0.99) }
+  })
+}
+
+const badParameter = (name: string, allowed: string): Error =>
+  invalidArgument('bad-parameter', `invalid value for parameter "${name}": it must be ${allowed}`)
+
+async function trace(ctx: RouteContext, { proxy }: HttpRouteDeps): Promise<void> {
+  const url = URL.parse(ctx.query.text('url') ?? '')
+  if (url === null || !/^https?:$/.test(url.protocol)) throw badParameter('url', 'a URL with http:// or https://')
+  const method = ctx.query.text('method')?.toUpperCase() ?? 'GET'
+  if (!/^(?!CONNECT)[A-Z-]+$/.test(method)) throw badParameter('method', 'an HTTP method such as GET or POST')
+  // An address for documentation (RFC 5737) stands for a visitor from the internet.
+  const client = ctx.query.text('client') ?? '203.0.113.1'
+  if (isIP(client) === 0) throw badParameter('client', 'an IP address')
+  const headers = ctx.query.all('header').map((line): [string, string] => {
+    const [, name, value = ''] = /^([\w-]+):([ -~]*)$/.exec(line) ?? []
+    if (name === undefined) throw badParameter('header', '"Name: value"')
+    return [name.toLowerCase(), value.trim()]
+  })
+  ctx.json(200, await proxy.trace({ url, method, client, headers: Object.fromEntries(headers) }))
+}
+
+function tailOf(ctx: RouteContext): number {
+  const tail = ctx.query.integer('tail') ?? 100
+  if (tail < 1 || tail > TAIL_LIMIT) throw badParameter('tail', `from 1 to ${TAIL_LIMIT}`)
+  return tail
+}
+
+const ownLogs = (ctx: RouteContext, proxy: HttpProxy) => proxy.accessLog.tail(ctx.params['name'] ?? '', tailOf(ctx))
+
+async function logs(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
+  const tail = tailOf(ctx)
+  const { parseLog } = await import('./http-replies.ts')
+  const answers = await askNodes(ctx, deps, () => ownLogs(ctx, deps.proxy), parseLog)
+  const entries = answers.flatMap(({ name, value = [] }) => value.map((entry) => ({ ...entry, Node: name })))
+  const reply: AccessLogReply = {
+    Entries: entries.sort((a, b) => Date.parse(a.Time) - Date.parse(b.Time)).slice(-tail),
+    Warnings: answers.flatMap(({ name, error }) => (error === '' ? [] : `${name}: ${error}`)),
+  }
+  ctx.json(200, reply)
+}
+
+interface NodeAnswer<T> {
+  readonly id: string
+  readonly name: string
+  readonly value?: T
+  /** Why there is no value, or ''. */
+  readonly error: string
+}
+
+/** Sends the request to every node. `own` answers for this one. */
+async function askNodes<T>(
+  ctx: RouteContext,
+  deps: HttpRouteDeps,
+  own: () => Promise<T>,
+  parse: (json: unknown) => T,
+): Promise<readonly NodeAnswer<T>[]> {
+  const ask = async (node: Node): Promise<unknown> => {
+    if (node.status?.state === NodeState.DOWN) throw new Error('the node is down')
+    const engine = deps.remoteEngine(node)
+    if (engine === undefined) return own()
+    const signal = AbortSignal.any([ctx.signal, AbortSignal.timeout(NODE_TIMEOUT_MS)])
+    const path = `${OF_NODE}${ctx.path}?${ctx.query.toString()}`
+    const reply = await engine.ask({ method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal })
+    const json = await jsonOf(reply.body, REPLY_LIMIT_BYTES)
+    if (reply.status === 404) throw new Error('its version of Essaim has no HTTP ingress')
+    if (reply.status !== 200) throw new Error(`it answers with status ${reply.status}; see its log`)
+    return json
+  }
+  const { nodes } = await deps.control.listNodes({ filters: {} }, ctx.signal)
+  const limit = new Semaphore(NODES_AT_ONCE)
+  const answers = nodes.map(async (node) => {
+    const named = { id: node.id, name: node.description?.hostname ?? node.id }
+    try {
+      return { ...named, value: parse(await limit.run(() => ask(node))), error: '' }
+    } catch (error) {
+      return { ...named, error: messageOf(error) }
+    }
+  })
+  return Promise.all(answers)
+}

@@ -1,0 +1,189 @@
+/** The commands `essaim http …`, which docker does not have. */
+import { sleep, systemClock } from '../../base/clock.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../engine-api/http.ts'
+import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+import { renderTable } from '../output/table.ts'
+
+const FORMAT = {
+  flags: '--format <string>',
+  help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
+}
+
+/** `enable` asks this often whether all proxies run, and then shows what it has. */
+const START_CHECKS = 15
+const START_PAUSE_MS = 200
+
+const readStatus = (cli: Cli): Promise<HttpStatus> => cli.client().json<HttpStatus>('GET', '/http')
+
+function warn(cli: Cli, warnings: readonly string[]): void {
+  for (const warning of warnings) cli.stderr.write(`WARNING: ${warning}\n`)
+}
+
+const nodeProblems = ({ Nodes }: HttpStatus): readonly string[] =>
+  Nodes.flatMap(({ Hostname, Problem }) => (Problem === '' ? [] : `node ${Hostname}: ${Problem}`))
+
+function portOf(flag: string, value: OptionValues[string]): number | undefined {
+  if (value === undefined) return undefined
+  if (/^\d{1,5}$/.test(String(value))) return Number(value)
+  throw invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use a port from 1 to 65535`)
+}
+
+const enable: CommandSpec = {
+  name: 'enable',
+  help: 'Start the HTTP ingress on every node, or change its settings',
+  options: [
+    { flags: '--email <string>', help: 'Contact address for the certificate authority' },
+    { flags: '--http-port <port>', help: 'Port for HTTP (default 80)' },
+    { flags: '--https-port <port>', help: 'Port for HTTPS (default 443)' },
+    {
+      flags: '--trusted-proxy <list>',
+      list: true,
+      help: 'Subnet of a proxy in front of the cluster whose X-Forwarded-* headers are kept ("" for none)',
+    },
+  ],
+  async run(cli, _args, options) {
+    const body = {
+      Email: options['email'],
+      HttpPort: portOf('--http-port', options['httpPort']),
+      HttpsPort: portOf('--https-port', options['httpsPort']),
+      TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
+    }
+    await cli.client().json('POST', '/http/enable', { body })
+    for (let check = 1; ; check += 1) {
+      await sleep(systemClock(), START_PAUSE_MS, cli.signal)
+      const state = await readStatus(cli)
+      if (check < START_CHECKS && state.Nodes.some(({ Problem }) => Problem.endsWith('not started yet'))) continue
+      cli.stdout.write(renderStatus(state))
+      return 0
+    }
+  },
+}
+
+const disable: CommandSpec = {
+  name: 'disable',
+  help: 'Stop the HTTP ingress on every node; settings and certificates are kept',
+  async run(cli) {
+    await cli.client().json('POST', '/http/disable')
+    cli.stdout.write('HTTP ingress: disabled\n')
+    return 0
+  },
+}
+
+const status: CommandSpec = {
+  name: 'status',
+  help: 'Show the settings of the HTTP ingress, and everything that needs attention',
+  async run(cli) {
+    cli.stdout.write(renderStatus(await readStatus(cli)))
+    return 0
+  },
+}
+
+function renderStatus(state: HttpStatus): string {
+  if (!state.Enabled) return 'HTTP ingress: disabled\nStart it with "essaim http enable --email you@example.org".\n'
+  const problems = nodeProblems(state)
+  const warnings = [...problems, ...state.Warnings]
+  return [
+    'HTTP ingress: enabled',
+    `Ports: ${state.HttpPort} (HTTP), ${state.HttpsPort} (HTTPS)`,
+    ...(state.TrustedProxies.length === 0 ? [] : [`Trusted proxies: ${state.TrustedProxies.join(', ')}`]),
+    `Nodes: ${state.Nodes.length - problems.length} of ${state.Nodes.length} ready`,
+    `Routes: ${state.Routes.length}`,
+    ...(warnings.length === 0 ? [] : ['Warnings:', ...warnings.map((warning) => ` ${warning}`)]),
+    '',
+  ].join('\n')
+}
+
+const latency = (ms: number | null): string => (ms === null ? '-' : ms === 0 ? '<1ms' : `${ms}ms`)
+
+const ROUTE_FIELDS: Fields<HttpRoute> = {
+  Name: ['ROUTER', ({ ID }) => ID.slice(ID.indexOf('/') + 1)],
+  Rule: ['RULE', ({ Rule }) => Rule],
+  Schemes: ['SCHEMES', ({ Schemes }) => Schemes.join()],
+  Service: ['SERVICE', ({ Service }) => Service],
+  Tasks: ['TASKS', ({ Problem, HealthyTasks, Tasks }) => (Problem === '' ? `${HealthyTasks}/${Tasks}` : 'invalid')],
+  Rate: ['REQ/S', ({ RequestsPerSecond: rate }) => rate.toFixed(rate > 0 && rate < 10 ? 2 : 0)],
+  Errors: [
+    'ERRORS',
+    ({ ErrorsPerSecond: errors, RequestsPerSecond: all }) => (all ? `${((100 * errors) / all).toFixed(1)}%` : '-'),
+  ],
+  P50: ['P50', ({ P50Ms }) => latency(P50Ms)],
+  P99: ['P99', ({ P99Ms }) => latency(P99Ms)],
+}
+
+const allColumns = (fields: object): string =>
+  Object.keys(fields)
+    .map((name) => `{{.${name}}}`)
+    .join('\t')
+
+const ls: CommandSpec = {
+  name: 'ls',
+  aliases: ['list'],
+  help: 'List routes, with the traffic of the last minute',
+  options: [FORMAT],
+  async run(cli, _args, options) {
+    const state = await readStatus(cli)
+    if (!state.Enabled) throw failedPrecondition('http-disabled', 'the HTTP ingress is off: run "essaim http enable"')
+    const format = options['format'] as string | undefined
+    const fields = ROUTE_FIELDS
+    cli.stdout.write(renderListing(state.Routes, { fields, columns: allColumns(fields), format, quiet: undefined }))
+    warn(cli, [...nodeProblems(state), ...state.Warnings])
+    return 0
+  },
+}
+
+const trace: CommandSpec = {
+  name: 'trace',
+  arguments: '<url>',
+  help: 'Explain which router takes a request, and where it would fail',
+  options: [
+    { flags: '--client <ip>', help: 'Address of the client (default: one from the internet)' },
+    { flags: '--header <list>', list: true, help: 'Header of the request ("Name: value")' },
+    { flags: '--method <string>', help: 'Method of the request (default "GET")' },
+  ],
+  async run(cli, [url = ''], { client, header, method }) {
+    const query = { url: url.includes('://') ? url : `https://${url}`, client, header, method }
+    const steps = await cli.client().json<TraceStep[]>('GET', '/http/trace', { query })
+    cli.stdout.write(
+      renderTable([['STEP', 'RESULT', 'DETAIL'], ...steps.map((each) => [each.Step, each.Result, each.Detail])]),
+    )
+    return steps.some(({ Result }) => Result === 'failed') ? 1 : 0
+  },
+}
+
+const LOG_FIELDS: Fields<AccessLogReply['Entries'][number]> = {
+  Time: ['TIME', ({ Time }) => Time],
+  Node: ['NODE', ({ Node }) => Node],
+  Client: ['CLIENT', ({ Client }) => Client],
+  Status: ['STATUS', ({ Status }) => String(Status)],
+  Bytes: ['BYTES', ({ Bytes }) => String(Bytes)],
+  Duration: ['DURATION', ({ DurationMs }) => latency(DurationMs)],
+  Method: ['METHOD', ({ Method }) => Method],
+  URL: ['URL', ({ URL }) => URL],
+}
+
+const logs: CommandSpec = {
+  name: 'logs',
+  arguments: '<service>',
+  help: 'Show the access log of a service or container, from all nodes',
+  options: [FORMAT, { flags: '-n, --tail <number>', help: 'Number of requests to show (default 100)' }],
+  async run(cli, [name = ''], options) {
+    const query = { tail: options['tail'] }
+    const reply = await cli.client().json<AccessLogReply>('GET', `/http/logs/${encodeURIComponent(name)}`, { query })
+    const format = options['format'] as string | undefined
+    const columns = allColumns(LOG_FIELDS)
+    cli.stdout.write(renderListing(reply.Entries, { fields: LOG_FIELDS, columns, format, quiet: undefined }))
+    const hint = `no node has logged a request for ${name}; its label essaim.http.access-log=true turns the log on`
+    warn(cli, [...reply.Warnings, ...(reply.Entries.length === 0 ? [hint] : [])])
+    return 0
+  },
+}
+
+const http: GroupSpec = {
+  name: 'http',
+  help: 'Manage HTTP routes',
+  commands: [disable, enable, logs, ls, status, trace],
+}
+
+export default [http]

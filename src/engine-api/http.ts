@@ -1,0 +1,82 @@
+/** The JSON of the routes `/http`, which Docker does not have. */
+
+/** The body of `POST /http/enable`. Settings that are absent keep their value. */
+export interface HttpEnableRequest {
+  readonly HttpPort?: number
+  readonly HttpsPort?: number
+  readonly TrustedProxies?: readonly string[]
+  readonly Email?: string
+}
+
+/** The traffic of a route during the last minute. */
+export interface RouteFigures {
+  readonly RequestsPerSecond: number
+  /** Responses with a status of 500 or more. */
+  readonly ErrorsPerSecond: number
+  readonly Latencies: readonly (readonly [latencyMs: number, requests: number])[]
+}
+
+export interface NodeRoute extends RouteFigures {
+  /** `<service>/<router>` */
+  readonly ID: string
+  readonly Rule: string
+  readonly Schemes: readonly string[]
+  /** The names for which the route needs certificates. */
+  readonly Domains: readonly string[]
+  readonly Service: string
+  /** Why the route serves no requests, or ''. */
+  readonly Problem: string
+  readonly Tasks: number
+  readonly HealthyTasks: number
+}
+
+/** What one node tells a manager about its proxy. */
+export interface NodeHttpReport {
+  /** Why the proxy does not serve as it should, or ''. */
+  readonly Problem: string
+  readonly Warnings: readonly string[]
+  readonly Routes: readonly NodeRoute[]
+}
+
+/** A route with the traffic of all nodes. */
+export interface HttpRoute extends Omit<NodeRoute, 'Latencies'> {
+  /** Time until the task's response began. Null without requests. */
+  readonly P50Ms: number | null
+  readonly P99Ms: number | null
+}
+
+/** The response of `GET /http`. */
+export interface HttpStatus extends Required<HttpEnableRequest> {
+  readonly Enabled: boolean
+  readonly Nodes: readonly { readonly ID: string; readonly Hostname: string; readonly Problem: string }[]
+  readonly Routes: readonly HttpRoute[]
+  readonly Warnings: readonly string[]
+}
+
+export interface TraceStep {
+  readonly Step: string
+  readonly Result: 'ok' | 'warning' | 'failed'
+  readonly Detail: string
+}
+
+export interface AccessLogEntry {
+  /** When the request ended, in RFC 3339. */
+  readonly Time: string
+  readonly Client: string
+  readonly Method: string
+  /** Without the query. */
+  readonly URL: string
+  readonly Status: number
+  readonly Bytes: number
+  readonly DurationMs: number
+  readonly Router: string
+  /** `address:port`, or '' if the proxy has answered by itself. */
+  readonly Task: string
+}
+
+/** The response of `GET /http/logs/{name}`. */
+export interface AccessLogReply {
+  readonly Entries: readonly (AccessLogEntry & { readonly Node: string })[]
+  /** Nodes that could not be asked. */
+  readonly Warnings: readonly string[]
+}

@@ -1,0 +1,27 @@
+/** What the agent tells the node's HTTP proxy. */
+import type { HttpCertificate, HttpChallenge, HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
+
+/** A task or container that may get requests. */
+export interface HttpEndpoint {
+  readonly name: string
+  /** IPv4 address without prefix length. */
+  readonly address: string
+}
+
+/** The complete wanted state. Objects that have not changed keep their identity, so that results can be cached. */
+export interface HttpAssignment {
+  readonly listeners: HttpListeners
+  readonly services: readonly HttpService[]
+  /** By service id. */
+  readonly endpoints: ReadonlyMap<string, readonly HttpEndpoint[]>
+  readonly certificates: readonly HttpCertificate[]
+  readonly challenges: readonly HttpChallenge[]
+}
+
+export interface AssignedProxy {
+  /**
+   * Sets the wanted state. Undefined ends the proxy. Resolves when the proxy has this state or a newer one, or when the
+   * first attempt has failed; it is then retried. Never rejects.
+   */
+  assign(assignment: HttpAssignment | undefined): Promise<void>
+}

@@ -1,0 +1,85 @@
+/**
+ * Renders the files from which an HAProxy process starts. No I/O.
+ *
+ * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
+ * sockets its root. So all paths are relative, and the running process can open no file of the host.
+ */
+import { CERTIFICATE_LIST } from './frontends.ts'
+import { listEntry, pemOf, type Backend, type Layout } from './layout.ts'
+import { TABLE_FILE } from './matching.ts'
+import { BUFFER_BYTES, SCRIPT } from './script.ts'
+
+export const CONFIGURATION_FILE = '../haproxy.cfg'
+export const SELF_SIGNED_FILE = '../self-signed.pem'
+const SCRIPT_FILE = '../essaim.lua'
+
+/** User and group `nobody`. */
+const UNPRIVILEGED = 65_534
+
+const GLOBAL = `global
+chroot .
+uid ${UNPRIVILEGED}
+gid ${UNPRIVILEGED}
+stats timeout 24d
+# Another program on the same port must cause an error, and not get half of the clients.
+noreuseport
+# About 30,000 clients at once. Further clients wait in the kernel's queue.
+fd-hard-limit 65536
+# Ends the WebSockets and downloads that a replaced process still serves.
+hard-stop-after 6h
+max-spread-checks 10ms
+tune.bufsize ${BUFFER_BYTES}
+# For normalize-uri.
+expose-experimental-directives
+# HAProxy's own HTTP client is unused. Without this line, it reads all authorities of the system at each start.
+httpclient.ssl.verify none
+ssl-load-extra-files none
+ssl-default-bind-options ssl-min-ver TLSv1.2
+ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20
+lua-load ${SCRIPT_FILE}`
+
+const DEFAULTS = `ring requests
+format raw
+size 1048576
+
+defaults
+mode http
+balance roundrobin
+option dontlognull
+# A replaced process closes a connection after a response. If it closed an idle one, a request could be on its way.
+option idle-close-on-response
+retries 1
+option redispatch 1
+timeout connect 3s
+timeout http-request 10s
+timeout http-keep-alive 60s
+timeout client 5m
+timeout client-fin 30s
+timeout server 1h
+timeout tunnel 1h`
+
+/** Returns the content of each file by its path. `adminSocket` is the path of the process's runtime API. */
+export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<string, string> {
+  const backends = [...layout.backends.values(), ...layout.spares.map((spare) => ({ ...spare, servers: [] }))]
+  const sections = [
+    `${GLOBAL}\nstats socket unix@${adminSocket} mode 600 level admin expose-fd listeners`,
+    DEFAULTS,
+    ...new Set(backends.flatMap(({ profile }) => profile.sections)),
+    layout.frontends,
+    ...backends.map(backendSection),
+  ]
+  const certificates = [...layout.certificates]
+  return new Map([
+    [CONFIGURATION_FILE, `${sections.join('\n\n')}\n`],
+    [SCRIPT_FILE, SCRIPT],
+    [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
+    // The first certificate is the one for all other names.
+    [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],
+    ...certificates.map(([file, certificate]) => [file, pemOf(certificate)] as const),
+  ])
+}
+
+function backendSection({ backend, profile, servers }: Omit<Backend, 'route'>): string {
+  const lines = servers.map((address) => `server ${address} ${address} ${profile.serverOptions}`)
+  return [`backend ${backend}`, ...profile.lines, ...lines].join('\n')
+}

@@ -1,0 +1,118 @@
+/** The sections of HAProxy's configuration that accept requests and choose their backend. */
+import type { Scheme } from '../routes/index.ts'
+import { matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { redirect, urlWith } from './middlewares.ts'
+import { word } from './syntax.ts'
+
+export interface Listeners {
+  /** 0 if the proxy must not listen for the scheme. */
+  readonly ports: Readonly<Record<Scheme, number>>
+  readonly hasIpv6: boolean
+  readonly trustedProxies: readonly string[]
+}
+
+export const CERTIFICATE_LIST = '../certificates.list'
+export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
+export const SCHEMES = ['http', 'https'] as const
+
+/** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
+const NORMALISATION = [
+  'http-request normalize-uri percent-to-uppercase strict if { path -m sub % } { path -m reg %.?[a-f] }',
+  'http-request normalize-uri percent-decode-unreserved strict if { path -m sub % } { path -m reg %(2[DE]|[3-7]) }',
+  'http-request normalize-uri path-merge-slashes if { path -m sub // }',
+  'http-request normalize-uri path-strip-dot if { path -m sub /. }',
+  'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
+]
+
+const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
+
+export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
+  const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
+  const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
+  const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
+  return [
+    ...SCHEMES.flatMap((scheme) => [
+      ...frontend(scheme, listeners, matching[scheme]),
+      ...successor(scheme),
+      ...tracer(scheme, matching[scheme]),
+      `backend unrouted-${scheme}`,
+      'http-request set-log-level silent',
+      ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
+      NOT_FOUND,
+    ]),
+    // The script fetches error pages here.
+    'frontend pages',
+    'bind unix@pages.sock mode 666',
+    `use_backend %[req.hdr(essaim-page),regsub(^,page:),map_beg(${TABLE_FILE})]`,
+  ]
+}
+
+function frontend(scheme: Scheme, listeners: Listeners, matching: readonly string[]): readonly string[] {
+  const port = listeners.ports[scheme]
+  const tls = scheme === 'https' ? ` ssl crt-list ${CERTIFICATE_LIST} alpn h2,http/1.1` : ''
+  const challenge = `path,concat(?),map_beg(${TABLE_FILE})`
+  const isChallenge = `{ path -m beg ${CHALLENGE_PATH} } { ${challenge} -m found }`
+  return [
+    `frontend ${scheme}`,
+    ...(port === 0 ? [] : [`bind 0.0.0.0:${port}${listeners.hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]),
+    `bind unix@${scheme}.sock mode 666 accept-proxy`,
+    'log ring@requests len 2048 local0',
+    `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
+    'http-request allow if { stopping }',
+    ...(scheme === 'http'
+      ? [`http-request return content-type text/plain lf-string %[${challenge}] if ${isChallenge}`]
+      : []),
+    ...NORMALISATION,
+    ...forwardingHeaders(scheme, listeners),
+    ...matching,
+    'http-request lua.wait_for_task if { var(txn.route) -m end :waits } { var(txn.route),field(1,:),nbsrv eq 0 }',
+    `use_backend successor-${scheme} if { stopping }`,
+    'use_backend %[var(txn.route),field(1,:)]',
+  ]
+}
+
+/** Replaces what the client claims about itself, unless the client is a trusted proxy. */
+function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners): readonly string[] {
+  // CGI and PHP do not tell "-" from "_".
+  const claims = ['x-forwarded- -m beg', 'x_forwarded -m beg', 'forwarded'].map(
+    (name) => `http-request del-header ${name}`,
+  )
+  const facts = Object.entries({ for: '%ci', proto: scheme, host: '%[req.fhdr(host)]', port: ports[scheme] }).map(
+    ([name, value]) => ({ name, rule: `http-request add-header x-forwarded-${name} ${value}` }),
+  )
+  const realAddress = 'http-request set-header x-real-ip %ci'
+  if (trustedProxies.length === 0) return [...claims, ...facts.map(({ rule }) => rule), realAddress]
+  return [
+    ...trustedProxies.map((range) => `acl trusted src ${word(range)}`),
+    ...claims.map((rule) => `${rule} unless trusted`),
+    'http-request set-src req.hdr_ip(x-forwarded-for,-1) if trusted',
+    ...facts.map(({ name, rule }) => `${rule} unless { req.fhdr(x-forwarded-${name}) -m found }`),
+    realAddress,
+  ]
+}
+
+/**
+ * A replaced process keeps its open connections, but its routes and tasks can no longer be changed. So it passes every
+ * further request to the current process, with the client's address (PROXY protocol).
+ */
+function successor(scheme: Scheme): readonly string[] {
+  return [
+    `backend successor-${scheme}`,
+    'http-request set-log-level silent',
+    'http-reuse never',
+    'use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }',
+    `server h1 unix@${scheme}.sock send-proxy-v2`,
+    `server h2 unix@${scheme}.sock send-proxy-v2 proto h2 weight 0`,
+  ]
+}
+
+/** Answers a request with the backend that it would get, for `essaim http trace`. */
+function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] {
+  return [
+    `frontend trace-${scheme}`,
+    `bind unix@trace-${scheme}.sock mode 600 accept-proxy`,
+    ...NORMALISATION,
+    ...matching,
+    'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',
+  ]
+}

@@ -1,0 +1,161 @@
+/**
+ * Starts and ends the HAProxy processes of a node.
+ *
+ * They outlive essaimd, as containers do. The only record of them is their pid files, so an essaimd that was killed at
+ * any moment finds them again. A new process takes over the listening sockets of the old one, so that no connection is
+ * refused or lost. Source: HAProxy 2.6 management guide, section 4.
+ */
+import { execFile } from 'node:child_process'
+import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
+import { newLocalId, shortId } from '../../base/ids.ts'
+import { identify, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
+import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
+import type { Layout } from './layout.ts'
+
+/** Mounts and unmounts a folder whose files never reach a disk or swap space. */
+export interface MemoryFolders {
+  mount(folder: string): void
+  unmount(folder: string): void
+}
+
+export type Launch =
+  | { readonly adminSocket: string }
+  /** `refusedLines` has the lines of the configuration that HAProxy names in its errors. */
+  | { readonly error: string; readonly refusedLines: readonly string[]; readonly refusedPorts: readonly number[] }
+
+interface Found {
+  /** `<generation>-<random>`, the name of its pid file and its admin socket. */
+  readonly name: string
+  readonly generation: number
+  readonly identity: ProcessIdentity
+}
+
+/** Replaced processes keep their open connections. Beyond this number, the oldest one is ended. */
+const REPLACED_LIMIT = 16
+/** A start with a thousand certificates takes some seconds. */
+const START_TIMEOUT_MS = 60_000
+
+export class Launcher {
+  readonly #folder: string
+  readonly #memory: MemoryFolders
+  /** Names of the processes that were told to stop accepting. */
+  readonly #replaced = new Set<string>()
+
+  constructor(folder: string, memory: MemoryFolders) {
+    this.#folder = folder
+    this.#memory = memory
+  }
+
+  /** Resolves a path as HAProxy sees it at its start. */
+  path(file: string): string {
+    return join(this.#folder, 'sockets', file)
+  }
+
+  /**
+   * Starts a process. If that fails, the earlier process continues.
+   * @throws failed-precondition `haproxy-missing`
+   */
+  async start(layout: Layout): Promise<Launch> {
+    await this.#prepareFolder()
+    const earlier = this.#running()
+    const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
+    const name = `${(earlier.at(-1)?.generation ?? 0) + 1}-${shortId(newLocalId())}`
+    const files = renderFiles(layout, `${name}.sock`)
+    for (const [file, content] of files) writeFileSync(this.path(file), content, { mode: 0o600 })
+    const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
+    const errors = await this.#run(['-D', '-f', CONFIGURATION_FILE, '-p', `../${name}.pid`, ...takeOver])
+    for (const file of layout.certificates.keys()) rmSync(this.path(file))
+    if (errors === undefined) {
+      this.#replace(earlier)
+      return { adminSocket: this.path(`${name}.sock`) }
+    }
+    this.#forget(name)
+    // A process that does not hand over its sockets hangs, or has closed them. Only its end is sure to free the ports.
+    if (previous !== undefined && errors.includes('sockets from the old')) signalProcess(previous.identity, 'SIGKILL')
+    return failureOf(errors, files.get(CONFIGURATION_FILE) ?? '')
+  }
+
+  /** Ends all processes with their connections, and removes their files. */
+  removeAll(): void {
+    if (!existsSync(this.#folder)) return
+    for (const { identity } of this.#running()) signalProcess(identity, 'SIGKILL')
+    this.#replaced.clear()
+    this.#memory.unmount(this.#folder)
+    rmSync(this.#folder, { recursive: true, force: true })
+  }
+
+  async #prepareFolder(): Promise<void> {
+    if (existsSync(this.path(SELF_SIGNED_FILE))) return
+    this.removeAll()
+    this.#memory.mount(this.#folder)
+    // Through the sockets, a local user could claim any client address.
+    chmodSync(this.#folder, 0o700)
+    mkdirSync(this.path('.'))
+    chmodSync(this.path('.'), 0o711)
+    const { selfSignedPem } = await import('./self-signed.ts')
+    writeFileSync(this.path(SELF_SIGNED_FILE), await selfSignedPem(), { mode: 0o600 })
+  }
+
+  /** Resolves when HAProxy runs in the background. Returns its error output if it has failed. */
+  #run(args: readonly string[]): Promise<string | undefined> {
+    const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin` }
+    const options = { cwd: this.path('.'), env, timeout: START_TIMEOUT_MS, killSignal: 'SIGKILL' } as const
+    return new Promise((resolve, reject) => {
+      execFile('haproxy', args, options, (error, _stdout, stderr) => {
+        if (systemErrorCode(error) === 'ENOENT')
+          reject(failedPrecondition('haproxy-missing', 'HAProxy is not installed: run "apt-get install haproxy"'))
+        else resolve(error === null ? undefined : stderr)
+      })
+    })
+  }
+
+  #replace(earlier: readonly Found[]): void {
+    for (const { identity } of earlier.slice(0, -REPLACED_LIMIT)) signalProcess(identity, 'SIGKILL')
+    for (const { name, identity } of earlier) {
+      if (!this.#replaced.has(name)) signalProcess(identity, 'SIGUSR1')
+      this.#replaced.add(name)
+    }
+  }
+
+  /** Returns the running processes, oldest first. Removes the files of those that have ended. */
+  #running(): readonly Found[] {
+    const found = readdirSync(this.#folder).flatMap((file) => {
+      if (!file.endsWith('.pid')) return []
+      const name = file.slice(0, -'.pid'.length)
+      const identity = identify(Number(readFileSync(join(this.#folder, file), 'utf8')))
+      if (identity !== undefined && commandLineOf(identity.pid).includes(file))
+        return { name, identity, generation: parseInt(name) }
+      this.#forget(name)
+      return []
+    })
+    return found.sort((a, b) => a.generation - b.generation)
+  }
+
+  #forget(name: string): void {
+    for (const file of [`../${name}.pid`, `${name}.sock`]) rmSync(this.path(file), { force: true })
+    this.#replaced.delete(name)
+  }
+}
+
+/** Returns '' if the process has ended. */
+function commandLineOf(pid: number): string {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
+  } catch (error) {
+    if (['ENOENT', 'ESRCH'].includes(systemErrorCode(error) ?? '')) return ''
+    throw error
+  }
+}
+
+function failureOf(errors: string, configuration: string): Launch {
+  const alerts = errors.split('\n').filter((line) => line.startsWith('[ALERT]'))
+  const numbers = (pattern: RegExp): number[] => alerts.flatMap((alert) => Number(pattern.exec(alert)?.[1]) || [])
+  const lines = configuration.split('\n')
+  return {
+    error: alerts[0]?.replace(/^.*? : /, '') ?? 'it has ended without a message',
+    refusedLines: numbers(/haproxy\.cfg:(\d+)\]/).map((number) => lines[number - 1] ?? ''),
+    refusedPorts: numbers(/cannot bind socket.*:(\d+)\]\.?$/),
+  }
+}

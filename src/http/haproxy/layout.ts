@@ -1,0 +1,169 @@
+/**
+ * Plans the state of an HAProxy process, and the commands that lead from one state to the next. No I/O.
+ *
+ * A new process costs time and memory, so most changes use HAProxy's runtime API: tasks, certificates, and entries of the
+ * route table. That API cannot add backends, so each process starts with spare ones. A backend serves only one route in
+ * its life: its counters and its waiting requests can never end up with another.
+ */
+import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
+import type { Route } from '../routes/index.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
+import { routeTable, TABLE_FILE } from './matching.ts'
+import { PLAIN_PROFILE, type Profile } from './profile.ts'
+
+export interface WantedRoute {
+  readonly route: Route
+  readonly profile: Profile
+  /** `address:port` of the tasks that may get requests. These are also the names of HAProxy's servers. */
+  readonly servers: readonly string[]
+}
+
+export interface Wanted {
+  readonly listeners: Listeners
+  readonly routes: readonly WantedRoute[]
+  /** By the name of a file, which changes with the content. */
+  readonly certificates: ReadonlyMap<string, HttpCertificate>
+  readonly challenges: readonly HttpChallenge[]
+}
+
+export interface Backend extends WantedRoute {
+  readonly backend: string
+}
+
+export interface Layout extends Pick<Wanted, 'listeners' | 'certificates'> {
+  readonly frontends: string
+  /** The backends that serve a route, by name. */
+  readonly backends: ReadonlyMap<string, Backend>
+  readonly spares: readonly Pick<Backend, 'backend' | 'profile'>[]
+  readonly table: ReadonlyMap<string, string>
+}
+
+/** A command of the runtime API, with the reply that means success. */
+export interface Command {
+  readonly text: string
+  readonly success?: RegExp
+}
+
+/** Spare backends for routes without options. Every profile in use also gets one for every four routes. */
+const PLAIN_SPARES = 32
+
+/** Plans a new process. */
+export function planStart(wanted: Wanted): Layout {
+  const backends = wanted.routes.map((route, index) => ({ ...route, backend: `b${index}` }))
+  const groups = Map.groupBy(backends, ({ profile }) => profile.key).values()
+  const profiles = [
+    ...Array.from({ length: PLAIN_SPARES }, () => PLAIN_PROFILE),
+    ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
+  ]
+  const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
+  return layoutOf(wanted, backends, spares)
+}
+
+/** Plans a change of the running process. Returns undefined if the change needs a new process. */
+export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
+  const byRoute = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
+  const spares = [...current.spares]
+  const takeSpare = ({ key }: Profile): string | undefined => {
+    const at = spares.findIndex(({ profile }) => profile.key === key)
+    return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
+  }
+  const backends: Backend[] = []
+  for (const { route, profile, servers } of wanted.routes) {
+    const before = byRoute.get(route.id)
+    const backend = before?.profile.key === profile.key ? before.backend : takeSpare(profile)
+    if (backend === undefined) return undefined
+    backends.push({ route, profile, servers, backend })
+  }
+  const next = layoutOf(wanted, backends, spares)
+  return next.frontends === current.frontends ? next : undefined
+}
+
+function layoutOf(wanted: Wanted, backends: readonly Backend[], spares: Layout['spares']): Layout {
+  const { listeners, challenges } = wanted
+  const table = routeTable(backends)
+  for (const { token, keyAuthorization } of challenges) {
+    // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
+    if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))
+      table.set(`${CHALLENGE_PATH}${token}?`, keyAuthorization)
+  }
+  return {
+    ...{ listeners, spares, table },
+    certificates: listeners.ports.https === 0 ? new Map() : wanted.certificates,
+    frontends: frontendSections(listeners, backends).join('\n'),
+    backends: new Map(backends.map((backend) => [backend.backend, backend])),
+  }
+}
+
+/** Returns the commands for a change. What is new is ready before requests are led to it, and what is old goes last. */
+export function commandsFor(before: Layout, after: Layout): readonly Command[] {
+  return [
+    ...certificateCommands(before.certificates, after.certificates),
+    ...serversOnlyIn(after, before).flatMap(addServer),
+    ...tableCommands(before.table, after.table),
+    ...serversOnlyIn(before, after).map(({ id }) => ({ text: `disable server ${id}` })),
+  ]
+}
+
+interface Server extends Pick<Backend, 'backend' | 'profile'> {
+  /** `<backend>/<address>` */
+  readonly id: string
+  readonly address: string
+}
+
+export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
+  return [...layout.backends.values()].flatMap(({ backend, profile, servers }) => {
+    const known = new Set(other.backends.get(backend)?.servers)
+    const addresses = servers.filter((address) => !known.has(address))
+    return addresses.map((address) => ({ backend, profile, address, id: `${backend}/${address}` }))
+  })
+}
+
+/** The server may still exist: a disabled server is deleted only after its last connection. */
+function addServer({ id, address, backend, profile }: Server): readonly Command[] {
+  const enable = [`enable server ${id}`, ...(profile.isChecked ? [`enable health ${id}`] : [])]
+  // A server counts as healthy when it is enabled. With weight 0, it gets no request before it is marked as down.
+  const enableAsDown = [`set weight ${id} 0`, ...enable, `set server ${id} health down`, `set weight ${id} 1`]
+  const rest = [
+    ...(profile.isSticky ? [`enable dynamic-cookie backend ${backend}`] : []),
+    ...(profile.startsDown ? enableAsDown : enable),
+  ]
+  return [
+    { text: `add server ${id} ${address} ${profile.serverOptions}`, success: /New server registered|Already exists/ },
+    ...rest.map((text) => ({ text })),
+  ]
+}
+
+/** `/admin` is added before `/` and removed after it, so that its requests never reach the route without a password. */
+function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
+  const changed = [...after].filter(([key, value]) => before.get(key) !== value)
+  const removed = [...before.keys()].filter((key) => !after.has(key))
+  return [
+    ...changed
+      .sort(([a], [b]) => b.length - a.length)
+      .map(([key, value]) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${value}`),
+    ...removed.sort((a, b) => a.length - b.length).map((key) => `del map ${TABLE_FILE} ${key}`),
+  ].map((text) => ({ text: text.replaceAll(';', '\\;') }))
+}
+
+/** Returns key and chain as one file. It has no empty line, which would end a command's payload. */
+export const pemOf = ({ keyPem, chainPem }: HttpCertificate): string =>
+  `${keyPem}\n${chainPem}`.trim().replaceAll(/\s*\n\s*/g, '\n') + '\n'
+
+export const listEntry = (file: string, { domains }: HttpCertificate): string => `${file} ${domains.join(' ')}\n`
+
+function certificateCommands(before: Layout['certificates'], after: Layout['certificates']): readonly Command[] {
+  const added = [...after].filter(([file]) => !before.has(file))
+  const removed = [...before.keys()].filter((file) => !after.has(file))
+  return [
+    ...added.flatMap(([file, certificate]) => [
+      { text: `new ssl cert ${file}`, success: /New empty/ },
+      { text: `set ssl cert ${file} <<\n${pemOf(certificate)}`, success: /Transaction/ },
+      { text: `commit ssl cert ${file}`, success: /Success/ },
+      { text: `add ssl crt-list ${CERTIFICATE_LIST} <<\n${listEntry(file, certificate)}`, success: /Success/ },
+    ]),
+    ...removed.flatMap((file) => [
+      { text: `del ssl crt-list ${CERTIFICATE_LIST} ${file}`, success: /deleted/ },
+      { text: `del ssl cert ${file}`, success: /deleted/ },
+    ]),
+  ]
+}

@@ -1,0 +1,100 @@
+/**
+ * Decides how HAProxy finds the route of a request.
+ *
+ * Almost every rule is a host with an optional path. These rules are entries of one table, in which HAProxy finds the
+ * longest prefix of `<scheme>:<host>:<path>?`. The lookup does not get slower with more routes, and the table can change
+ * while HAProxy runs:
+ *
+ *     https:example.org:             b0:19       Host(`example.org`)
+ *     https:example.org:/shop        b1:42       Host(`example.org`) && PathPrefix(`/shop`)
+ *     https:example.org:/robots.txt? b2:42       Host(`example.org`) && Path(`/robots.txt`)
+ *
+ * The value is the backend and the route's priority. All other rules become conditions in the configuration. They
+ * replace the result of the table if their priority is higher.
+ */
+import { isExactHost, PRIORITY_LIMIT, type Condition, type Route, type Scheme, type Term } from '../routes/index.ts'
+import { waitsForTasks } from './profile.ts'
+import { bounded, fingerprint, matches } from './syntax.ts'
+
+export const TABLE_FILE = '../routes.map'
+
+export interface PlacedRoute {
+  readonly route: Route
+  readonly backend: string
+}
+
+const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
+
+const valueOf = ({ route, backend }: PlacedRoute): string =>
+  `${backend}:${route.router.priority}${waitsForTasks(route) ? ':waits' : ''}`
+
+/** Returns the host and the path's part of the key, or undefined if the term does not fit into the table. */
+function tableKey(term: Term): { readonly host: string; readonly path: string } | undefined {
+  const host = term.find(isExactHost)
+  const [path, more] = term.filter((condition) => condition !== host)
+  if (host === undefined || more !== undefined) return undefined
+  if (path === undefined) return { host: host.value, path: '' }
+  if (path.subject !== 'path' || path.test === 'regexp' || path.negated) return undefined
+  return { host: host.value, path: path.test === 'equals' ? `${path.value}?` : path.value }
+}
+
+export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {
+  const table = new Map<string, string>()
+  const pathsOfSite = new Map<string, string[]>()
+  for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
+    const { terms, schemes } = placed.route.router
+    if (terms.length === 0) table.set(`page:${fingerprint(placed.route.id)}`, placed.backend)
+    for (const { host, path } of terms.flatMap((term) => tableKey(term) ?? [])) {
+      for (const site of schemes.map((scheme) => `${scheme}:${host}:`)) {
+        const paths = pathsOfSite.get(site) ?? []
+        // The longest prefix wins the lookup. So a path is left out if a route with a higher priority covers it.
+        if (paths.some((earlier) => path.startsWith(earlier))) continue
+        paths.push(path)
+        pathsOfSite.set(site, paths)
+        table.set(site + path, valueOf(placed))
+      }
+    }
+  }
+  return table
+}
+
+/** Returns the conditions for the terms of a route that do not fit into the table. */
+export function conditionsOf({ router }: Route): readonly (readonly string[])[] {
+  return router.terms.filter((term) => tableKey(term) === undefined).map((term) => term.map(conditionText))
+}
+
+function conditionText({ subject, name, test, value, negated }: Condition): string {
+  const sample = {
+    host: 'var(txn.host) -i',
+    path: 'path',
+    method: 'capture.req.method',
+    header: `req.fhdr(${name})`,
+    query: `url_param(${name}),url_dec(1)`,
+    client: 'src',
+  }[subject]
+  return `${negated ? '!' : ''}${matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : value)}`
+}
+
+/** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
+export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
+  const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
+  return [
+    // The host has no colon, so it cannot pose as the start of a path.
+    'http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)',
+    `http-request set-var-fmt(txn.key) ${scheme}:%[var(txn.host)]:%[path]?`,
+    `http-request set-var(txn.route) var(txn.key),map_beg(${TABLE_FILE},unrouted-${scheme}:${-PRIORITY_LIMIT - 1})`,
+    ...others.flatMap((placed) => conditionsOf(placed.route).flatMap((term) => termRules(placed, term))),
+  ]
+}
+
+/** One rule for each condition, because a line can have only 64 words. */
+function termRules(placed: PlacedRoute, conditions: readonly string[]): readonly string[] {
+  const isCandidate = '{ var(txn.candidate) -m found }'
+  const isBetter = `{ var(txn.route),field(2,:) -m int lt ${placed.route.router.priority} }`
+  return [
+    `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,
+    ...conditions.map((condition) => `http-request unset-var(txn.candidate) unless ${isCandidate} ${condition}`),
+    `http-request set-var(txn.route) str(${valueOf(placed)}) if ${isCandidate}`,
+    'http-request unset-var(txn.candidate)',
+  ]
+}

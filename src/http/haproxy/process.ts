@@ -1,0 +1,135 @@
+/** One running HAProxy process: changes its routes, and reads its counters and its log. */
+import type { Socket } from 'node:net'
+import type { Clock } from '../../base/clock.ts'
+import { internalError } from '../../base/errors.ts'
+import type { Route } from '../routes/index.ts'
+import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
+import { SAMPLES_PER_SECOND } from './profile.ts'
+import { followLog, RuntimeApi } from './runtime-api.ts'
+import { WAITING_LINE } from './script.ts'
+
+/** A request that has ended. */
+export interface LoggedRequest {
+  /** The number of requests for which this one stands. It is above 1 if the route's requests are sampled. */
+  readonly weight: number
+  readonly status: number
+  /** How long the task took until the headers of its response. -1 if no task answered. */
+  readonly latencyMs: number
+  readonly durationMs: number
+  readonly bytes: number
+  readonly client: string
+  /** `address:port` of the task, or ''. */
+  readonly server: string
+  readonly method: string
+  /** Without the query, which often has secrets. */
+  readonly url: string
+}
+
+export interface ProcessListener {
+  request(route: Route, request: LoggedRequest): void
+  /** A request has started to wait for a task. */
+  waiting(): void
+  /** The process has ended, or does not answer. */
+  lost(): void
+}
+
+export interface RouteLoad {
+  readonly route: Route
+  /** Requests since the previous call. */
+  readonly requests: number
+  readonly active: number
+  readonly waiting: number
+}
+
+/** A line in the `log-format` of frontends.ts. */
+const LOG_LINE = /^(\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
+
+export class HaproxyProcess {
+  layout: Layout
+  readonly #api: RuntimeApi
+  readonly #log: Socket
+  /** Disabled servers. They can be deleted when their last connection has ended. */
+  readonly #disabled = new Set<string>()
+  /** The number of requests of each backend at the previous call of `load`. */
+  readonly #counted = new Map<string, number>()
+
+  constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
+    this.layout = layout
+    this.#log = followLog(adminSocket, (line) => this.#logged(line, listener))
+    this.#api = new RuntimeApi(adminSocket, clock, () => {
+      this.#log.destroy()
+      listener.lost()
+    })
+  }
+
+  get isConnected(): boolean {
+    return this.#api.isOpen
+  }
+
+  /** Closes the connections to the process, which keeps running. A replaced process does not end before this. */
+  disconnect(): void {
+    this.#api.close()
+  }
+
+  /** After a failure, the state of the process is unknown. It is disconnected, and the caller must replace it. */
+  async change(next: Layout): Promise<void> {
+    const before = this.layout
+    this.layout = next
+    for (const { text, success = /^$/ } of commandsFor(before, next)) {
+      const reply = await this.#api.ask(text)
+      if (success.test(reply)) continue
+      this.disconnect()
+      // Later lines of a command are a private key.
+      throw internalError('proxy-command', `HAProxy refuses "${text.replace(/\n.*/s, '')}": ${reply}`)
+    }
+    for (const { id } of serversOnlyIn(next, before)) this.#disabled.delete(id)
+    for (const { id } of serversOnlyIn(before, next)) this.#disabled.add(id)
+  }
+
+  async deleteUnusedServers(): Promise<void> {
+    for (const id of this.#disabled) {
+      if (!(await this.#api.ask(`del server ${id}`)).includes('connections')) this.#disabled.delete(id)
+    }
+  }
+
+  /** Returns the number of connections from clients. */
+  async connections(): Promise<number> {
+    return Number(/^CurrConns: (\d+)/m.exec(await this.#api.ask('show info'))?.[1])
+  }
+
+  /** Returns the servers that fail their health check, as `<backend>/<address>`. */
+  async unhealthy(): Promise<ReadonlySet<string>> {
+    const down = (await this.#api.statistics('-1 4 -1')).filter((row) => row('status').startsWith('DOWN'))
+    return new Set(down.map((row) => `${row('pxname')}/${row('svname')}`))
+  }
+
+  /** Returns the load of the chosen routes. */
+  async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
+    const { backends } = this.layout
+    if (!backends.values().some(({ route }) => isChosen(route))) return []
+    // Waiting requests are read first, so that one that gets its task meanwhile is not missed by both questions.
+    const waiting = Map.groupBy((await this.#api.ask('waiting')).split(' '), (backend) => backend)
+    return (await this.#api.statistics('-1 2 -1')).flatMap((row) => {
+      const [backend, total] = [row('pxname'), Number(row('stot'))]
+      const requests = total - (this.#counted.get(backend) ?? 0)
+      this.#counted.set(backend, total)
+      const route = backends.get(backend)?.route
+      if (route === undefined || !isChosen(route)) return []
+      return { route, requests, active: Number(row('scur')), waiting: waiting.get(backend)?.length ?? 0 }
+    })
+  }
+
+  #logged(line: string, listener: ProcessListener): void {
+    if (line === WAITING_LINE) listener.waiting()
+    const [, backend = '', rate, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
+    const [client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
+    const route = this.layout.backends.get(backend)?.route
+    if (route === undefined) return
+    listener.request(route, {
+      weight: Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND),
+      ...{ status: Number(status), latencyMs: Number(latencyMs), durationMs: Number(durationMs), bytes: Number(bytes) },
+      ...{ client, method, server: server === '<NOSRV>' ? '' : server },
+      url: `${scheme}://${host}${path.replaceAll('\\/', '/')}`,
+    })
+  }
+}

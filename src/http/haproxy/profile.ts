@@ -1,0 +1,100 @@
+/**
+ * A profile is the part of a backend that HAProxy cannot change while it runs: middlewares, cookie and health check.
+ * It names no route and no task, so a spare backend can take any new route with the same profile.
+ */
+import type { Balancer, Route } from '../routes/index.ts'
+import { rulesOf } from './middlewares.ts'
+import { word } from './syntax.ts'
+
+export interface Profile {
+  /** Equal for equal profiles. */
+  readonly key: string
+  readonly lines: readonly string[]
+  readonly sections: readonly string[]
+  readonly serverOptions: string
+  readonly isChecked: boolean
+  readonly isSticky: boolean
+  /** Whether a new task gets requests only after it has passed a check. */
+  readonly startsDown: boolean
+}
+
+/** Without an access log, HAProxy reports at most about this many requests per second and route, chosen at random. */
+export const SAMPLES_PER_SECOND = 20
+
+const SAMPLING = [
+  'http-request set-var(txn.rate) be_sess_rate',
+  `http-request set-log-level silent if { rand,mod(txn.rate) ge ${SAMPLES_PER_SECOND} }`,
+]
+
+/** Idle connections are closed before the five seconds after which Node.js and Apache close theirs. */
+const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
+
+const PROTOCOLS: Readonly<Record<Balancer['scheme'], readonly string[]>> = {
+  http: [],
+  h2c: ['proto h2'],
+  // Tasks have no certificate for their address, which changes with every start.
+  https: ['ssl verify none alpn h2,http/1.1'],
+}
+
+/** The profile of a route without any option. */
+export const PLAIN_PROFILE = withKey({
+  ...{ lines: SAMPLING, sections: [], serverOptions: POOL },
+  ...{ isChecked: false, isSticky: false, startsDown: false },
+})
+
+export const waitsForTasks = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
+
+export function profileOf(route: Route): Profile {
+  const { balancer, router } = route
+  const rules = route.middlewares.map(rulesOf)
+  const check = checkOptions(balancer, waitsForTasks(route))
+  return withKey({
+    lines: [
+      ...(router.accessLog ? [] : SAMPLING),
+      ...rules.flatMap(({ request = [] }) => request),
+      ...rules.toReversed().flatMap(({ response = [] }) => response),
+      ...(balancer === undefined ? [] : balancerLines(balancer)),
+    ],
+    sections: rules.flatMap(({ section }) => section ?? []),
+    serverOptions: [POOL, ...PROTOCOLS[balancer?.scheme ?? 'http'], ...check].join(' '),
+    isChecked: check.length > 0,
+    isSticky: balancer?.cookie !== undefined,
+    startsDown: waitsForTasks(route),
+  })
+}
+
+function withKey(profile: Omit<Profile, 'key'>): Profile {
+  return { ...profile, key: [profile.serverOptions, ...profile.lines].join('\n') }
+}
+
+function balancerLines({ passesHost, cookie, healthCheck }: Balancer): readonly string[] {
+  // The name of a server is its address.
+  const lines = passesHost ? [] : ['http-send-name-header host']
+  if (cookie !== undefined) {
+    // The cookie is a hash of the task's address, so every node chooses the same task for it.
+    const attributes = cookie.attributes.map((attribute) => ` attr ${word(attribute)}`).join('')
+    lines.push(`cookie ${cookie.name} insert indirect nocache dynamic${attributes}`, 'dynamic-cookie-key essaim')
+  }
+  if (healthCheck !== undefined) {
+    const { method, path, host, status, timeoutMs } = healthCheck
+    lines.push(
+      'option httpchk',
+      `http-check send meth ${method} uri ${word(path)} ver HTTP/1.1 hdr host ${host}`,
+      `http-check expect status ${status ?? '200-399'}`,
+      `timeout check ${timeoutMs}`,
+    )
+  }
+  return lines
+}
+
+/** A task runs before its application listens. While requests may be waiting for it, it is checked every 20 ms. */
+function checkOptions(balancer: Balancer | undefined, waits: boolean): readonly string[] {
+  const check = balancer?.healthCheck
+  if (check === undefined && !waits) return []
+  const intervalMs = check?.intervalMs ?? 10_000
+  const retryMs = waits ? 20 : Math.min(intervalMs, 1_000)
+  return [
+    `check inter ${intervalMs} fastinter ${retryMs} downinter ${retryMs} rise 1 fall 2`,
+    ...(check?.port === undefined ? [] : [`port ${check.port}`]),
+  ]
+}

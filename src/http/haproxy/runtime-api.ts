@@ -1,0 +1,86 @@
+/** A connection to the runtime API of an HAProxy process. Source: HAProxy 2.6 management guide, section 9.3. */
+import { connect, type Socket } from 'node:net'
+import type { Clock } from '../../base/clock.ts'
+import { unavailable } from '../../base/errors.ts'
+import { SerialQueue } from '../../base/lifecycle.ts'
+
+/** A process that is silent for this long counts as lost, and is replaced. */
+const REPLY_TIMEOUT_MS = 15_000
+/** HAProxy faces the internet, so essaimd does not trust it with its memory. Statistics need 400 bytes per task. */
+const REPLY_LIMIT = 64 * 1024 * 1024
+const PROMPT = '\n> '
+
+export class RuntimeApi {
+  readonly #socket: Socket
+  readonly #clock: Clock
+  readonly #queue = new SerialQueue()
+  #received = ''
+  #reply: PromiseWithResolvers<string> | undefined
+
+  constructor(path: string, clock: Clock, onClose: () => void) {
+    this.#clock = clock
+    this.#socket = connect(path).setEncoding('utf8')
+    this.#socket.on('data', (text: string) => this.#receive(text))
+    // `close` follows every error.
+    this.#socket.on('error', () => undefined)
+    this.#socket.on('close', () => {
+      this.#reply?.reject(lost())
+      onClose()
+    })
+    // Without the prompt, HAProxy closes the connection after one command. If this fails, so does the next command.
+    this.ask('prompt').catch(() => undefined)
+  }
+
+  get isOpen(): boolean {
+    return !this.#socket.destroyed
+  }
+
+  /** Sends a command and returns its reply. @throws unavailable `proxy-lost` */
+  ask(command: string): Promise<string> {
+    return this.#queue.run(async () => {
+      if (!this.isOpen) throw lost()
+      this.#reply = Promise.withResolvers()
+      const late = this.#clock.after(REPLY_TIMEOUT_MS, () => this.close())
+      this.#socket.write(`${command}\n`)
+      return this.#reply.promise.finally(() => late.clear())
+    })
+  }
+
+  /** Runs `show stat`, and returns a function for each row that reads a column by its name. */
+  async statistics(selection: string): Promise<readonly ((column: string) => string)[]> {
+    const [header = '', ...rows] = (await this.ask(`show stat ${selection}`)).split('\n')
+    const columns = header.replace('# ', '').split(',')
+    return rows.map((row) => {
+      const values = row.split(',')
+      return (column) => values[columns.indexOf(column)] ?? ''
+    })
+  }
+
+  close(): void {
+    this.#socket.destroy()
+  }
+
+  #receive(text: string): void {
+    this.#received += text
+    if (this.#received.length > REPLY_LIMIT) this.close()
+    if (!this.#received.endsWith(PROMPT)) return
+    this.#reply?.resolve(this.#received.slice(0, -PROMPT.length).trim())
+    this.#received = ''
+  }
+}
+
+const lost = (): Error => unavailable('proxy-lost', 'HAProxy has ended or does not answer')
+
+/** Calls `onLine` for each line of the process's log, until the returned socket is destroyed. */
+export function followLog(path: string, onLine: (line: string) => void): Socket {
+  const socket = connect(path).setEncoding('utf8')
+  let rest = ''
+  socket.on('error', () => undefined)
+  socket.on('data', (text: string) => {
+    const lines = (rest + text).split('\n')
+    rest = (lines.pop() ?? '').slice(0, 4_096)
+    for (const line of lines) onLine(line)
+  })
+  socket.write('show events requests -w\n')
+  return socket
+}

@@ -1,0 +1,34 @@
+/**
+ * Quotes text for HAProxy. Labels are hostile input: their text reaches the configuration only through this file, unless
+ * the label parser has restricted it to letters, digits and harmless signs.
+ *
+ * Source: HAProxy 2.6 configuration manual, section 2.2.
+ */
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+
+/** Returns the text as one word of a line. */
+export function word(text: string): string {
+  assert(!/\p{Cc}/u.test(text), 'the label parser refuses control characters')
+  return `'${text.replaceAll("'", String.raw`'\''`)}'`
+}
+
+/** Returns the text for use inside a log format, where "%" starts a variable. */
+export const literal = (text: string): string => text.replaceAll('%', '%%')
+
+/** Returns the text as an argument of a converter. The whole expression must still pass through `word`. */
+export const argument = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
+
+/** Limits the backtracking of a user's pattern, so that no request keeps a thread busy. It then does not match. */
+export const bounded = (pattern: string): string => `(*LIMIT_MATCH=100000)${pattern}`
+
+/** Returns a condition that compares a sample with a value. */
+export function matches(sample: string, method: string, value: string): string {
+  // HAProxy takes a closing brace for the end of the condition even inside quotes, and an empty word for the line's end.
+  if (value === '}') return matches(sample, 'reg', method === 'beg' ? '^[}]' : '^[}]$')
+  if (value === '') return `{ ${sample} -m len 0 }`
+  return `{ ${sample} -m ${method} -- ${word(value)} }`
+}
+
+/** Returns a short name that depends on the content alone. */
+export const fingerprint = (content: string): string => hash('sha256', content).slice(0, 20)

@@ -1,0 +1,101 @@
+/** Handlers for the settings of the HTTP ingress, and its checks of services. */
+import type { HttpState, UpdateHttpRequest } from '../../../proto/gen/control.ts'
+import { AcmeSettings, HttpSettings, type Service } from '../../../proto/gen/objects.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { isAddressRange, linkRoutes, sourceOfService, warningsOf } from '../../http/routes/index.ts'
+import { findIngress } from '../allocator/index.ts'
+import { hasRoutes, httpServices, isOnHostNetwork, publisherOf, publishes } from '../http-services.ts'
+import type { ReadView } from '../store/contract.ts'
+import type { ControlParts } from './parts.ts'
+import { badField } from './refusals.ts'
+
+const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
+
+export function httpVerbs({ store }: ControlParts) {
+  return {
+    async getHttp(): Promise<HttpState> {
+      return store.view(stateOf)
+    },
+
+    async updateHttp(request: UpdateHttpRequest): Promise<HttpState> {
+      await store.update((view) => {
+        const cluster = view.cluster()
+        if (cluster === undefined || (request.enabled && findIngress(view) === undefined)) {
+          const command = 'docker network create --driver overlay --ingress ingress'
+          throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
+        }
+        requireLevel(cluster.featureLevel, HTTP_LEVEL, 'the HTTP ingress is available')
+        view.update('cluster', { ...cluster, http: changed(cluster.http ?? DEFAULTS, request) })
+      })
+      return store.view(stateOf)
+    },
+  }
+}
+
+function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
+  const { enabled, httpPort = current.httpPort, httpsPort = current.httpsPort } = request
+  for (const [field, port] of Object.entries({ HttpPort: httpPort, HttpsPort: httpsPort })) {
+    if (port < 1 || port > 65_535) throw badField(field, `${field} must be from 1 to 65535, not ${port}`)
+  }
+  if (httpPort === httpsPort) throw badField('HttpsPort', 'HttpPort and HttpsPort must differ')
+  const trustedProxies = request.trustedProxies?.ranges ?? current.trustedProxies
+  const invalid = trustedProxies.find((range) => !isAddressRange(range))
+  if (invalid !== undefined)
+    throw badField('TrustedProxies', `TrustedProxies must be IP addresses or subnets, not ${JSON.stringify(invalid)}`)
+  const acme = AcmeSettings.create({
+    ...current.acme,
+    email: request.email ?? current.acme?.email ?? '',
+    revision: (current.acme?.revision ?? 0) + 1,
+  })
+  return { enabled, httpPort, httpsPort, trustedProxies, acme }
+}
+
+function stateOf(view: ReadView): HttpState {
+  const settings = view.cluster()?.http ?? DEFAULTS
+  const taken = portsOf(view).flatMap((port) => {
+    const name = publisherOf(view, port)?.spec?.annotations?.name
+    if (name === undefined) return []
+    return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
+  })
+  const routed = [...view.list('service')].filter((service) => hasRoutes(service, view))
+  return { settings, warnings: [...taken, ...routed.flatMap((service) => networkWarnings(view, service))] }
+}
+
+function portsOf(view: ReadView): readonly number[] {
+  const settings = view.cluster()?.http
+  return settings?.enabled === true ? [settings.httpPort, settings.httpsPort] : []
+}
+
+/** Refuses a service that would take a port from the proxies. @throws invalid-argument `port-in-use` */
+export function checkHttpPorts(view: ReadView, service: Service): void {
+  const port = portsOf(view).find((each) => publishes(service, each) && publisherOf(view, each) === undefined)
+  if (port === undefined) return
+  throw invalidArgument(
+    'port-in-use',
+    `port '${port}' is already in use by the HTTP ingress: give the service a route, publish another port, or run "essaim http disable"`,
+    { facts: { field: 'EndpointSpec.Ports', port } },
+  )
+}
+
+/** Returns the warnings about a service's routes, which clients print when they create or update it. */
+export function routeWarnings(view: ReadView, serviceId: string): readonly string[] {
+  const service = view.get('service', serviceId)
+  if (service === undefined || !hasRoutes(service, view)) return []
+  const sources = httpServices(view).map(sourceOfService)
+  const own = sources.filter(({ id }) => id === serviceId)
+  const ofLabels = own.flatMap((source) =>
+    warningsOf(source, linkRoutes(sources)).map((text) => `${source.name}: ${text}`),
+  )
+  return [...ofLabels, ...networkWarnings(view, service)]
+}
+
+function networkWarnings(view: ReadView, service: Service): readonly string[] {
+  const name = service.spec?.annotations?.name ?? ''
+  if (isOnHostNetwork(service, view)) return [`${name}: the proxy cannot reach tasks on the network "host"`]
+  const isEncrypted = (id = ''): boolean => 'encrypted' in (view.get('network', id)?.spec?.driver?.options ?? {})
+  const wantsEncryption = service.spec?.task?.networks.some(({ target }) => isEncrypted(target)) ?? false
+  return wantsEncryption && !isEncrypted(findIngress(view)?.id)
+    ? [`${name}: requests reach its tasks through the ingress network, which is not encrypted as its own network is`]
+    : []
+}

@@ -1,0 +1,176 @@
+/** The HTTP ingress on a cluster: docs/http.md, and typical stacks that were written for Traefik. */
+import assert from 'node:assert/strict'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
+import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
+import { commandsOf } from '../kit/page.ts'
+
+const PAGE = join(ROOT, 'docs/http.md')
+const STACKS = join(import.meta.dirname, 'stacks')
+
+/** The images of the stacks, with their ports. */
+const STAND_INS = {
+  ...{ 'ghost:5': 2_368, 'mysql:8': 3_306, 'gitea/gitea:1': 3_000, 'adminer:5': 8_080 },
+  ...{ 'grafana/grafana:12': 3_000, 'prom/prometheus:3': 9_090, 'example/api:1': 8_000, 'example/api:2': 8_000 },
+}
+
+let cluster: TestCluster
+let manager: TestHost
+let worker: TestHost
+let rootfs: Awaited<ReturnType<typeof writeDemoRootfs>>
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'http', hosts: ['m1', 'w1'] })
+  manager = cluster.host('m1')
+  worker = cluster.host('w1')
+  rootfs = await writeDemoRootfs()
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('essaim/demo:1', [manager])])
+  for (const [image, port] of Object.entries(STAND_INS)) await importStandIn(manager, image, port)
+})
+after(async () => {
+  await cluster[Symbol.asyncDispose]()
+  rmSync(rootfs.folder, { recursive: true })
+})
+
+/** Imports an image that answers with its own name and the visitor's address. */
+function importStandIn(host: TestHost, image: string, port: number, ...changes: string[]): Promise<string> {
+  const page = `echo '#!/bin/sh'; echo 'echo Content-Type: text/plain; echo; echo ${image} $HTTP_X_FORWARDED_FOR'`
+  const script = `{ ${page}; } >/www/cgi-bin/index.cgi; trap exit TERM; httpd -f -p ${port} -h /www & wait`
+  const all = [`CMD ${JSON.stringify(['/bin/sh', '-c', script])}`, `EXPOSE ${port}`, ...changes]
+  return host.docker('import', ...all.flatMap((change) => ['--change', change]), rootfs.archive, image)
+}
+
+const tryEssaim = (line: string) =>
+  runCommand(join(ROOT, 'bin/essaim'), ['-H', `unix://${manager.socket}`, ...line.split(' ')])
+
+async function essaim(line: string): Promise<string> {
+  const { status, stdout, stderr } = await tryEssaim(line)
+  assert.equal(status, 0, `essaim ${line}: ${stdout}${stderr}`)
+  return stdout
+}
+
+/** Runs the commands below a heading of the page, and returns their output. */
+async function follow(heading: string): Promise<string> {
+  let output = ''
+  for (const line of commandsOf(PAGE).get(heading) ?? assert.fail(heading)) {
+    const [program, ...args] = line.split(' ')
+    if (program === 'essaim') output += await essaim(args.join(' '))
+    else if (program === 'docker') output += await manager.docker(...args)
+  }
+  return output
+}
+
+/** Waits until the hosts answer with a body and a status that match. */
+async function expect(url: string, answer: RegExp, options: string[] = [], hosts = cluster.hosts): Promise<void> {
+  for (const { name, address } of hosts) {
+    const flags = ['--insecure', '--connect-to', `::${address}:`, '--write-out', '%{http_code} %{redirect_url}']
+    await eventually(`${url} at ${name}`, async () => {
+      assert.match(await cluster.curl(url, ...flags, ...options), answer)
+      return true
+    })
+  }
+}
+
+const deploy = (name: string, file = join(STACKS, `${name}.yml`)) =>
+  manager.docker('stack', 'deploy', '--detach', '--resolve-image=never', '-c', file, name)
+
+test('an earlier proxy keeps its port until it is removed, and earlier services get their routes', async () => {
+  await manager.docker('service', 'create', '--detach', '--name', 'traefik', '-p', '80:80', 'essaim/demo:1')
+  await deploy('api')
+  await expect('http://api.test/', /answers client/)
+  assert.match(await follow('Turn it on'), /the service traefik publishes port 80 and keeps it/)
+  await expect('https://api.test/', /example\/api:1/)
+  await expect('http://api.test/', /answers client/)
+  await manager.docker('service', 'rm', 'traefik')
+  await expect('http://api.test/v2/', /example\/api:2/)
+  const refused = await manager.tryDocker('service', 'create', '--detach', '-p', '443:80', 'essaim/demo:1')
+  assert.match(refused.stderr, /port '443' is already in use by the HTTP ingress/)
+})
+
+test('the commands of the guide', async () => {
+  await follow('Give a service a route')
+  const file = join(rootfs.folder, 'shop.yml')
+  writeFileSync(file, /```yaml\n(.*?)```/s.exec(readFileSync(PAGE, 'utf8'))![1]!)
+  await deploy('shop', file)
+  await expect('https://shop.example.org/', /answers client/)
+  await expect('https://app.example.org/', /answers client/)
+  await expect('http://app.example.org/a', /302 https:\/\/app.example.org\/a$/)
+  const seen = await follow('See what happens')
+  assert.match(seen, /Nodes: 2 of 2 ready/)
+  assert.match(seen, /Host\(`app.example.org`\) +https +web +2\/2 +0\.\d+ +[\d.]+% +<?\d+ms/)
+  assert.equal(seen.match(/task +ok +web\.\d.* accepts connections/g)?.length, 2)
+  await follow('Read the access log')
+  await eventually("the worker's log", async () => {
+    await expect('https://app.example.org/missing?secret', /404$/, [], [worker])
+    return /w1 +198\.18\.60\.1 +404 .*GET +https:\/\/app.example.org\/missing\n/.test(await essaim('http logs web'))
+  })
+  const tasks = await manager.docker('service', 'ps', '-q', 'web')
+  await essaim('service update --detach --route-rm app.example.org --route-add new.test/cgi-bin=81 web')
+  await expect('https://app.example.org/', /404 page not found/)
+  assert.match((await tryEssaim('http trace new.test/cgi-bin')).stdout, /task +failed .*refuses connections/)
+  assert.equal(await manager.docker('service', 'ps', '-q', 'web'), tasks)
+})
+
+test('stacks that were written for Traefik work unchanged', async () => {
+  await manager.docker('network', 'create', '--driver', 'overlay', 'traefik-public')
+  for (const name of ['blog', 'git', 'monitoring', 'admin']) await deploy(name)
+  await expect('https://blog.test/', /ghost:5 198\.18\.60\.1\n200/, ['--header', 'X-Forwarded-For: 192.0.2.1'])
+  for (const host of ['blog.test', 'git.test']) await expect(`http://${host}/`, new RegExp(`301 https://${host}/`))
+  await expect('https://git.test/', /gitea/)
+  for (const host of ['grafana.test', 'charts.test']) await expect(`https://${host}/`, /grafana/)
+  await expect('http://prometheus.test/', /prometheus/)
+  await expect('https://admin.test/', /503$/, ['--user', 'admin:secret'])
+  const status = await essaim('http status')
+  assert.match(status, /git_server: label traefik.tcp.routers.ssh.rule is not supported/)
+  assert.match(status, /admin_app: router admin serves no requests: no secret has users/)
+  const hash = (await runCommand('openssl', ['passwd', '-apr1', 'other'])).stdout.trim()
+  await manager.api('POST', '/secrets/create', { Name: 'users', Data: btoa(`ann:${hash}\n`) })
+  await expect('https://admin.test/', /401$/)
+  for (const user of ['admin:secret', 'ann:other']) await expect('https://admin.test/', /adminer/, ['--user', user])
+  assert.equal((await runCommand('grep', ['-rqF', '-D', 'skip', hash, join(worker.dataRoot, 'worker')])).status, 1)
+  const updated = await manager.tryDocker('service', 'update', '-d', '--label-add', 'traefik.typo=1', 'blog_blog')
+  assert.match(updated.stderr, /label traefik.typo is not supported/)
+})
+
+test("a container gets routes from its own labels, and not from its image's", async () => {
+  const claims = ['rule="Host(`blog.test`)"', 'priority=999'].map((each) => `LABEL traefik.http.routers.evil.${each}`)
+  await importStandIn(worker, 'hostile:1', 8_000, ...claims)
+  await worker.docker('run', '--detach', '--name', 'solo', '--label', 'traefik.enable=true', 'hostile:1')
+  await expect('http://solo/', /hostile/, [], [worker])
+  await expect('https://blog.test/', /ghost/)
+  assert.match(await essaim('http ls'), /Host\(`solo`\) +http,https +solo +1\/1/)
+  await worker.docker('rm', '--force', 'solo')
+  await expect('http://solo/', /404 page not found/)
+})
+
+test('the proxy serves while essaimd is away, and gets changes when it is back', async () => {
+  await worker.killDaemon('SIGKILL')
+  await expect('https://prometheus.test/', /prometheus/, [], [worker])
+  await manager.docker('stack', 'rm', 'monitoring')
+  await worker.startDaemon()
+  await expect('https://prometheus.test/', /404 page not found/)
+})
+
+test('settings are checked, and survive "docker swarm update"', async () => {
+  assert.match((await tryEssaim('http enable --http-port 443')).stderr, /HttpPort and HttpsPort must differ/)
+  assert.match((await tryEssaim('http enable --trusted-proxy cdn')).stderr, /must be IP addresses or subnets/)
+  assert.equal((await manager.api('POST', '/http/enable', { HttpsPort: 70_000 })).status, 400)
+  assert.match(await follow('Run behind another proxy'), /Trusted proxies: 192.0.2.0\/24/)
+  await essaim('http enable --https-port 8443 --trusted-proxy 198.18.60.1')
+  await manager.docker('swarm', 'update', '--task-history-limit', '3')
+  await expect('https://blog.test:8443/', /ghost:5 192\.0\.2\.1\n/, ['--header', 'X-Forwarded-For: 192.0.2.1'])
+})
+
+test('the proxy ends when its node leaves, and when it is turned off', async () => {
+  const isClosed = ({ address }: TestHost) =>
+    cluster.curl(`http://${address}/`).then(
+      () => false,
+      () => true,
+    )
+  await worker.docker('swarm', 'leave')
+  await eventually("the worker's proxy to end", () => isClosed(worker))
+  await follow('Turn it off')
+  await eventually("the manager's proxy to end", () => isClosed(manager))
+})

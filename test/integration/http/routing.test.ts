@@ -1,0 +1,283 @@
+/** Rules, middlewares and protocols, from labels to the real HAProxy. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { get, type IncomingMessage } from 'node:http'
+import { createServer } from 'node:https'
+import { after, afterEach, test } from 'node:test'
+import * as grpc from '@grpc/grpc-js'
+import { WebSocket, WebSocketServer } from 'ws'
+import { certificateFor, routed, TestProxy, visit } from '../../kit/http-proxy.ts'
+import { received, startApplication, statusOf } from './application.ts'
+
+const application = await startApplication()
+const node = new TestProxy()
+after(() => node[Symbol.asyncDispose]())
+afterEach(() => assert.deepEqual(node.warnings.splice(0), []))
+
+/** Returns the service `app` with one middleware. */
+function withMiddleware(type: string, options: Record<string, string>) {
+  const labels = Object.entries(options).map(([key, value]) => [`middlewares.m.${type}.${key}`, value] as const)
+  return routed('app', { 'routers.app.middlewares': 'm@swarm', ...Object.fromEntries(labels) })
+}
+
+test('the matching router with the highest priority gets the request', async () => {
+  const rules = [
+    ['Host(`a.test`)'],
+    ['Host(`a.test`) && (PathPrefix(`/api`) || Path(`/one;x`) || Path(`/é`))'],
+    ['Host(`a.test`) && PathPrefix(`/api/low`)', '1'],
+    ['Host(`a.test`) && Method(`POST`) && !(Header(`x-a`, `b c`) || Query(`q`, `}`))', '500'],
+    ['HostRegexp(`^.+\\.b\\.test$`)'],
+    ['HostRegexp(`{name:[0-9]{2}}.c.test`) && ClientIP(`127.0.0.0/30`)'],
+    ['PathRegexp(`\\.php$`)', '2'],
+  ]
+  await node.serve(
+    rules.map(([rule = '', priority = '0'], at) =>
+      routed(
+        `r${at}`,
+        { [`routers.r${at}.rule`]: rule, [`routers.r${at}.priority`]: priority },
+        { addresses: [`127.0.1.${at}`] },
+      ),
+    ),
+  )
+  const cases: [string, number | undefined, Parameters<typeof visit>[1]?][] = [
+    ['http://a.test/', 0],
+    ['https://A.Test.:443/x.php', 0],
+    ['http://a.test/api/low', 1],
+    ['http://a.test/one;x?query', 1],
+    ['http://a.test/one;x/more', 0],
+    ['http://a.test/%c3%a9', 1],
+    ['http://a.test/api', 3, { method: 'POST' }],
+    ['http://a.test/api', 1, { method: 'POST', headers: { 'x-a': 'b c' } }],
+    ['http://a.test/api?q=%7D', 1, { method: 'POST' }],
+    ['http://x.b.test/', 4],
+    ['http://12.c.test/', 5],
+    ['http://12.c.test/', undefined, { localAddress: '127.0.0.9' }],
+    ['http://other.test/x.php', 6],
+    ['http://a.test.evil/', undefined],
+  ]
+  for (const [url, router, options] of cases) {
+    if (router === undefined) assert.equal(await statusOf(url, options), 404, url)
+    else assert.equal((await received(url, options)).task, `127.0.1.${router}`, url)
+  }
+})
+
+test('entry points choose the scheme, and plain requests for a TLS router are redirected', async () => {
+  await node.serve([
+    routed('open', { 'routers.open.entrypoints': 'web' }),
+    routed('safe', { 'routers.safe.tls': 'true' }),
+  ])
+  assert.deepEqual([await statusOf('http://open.test/'), await statusOf('https://open.test/')], [200, 404])
+  assert.equal((await visit('http://safe.test/a?b')).headers.location, 'https://safe.test/a?b')
+  assert.equal(await statusOf('https://safe.test/'), 200)
+})
+
+test('only a trusted proxy can set X-Forwarded headers', async () => {
+  const headers = {
+    'x-forwarded-for': '192.0.2.1',
+    'x-forwarded-proto': 'https',
+    'x-real-ip': '192.0.2.2',
+    forwarded: 'x',
+  }
+  const seen = async (localAddress: string): Promise<unknown[]> => {
+    const request = await received('http://app.test/', { headers, localAddress })
+    return [...Object.keys(headers), 'x-forwarded-host'].map((name) => request.headers[name])
+  }
+  for (const trustedProxies of [[], ['127.0.0.8/32']]) {
+    await node.serve([routed('app')], { listeners: { httpPort: 80, httpsPort: 443, trustedProxies } })
+    assert.deepEqual(await seen('127.0.0.9'), ['127.0.0.9', 'http', '127.0.0.9', undefined, 'app.test'])
+  }
+  assert.deepEqual(await seen('127.0.0.8'), ['192.0.2.1', 'https', '192.0.2.1', 'x', 'app.test'])
+  assert.equal((await received('http://app.test/', { host: '::1' })).headers['x-real-ip'], '::1')
+})
+
+const crypt = (kind: string, password: string): string =>
+  execFileSync('openssl', ['passwd', kind, password]).toString().trim()
+
+test('basic authentication accepts every hash of htpasswd, and no other password', async () => {
+  const password = 'a password of more than sixteen bytes'
+  const bcrypt = execFileSync('perl', [
+    '-e',
+    'print crypt(shift, shift)',
+    password,
+    `$2y$05$${'e'.repeat(22)}`,
+  ]).toString()
+  const users = `md5:${crypt('-apr1', password)},sha:{SHA}${hash('sha1', password, 'base64')},o'b:${bcrypt}`
+  const service = withMiddleware('basicauth', {
+    users,
+    usersfile: '/users',
+    headerfield: 'x-user',
+    removeheader: 'true',
+  })
+  await node.serve([{ ...service, userFiles: { '/users': `filed:${crypt('-6', password)}` } }])
+  assert.equal((await visit('http://app.test/')).headers['www-authenticate'], 'Basic realm="traefik"')
+  for (const user of ['md5', 'sha', "o'b", 'filed', 'md5']) {
+    const { headers } = await received('http://app.test/', { auth: `${user}:${password}` })
+    assert.deepEqual([headers['x-user'], headers.authorization], [user, undefined])
+    for (const wrong of ['wrong', ''])
+      assert.equal(await statusOf('http://app.test/', { auth: `${user}:${wrong}` }), 401)
+  }
+  assert.equal(await statusOf('http://app.test/', { auth: `nobody:${password}` }), 401)
+})
+
+test('no spelling of a path or a host leads around a protected router', async () => {
+  const admin = { 'routers.admin.rule': 'Host(`app.test`) && PathPrefix(`/admin`)', 'routers.admin.middlewares': 'm' }
+  await node.serve([routed('app', { ...admin, 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' })])
+  assert.equal(await statusOf('http://app.test/admin', { localAddress: '127.0.0.9' }), 200)
+  for (const path of [
+    '/admin',
+    '//admin',
+    '/./admin',
+    '/x/../admin',
+    '/../admin',
+    '/%61dmin',
+    '/x/%2e%2e/admin',
+    'http://app.test/admin',
+  ])
+    assert.equal(await statusOf('http://app.test/', { path }), 403, path)
+  for (const host of ['app.test:/x', 'app.test/x', 'x,app.test'])
+    assert.notEqual(await statusOf('http://app.test/admin', { headers: { host } }), 200, host)
+  await node.serve([routed('app', { ...admin, 'middlewares.m.plugin.login.on': 'true' })])
+  assert.deepEqual([await statusOf('http://app.test/admin'), await statusOf('http://app.test/')], [503, 200])
+})
+
+test('headers are set literally, whatever they contain', async () => {
+  const hostile = `it's "a" \\ %[env(PATH)] $PATH # if { }`
+  await node.serve([
+    withMiddleware('headers', {
+      ...{ 'customRequestHeaders.X-In': hostile, 'customResponseHeaders.X-Powered-By': '', frameDeny: 'true' },
+      ...{ stsSeconds: '60', stsPreload: 'true', 'sslProxyHeaders.X-Secure': 'yes' },
+      ...{ accessControlAllowOriginList: 'https://friend.test', accessControlAllowMethods: 'PUT' },
+    }),
+  ])
+  assert.equal((await received('http://app.test/')).headers['x-in'], hostile)
+  const { headers } = await visit('http://app.test/', { headers: { origin: 'https://enemy.test' } })
+  assert.deepEqual(
+    Object.keys(headers).filter((name) => /^(x-|strict|access)/.test(name)),
+    ['x-frame-options'],
+  )
+  for (const answer of [
+    await visit('https://app.test/'),
+    await visit('http://app.test/', { headers: { 'x-secure': 'yes' } }),
+  ])
+    assert.equal(answer.headers['strict-transport-security'], 'max-age=60; preload')
+  const asked = { origin: 'https://friend.test', 'access-control-request-method': 'PUT' }
+  const preflight = await visit('http://app.test/', { method: 'OPTIONS', headers: asked })
+  assert.equal(preflight.headers['access-control-allow-origin'], asked.origin)
+  assert.equal(preflight.headers['access-control-allow-methods'], 'PUT')
+})
+
+test('middlewares rewrite paths and redirect', async () => {
+  const cases: [string, Record<string, string>, string, string][] = [
+    ['stripprefix', { prefixes: '/x.y,/api' }, '/api/users?a=b', '/users?a=b'],
+    ['stripprefix', { prefixes: '/x.y,/api' }, '/api', '/'],
+    ['stripprefix', { prefixes: '/x.y,/api' }, '/x-y', '/x-y'],
+    ['addprefix', { prefix: '/v%201' }, '/users?a', '/v%201/users?a'],
+    ['replacepath', { path: '/$1' }, '/users?a', '/$1?a'],
+    ['replacepathregex', { regex: '^/old/(\\d{1,3})/(.*)', replacement: '/$2/${1}' }, '/old/12/x?a', '/x/12?a'],
+    ['replacepathregex', { regex: '(.*)', replacement: '/new$1' }, '/x', '/new/x'],
+    ['redirectscheme', { scheme: 'https', permanent: 'true' }, '/a?b', '301 https://app.test/a?b'],
+    ['redirectregex', { regex: '^http://app\\.(.*)/a', replacement: 'https://${1}/b' }, '/a?c', '302 https://test/b?c'],
+    ['redirectregex', { regex: '^http://app\\.(.*)/a', replacement: 'https://${1}/b' }, '/z', '/z'],
+  ]
+  for (const [type, options, path, expected] of cases) {
+    await node.serve([withMiddleware(type, options)])
+    const { status, headers, body } = await visit(`http://app.test${path}`)
+    assert.equal(
+      status === 200 ? (JSON.parse(body) as { url: string }).url : `${status} ${headers.location ?? ''}`,
+      expected,
+    )
+  }
+  assert.equal(await statusOf('http://app.test/a', { method: 'POST' }), 307)
+})
+
+test('error pages come from another service and keep the status', async () => {
+  const app = withMiddleware('errors', { status: '404,500-599', service: 'pages', query: '/{status}.html' })
+  const pages = routed('pages', {}, { addresses: ['127.0.0.7'] })
+  const page = async (path: string): Promise<string> => {
+    const { status, body } = await visit(`http://app.test${path}`)
+    return `${status} ${body}`
+  }
+  await node.serve([app, pages])
+  assert.match(await page('/status/502'), /^502 .*127.0.0.7.*\/502.html/)
+  assert.match(await page('/status/403'), /^403 .*127.0.0.2/)
+  await node.serve([{ ...app, addresses: [] }, pages])
+  assert.match(await page('/'), /^503 .*\/503.html/)
+  await node.serve([app, { ...pages, addresses: [] }])
+  assert.match(await page('/status/404'), /^404 .*127.0.0.2/)
+})
+
+test('responses are compressed, while events, uploads and WebSockets stream', async () => {
+  await node.serve([routed('app', { 'routers.app.middlewares': 'm', 'middlewares.m.compress': 'true' })])
+  const headers = { host: 'app.test', 'accept-encoding': 'gzip' }
+  assert.equal((await visit('https://app.test/', { headers })).headers['content-encoding'], 'gzip')
+  const [events] = (await once(get('http://127.0.0.1/events', { headers }), 'response')) as [IncomingMessage]
+  assert.equal(String(await once(events, 'data')), 'data: first\n\n')
+  events.destroy()
+  assert.equal((await received('https://app.test/', { method: 'PUT' }, Buffer.alloc(100e6))).bytes, 100e6)
+
+  new WebSocketServer({ server: application }).on('connection', (peer) => peer.on('message', (data) => peer.send(data)))
+  const socket = new WebSocket('wss://127.0.0.1/', { headers, rejectUnauthorized: false })
+  await once(socket, 'open')
+  const before = node.pid
+  await node.serve([withMiddleware('addprefix', { prefix: '/needs-a-new-process' })])
+  assert.notEqual(node.pid, before)
+  socket.send('still here')
+  assert.equal(String((await once(socket, 'message'))[0]), 'still here')
+  socket.terminate()
+})
+
+test('gRPC passes from HTTP/2 with TLS to a task with h2c', async (t) => {
+  const same = (bytes: Buffer): Buffer => bytes
+  const server = new grpc.Server()
+  t.after(() => server.forceShutdown())
+  server.register(
+    '/test/Echo',
+    (call: grpc.ServerDuplexStream<Buffer, Buffer>) =>
+      void call.on('data', (bytes: Buffer) => call.write(bytes)).on('end', () => call.end()),
+    same,
+    same,
+    'bidi',
+  )
+  await new Promise((resolve) => server.bindAsync('127.0.0.2:8001', grpc.ServerCredentials.createInsecure(), resolve))
+  const certificate = certificateFor('app.test')
+  const service = routed('app', { 'services.app.loadbalancer.server.scheme': 'h2c' }, { ports: [8_001] })
+  await node.serve([service], { certificates: [certificate] })
+  const options = {
+    'grpc.ssl_target_name_override': 'app.test',
+    'grpc.default_authority': 'app.test',
+    'grpc.enable_http_proxy': 0,
+  }
+  const client = new grpc.Client(
+    '127.0.0.1:443',
+    grpc.credentials.createSsl(Buffer.from(certificate.chainPem)),
+    options,
+  )
+  t.after(() => client.close())
+  const call = client.makeBidiStreamRequest('/test/Echo', same, same)
+  call.write(Buffer.from('hello'))
+  assert.equal(String(await once(call, 'data')), 'hello')
+  assert.partialDeepStrictEqual(await once(call.end(), 'status'), [{ code: grpc.status.OK }])
+})
+
+test('a task can speak TLS, and get its own address as the host', async (t) => {
+  const { keyPem: key, chainPem: cert } = certificateFor('task.test')
+  const server = createServer({ key, cert }, (request, response) => response.end(request.headers.host)).listen(8_002)
+  t.after(() => server.close())
+  const labels = {
+    'services.app.loadbalancer.server.scheme': 'https',
+    'services.app.loadbalancer.passhostheader': 'false',
+  }
+  for (const address of ['127.0.0.2', '127.0.0.4']) {
+    await node.serve([routed('app', labels, { ports: [8_002], addresses: [address] })])
+    assert.equal((await visit('http://app.test/')).body, `${address}:8002`)
+  }
+})
+
+test('an invalid regular expression affects only its own route', async () => {
+  const badRule = routed('rule', { 'routers.rule.rule': 'PathRegexp(`(`)' })
+  await node.serve([withMiddleware('redirectregex', { regex: '[', replacement: 'x' }), badRule, routed('good')])
+  assert.deepEqual([await statusOf('http://app.test/'), await statusOf('http://good.test/')], [503, 200])
+  assert.match((await node.proxy.report()).Warnings.join(), /app: .*refuses a middleware.*rule: .*refuses the rule/)
+})

@@ -1,0 +1,117 @@
+/** A node's HTTP proxy with the real HAProxy, without a cluster. Its tasks are servers on loopback addresses. */
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { request as plainRequest, type IncomingHttpHeaders } from 'node:http'
+import { request as tlsRequest, type RequestOptions } from 'node:https'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { HttpService, type HttpCertificate } from '../../proto/gen/dispatcher.ts'
+import { systemClock } from '../../src/base/clock.ts'
+import { silentLogger } from '../../src/base/logger.ts'
+import { mountMemory } from '../../src/engine/volumes.ts'
+import type { HttpAssignment } from '../../src/http/contract.ts'
+import { HttpProxy } from '../../src/http/index.ts'
+import { detachMount } from '../../src/runtime/container/index.ts'
+
+export const TASK_PORT = 8_000
+
+export interface TestService extends HttpService {
+  readonly addresses: readonly string[]
+}
+
+/** Returns a service with a router for `<name>.test`. The keys of `labels` follow `traefik.http.`. */
+export function routed(
+  name: string,
+  labels: Record<string, string> = {},
+  more: Partial<TestService> = {},
+): TestService {
+  const entries = Object.entries({ [`routers.${name}.rule`]: `Host(\`${name}.test\`)`, ...labels })
+  const full = Object.fromEntries(entries.map(([key, value]) => [`traefik.http.${key}`, value]))
+  return {
+    ...HttpService.create({ id: name, name, labels: full, ports: [TASK_PORT] }),
+    addresses: ['127.0.0.2'],
+    ...more,
+  }
+}
+
+export class TestProxy implements AsyncDisposable {
+  readonly folder = mkdtempSync(join(tmpdir(), 'proxy-'))
+  /** What the proxy has logged as a warning. */
+  readonly warnings: unknown[] = []
+  proxy = this.#create()
+
+  #create(): HttpProxy {
+    return new HttpProxy(
+      {
+        clock: systemClock(),
+        logger: { ...silentLogger, warn: (facts: unknown) => void this.warnings.push(facts) },
+        engine: { list: async () => [], events: () => () => undefined },
+        memory: { mount: mountMemory, unmount: detachMount },
+        imageLabels: () => ({}),
+        domainsChanged: () => undefined,
+      },
+      { dataRoot: this.folder, execRoot: this.folder },
+    )
+  }
+
+  serve(services: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
+    return this.proxy.assign({
+      listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [] },
+      endpoints: new Map(
+        services.map(({ id, addresses }) => [id, addresses.map((address) => ({ name: id, address }))]),
+      ),
+      ...{ services, certificates: [], challenges: [], ...more },
+    })
+  }
+
+  /** Does what a restart of essaimd does. */
+  async restart(): Promise<void> {
+    await this.proxy.stop({ withMachine: false })
+    this.proxy = this.#create()
+  }
+
+  /** The pid of the newest HAProxy process. */
+  get pid(): number {
+    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith('.pid'))
+    const newest = files.sort((a, b) => parseInt(b) - parseInt(a))[0]!
+    return Number(readFileSync(join(this.folder, 'http', newest), 'utf8'))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.proxy.stop({ withMachine: true })
+    rmSync(this.folder, { recursive: true })
+  }
+}
+
+export interface Answer {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly body: string
+}
+
+/** Sends a request to 127.0.0.1, with the host and the path of the URL exactly as they are written. */
+export function visit(
+  url: string,
+  options: RequestOptions & { headers?: IncomingHttpHeaders } = {},
+  body?: Buffer,
+): Promise<Answer> {
+  const [, scheme, host, path] = /^(\w+):\/\/([^/]+)(.*)$/.exec(url)!
+  const all = { host: '127.0.0.1', path, agent: false, rejectUnauthorized: false, ...options }
+  return new Promise((resolve, reject) => {
+    const call = (scheme === 'https' ? tlsRequest : plainRequest)({ ...all, headers: { host, ...options.headers } })
+    call.on('error', reject).on('response', (response) => {
+      const { statusCode: status = 0, headers } = response
+      buffer(response).then((content) => resolve({ status, headers, body: content.toString() }), reject)
+    })
+    call.end(body)
+  })
+}
+
+/** Creates a certificate that is its own authority. */
+export function certificateFor(domain: string): HttpCertificate {
+  const command = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN=test -addext'
+  const pem = execFileSync('openssl', [...command.split(' '), `subjectAltName=DNS:${domain}`], { stdio: 'pipe' })
+  const [keyPem = '', chainPem = ''] = pem.toString().split(/(?=-----BEGIN CERTIFICATE)/)
+  return { id: domain, domains: [domain], keyPem, chainPem }
+}
