@@ -2,6 +2,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
+import type { ConnectionWatch } from './connection-watch.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'
 import type { SandboxRepair } from './sandbox-repair.ts'
@@ -17,6 +18,7 @@ export interface AuditOptions {
   readonly programmer: Programmer
   readonly cluster: ClusterProgrammer
   readonly repair: SandboxRepair
+  readonly connections: ConnectionWatch
   readonly clock: Clock
   readonly logger: Logger
   /** Runs a task in the plane's queue, without other tasks at the same time. Throws when the plane has stopped. */
@@ -47,14 +49,17 @@ export class Audit {
   }
 
   /**
-   * Checks only the host's rules. Other programs may delete them, and connections would then break. Does nothing while
-   * another check runs.
+   * Checks what breaks connections at once: the host's rules, which other programs may delete, and its connection
+   * table. Does nothing while another check runs.
    */
   async watchRules(): Promise<void> {
     if (this.#watching) return
     this.#watching = true
     try {
-      await this.#o.alone(() => this.#hostRules())
+      await this.#o.alone(async () => {
+ await this.#hostRules()
+ await this.#o.connections.check()
+})
     } finally {
       this.#watching = false
     }

@@ -34,6 +34,10 @@ export interface NetworkPlaneOptions {
   readonly resolvConfPath?: string
   /** Whether the plane owns the host's tables, so that other programs cannot change them. This needs Linux 6.9. */
   readonly ownsRules?: boolean
+  /** Entries of the kernel's neighbour table that containers share; `NEIGHBOUR_TABLE_SIZE` by default. */
+  readonly neighbourTableSize?: number
+  /** Entries of the host's connection table that containers share; `nf_conntrack_max` by default. */
+  readonly connectionTableSize?: number
   /** `--ip`: host address for published ports that specify none. */
   readonly defaultHostAddress?: string
 }

@@ -5,7 +5,7 @@ import { NameTable } from './dns/names.ts'
 import { addressPart } from './ipam/index.ts'
 import { addressesOf, bridgeNameOf } from './plan/desired.ts'
 import { key } from './plan/links.ts'
-import type { Model, SandboxRecord, TunnelKeys } from './plan/model.ts'
+import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 import { DEFAULT_BRIDGE } from './plan/names.ts'
 import type { PlaneStore } from './store.ts'
 
@@ -20,6 +20,7 @@ const DEAD_LIMIT = 4_096
 export interface PlaneSettings {
   readonly owner: string
   readonly defaultMtu: number
+  readonly neighbourTableSize: number
 }
 
 export class PlaneState {
@@ -31,6 +32,9 @@ export class PlaneState {
   readonly #notices = new Map<string, PlaneNotice>()
   /** Time when each endpoint ended, on the monotonic clock, by network and address. */
   readonly #dead = new Map<string, number>()
+  /** Containers that have filled the connection table, with the time when they last did, on the monotonic clock. */
+  readonly throttled = new Map<string, number>()
+  unrouted: UnroutedLinks = { ip: [], ip6: [] }
   #cluster: ClusterNetworkState | undefined
   #names: NameTable | undefined
   defaultBridgeName = DEFAULT_BRIDGE
@@ -74,6 +78,8 @@ export class PlaneState {
       encrypts: this.encrypts,
       heldMeshPorts: this.heldMeshPorts,
       dead,
+      throttled: [...this.throttled.keys()].flatMap((id) => this.sandbox(id)?.endpoints ?? []),
+      unrouted: this.unrouted,
     }
   }
 

@@ -29,6 +29,8 @@ import {
   upstreamsOf,
   type ResolvConf,
 } from './dns/resolv-conf.ts'
+import { ConnectionWatch } from './connection-watch.ts'
+import { prepareHost } from './host-settings.ts'
 import { DEFAULT_LOCAL_POOLS } from './ipam/index.ts'
 import { Ipv6Relay } from './ipv6-relay.ts'
 import { addressPart } from './ipam/cidr.ts'
@@ -43,6 +45,7 @@ import { ALIAS_PREFIX } from './plan/names.ts'
 import { PlaneState } from './plane-state.ts'
 import { PortHolder } from './port-holder.ts'
 import { Programmer } from './programmer.ts'
+import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
 import { explained } from './sandbox-parts.ts'
 import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
 import { SandboxResolvers } from './sandbox-resolvers.ts'
@@ -80,6 +83,7 @@ export class Plane implements NetworkPlane {
     this.#state = new PlaneState(openPlaneStore(options), {
       owner: this.#owner,
       defaultMtu: options.mtu ?? DEFAULT_MTU,
+      neighbourTableSize: options.neighbourTableSize ?? NEIGHBOUR_TABLE_SIZE,
     })
   }
 
@@ -113,7 +117,7 @@ export class Plane implements NetworkPlane {
     await parts.networks.load()
     parts.cluster.resume()
     await recoverSandboxes(parts.recovery, this.#state.store.loadSandboxes())
-    await parts.kernel.run([{ do: 'sysctl', ns: '', key: 'net/ipv4/ip_forward', value: '1' }])
+    await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
     await parts.cluster.programNow(() => parts.repair.restoreAll())
     await parts.audit.watchFirewall()
@@ -191,7 +195,9 @@ export class Plane implements NetworkPlane {
       logger,
       alone: (task) => this.#queue.run(task),
     })
-    const audit = new Audit({ state, programmer, cluster, repair, clock, logger, alone: (task) => this.#run(task) })
+    const tableSize = this.#options.connectionTableSize
+    const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
+    const audit = new Audit({ state, programmer, cluster, repair, connections, clock, logger, alone: (task) => this.#run(task) })
     return { kernel, programmer, relay, dns, networks, sandboxes, recovery, repair, cluster, audit }
   }
 

@@ -13,7 +13,7 @@ import {
 } from './plan/desired.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { linksOf, NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
-import type { Model, SandboxRecord } from './plan/model.ts'
+import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel } from './plan/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import { VipTable } from './plan/vips.ts'
@@ -302,8 +302,9 @@ export class Programmer {
         vips,
         dead: networks.flatMap((network) => model.dead.get(network) ?? []),
         ingress,
+        neighbourTableSize: neighbourLimitOf(model, record, 'ip'),
       }),
-      ip6: containerRuleset6({ vips: vips6, dead: dead6 }),
+      ip6: containerRuleset6({ vips: vips6, dead: dead6, neighbourTableSize: neighbourLimitOf(model, record, 'ip6') }),
     }
     const meshRoutes = new Map(
       ingress === undefined ? [] : ingressGateways(model).map((gateway) => [gateway.ordinal, gateway.address]),

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { removeUnfinishedSync, writeDurablySync } from '../base/durable-file.ts'
 import { systemErrorCode, dataLoss } from '../base/errors.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
-import type { SandboxRecord, TunnelKeys } from './plan/model.ts'
+import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 
 export interface PlaneStore {
   loadNetworks(): readonly NetworkDefinition[]
@@ -21,6 +21,8 @@ export interface PlaneStore {
   removeSandbox(containerId: string): void
   loadCluster(): ClusterNetworkState | undefined
   saveCluster(state: ClusterNetworkState | undefined): void
+  loadUnrouted(): UnroutedLinks | undefined
+  saveUnrouted(links: UnroutedLinks): void
   loadFlowsToEnd(): FlowsToEnd | undefined
   /** Stores the flows that must end. Undefined means that all have ended. */
   saveFlowsToEnd(flows: FlowsToEnd | undefined): void
@@ -46,6 +48,7 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   const sandboxDir = join(options.execRoot, 'sandboxes')
   const clusterFile = join(options.execRoot, 'cluster-network.json')
   const keysFile = join(options.execRoot, 'tunnel-keys.json')
+  const unroutedFile = join(options.execRoot, 'unrouted-links.json')
   const flowsFile = join(options.execRoot, 'flows-to-end.json')
   mkdirSync(options.stateDir, { recursive: true, mode: 0o700 })
   mkdirSync(sandboxDir, { recursive: true, mode: 0o700 })
@@ -66,6 +69,8 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
     removeSandbox: (containerId) => rmSync(join(sandboxDir, `${containerId}.json`), { force: true }),
     loadCluster: () => readJson(clusterFile) as ClusterNetworkState | undefined,
     saveCluster: (state) => saveOrRemove(clusterFile, state),
+    loadUnrouted: () => readJson(unroutedFile) as UnroutedLinks | undefined,
+    saveUnrouted: (links) => saveOrRemove(unroutedFile, links),
     loadFlowsToEnd: () => readJson(flowsFile) as FlowsToEnd | undefined,
     saveFlowsToEnd: (flows) => saveOrRemove(flowsFile, flows),
     tunnelKeys() {

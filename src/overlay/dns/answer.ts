@@ -21,6 +21,11 @@ const OPCODE_MASK = 0x7800
 const PLAIN_UDP_BYTES = 512
 /** Maximum size of a TCP answer: its length is sent in two bytes (RFC 1035, 4.2.2). */
 const TCP_BYTES = 65_535
+/**
+ * Maximum size of a query. A name has at most 255 bytes, and padding (RFC 8467) and signatures add a few hundred. The
+ * time for decoding grows with the square of the size: 64 KiB of compression pointers take 0.4 s.
+ */
+const QUERY_BYTES = 1_232
 const REVERSE = '.in-addr.arpa'
 const REVERSE6 = '.ip6.arpa'
 
@@ -30,6 +35,7 @@ export interface Rotation {
 
 /** Returns undefined for a message that is not a valid query. The caller drops it. */
 export function parseQuery(message: Buffer): DecodedPacket | undefined {
+  if (message.length > QUERY_BYTES) return undefined
   try {
     const packet = decode(message)
     return packet.type === 'query' && (packet.questions?.length ?? 0) === 1 ? packet : undefined

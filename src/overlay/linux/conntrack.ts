@@ -20,6 +20,7 @@ const IPCTNL_MSG_CT_DELETE = 2
 const CTA_TUPLE_ORIG = 1
 const CTA_TUPLE_REPLY = 2
 const CTA_STATUS = 3
+const CTA_TIMEOUT = 7
 const CTA_TUPLE_IP = 1
 const CTA_TUPLE_PROTO = 2
 const CTA_IP_V4_SRC = 1
@@ -52,6 +53,8 @@ export interface Flow {
   readonly reply: Tuple
   /** Whether the destination has sent a packet back. */
   readonly answered: boolean
+  /** Time until the kernel deletes the flow, if no further packet comes. */
+  readonly expiresInS: number
   readonly id: number
   readonly zone: number
   readonly rawOriginal: Buffer
@@ -77,22 +80,32 @@ function parseTuple(data: Buffer | undefined): Tuple {
 /** Returns all flows of the namespace whose translated destination is one of these addresses. */
 export function flowsTo(socket: NetlinkSocket, addresses: ReadonlySet<string>): readonly Flow[] {
   const found: Flow[] = []
+  visitFlows(socket, (flow) => found.push(flow), addresses)
+  return found
+}
+
+/**
+ * Calls `visit` with each flow of the namespace. `visit` must not use the socket.
+ *
+ * @param destinations skips flows with other translated destinations
+ */
+export function visitFlows(socket: NetlinkSocket, visit: (flow: Flow) => void, destinations?: ReadonlySet<string>): void {
   socket.query(header(IPCTNL_MSG_CT_GET, NLM_F_DUMP, EVERY_FAMILY), 'list connections', (kind, payload) => {
     if (kind !== type(IPCTNL_MSG_CT_NEW)) return
     const attributes = parseAttributes(payload.subarray(4))
     const reply = parseTuple(attributes.get(CTA_TUPLE_REPLY))
     const original = attributes.get(CTA_TUPLE_ORIG)
-    if (!addresses.has(reply.source) || original === undefined) return
-    found.push({
+    if (destinations?.has(reply.source) === false || original === undefined) return
+    visit({
       original: parseTuple(original),
       reply,
       answered: ((attributes.get(CTA_STATUS)?.readUInt32BE(0) ?? 0) & IPS_SEEN_REPLY) !== 0,
+      expiresInS: attributes.get(CTA_TIMEOUT)?.readUInt32BE(0) ?? 0,
       id: attributes.get(CTA_ID)?.readUInt32BE(0) ?? 0,
       zone: attributes.get(CTA_ZONE)?.readUInt16BE(0) ?? 0,
       rawOriginal: Buffer.from(original),
     })
   })
-  return found
 }
 
 /** Deletes a flow, so that the next packet starts a new one. Does nothing when the flow has already ended. */

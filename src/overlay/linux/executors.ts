@@ -9,6 +9,7 @@ import { familyOf } from './addresses.ts'
 import { AF_INET, libc } from './libc.ts'
 import { openForward } from './host-firewall.ts'
 import { HOME, type Namespaces } from './namespaces.ts'
+import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { openBoundSocket } from './sockets.ts'
 import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from './steps.ts'
 
@@ -19,6 +20,7 @@ const executors: Executors = {
   'namespace.create': (spaces, step) => spaces.create(step.path, step.owner),
   'namespace.remove': (spaces, step) => spaces.remove(step.path),
   'link.bridge': (spaces, step) => spaces.route(step.ns).addBridge(step.name, step),
+  'bridge.filter-lldp': (spaces, step) => spaces.route(step.ns).filterLldp(step.name),
   'link.vxlan': (spaces, step) => spaces.route(step.ns).addVxlan(step.name, step),
   'link.veth': (spaces, step) => {
     const peer = {
@@ -77,6 +79,8 @@ const executors: Executors = {
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
+  'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOME), step.size, step.owners),
+  'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
   observe: (spaces, step) => observed(spaces, step),
   'nft.check': (spaces, step) => spaces.checkRules(step.ns),
   'nft.generation': (spaces, step) => spaces.rulesGeneration(step.ns),

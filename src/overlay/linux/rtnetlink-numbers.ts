@@ -36,6 +36,9 @@ export const IFF_UP = 1
 export const IFA_F_NODAD = 2
 export const IN6_ADDR_GEN_MODE_NONE = 1
 
+export const IFLA_BR_GROUP_FWD_MASK = 9
+/** The bit of LLDP's address, 01:80:c2:00:00:0e, in that mask. */
+export const BR_GROUPFWD_LLDP = 0x4000
 export const IFLA_BR_MCAST_SNOOPING = 23
 export const IFLA_VXLAN_ID = 1
 export const IFLA_VXLAN_LOCAL = 4

@@ -33,6 +33,8 @@ import {
   IFA_F_NODAD,
   IFF_UP,
   IN6_ADDR_GEN_MODE_NONE,
+  BR_GROUPFWD_LLDP,
+  IFLA_BR_GROUP_FWD_MASK,
   IFLA_BR_MCAST_SNOOPING,
   IFLA_VXLAN_ID,
   IFLA_VXLAN_LOCAL,
@@ -160,6 +162,16 @@ export class RouteSocket {
       options.multicastSnooping ? undefined : (data) => data.attrU8(IFLA_BR_MCAST_SNOOPING, 0),
       (writer) => writer.attr(IFLA_ADDRESS, macBytes(options.macAddress)).attrU32(IFLA_MTU, options.mtu),
     )
+  }
+
+  /** Makes a bridge treat frames for LLDP's address like other frames. */
+  filterLldp(name: string): void {
+    const message = linkMessage(RTM_NEWLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name)
+    message.nest(IFLA_LINKINFO, (info) => {
+      info.attr(IFLA_INFO_KIND, Buffer.from('bridge'))
+      info.nest(IFLA_INFO_DATA, (data) => data.attrU16(IFLA_BR_GROUP_FWD_MASK, BR_GROUPFWD_LLDP))
+    })
+    this.#socket.change(message, `change bridge ${name}`)
   }
 
   addVxlan(

@@ -141,6 +141,7 @@ export type KernelStep = Tolerant &
         readonly vtep: string
         readonly via?: string
       }
+    | { readonly do: 'bridge.filter-lldp'; readonly ns: string; readonly name: string }
     /** Enables IPv6 forwarding on the host. Interfaces that learn their routes from a router continue to do so. */
     | { readonly do: 'forwarding.ipv6' }
     | {
@@ -194,6 +195,9 @@ export type KernelStep = Tolerant &
          */
         readonly probeMark?: number
       }
+    /** Makes room in the host's connection table. Returns the id of the container that has lost flows, if any. */
+    | { readonly do: 'flows.trim'; readonly size: number; readonly owners: ReadonlyMap<string, string> }
+    | { readonly do: 'neighbours.enlarge'; readonly entries: number }
     | { readonly do: 'observe'; readonly ns: string; readonly depth: ObservationDepth }
     /** Returns one of the plane's tables as text that can be compared; '' when it does not exist. */
     | {

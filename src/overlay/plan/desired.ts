@@ -288,6 +288,9 @@ export function hostRulesInput(model: Model): HostRulesInput {
     vxlanPort: model.cluster?.dataPathPort,
     vteps: otherVteps(model.cluster),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
+    neighbourTableSize: model.neighbourTableSize,
+    throttled: model.throttled.map((endpoint) => endpoint.address),
+    unrouted: model.unrouted.ip,
   }
 }
 
@@ -315,6 +318,9 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     vxlanPort: undefined,
     vteps: [],
     encryptedVnis: [],
+    neighbourTableSize: model.neighbourTableSize,
+    throttled: model.throttled.flatMap((endpoint) => endpoint.ipv6?.address ?? []),
+    unrouted: model.unrouted.ip6,
   }
 }
 

@@ -15,6 +15,8 @@ export interface BridgePlan {
   readonly alias: string
   /** Whether loopback addresses may be routed to the bridge. Published ports need this to answer on 127.0.0.1. */
   readonly loopback: boolean
+  /** Set for a bridge that was found in the kernel. Settings that are not read from there are written again. */
+  readonly found?: true
 }
 
 export interface TunnelPlan {
@@ -75,6 +77,8 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
   const steps: KernelStep[] = []
   const { macAddress, mtu, alias } = after
   if (before === undefined) steps.push({ do: 'link.bridge', ns: NS, name, ...after })
+  // By default, frames for LLDP's address reach the host without passing any rule. See LINK_LOCAL in rules/bridge.ts.
+  if (before === undefined || before.found) steps.push({ do: 'bridge.filter-lldp', ns: NS, name })
   // A bridge without the plane's alias is incomplete, or was left by another engine.
   const disabled = after.address6 === undefined ? '1' : '0'
   if (before?.alias !== alias) {
@@ -352,6 +356,7 @@ export function linksOf(observation: Observation, isOurs: (link: ObservedLink) =
         multicastSnooping: true,
         alias: aliasIfUp(link),
         loopback: false,
+        found: true,
       })
     } else if (link.kind === 'vxlan' && link.vxlan !== undefined) {
       const { macAddress, mtu } = link

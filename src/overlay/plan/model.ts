@@ -68,6 +68,26 @@ export interface Model {
   readonly heldMeshPorts: ReadonlySet<string>
   /** Addresses of ended endpoints by network. */
   readonly dead: ReadonlyMap<string, readonly string[]>
+  readonly neighbourTableSize: number
+  /** Endpoints of containers that have filled the connection table. */
+  readonly throttled: readonly EndpointRecord[]
+  readonly unrouted: UnroutedLinks
+}
+
+/**
+ * Names of the links that the host had when the plane found forwarding disabled. The plane enables it for containers.
+ * That must not make the host a router between its own networks, such as a public and a private one.
+ */
+export type UnroutedLinks = Readonly<Record<'ip' | 'ip6', readonly string[]>>
+
+/**
+ * Returns the size of the table from which a container's limit of neighbours follows. Returns undefined for a container
+ * without a limit. A router could delete the rules, and with ipvlan each destination can be its own next hop.
+ */
+export function neighbourLimitOf(model: Model, sandbox: SandboxRecord, family: 'ip' | 'ip6'): number | undefined {
+  const endpoints = sandbox.endpoints.filter((endpoint) => family === 'ip' || endpoint.ipv6 !== undefined)
+  const exempt = sandbox.routes !== false || endpoints.some((endpoint) => endpoint.driver === 'ipvlan')
+  return exempt || endpoints.length === 0 ? undefined : model.neighbourTableSize
 }
 
 /** Names of options, the same as in Docker's bridge driver. */

@@ -33,6 +33,15 @@ export interface BridgeRulesInput {
 
 const BROADCAST = 'ff:ff:ff:ff:ff:ff'
 
+/**
+ * Matches the addresses that bridges do not forward (IEEE 802.1D, 7.12.6). Such a frame skips the prerouting hook. The
+ * bridge learns its source, and the host receives it on the port itself, where no rule about bridges applies.
+ */
+const LINK_LOCAL = 'ether daddr 01:80:c2:00:00:00/40'
+
+/** Matches a VLAN tag with the id 0. The receiver removes it, so it would hide a packet from the rules for its type. */
+const EMPTY_VLAN_TAG = 'ether type { 0x8100, 0x88a8 } @ll,116,12 0'
+
 const quoted = (name: string): string => `"${name}"`
 
 /** Name of the set of a network's ports that may forward packets. */
@@ -71,6 +80,11 @@ export function bridgeRuleset(input: BridgeRulesInput): Ruleset {
   ]
   if (with6) builder.chain('e_adverts', foreignAdverts(input, routers))
   builder.chain('e_guard', rules, 'type filter hook prerouting priority -300')
+  builder.chain(
+    'e_link_local',
+    ['e_ports', ...(routers.length > 0 ? ['e_routers'] : [])].map((set) => `${LINK_LOCAL} iifname @${set} drop`),
+    'type filter hook input priority -300',
+  )
   return builder.build()
 }
 
@@ -92,6 +106,7 @@ function routerRules(
   )
   const networks = [...new Set(routers.map((port) => port.networkId))].sort()
   return [
+    `iifname @e_routers ${EMPTY_VLAN_TAG} drop`,
     'iifname @e_routers ether saddr @e_macs iifname . ether saddr != @e_own_macs drop',
     ...(with6 ? ['iifname @e_routers icmpv6 type nd-router-advert drop'] : []),
     ...networks.flatMap((id) => {

@@ -1,6 +1,7 @@
 /**
  * Creates the tables of a container's namespace: DNS, the VIPs of its networks, and the return path through the mesh.
  */
+import { limitOwnNeighbours } from './limits.ts'
 import { RulesetBuilder, type RuleChain, type Ruleset } from './ruleset.ts'
 import { IPV4, IPV6, type FamilyWords } from './words.ts'
 
@@ -29,6 +30,8 @@ export interface ContainerRulesInput {
   /** Addresses of ended backends. */
   readonly dead: readonly string[]
   readonly ingress: RulesIngress | undefined
+  /** Undefined when the container may look for any number of neighbours. */
+  readonly neighbourTableSize?: number | undefined
 }
 
 export const DNS_ADDRESS = '127.0.0.11'
@@ -39,9 +42,9 @@ export function vipChainName(address: string): string {
 
 /** Returns undefined when the namespace needs no table. */
 export function containerRuleset(input: ContainerRulesInput): Ruleset | undefined {
+  const builder = limited(input, IPV4)
   const hasVips = input.vips.length > 0
-  if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined) return undefined
-  const builder = new RulesetBuilder('ip')
+  if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined) return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV4)
   const dns =
     input.dns === undefined
@@ -65,10 +68,19 @@ export function containerRuleset(input: ContainerRulesInput): Ruleset | undefine
   return builder.build()
 }
 
-/** Returns the IPv6 table. It has only VIPs, because DNS uses IPv4 and the mesh has no IPv6. */
-export function containerRuleset6(input: Pick<ContainerRulesInput, 'vips' | 'dead'>): Ruleset | undefined {
-  if (input.vips.length === 0 && input.dead.length === 0) return undefined
-  const builder = new RulesetBuilder('ip6')
+/** Returns a builder with the limits of a container. They need no connection tracking, unlike the other rules. */
+function limited({ neighbourTableSize }: Pick<ContainerRulesInput, 'neighbourTableSize'>, words: FamilyWords): RulesetBuilder {
+  const builder = new RulesetBuilder(words.family)
+  if (neighbourTableSize !== undefined) limitOwnNeighbours(builder, words, neighbourTableSize)
+  return builder
+}
+
+const unlessEmpty = (ruleset: Ruleset): Ruleset | undefined => (ruleset.chains.size === 0 ? undefined : ruleset)
+
+/** Returns the IPv6 table. It has only limits and VIPs, because DNS uses IPv4 and the mesh has no IPv6. */
+export function containerRuleset6(input: Omit<ContainerRulesInput, 'dns' | 'ingress'>): Ruleset | undefined {
+  const builder = limited(input, IPV6)
+  if (input.vips.length === 0 && input.dead.length === 0) return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV6)
   builder.chain('e_out', ['ip6 daddr vmap @e_vips'], 'type nat hook output priority -100')
   builder.chain('e_pre', ['ip6 daddr vmap @e_vips'], 'type nat hook prerouting priority -100')

@@ -1,6 +1,7 @@
 /** Creates the tables of the host's namespace. */
 import { WIREGUARD_LINK } from '../plan/encryption.ts'
 import { balanceRules } from './balance.ts'
+import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
 import { RulesetBuilder, type Ruleset } from './ruleset.ts'
 import { IPV4, type FamilyWords } from './words.ts'
 
@@ -60,6 +61,11 @@ export interface HostRulesInput {
   readonly vteps: readonly string[]
   /** VNIs of encrypted networks. Their packets must pass through WireGuard. */
   readonly encryptedVnis: readonly number[]
+  readonly neighbourTableSize: number
+  /** Addresses of containers whose new connections are limited. */
+  readonly throttled: readonly string[]
+  /** Links of the host between which no packets are forwarded. See `UnroutedLinks`. */
+  readonly unrouted: readonly string[]
 }
 
 /**
@@ -142,6 +148,8 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   builder.chain('e_forward', forwardRules(input, ingress, words), 'type filter hook forward priority 0')
   builder.chain('e_local_out', [`${ip} daddr @e_dead goto e_reset`], 'type filter hook output priority 0')
   builder.chain('e_post', postroutingRules(ingress, words), 'type nat hook postrouting priority 100')
+  limitRoutedNeighbours(builder, words, input.neighbourTableSize)
+  throttleConnections(builder, words, input.throttled)
   return builder.build()
 }
 
@@ -219,11 +227,10 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
     'type ifname',
     named((bridge) => bridge.kind !== 'local'),
   )
-  const overlays = input.bridges.filter((bridge) => bridge.kind !== 'local')
   builder.set(
     'e_own_macs',
     'type ifname . ether_addr',
-    overlays.map((bridge) => `${quoted(bridge.name)} . ${bridge.macAddress}`),
+    input.bridges.map((bridge) => `${quoted(bridge.name)} . ${bridge.macAddress}`),
   )
   const pair = (bridge: RulesBridge): string => `${quoted(bridge.name)} . ${quoted(bridge.name)}`
   builder.set(
@@ -277,6 +284,7 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
     `type ${address} . ${address}`,
     input.selfPairs.map(([near, far]) => `${near} . ${far}`),
   )
+  builder.set('e_unrouted', 'type ifname', input.unrouted.map(quoted))
   builder.set('e_dead', `type ${address}`, input.dead)
   builder.set('e_apart', `type ${address}`, input.apart)
   builder.set('e_outgoing', `type ${address}`, input.outgoing)
@@ -321,6 +329,7 @@ function forwardRules(
     'iifname @e_ours oifname @e_ours drop',
     'oifname @e_ours ct state established,related accept',
     'oifname @e_ours drop',
+    'iifname @e_unrouted oifname @e_unrouted drop',
   ]
 }
 

@@ -128,6 +128,9 @@ const HOST: HostRulesInput = {
   vxlanPort: 4789,
   vteps: ['192.0.2.2', '192.0.2.3'],
   encryptedVnis: [4097, 70_000],
+  neighbourTableSize: 65_536,
+  throttled: ['172.17.0.2'],
+  unrouted: ['eth0', 'eth1'],
 }
 
 const HOST6: HostRulesInput = {
@@ -146,6 +149,7 @@ const HOST6: HostRulesInput = {
   vxlanPort: undefined,
   vteps: [],
   encryptedVnis: [],
+  throttled: ['fd00::2'],
 }
 
 const vip = (address: string, ...backends: string[]): ContainerRulesInput['vips'][number] => ({
@@ -155,6 +159,7 @@ const vip = (address: string, ...backends: string[]): ContainerRulesInput['vips'
 
 const CONTAINER: ContainerRulesInput = {
   dns: { udpPort: 40_001, tcpPort: 40_002 },
+  neighbourTableSize: 65_536,
   vips: [vip('10.0.1.250', '10.0.1.5', '10.0.1.6'), vip('10.0.1.251', '10.0.1.7'), vip('10.0.1.252')],
   dead: ['10.0.1.9'],
   ingress: {
@@ -214,6 +219,7 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
       dead: ['10.0.1.11'],
       bridges: HOST.bridges.slice(0, 2),
       forwards: [],
+      throttled: [],
     }),
     hostRuleset({
       ...HOST,
@@ -224,7 +230,7 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
   'the table of a host for IPv6': [hostRuleset(HOST6, IPV6), hostRuleset({ ...HOST6, forwards: [], dead: [] }, IPV6)],
   'the table of a container for IPv6': [
     containerRuleset6({ vips: [vip('fd00::c8', 'fd00::5', 'fd00::6'), vip('fd00::c9')], dead: ['fd00::9'] })!,
-    containerRuleset6({ vips: [vip('fd00::c8', 'fd00::6')], dead: [] })!,
+    containerRuleset6({ vips: [vip('fd00::c8', 'fd00::6')], dead: [], neighbourTableSize: 1_024 })!,
   ],
   'the table of the bridges': BRIDGES,
   'the table of a container': [

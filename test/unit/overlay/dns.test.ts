@@ -92,7 +92,8 @@ const model: Model = {
   pathMtu: 1500,
   networks: [withIpv6(network('home', 'bridge'), '10.1.0.0/24', 'fd00:1::/64'), network('away', 'bridge')],
   sandboxes: [alice, bob, carol, dave],
-  heldMeshPorts: new Set(),
+  neighbourTableSize: 65_536, throttled: [], unrouted: { ip: ['eth0'], ip6: [] },
+heldMeshPorts: new Set(),
   dead: new Map(),
   tunnelKeys: { publicKey: '', privateKey: '' },
   encrypts: true,
@@ -381,4 +382,15 @@ describe('resolv.conf', () => {
     assert.equal(resolvConfWithResolver(host, asked), 'nameserver 127.0.0.11\noptions ndots:2\n')
     assert.deepEqual(upstreamsOf(host, asked), ['192.0.2.1'])
   })
+})
+
+it('does not decode a query that is far longer than a name needs', () => {
+  const withRecords = (length: number): Buffer =>
+    encode({
+      type: 'query',
+      questions: [{ type: 'A', name: 'web' }],
+      additionals: Array.from({ length }, () => ({ type: 'A', name: 'web', data: '10.0.0.1' })),
+    })
+  assert.ok(parseQuery(withRecords(30)))
+  assert.equal(parseQuery(withRecords(3_000)), undefined)
 })

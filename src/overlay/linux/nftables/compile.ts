@@ -56,11 +56,13 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'meta l4proto': meta(x.META.l4proto, TYPES.inet_proto),
   'meta mark': meta(x.META.mark, TYPES.mark),
   'meta iiftype': meta(x.META.iiftype, TYPES.hardware),
+  'meta oiftype': meta(x.META.oiftype, TYPES.hardware),
   iifname: meta(x.META.iifname, TYPES.ifname),
   oifname: meta(x.META.oifname, TYPES.ifname),
   'ether daddr': payload(x.PAYLOAD.link, 0, TYPES.ether_addr, { ip: 'meta iiftype ether', ip6: 'meta iiftype ether' }),
   'ether saddr': payload(x.PAYLOAD.link, 6, TYPES.ether_addr, { ip: 'meta iiftype ether', ip6: 'meta iiftype ether' }),
   'ether type': payload(x.PAYLOAD.link, 12, TYPES.ether_type),
+  '@ll,116,12': { type: TYPES.vlan_id, load: () => x.loadVlanId },
   'ip saddr': payload(x.PAYLOAD.network, 12, TYPES.ipv4_addr, { bridge: 'ether type ip' }),
   'ip daddr': payload(x.PAYLOAD.network, 16, TYPES.ipv4_addr, { bridge: 'ether type ip' }),
   'ip6 saddr': payload(x.PAYLOAD.network, 8, TYPES.ipv6_addr, { bridge: 'ether type ip6' }),
@@ -80,6 +82,8 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'ct state': connection(x.CT.state, TYPES.ct_state, true),
   'ct status': connection(x.CT.status, TYPES.ct_status, true),
   'ct mark': connection(x.CT.mark, TYPES.mark, false),
+  'rt ip nexthop': { type: TYPES.ipv4_addr, load: (slot) => x.loadRoute(x.RT.nexthop4, slot) },
+  'rt ip6 nexthop': { type: TYPES.ipv6_addr, load: (slot) => x.loadRoute(x.RT.nexthop6, slot) },
   'fib daddr type': { type: TYPES.fib_addrtype, load: x.loadAddressKind },
 }
 
@@ -89,6 +93,9 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['drop', (rule) => rule.put(x.verdict('drop'))],
   ['jump', (rule) => rule.put(x.verdict('jump', rule.next()))],
   ['goto', (rule) => rule.put(x.verdict('goto', rule.next()))],
+  ['add', (rule) => rule.remember(x.DYNSET.add)],
+  ['update', (rule) => rule.remember(x.DYNSET.update)],
+  ['limit rate over', (rule) => rule.put(x.overRate(rule.rate()))],
   ['masquerade', (rule) => rule.put(x.masquerade)],
   ['notrack', (rule) => rule.put(x.notrack)],
   ['reject with tcp reset', (rule) => rule.put(x.rejectWithReset)],
@@ -122,7 +129,7 @@ class Compiler {
   constructor(family: RulesFamily, text: string) {
     this.#family = family
     this.#text = text
-    this.#tokens = text.match(/"[^"]*"|@th,\d+,\d+|[{},]|[^\s{},"]+/g) ?? []
+    this.#tokens = text.match(/"[^"]*"|@(?:th|ll),\d+,\d+|[{},]|[^\s{},"]+/g) ?? []
   }
 
   compile(): CompiledRule {
@@ -261,6 +268,26 @@ class Compiler {
     const parts = this.#loadedBy('.')
     this.#expect('map')
     this.put(...loads(parts), x.lookupMap(this.#setName(), 'value'), expression)
+  }
+
+  /** Parses `N/second burst N packets`. */
+  rate(): x.Rate {
+    const [count, unit] = this.next().split('/')
+    assert.equal(unit, 'second', `nftables: a rate per second expected: ${this.#text}`)
+    this.#expect('burst')
+    const burst = Number(this.next())
+    this.#expect('packets')
+    return { perSecond: Number(count), burst }
+  }
+
+  /** Parses `@name { KEY }` or `@name { KEY limit rate over RATE }`. */
+  remember(operation: number): void {
+    const set = this.#setName()
+    this.#expect('{')
+    const parts = this.#loadedBy('.')
+    const rate = this.#accepts('limit rate over') ? this.rate() : undefined
+    this.#expect('}')
+    this.put(...loads(parts), x.remember(operation, set, rate))
   }
 
   get #address(): DataType {

@@ -38,11 +38,12 @@ export const registerAt = (slot: number): number => (slot % 4 === 0 ? REGISTER_1
 
 function expression(name: string, fill: (writer: AttributeWriter, setIds: SetIdPlace[]) => void): Expression {
   return (writer, setIds) => {
-    writer.nest(NFTA_LIST_ELEM, (element) => {
-      element.attrString(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, (data) => fill(data, setIds))
-    })
+    writer.nest(NFTA_LIST_ELEM, (element) => writeExpression(element, name, (data) => fill(data, setIds)))
   }
 }
+
+const writeExpression = (writer: AttributeWriter, name: string, fill: (writer: AttributeWriter) => void): void =>
+  void writer.attrString(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, fill)
 
 export type VerdictWord = 'accept' | 'drop' | 'jump' | 'goto'
 
@@ -58,7 +59,7 @@ export function writeVerdict(writer: AttributeWriter, word: VerdictWord, chain: 
 export const writeValue = (writer: AttributeWriter, type: number, value: Buffer): void =>
   void writer.nest(type, (data) => data.attr(NFTA_DATA_VALUE, value))
 
-export const META = { l4proto: 16, iifname: 6, oifname: 7, iiftype: 8, mark: 3 } as const
+export const META = { l4proto: 16, iifname: 6, oifname: 7, iiftype: 8, oiftype: 9, mark: 3 } as const
 export const CT = { state: 0, status: 2, mark: 3, zone: 17 } as const
 export const PAYLOAD = { link: 0, network: 1, transport: 2 } as const
 
@@ -144,6 +145,45 @@ function writeSet(
   }
 }
 
+export const RT = { nexthop4: 1, nexthop6: 2, tcpmss: 3 } as const
+export const loadRoute = (key: number, slot: number): Expression =>
+  expression('rt', (w) => w.attrU32BE(2, key).attrU32BE(1, registerAt(slot)))
+
+/** Loads the id of a VLAN tag: the last 12 bits of the two bytes after the Ethernet type. */
+export const loadVlanId: Expression = (writer, setIds) => {
+  for (const step of [loadPayload(PAYLOAD.link, 14, 2, 0), mask(Buffer.of(0x0f, 0xff))]) step(writer, setIds)
+}
+
+/** A token bucket, in packets. */
+export interface Rate {
+  readonly perSecond: number
+  readonly burst: number
+}
+
+export function big64(value: number): Buffer {
+  const data = Buffer.alloc(8)
+  data.writeBigUInt64BE(BigInt(value))
+  return data
+}
+
+const LIMIT_PACKETS = 0
+const LIMIT_INVERTED = 1
+const writeRate = (writer: AttributeWriter, { perSecond, burst }: Rate): void =>
+  void writer.attr(1, big64(perSecond)).attr(2, big64(1)).attrU32BE(3, burst).attrU32BE(4, LIMIT_PACKETS).attrU32BE(5, LIMIT_INVERTED)
+
+/** Ends the rule unless packets exceed the rate. */
+export const overRate = (rate: Rate): Expression => expression('limit', (w) => writeRate(w, rate))
+
+/** `update` also starts the timeout of an existing element again. */
+export const DYNSET = { add: 0, update: 1 } as const
+
+/** Puts the register's value into a set. With `rate`, ends the rule unless the packets with this value exceed it. */
+export const remember = (operation: number, set: string, rate: Rate | undefined): Expression =>
+  expression('dynset', (w) => {
+    w.attrString(1, set).attrU32BE(3, operation).attrU32BE(4, registerAt(0))
+    if (rate !== undefined) w.nest(7, (inner) => writeExpression(inner, 'limit', (data) => writeRate(data, rate)))
+  })
+
 const NUMGEN_RANDOM = 1
 export const randomNumber = (modulus: number): Expression =>
   expression('numgen', (w) =>
@@ -184,7 +224,6 @@ export const rejectWithReset = reject(REJECT_RESET, 0)
 export const rejectUnreachable = reject(REJECT_UNREACHABLE, ICMP_PORT_UNREACHABLE)
 export const rejectUnreachable6 = reject(REJECT_UNREACHABLE, ICMPV6_PORT_UNREACHABLE)
 
-const RT_TCPMSS = 3
 const TCP_OPTION_MSS = 2
 const EXTHDR_TCP = 1
 /**
@@ -192,7 +231,7 @@ const EXTHDR_TCP = 1
  * network byte order, and stores two bytes at offset 2.
  */
 export const clampSegments: readonly Expression[] = [
-  expression('rt', (w) => w.attrU32BE(2, RT_TCPMSS).attrU32BE(1, registerAt(0))),
+  loadRoute(RT.tcpmss, 0),
   expression('byteorder', (w) =>
     w.attrU32BE(1, registerAt(0)).attrU32BE(2, registerAt(0)).attrU32BE(3, 1).attrU32BE(4, 2).attrU32BE(5, 2),
   ),

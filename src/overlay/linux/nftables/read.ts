@@ -13,7 +13,7 @@ import {
   type Attributes,
   type NetlinkSocket,
 } from '../netlink.ts'
-import { messageType } from './transaction.ts'
+import { messageType, NFT_SET_DYNAMIC } from './transaction.ts'
 
 const NFT_MSG_NEWCHAIN = 3
 const NFT_MSG_GETCHAIN = 4
@@ -111,7 +111,8 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
   })
   visitAll(NFT_MSG_GETSET, NFT_MSG_NEWSET, (set) => {
     const name = attributeString(set.get(NFTA_SET_NAME))
-    sets.push(name)
+    // The elements of a dynamic set change with the traffic.
+    if (((set.get(NFTA_SET_FLAGS)?.readUInt32BE(0) ?? 0) & NFT_SET_DYNAMIC) === 0) sets.push(name)
     lines.push(
       `set ${lastingName(name)} ${[NFTA_SET_FLAGS, NFTA_SET_KEY_LEN, NFTA_SET_DATA_LEN].map((each) => hexOf(set.get(each))).join(' ')}`,
     )

@@ -6,7 +6,7 @@ import type { RuleChain, RuleCommand, RuleSetObject, SetElement, TableChange } f
 import { commandText } from '../../rules/text.ts'
 import { AttributeWriter, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST } from '../netlink.ts'
 import { compileRule, type AnonymousSet } from './compile.ts'
-import { ANONYMOUS, writeValue, writeVerdict, type VerdictWord } from './expressions.ts'
+import { ANONYMOUS, big64, writeValue, writeVerdict, type VerdictWord } from './expressions.ts'
 import {
   bytesOf,
   encodeValue,
@@ -52,6 +52,7 @@ const NFTA_SET_DATA_TYPE = 6
 const NFTA_SET_DATA_LEN = 7
 const NFTA_SET_DESC = 9
 const NFTA_SET_ID = 10
+const NFTA_SET_TIMEOUT = 11
 const NFTA_SET_USERDATA = 13
 const NFTA_SET_DESC_SIZE = 1
 const NFTA_SET_ELEM_LIST_SET = 2
@@ -71,6 +72,8 @@ const NFT_TABLE_PERSIST = 4
 const NFT_SET_ANONYMOUS = 1
 const NFT_SET_CONSTANT = 2
 const NFT_SET_MAP = 8
+/** NFT_SET_TIMEOUT and NFT_SET_EVAL */
+export const NFT_SET_DYNAMIC = 0x30
 const NFT_DATA_VERDICT = 0xffff_ff00
 
 /** Numbers of the address families and hooks (`enum nf_inet_hooks`, which bridges use as well). */
@@ -289,10 +292,14 @@ class CommandEncoder {
   }
 
   #addSet(name: string, declaration: string): void {
-    const { key, value, userData } = parseDeclaration(declaration)
+    const { key, value, userData, dynamic } = parseDeclaration(declaration)
     this.#put(NFT_MSG_NEWSET, NLM_F_CREATE, (w) => {
       w.attrString(NFTA_SET_NAME, name)
-      writeTypes(w, value === undefined ? 0 : NFT_SET_MAP, key, value)
+      writeTypes(w, (value === undefined ? 0 : NFT_SET_MAP) | (dynamic ? NFT_SET_DYNAMIC : 0), key, value)
+      if (dynamic) {
+        w.attr(NFTA_SET_TIMEOUT, big64(dynamic.timeoutMs))
+        w.nest(NFTA_SET_DESC, (description) => description.attrU32BE(NFTA_SET_DESC_SIZE, dynamic.size))
+      }
       w.attrU32BE(NFTA_SET_ID, this.#batch.nextSetId()).attr(NFTA_SET_USERDATA, userData)
     })
   }

@@ -55,6 +55,7 @@ export const TYPES = {
   inet_proto: { id: 12, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named(PROTOCOLS, text)) },
   inet_service: { id: 13, bytes: 2, hostOrder: false, parse: (text) => big16(Number(text)) },
   tcp_flag: { id: 15, bytes: 1, hostOrder: true, parse: (text) => Buffer.of(named({ syn: 2 }, text)) },
+  vlan_id: { id: 4, bytes: 2, hostOrder: false, parse: (text) => big16(Number(text)) },
   vni: {
     id: 4,
     bytes: 3,
@@ -119,6 +120,8 @@ export interface Declaration {
   /** Type of the values in a map; undefined for a set. */
   readonly value: readonly DataType[] | 'verdict' | undefined
   readonly userData: Buffer
+  /** Limits of a set that rules fill. */
+  readonly dynamic?: { readonly size: number; readonly timeoutMs: number }
 }
 
 /**
@@ -139,9 +142,13 @@ const declarations = new Map<string, Declaration>()
 export function parseDeclaration(text: string): Declaration {
   const known = declarations.get(text)
   if (known !== undefined) return known
-  const space = text.indexOf(' ')
-  const [key = '', value] = text.slice(space + 1).split(' : ')
-  const parsed = text.slice(0, space) === 'typeof' ? ofExpressions(key, value) : ofTypes(key, value)
+  const [types = '', size, timeoutS] = text.split(/; size (\d+); flags dynamic,timeout; timeout (\d+)s$/)
+  const space = types.indexOf(' ')
+  const [key = '', value] = types.slice(space + 1).split(' : ')
+  const parsed = {
+    ...(types.slice(0, space) === 'typeof' ? ofExpressions(key, value) : ofTypes(key, value)),
+    ...(size === undefined ? {} : { dynamic: { size: Number(size), timeoutMs: Number(timeoutS) * 1_000 } }),
+  }
   declarations.set(text, parsed)
   return parsed
 }

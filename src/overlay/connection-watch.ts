@@ -1,0 +1,70 @@
+/** Finds a container that fills the host's connection table, takes entries from it, and throttles it for a while. */
+import type { Clock } from '../base/clock.ts'
+import type { Logger } from '../base/logger.ts'
+import type { ClusterProgrammer } from './cluster-programmer.ts'
+import type { Kernel } from './linux/kernel.ts'
+import { connectionTableSize, isConnectionTableCrowded } from './linux/shared-tables.ts'
+import type { PlaneState } from './plane-state.ts'
+
+/** How long a container stays throttled. After that, it can fill the table again, for a few seconds. */
+const THROTTLE_MS = 10 * 60_000
+/** Pause when no container was the reason. Reading a full table occupies the kernel thread for about a second. */
+const PAUSE_MS = 15_000
+
+export interface ConnectionWatchOptions {
+  readonly state: PlaneState
+  readonly cluster: ClusterProgrammer
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly kernel: Kernel
+  /** Undefined for the kernel's maximum. */
+  readonly tableSize: number | undefined
+}
+
+const subjectOf = (containerId: string): string => `connections ${containerId}`
+
+export class ConnectionWatch {
+  readonly #o: ConnectionWatchOptions
+  #pausedUntilMs = 0
+
+  constructor(options: ConnectionWatchOptions) {
+    this.#o = options
+  }
+
+  /** Checks the table. Call it every second, in the plane's queue. */
+  async check(): Promise<void> {
+    const { state, kernel, clock, tableSize: size = connectionTableSize() } = this.#o
+    await this.#release()
+    if (clock.monotonicMs() < this.#pausedUntilMs || !isConnectionTableCrowded(size)) return
+    const owners = new Map<string, string>()
+    for (const { containerId, endpoints } of state.sandboxes())
+      for (const { address, ipv6 } of endpoints) owners.set(address, containerId).set(ipv6?.address ?? address, containerId)
+    const [containerId] = await kernel.run([{ do: 'flows.trim', size, owners }])
+    if (typeof containerId === 'string') await this.#throttle(containerId, size)
+    else this.#pausedUntilMs = clock.monotonicMs() + PAUSE_MS
+  }
+
+  async #throttle(containerId: string, size: number): Promise<void> {
+    const { state, cluster, clock, logger } = this.#o
+    const isNew = !state.throttled.has(containerId)
+    state.throttled.set(containerId, clock.monotonicMs())
+    if (!isNew) return
+    logger.warn({ container: containerId, size }, 'a container fills the connection table: throttling it')
+    await cluster.programNow()
+    const name = state.sandbox(containerId)?.containerName ?? containerId
+    state.notice(subjectOf(containerId), {
+      code: 'connections-throttled',
+      message: `container ${name} has filled the table of ${size} connections, so its new connections are limited; if it needs more, raise net.netfilter.nf_conntrack_max`,
+    })
+  }
+
+  async #release(): Promise<void> {
+    const { state, cluster, clock } = this.#o
+    for (const [containerId, sinceMs] of state.throttled) {
+      if (clock.monotonicMs() - sinceMs < THROTTLE_MS && state.sandbox(containerId) !== undefined) continue
+      state.throttled.delete(containerId)
+      state.withdrawNotice(subjectOf(containerId))
+      await cluster.programNow()
+    }
+  }
+}

@@ -1,0 +1,64 @@
+/** A container sends frames that take unusual ways through a bridge. */
+import assert from 'node:assert/strict'
+import { after, before, it } from 'node:test'
+import type { SandboxState } from '../../../src/overlay/index.ts'
+import { macOfAddress } from '../../../src/overlay/plan/names.ts'
+import { sendFrames, type Datagram } from './frames.ts'
+import { addressOf, Lab, sandboxRequest } from './hosts.ts'
+
+const lab = new Lab(1)
+const host = lab.hosts[0]!
+const GATEWAY = '172.17.0.1'
+/** Bridges do not forward frames for these addresses (IEEE 802.1D, 7.12.6). */
+const LINK_LOCAL = Array.from({ length: 16 }, (_, last) => `01:80:c2:00:00:0${last.toString(16)}`)
+let victim: SandboxState
+let attackers: readonly SandboxState[]
+
+before(async () => {
+  await host.start()
+  victim = await host.plane.createSandbox(sandboxRequest('victim', ['bridge']))
+  attackers = [
+    await host.plane.createSandbox(sandboxRequest('plain', ['bridge'])),
+    await host.plane.createSandbox(sandboxRequest('router', ['bridge'], { routes: true })),
+  ]
+})
+after(() => lab.close())
+
+const macOf = (sandbox: SandboxState): string => sandbox.endpoints[0]!.macAddress
+
+/** Sends forged datagrams to the host, and then an honest one, which must be the first to arrive. */
+async function assertDropped(port: number, forgeries: readonly Partial<Datagram>[]): Promise<void> {
+  const listener = await lab.server(host.netns, 'host', port)
+  for (const attacker of attackers) {
+    const honest = {
+      sourceMac: macOf(attacker),
+      destinationMac: macOfAddress(GATEWAY),
+      source: addressOf(attacker),
+      destination: GATEWAY,
+      port,
+    }
+    sendFrames(attacker.netnsPath, [...forgeries.map((forgery) => ({ ...honest, ...forgery })), honest])
+    assert.equal(await listener.line(), addressOf(attacker))
+  }
+}
+
+it('a link-local frame does not reach the host as a packet of another machine', () =>
+  assertDropped(
+    7001,
+    LINK_LOCAL.map((destinationMac) => ({ destinationMac, source: '198.18.0.10', destination: host.address })),
+  ))
+
+it('a link-local frame does not lead the packets of another container to its sender', async () => {
+  await assertDropped(
+    7002,
+    LINK_LOCAL.map((destinationMac) => ({ destinationMac, sourceMac: macOf(victim), port: 9 })),
+  )
+  // The victim has sent nothing, so the bridge can have learned its address only from an attacker.
+  assert.doesNotMatch(host.sh('bridge fdb show br docker0'), new RegExp(macOf(victim)))
+})
+
+it('a VLAN tag does not hide a forged address', () =>
+  assertDropped(
+    7003,
+    [[0x8100], [0x88a8], [0x8100, 0x8100], [0x88a8, 0x8100]].map((tags) => ({ tags, source: addressOf(victim) })),
+  ))
