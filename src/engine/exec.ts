@@ -5,7 +5,7 @@ import { sleep } from '../base/clock.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import type { ExecCreateRequest, ExecInspect } from '../engine-api/containers.ts'
-import { resizeTerminal, StreamHub, type OutputChunk, type Subscription } from '../runtime/container/index.ts'
+import { killQuietly, resizeTerminal, StreamHub, type OutputChunk, type Subscription } from '../runtime/container/index.ts'
 import { planCapabilities, processCapabilities, resolveUser, specJson } from '../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../runtime/oci/runtime-spec.ts'
 import type { Container } from './container.ts'
@@ -42,6 +42,8 @@ export interface ExecStartOptions {
   readonly tty: boolean
   readonly height?: number
   readonly width?: number
+  /** Gives up a start that has not finished. */
+  readonly deadline?: AbortSignal
 }
 
 export class ExecTable {
@@ -153,6 +155,7 @@ export class ExecTable {
         specPath,
         terminal: request.Tty ?? false,
         stdin: request.AttachStdin ?? false,
+        signal: options.deadline,
         onExit: (exitCode) => {
           this.#ended(exec, folder, exitCode)
         },
@@ -284,7 +287,7 @@ export class ExecTable {
     }
     signal.addEventListener('abort', kill, { once: true })
     try {
-      const streams = await this.start(id, { detach: false, tty: false }, signal)
+      const streams = await this.start(id, { detach: false, tty: false, deadline: signal }, signal)
       // The time limit was reached before there was a process to kill.
       if (signal.aborted) kill()
       const chunks: Buffer[] = []
@@ -354,12 +357,4 @@ function execError(thrown: unknown, command: string): EssaimError {
     message: `OCI runtime exec failed: exec failed: unable to start container process: ${reason}: unknown`,
     cause: thrown,
   })
-}
-
-function killQuietly(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch {
-    return
-  }
 }

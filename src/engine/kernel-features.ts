@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { cpus, release } from 'node:os'
 import { capabilitiesOfMask, type KernelFeatures } from '../runtime/spec/index.ts'
-import type { Cgroups } from '../runtime/container/index.ts'
+import { isOwnAppArmorProfile, type Cgroups } from '../runtime/container/index.ts'
 
 const GO_ARCHITECTURES: Readonly<Record<string, string>> = {
   x64: 'amd64',
@@ -27,6 +27,7 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
     kernel: release().split('.').slice(0, 2).join('.'),
     seccomp: /^Seccomp:/m.test(status),
     apparmor,
+    apparmorChecksSockets: apparmor && isOwnAppArmorProfile(),
     lowerOomScore: resources,
     processors: cpus().length,
     ...(processorSet === undefined ? {} : { processorSet }),

@@ -39,6 +39,9 @@ const NO_DNS = { nameservers: [], search: [], options: [] }
 
 const ROOT = { uid: 0, gid: 0 }
 
+/** A launch takes some 20 ms. After this time, it no longer keeps other containers waiting. */
+const LAUNCH_TURN_MS = 5_000
+
 export class Lifecycle {
   readonly #context: EngineContext
   readonly #health: HealthMonitor
@@ -146,7 +149,7 @@ export class Lifecycle {
         stdin: facts.config.OpenStdin,
         leaveStdinOpen: facts.config.OpenStdin && !inputEndsWithClient(facts.config),
       })
-    const { pid, monitorPid } = await this.#launches.run(create)
+    const { pid, monitorPid } = await this.#inTurn(create)
     const [identity, monitor] = [identify(pid), identify(monitorPid)]
     if (container.hub.wanted) container.hub.connect(bundle)
     if (identity) progress.process = identity
@@ -172,6 +175,18 @@ export class Lifecycle {
     for (const warning of warnings)
       logger.warn({ container: container.id, warning }, 'a limit of a container was dropped')
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
+  }
+
+  /** Runs a launch when there is room for it. A blocked one continues, but gives up its place. */
+  #inTurn(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
+    return new Promise((resolve, reject) => {
+      void this.#launches.run(async () => {
+        const over = Promise.withResolvers<undefined>()
+        const timer = this.#context.options.clock.after(LAUNCH_TURN_MS, () => over.resolve(undefined))
+        await Promise.race([launch().then(resolve, reject), over.promise])
+        timer.clear()
+      })
+    })
   }
 
   #makeWorkingFolder(rootfs: string, path: string, owner: Owner | undefined): void {

@@ -1,13 +1,14 @@
 /** A process in a container puts pipes, devices and links where essaimd reads or writes files for it. */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { request, type ClientRequest } from 'node:http'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { DEFAULT_LAUNCH_LIMIT } from '../../src/engine/components.ts'
 import { eventually } from '../kit/cluster.ts'
-import { AttackedHost, HOST_PROGRAMS, PATIENCE_MS } from './attacked-host.ts'
+import { AttackedHost, HOST_PROGRAMS, PATIENCE_MS, RUNTIME } from './attacked-host.ts'
 
 const host = new AttackedHost('f')
 before(() => host.start())
@@ -15,12 +16,52 @@ after(() => host.remove())
 
 test('a container whose /etc/passwd is a pipe does not stop essaimd when a command or a health check runs', async () => {
   const id = await host.launch('rm -f /etc/passwd /etc/group; mkfifo /etc/passwd /etc/group; echo ready; sleep 1000', {
-    Healthcheck: { Test: ['CMD', 'test', '-p', '/etc/passwd'], Interval: 100_000_000 },
+    Healthcheck: { Test: ['CMD', 'test', '-p', '/etc/passwd'], Interval: 100_000_000, Timeout: 5e9, Retries: 1 },
   })
   await host.printed(id, 'ready')
-  assert.deepEqual(await host.exec(id, ['echo', 'alive']), { status: 0, output: 'alive\n' })
-  await eventually('health', async () => (await host.inspect(id)).State.Health?.Status === 'healthy', PATIENCE_MS)
+  // runc opens the file itself, and waits there until essaimd gives up.
+  const [output, health] = RUNTIME === 'runc' ? [/did not start the process within/, 'unhealthy'] : [/^alive\n$/, 'healthy']
+  assert.match((await host.exec(id, ['echo', 'alive'])).output, output)
+  await eventually('health', async () => (await host.inspect(id)).State.Health?.Status === health, PATIENCE_MS)
+  const { Processes } = (await host.call('GET', `/containers/${id}/top`)).json<{ Processes: unknown[] }>()
+  assert.ok(Processes.length < 5, `blocked processes stay: ${JSON.stringify(Processes)}`)
   await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('containers that block the runtime at their start do not keep others from starting', async () => {
+  await host.importImage('pipe:1', (tree) => execFileSync('sh', ['-c', 'mkdir -p etc; rm -f etc/passwd; mkfifo etc/passwd'], { cwd: tree }))
+  const ids = await Promise.all(Array.from({ length: DEFAULT_LAUNCH_LIMIT }, () => host.create('true', { Image: 'pipe:1' })))
+  const starts = ids.map(async (id) => (await host.daemon.call('POST', `/containers/${id}/start`)).text)
+  assert.equal((await host.run('echo served')).output, 'served\n')
+  if (RUNTIME === 'runc') assert.equal(await Promise.race([...starts, Promise.resolve('blocked')]), 'blocked')
+  for (const text of await Promise.all(starts)) assert.match(text, RUNTIME === 'runc' ? /did not start the process/ : /^$/)
+  for (const id of ids) await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('accounts that are named like numbers, or have too large ids, do not make a user root', async () => {
+  await host.importImage('accounts:1', (tree) => {
+    mkdirSync(`${tree}/etc`, { recursive: true })
+    writeFileSync(`${tree}/etc/passwd`, '1000:x:0:0::/:\nlarge:x:4294967296:0::/:\n')
+    writeFileSync(`${tree}/etc/group`, '1000:x:0:\n')
+  })
+  const id = await host.launch('echo $(id -u) $(id -g); exec sleep 1000', { Image: 'accounts:1', User: '1000:1000' })
+  await host.printed(id, '\n')
+  assert.equal(await host.logs(id), '1000 1000\n')
+  assert.match((await host.exec(id, ['id'], { User: 'large' })).output, /unable to find user large/)
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('folders that are deeper than the longest path are deleted with their container and volume', async () => {
+  const dig = 'for (@ARGV) { chdir $_; for (1..300) { mkdir "abyss\\xff" x 4; chdir "abyss\\xff" x 4 or die } } print "dug"'
+  const id = await host.launch(`perl -e '${dig}' / /v`, { HostConfig: { Binds: ['deep:/v', ...HOST_PROGRAMS] } })
+  await host.printed(id, 'dug')
+  await host.call('GET', '/system/df')
+  const remains = (): boolean =>
+    spawnSync('find', [host.daemon.folder, '-name', 'abyss*', '-print', '-quit'], { env: { LC_ALL: 'C' } }).stdout.length > 0
+  assert.ok(remains())
+  await host.call('DELETE', `/containers/${id}?force=1`)
+  await host.call('DELETE', '/volumes/deep')
+  await eventually('the deletion', async () => !remains(), PATIENCE_MS)
 })
 
 test("a link from /etc/passwd to a file of the host does not give a container the host's users", async () => {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
+import { isOwnAppArmorProfile } from '../../src/runtime/container/index.ts'
 import { AttackedHost, HOST_PROGRAMS } from './attacked-host.ts'
 
 const host = new AttackedHost('s')
@@ -41,44 +42,63 @@ test('namespaces cannot be made', async () => {
   }
 })
 
+const AF_INET = 2
+const EACCES = 13
+const ENOSYS = 38
+
+/** Runs a 32-bit program for each address family, and returns their exit codes. */
+async function open32(image: string, call: SocketCall, families: readonly number[]): Promise<readonly number[]> {
+  mkdirSync(host.path('tools'), { recursive: true })
+  for (const family of families) writeFileSync(host.path(`tools/${family}`), socketProgram(call, family), { mode: 0o755 })
+  const script = `exec 2>/dev/null; for each in ${families.join(' ')}; do /tools/$each; echo $?; done`
+  const { output } = await host.run(script, { Image: image, HostConfig: { Binds: [`${host.path('tools')}:/tools:ro`] } })
+  return output.trim().split('\n').map(Number)
+}
+
 test('in an image without 32-bit programs, the calls of one are refused', async () => {
-  mkdirSync(host.path('tools'))
-  writeFileSync(host.path('tools/socketcall'), socketcallProgram(), { mode: 0o755 })
-  const { status } = await host.run('/tools/socketcall', {
-    HostConfig: { Binds: [`${host.path('tools')}:/tools:ro`] },
-  })
   // The kernel kills it for the foreign call; a kernel without 32-bit programs does not start it.
-  assert.notEqual(status, 0)
+  assert.notDeepEqual(await open32('box:1', 'socket', [AF_INET]), [0])
 })
 
-/** A 32-bit program for x86 that ends with 0 when socketcall(2) gave it a socket. */
-function socketcallProgram(): Buffer {
+test('a 32-bit program gets no socket of AF_ALG or AF_VSOCK, not even by socketcall', async () => {
+  await host.importImage('old:1', (tree) => {
+    mkdirSync(`${tree}/lib`, { recursive: true })
+    writeFileSync(`${tree}/lib/ld-linux.so.2`, '')
+  })
+  const families = [AF_INET, ...REFUSED]
+  assert.deepEqual(await open32('old:1', 'socket', families), [0, EPERM, EPERM])
+  const confined = (await host.call('GET', '/info')).text.includes('name=apparmor') && isOwnAppArmorProfile()
+  assert.deepEqual(await open32('old:1', 'socketcall', families), confined ? [0, EACCES, EACCES] : [ENOSYS, ENOSYS, ENOSYS])
+})
+
+type SocketCall = 'socket' | 'socketcall'
+
+const words = (...values: readonly number[]): Buffer => Buffer.from(Uint32Array.from(values).buffer)
+
+/** A 32-bit program for x86 that opens a datagram socket. It ends with the number of the error, or with 0. */
+function socketProgram(call: SocketCall, family: number): Buffer {
   const base = 0x08048000
   const headerBytes = 52 + 32
+  const data = words(family, 2, 0)
+  const [eax, ebx, ecx] = call === 'socket' ? [359, family, 2] : [102, 1, base + headerBytes]
   const code = Buffer.from([
-    ...[0xb8, 102, 0, 0, 0], // mov eax, socketcall
-    ...[0xbb, 1, 0, 0, 0], // mov ebx, SYS_SOCKET
-    ...[0xb9, 0, 0, 0, 0], // mov ecx, arguments
+    ...[0xb8, ...words(eax), 0xbb, ...words(ebx), 0xb9, ...words(ecx)], // mov eax, ebx, ecx; edx is 0
     ...[0xcd, 0x80], // int 0x80
-    ...[0xc1, 0xe8, 31], // shr eax, 31: 1 for an error
+    ...[0x99, 0x21, 0xd0, 0xf7, 0xd8], // cdq; and eax, edx; neg eax: 0 for a descriptor
     ...[0x89, 0xc3], // mov ebx, eax
     ...[0xb8, 1, 0, 0, 0], // mov eax, exit
     ...[0xcd, 0x80], // int 0x80
   ])
-  const codeArguments = 11
-  code.writeUInt32LE(base + headerBytes + code.length, codeArguments)
-  const size = headerBytes + code.length + 12
-  const words = (...values: readonly number[]): Buffer => Buffer.from(Uint32Array.from(values).buffer)
+  const size = headerBytes + data.length + code.length
   const halves = (...values: readonly number[]): Buffer => Buffer.from(Uint16Array.from(values).buffer)
   return Buffer.concat([
     Buffer.from([0x7f, 0x45, 0x4c, 0x46, 1, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
     halves(2, 3),
-    words(1, base + headerBytes, 52, 0, 0),
+    words(1, base + headerBytes + data.length, 52, 0, 0),
     halves(52, 32, 1, 0, 0, 0),
     // One segment: all of the file, readable and executable.
     words(1, 0, base, base, size, size, 5, 0x1000),
+    data,
     code,
-    // AF_INET, SOCK_DGRAM.
-    words(2, 2, 0),
   ])
 }

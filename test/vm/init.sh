@@ -25,6 +25,7 @@ over checkout "/outside$checkout" "/root$checkout"
 mkdir -p /root/run/lock /root/run/netns /root/dev/pts /root/dev/shm
 mount -t devpts -o ptmxmode=666 pts /root/dev/pts
 mount -t tmpfs -o mode=1777 shm /root/dev/shm
+mount -t securityfs securityfs /root/sys/kernel/security
 mount -t cgroup2 cgroup2 /root/sys/fs/cgroup
 mkdir -p /root/lib/modules
 ln -sfn "$checkout/node_modules/.cache/vm/lib/modules/$(uname -r)" "/root/lib/modules/$(uname -r)"

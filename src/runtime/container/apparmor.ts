@@ -11,6 +11,13 @@ const ENABLED = '/sys/module/apparmor/parameters/enabled'
 const LOADED = '/sys/kernel/security/apparmor/profiles'
 /** The profile below uses the syntax of this ABI version. Later versions give `network` another meaning. */
 const ABI = 'abi/3.0'
+/** An unused child profile, by which a later process recognises the profile below. */
+const MARK = 'essaim-1'
+
+/** Returns whether the loaded profile is known to refuse AF_ALG and AF_VSOCK. That of Docker may allow them. */
+export function isOwnAppArmorProfile(): boolean {
+  return readFileSync(LOADED, 'utf8').includes(`${DEFAULT_APPARMOR_PROFILE}//${MARK} (enforce)`)
+}
 
 /**
  * Loads the default profile into the kernel. Does nothing when a profile of this name is loaded already: Docker may
@@ -48,6 +55,7 @@ profile ${DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected,mediate_deleted) 
   file,
   network,
   deny network alg,
+  deny network vsock,
   umount,
   deny mount,
 
@@ -67,6 +75,9 @@ profile ${DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected,mediate_deleted) 
   deny /sys/{block,bus,class,dev,devices,firmware,hypervisor,kernel,module,power}/** wklx,
   deny /sys/fs/{[^c],c[^g]}*/** wklx,
   deny /sys/{firmware,devices/virtual/powercap,kernel/security}/** rwklx,
+
+  # Without the ABI, the kernel may ignore the rules for networks.
+  ${hasAbi ? `profile ${MARK} {}` : ''}
 }
 `
 }

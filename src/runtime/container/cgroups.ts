@@ -10,6 +10,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileS
 import { dirname, join } from 'node:path'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { killQuietly } from './children.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { CgroupFeatures } from '../spec/resources.ts'
 import { freezerFiles, freezerState, type FreezerState } from './freezer.ts'
@@ -375,13 +376,5 @@ function removeTree(folder: string): boolean {
     return true
   } catch (error) {
     return systemErrorCode(error) === 'ENOENT'
-  }
-}
-
-function killQuietly(pid: number): void {
-  try {
-    process.kill(pid, 'SIGKILL')
-  } catch {
-    return
   }
 }

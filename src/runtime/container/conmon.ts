@@ -12,7 +12,8 @@
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { internalError } from '../../base/errors.ts'
-import { makePipe, spawnProcess, reap } from './libc.ts'
+import { buryWhenEnded } from './children.ts'
+import { makePipe, spawnProcess } from './libc.ts'
 
 export interface ConmonRequest {
   readonly conmon: string
@@ -163,31 +164,4 @@ function parseLine(line: string): SyncLine {
     const match = /"data": (-?\d+)(?:, "message": "([^]*)")?/.exec(line)
     return match ? { data: Number(match[1]), message: match[2] ?? '' } : { data: -1, message: line }
   }
-}
-
-// Reaps the children that `spawnProcess` starts. Node does not know these processes.
-
-/** Children that end within this time are reaped together, because each pass checks every living child. */
-const GATHER_MS = 100
-
-const living = new Set<number>()
-let timer: NodeJS.Timeout | undefined
-
-function buryWhenEnded(pid: number): void {
-  living.add(pid)
-  if (living.size === 1) process.on('SIGCHLD', gather)
-  // The child may have ended before the signal handler was installed.
-  bury([pid])
-}
-
-function gather(): void {
-  timer ??= setTimeout(() => {
-    timer = undefined
-    bury(living)
-  }, GATHER_MS).unref()
-}
-
-function bury(pids: Iterable<number>): void {
-  for (const pid of pids) if (reap(pid)) living.delete(pid)
-  if (living.size === 0) process.off('SIGCHLD', gather)
 }

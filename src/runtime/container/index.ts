@@ -7,7 +7,7 @@
  * Callers own the folders (a bundle on the exec root, the log on the data root). They run the operations on one
  * container one after the other. They do not reap processes: this folder reaps conmon.
  */
-export { loadAppArmorProfile } from './apparmor.ts'
+export { isOwnAppArmorProfile, loadAppArmorProfile } from './apparmor.ts'
 export { AttachSocket, type OutputChunk, type OutputStream } from './attach-socket.ts'
 export { CgroupLeaving } from './cgroup-leaving.ts'
 export { adoptLeftControllers, Cgroups, controllersToMount } from './cgroups.ts'
@@ -23,3 +23,4 @@ export { OciRuntime, type CreatedProcess, type RuntimeName } from './oci-runtime
 export { wouldDropSignal, signalNumber } from './signals.ts'
 export { idleSample, sample } from './stats.ts'
 export { StreamHub, type Subscription } from './stream-hub.ts'
+export { killQuietly } from './children.ts'

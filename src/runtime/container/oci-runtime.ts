@@ -20,11 +20,14 @@ import {
 import { readFile, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
+import type { Clock } from '../../base/clock.ts'
 import { hasCode, internalError, messageOf } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { OciSpec } from '../oci/runtime-spec.ts'
 import { specJson } from '../spec/index.ts'
 import type { CgroupLeaving } from './cgroup-leaving.ts'
+import { killDescendants, killQuietly } from './children.ts'
 import { launchConmon, type ConmonLaunch } from './conmon.ts'
 import { SealedProgram } from './sealed-program.ts'
 import { SeccompFilters } from './seccomp-filters.ts'
@@ -35,6 +38,12 @@ export type RuntimeName = 'crun' | 'runc'
 
 /** Time limit for the runtime's start and delete commands. */
 const RUNTIME_TIMEOUT_MS = 30_000
+/**
+ * Time limit for creating a process. A container can block the runtime: it can stop the new process with a signal, and
+ * runc reads its /etc/passwd, which may be a pipe.
+ */
+const LAUNCH_TIMEOUT_MS = 60_000
+const KILL_AGAIN_MS = 1_000
 
 export interface CreateRequest {
   readonly id: string
@@ -64,6 +73,8 @@ export interface ExecRequest {
   readonly terminal: boolean
   readonly stdin: boolean
   readonly onExit: (exitCode: number | undefined) => void
+  /** Gives up the start. It has no effect on a command that runs. */
+  readonly signal?: AbortSignal | undefined
 }
 
 export class OciRuntime {
@@ -74,9 +85,11 @@ export class OciRuntime {
   readonly #conmon: string
   readonly #stateRoot: string
   readonly #leaving: CgroupLeaving
+  readonly #clock: Clock
 
   /** @param path path of crun or runc; the file name tells which */
-  constructor(path: string, conmon: string, stateRoot: string, leaving: CgroupLeaving) {
+  constructor(path: string, conmon: string, stateRoot: string, leaving: CgroupLeaving, clock: Clock) {
+    this.#clock = clock
     this.#path = path
     this.#sealed = new SealedProgram(path)
     this.name = basename(path).includes('runc') && !basename(path).includes('crun') ? 'runc' : 'crun'
@@ -106,7 +119,7 @@ export class OciRuntime {
       ...(request.leaveStdinOpen ? ['--leave-stdin-open'] : []),
     ]
     const launch = launchConmon({ conmon: this.#conmon, args, cwd: request.bundle, attachFirst: false })
-    const pid = await this.#leavingWhenStarted(launch.started, launch.monitor)
+    const pid = await this.#awaitStart(launch.started, launch.monitor)
     if (this.name === 'crun') this.#filters.learn(spec, join(this.#stateRoot, request.id, 'seccomp.bpf'))
     if (spec.hooks?.poststart ?? spec.hooks?.poststop) writeFileSync(this.#lateHooksMark(request.id), '')
     return { pid, monitorPid: await launch.monitor }
@@ -138,16 +151,37 @@ export class OciRuntime {
     const told = launch.started.catch((error: unknown) => {
       throw hasCode(error, 'conmon-died') ? (complaintIn(complaints) ?? error) : error
     })
-    const started = this.#leavingWhenStarted(told, launch.monitor)
+    const started = this.#awaitStart(told, launch.monitor, request.signal)
     // The caller may fail before it awaits `started`. This prevents an unhandled rejection.
     started.catch(() => undefined)
     return { ...launch, started }
   }
 
-  async #leavingWhenStarted(started: Promise<number>, monitor: Promise<number>): Promise<number> {
-    const pid = await started
-    this.#leaving.add(await monitor)
-    return pid
+  /** Waits for the new process. If it does not come in time, kills the runtime, and conmon then ends by itself. */
+  async #awaitStart(started: Promise<number>, monitor: Promise<number>, signal?: AbortSignal): Promise<number> {
+    const late = new AbortController()
+    const timer = this.#clock.after(LAUNCH_TIMEOUT_MS, () => {
+      const seconds = LAUNCH_TIMEOUT_MS / 1_000
+      late.abort(internalError('runtime-blocked', `${this.name} did not start the process within ${seconds} seconds`))
+    })
+    const givenUp = signal === undefined ? late.signal : AbortSignal.any([late.signal, signal])
+    try {
+      const pid = await untilAborted(started, givenUp)
+      this.#leaving.add(await monitor)
+      return pid
+    } catch (error) {
+      if (givenUp.aborted) this.#killLaunch(started, await monitor)
+      throw error
+    } finally {
+      timer.clear()
+    }
+  }
+
+  /** Kills until conmon reports a result, because it may not have started the runtime yet. */
+  #killLaunch(started: Promise<number>, monitor: number): void {
+    const timer = this.#clock.every(KILL_AGAIN_MS, () => killDescendants(monitor))
+    void started.then(killQuietly, () => undefined).finally(() => timer.clear())
+    killDescendants(monitor)
   }
 
   #common(id: string, bundle: string, pidFile: string): string[] {

@@ -19,6 +19,7 @@ import { newLocalId } from '../../base/ids.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Readable } from 'node:stream'
+import { deleteTree } from '../tree/index.ts'
 import { chainOf, digestHex } from './chain.ts'
 import { syncFilesystem } from './linux/syscalls.ts'
 import { mountPointsBelow, unmountOverlay } from './overlay-mount.ts'
@@ -280,7 +281,7 @@ export class LayerStore {
   }
 
   #deleteInBackground(path: string): void {
-    const deletion = rm(path, { recursive: true, force: true }).catch((error: unknown) => {
+    const deletion = deleteTree(path).catch((error: unknown) => {
       this.#logger.warn({ path, error: messageOf(error) }, 'a folder could not be deleted; the next start tries again')
     })
     this.#background.add(deletion)

@@ -5,7 +5,7 @@ import { planCapabilities, processCapabilities } from './capabilities.ts'
 import { planDevices, type GrantedDevice } from './devices.ts'
 import { planMounts, type MountPlan } from './mounts.ts'
 import { planResources, type CgroupFeatures, type DeviceNumbers } from './resources.ts'
-import { customSeccomp, defaultSeccomp } from './seccomp.ts'
+import { customSeccomp, defaultSeccomp, type ForeignCalls } from './seccomp.ts'
 import { planUlimits, type UlimitRequest } from './ulimits.ts'
 import type { ResolvedUser } from './user.ts'
 
@@ -21,6 +21,8 @@ export interface KernelFeatures {
   readonly seccomp: boolean
   /** Whether the default AppArmor profile is loaded. */
   readonly apparmor: boolean
+  /** Whether that profile refuses the same address families as the default seccomp profile. */
+  readonly apparmorChecksSockets: boolean
   /** Hard limits that the daemon cannot raise, by ulimit name. Absent when it can raise them. */
   readonly hardCeiling?: Readonly<Record<string, number>>
   /** Whether the daemon may set an OOM score below its own, which needs CAP_SYS_RESOURCE. */
@@ -177,7 +179,13 @@ function chooseSeccomp(
   if (!machine.seccomp || input.seccomp === 'unconfined') return undefined
   if (input.seccomp !== undefined)
     return customSeccomp(input.seccomp, capabilities, machine.architecture, machine.kernel)
-  return input.privileged ? undefined : defaultSeccomp(capabilities, machine.architecture, input.foreignPrograms)
+  return input.privileged ? undefined : defaultSeccomp(capabilities, machine.architecture, foreignCalls(input, machine))
+}
+
+function foreignCalls(input: SpecInput, machine: KernelFeatures): ForeignCalls {
+  if (!input.foreignPrograms) return 'none'
+  const checked = machine.apparmorChecksSockets && chooseAppArmor(input, machine) === DEFAULT_APPARMOR_PROFILE
+  return checked ? 'all' : 'no-socketcall'
 }
 
 export const DEFAULT_APPARMOR_PROFILE = 'docker-default'

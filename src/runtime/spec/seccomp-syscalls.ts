@@ -48,8 +48,8 @@ export const ALWAYS_ALLOWED: readonly string[] = [
     clock_adjtime clock_adjtime64 adjtimex nanosleep alarm getitimer setitimer timer_create timer_delete timer_getoverrun timer_gettime
     timer_gettime64 timer_settime timer_settime64 timerfd_create timerfd_gettime timerfd_gettime64 timerfd_settime
     timerfd_settime64`),
-  // Sockets. `socket` has its own rule.
-  ...words(`socketpair socketcall bind connect listen accept accept4 getsockname getpeername getsockopt setsockopt shutdown send sendto
+  // Sockets. `socket` and `socketcall` have their own rules.
+  ...words(`socketpair bind connect listen accept accept4 getsockname getpeername getsockopt setsockopt shutdown send sendto
     sendmsg sendmmsg recv recvfrom recvmsg recvmmsg recvmmsg_time64 getrandom`),
   // System V and POSIX message queues, semaphores and shared memory.
   ...words(`ipc msgctl msgget msgrcv msgsnd semctl semget semop semtimedop semtimedop_time64 shmat shmctl shmdt shmget mq_getsetattr

@@ -27,8 +27,6 @@ const CLONE_NAMESPACE_FLAGS = 0x7e020000
  *
  * The kernel reads the lower 32 bits of the argument, but a filter compares all 64. Only a comparison with a mask
  * ignores the upper bits (CVE-2026-123876). A mask can only match blocks whose size is a power of two.
- *
- * 32-bit programs can avoid this rule with socketcall(2). Its arguments are in memory, which a filter cannot read.
  */
 const ADDRESS_FAMILIES = [
   { first: 0, size: 32 },
@@ -47,14 +45,24 @@ const ADDRESS_FAMILIES = [
 const PERSONALITIES = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff]
 
 /**
+ * What the programs of the machine's other architectures (32-bit ones) may do. Each architecture adds some 3.5 ms to
+ * every start. With `none`, the kernel kills such programs.
+ *
+ * They have a second way to sockets, socketcall(2). Its arguments are in memory, where a filter cannot read the address
+ * family. So `all` is only safe when AppArmor checks the family.
+ */
+export type ForeignCalls = 'none' | 'no-socketcall' | 'all'
+
+/** Leaving the call out is not enough: libseccomp extends the rules for `socket` to it, without their conditions. */
+const NO_SOCKETCALL: OciSeccompRule = { names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: ENOSYS }
+
+/**
  * Returns the default profile.
  *
  * @param capabilities capabilities of the container, some of which allow further system calls
- * @param foreign whether programs of the machine's other architectures (32-bit ones) may run. Each architecture adds
- * some 3.5 ms to every start. Without it, the kernel kills such programs.
  */
-export function defaultSeccomp(capabilities: readonly string[], architecture: string, foreign: boolean): OciSeccomp {
-  const key = `${architecture} ${String(foreign)} ${capabilities.join()}`
+export function defaultSeccomp(capabilities: readonly string[], architecture: string, foreign: ForeignCalls): OciSeccomp {
+  const key = `${architecture} ${foreign} ${capabilities.join()}`
   const known = DEFAULTS.get(key)
   if (known !== undefined) return known
   if (DEFAULTS.size >= DEFAULTS_LIMIT) DEFAULTS.clear()
@@ -71,13 +79,14 @@ const DEFAULTS = new Map<string, OciSeccomp>()
 /** Maximum number of cached profiles. The cache is cleared when it is full. */
 const DEFAULTS_LIMIT = 64
 
-function makeDefault(capabilities: readonly string[], architecture: string, foreign: boolean): OciSeccomp {
+function makeDefault(capabilities: readonly string[], architecture: string, foreign: ForeignCalls): OciSeccomp {
   const byCapability = capabilities.flatMap((name) => ALLOWED_BY_CAPABILITY[name] ?? [])
   const names = [
     ...new Set([...ALWAYS_ALLOWED, ...byCapability, ...(ALLOWED_BY_ARCHITECTURE[architecture] ?? [])]),
   ].sort()
   const rules: OciSeccompRule[] = [
     { names, action: 'SCMP_ACT_ALLOW' },
+    foreign === 'no-socketcall' ? NO_SOCKETCALL : { names: ['socketcall'], action: 'SCMP_ACT_ALLOW' },
     ...ADDRESS_FAMILIES.map(({ first, size }): OciSeccompRule => ({
       names: ['socket'],
       action: 'SCMP_ACT_ALLOW',
@@ -104,7 +113,7 @@ function makeDefault(capabilities: readonly string[], architecture: string, fore
   return {
     defaultAction: 'SCMP_ACT_ERRNO',
     defaultErrnoRet: EPERM,
-    architectures: (ARCHITECTURES[architecture] ?? []).slice(0, foreign ? undefined : 1),
+    architectures: (ARCHITECTURES[architecture] ?? []).slice(0, foreign === 'none' ? 1 : undefined),
     syscalls: rules,
   }
 }

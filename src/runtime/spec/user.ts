@@ -64,14 +64,12 @@ function splitOnce(user: string): [string, string | undefined] {
 function findAccount(name: string, accounts: readonly PasswdEntry[]): PasswdEntry | undefined {
   if (name === '') return accounts.find((entry) => entry.uid === 0)
   const id = numericId(name)
-  return (
-    accounts.find((entry) => entry.name === name) ??
-    (id === undefined ? undefined : accounts.find((entry) => entry.uid === id))
-  )
+  // A number is never a name. Otherwise an image could make `--user 1000` root with an account that is named 1000.
+  return accounts.find((entry) => (id === undefined ? entry.name === name : entry.uid === id))
 }
 
 function groupId(name: string, groups: readonly GroupEntry[]): number {
-  const gid = groups.find((group) => group.name === name)?.gid ?? numericId(name)
+  const gid = numericId(name) ?? groups.find((group) => group.name === name)?.gid
   if (gid === undefined)
     throw invalidArgument('no-such-group', `unable to find group ${name}: no matching entries in group file`)
   return gid
@@ -101,9 +99,12 @@ function parseGroup(text: string): readonly GroupEntry[] {
   }))
 }
 
+/** Skips lines with invalid ids. The runtimes cut ids to 32 bits, so that 4294967296 would be root. */
 function entriesOf(text: string, fieldCount: number): readonly (readonly string[])[] {
   return text
     .split('\n')
     .map((line) => line.trim().split(':'))
-    .filter((fields) => fields.length >= fieldCount && /^\d+$/.test(fields[2] ?? ''))
+    .filter((fields) => fields.length >= fieldCount && fields.slice(2, fieldCount).every(isId))
 }
+
+const isId = (text: string): boolean => /^\d+$/.test(text) && Number(text) <= MAX_ID

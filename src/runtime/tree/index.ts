@@ -25,3 +25,4 @@ export {
   statInRoot,
   withRoot,
 } from './rooted.ts'
+export { deleteTree } from './delete-tree.ts'

@@ -6,7 +6,7 @@
  */
 import { lookup } from 'node:dns/promises'
 import { chmodSync, mkdirSync, readFileSync, readdirSync } from 'node:fs'
-import { mkdir, rename, rm } from 'node:fs/promises'
+import { mkdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../engine-api/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -35,6 +35,7 @@ import {
   unmount,
 } from '../snapshot/linux/syscalls.ts'
 import { isMountPoint, mountPointsBelow } from '../snapshot/overlay-mount.ts'
+import { deleteTree } from '../tree/index.ts'
 import type { CopyUpRequest, VolumeEvent, VolumeFilters, VolumeService } from './contract.ts'
 import { copyUp } from './copy-up.ts'
 import { planVolumeMount, withServerAddress } from './mount-options.ts'
@@ -228,7 +229,7 @@ export class Volumes implements VolumeService {
   }
 
   #deleteInBackground(path: string): void {
-    const deletion = rm(path, { recursive: true, force: true }).catch((error: unknown) => {
+    const deletion = deleteTree(path).catch((error: unknown) => {
       this.#logger.warn(
         { path, error: messageOf(error) },
         'a removed volume could not be deleted; the next start tries again',

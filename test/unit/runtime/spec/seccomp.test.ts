@@ -4,7 +4,7 @@ import { hasCode } from '../../../../src/base/errors.ts'
 import { customSeccomp, DEFAULT_CAPABILITIES, defaultSeccomp } from '../../../../src/runtime/spec/index.ts'
 
 const allowed = (capabilities: readonly string[], architecture = 'amd64'): readonly string[] =>
-  defaultSeccomp(capabilities, architecture, false).syscalls[0]!.names
+  defaultSeccomp(capabilities, architecture, 'none').syscalls[0]!.names
 
 for (const [capability, call] of [
   ['CAP_SYS_ADMIN', 'mount'],
@@ -25,7 +25,7 @@ test('chroot goes with the capability that is in the default set', () => {
 })
 
 test('clone may not make namespaces, and clone3 is unknown, without CAP_SYS_ADMIN', () => {
-  const rules = defaultSeccomp(DEFAULT_CAPABILITIES, 'amd64', false).syscalls
+  const rules = defaultSeccomp(DEFAULT_CAPABILITIES, 'amd64', 'none').syscalls
   assert.equal(rules.find((rule) => rule.names.includes('clone'))?.args?.[0]?.value, 0x7e020000)
   assert.equal(rules.find((rule) => rule.names.includes('clone3'))?.errnoRet, 38)
 })
@@ -46,8 +46,8 @@ test("calls that escape, spy or are gone from Docker's profile are not allowed",
 })
 
 test('architectures follow the machine, with those of 32-bit programs where the image has any', () => {
-  assert.deepEqual(defaultSeccomp([], 'amd64', false).architectures, ['SCMP_ARCH_X86_64'])
-  assert.deepEqual(defaultSeccomp([], 'arm64', true).architectures, ['SCMP_ARCH_AARCH64', 'SCMP_ARCH_ARM'])
+  assert.deepEqual(defaultSeccomp([], 'amd64', 'none').architectures, ['SCMP_ARCH_X86_64'])
+  assert.deepEqual(defaultSeccomp([], 'arm64', 'all').architectures, ['SCMP_ARCH_AARCH64', 'SCMP_ARCH_ARM'])
   assert.ok(allowed([], 'arm64').includes('cacheflush') && !allowed([], 'arm64').includes('arch_prctl'))
 })
 

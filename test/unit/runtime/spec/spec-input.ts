@@ -16,6 +16,7 @@ export const MACHINE: KernelFeatures = {
   kernel: '6.1',
   seccomp: true,
   apparmor: false,
+  apparmorChecksSockets: false,
   lowerOomScore: true,
   processors: 4,
 }

@@ -1,0 +1,53 @@
+/** Reaps and kills the children that `spawnProcess` starts. Node does not know these processes. */
+import { readdirSync, readFileSync } from 'node:fs'
+import { reap } from './libc.ts'
+
+/** Children that end within this time are reaped together, because each pass checks every living child. */
+const GATHER_MS = 100
+
+const living = new Set<number>()
+let timer: NodeJS.Timeout | undefined
+
+export function buryWhenEnded(pid: number): void {
+  living.add(pid)
+  if (living.size === 1) process.on('SIGCHLD', gather)
+  // The child may have ended before the signal handler was installed.
+  bury([pid])
+}
+
+function gather(): void {
+  timer ??= setTimeout(() => {
+    timer = undefined
+    bury(living)
+  }, GATHER_MS).unref()
+}
+
+function bury(pids: Iterable<number>): void {
+  for (const pid of pids) if (reap(pid)) living.delete(pid)
+  if (living.size === 0) process.off('SIGCHLD', gather)
+}
+
+/** Kills all processes below a child, but not the child. Does nothing after it was reaped: its pid may be in use again. */
+export function killDescendants(child: number): void {
+  if (living.has(child)) for (const pid of descendantsOf(child)) killQuietly(pid)
+}
+
+function descendantsOf(pid: number): readonly number[] {
+  try {
+    return readdirSync(`/proc/${pid}/task`)
+      .flatMap((thread) => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g) ?? [])
+      .flatMap((child) => [...descendantsOf(Number(child)), Number(child)])
+  } catch {
+    // The process has ended.
+    return []
+  }
+}
+
+/** Sends SIGKILL to a process that may have ended. */
+export function killQuietly(pid: number): void {
+  try {
+    process.kill(pid, 'SIGKILL')
+  } catch {
+    return
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * Deletes a folder that a container has filled, in the threads of the pool.
+ *
+ * Node's `rm` cannot do this. It fails when a path is longer than 4,096 bytes, and it starts the deletion of all entries
+ * at once, so that millions of them fill the memory and delay every other file operation.
+ */
+import { randomUUID } from 'node:crypto'
+import { closeSync, constants, openSync } from 'node:fs'
+import { opendir, rename, rmdir, unlink } from 'node:fs/promises'
+import { systemErrorCode } from '../../base/errors.ts'
+import { within } from './names.ts'
+import { OPEN_FOLDER } from './syscalls.ts'
+
+/** Each level keeps two descriptors open. Deeper folders are moved to the top, and deleted from there. */
+const MAX_DEPTH = 32
+
+/**
+ * Deletes a file, or a folder with its content. Follows no link. Does nothing when the path does not exist.
+ *
+ * @param path a path that only the host can change
+ * @throws the system's error
+ */
+export async function deleteTree(path: string): Promise<void> {
+  if (await deleteAtOnce(path, false)) return
+  const top = openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
+  try {
+    for (let moved = true; moved;) moved = await empty(top, top, 0)
+  } finally {
+    closeSync(top)
+  }
+  await rmdir(path)
+}
+
+/** Returns false for a folder that must be emptied first. */
+async function deleteAtOnce(path: string | Buffer, isFolder: boolean): Promise<boolean> {
+  try {
+    await (isFolder ? rmdir(path) : unlink(path))
+  } catch (error) {
+    const code = systemErrorCode(error)
+    if (code === 'EISDIR' || code === 'ENOTEMPTY') return false
+    if (code !== 'ENOENT') throw error
+  }
+  return true
+}
+
+/** Returns whether a folder was moved to the top. */
+async function empty(folder: number, top: number, depth: number): Promise<boolean> {
+  let moved = false
+  for await (const entry of await opendir(`/proc/self/fd/${folder}`, { encoding: 'latin1' })) {
+    const path = within(folder, entry.name)
+    if (await deleteAtOnce(path, entry.isDirectory())) continue
+    if (depth === MAX_DEPTH) {
+      await rename(path, within(top, randomUUID()))
+      moved = true
+      continue
+    }
+    const inner = openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
+    if (await empty(inner, top, depth + 1).finally(() => closeSync(inner))) moved = true
+    await rmdir(path)
+  }
+  return moved
+}
