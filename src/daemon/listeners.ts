@@ -4,6 +4,7 @@ import { createServer as createHttpServer, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import { connect, type ListenOptions, type Socket } from 'node:net'
 import { dirname } from 'node:path'
+import koffi from 'koffi'
 import type { ApiServer } from '../api/server.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
@@ -15,6 +16,7 @@ const PLAIN_PORT = 2375
 const TLS_PORT = 2376
 /** First file descriptor that systemd passes. Source: sd_listen_fds(3). */
 const FIRST_PASSED_FD = 3
+const AF_UNIX = 1
 /** Time that open requests have to finish at stop. */
 const CLOSE_GRACE_MS = 1_000
 /**
@@ -93,8 +95,21 @@ interface ListenPlan {
 function plansOf(host: string, options: ListenerOptions): readonly ListenPlan[] {
   const path = /^unix:\/\/(.+)$/.exec(host)?.[1]
   if (path !== undefined) return [{ listen: { path }, socketPath: path }]
-  if (host.startsWith('fd:')) return passedFileDescriptors().map((fd) => ({ listen: { fd } }))
+  if (host.startsWith('fd:')) return passedFileDescriptors().map((fd) => passedPlan(fd, options.tls))
   return [tcpPlan(host, options.tls)]
+}
+
+/** The TLS options also apply to a TCP socket that systemd has opened, as with dockerd. */
+function passedPlan(fd: number, tls: TlsSettings): ListenPlan {
+  const secure = (tls.verify || tls.enabled === true) && !isUnixSocket(fd)
+  return { listen: { fd }, ...(secure ? { tls: tlsOptions(tls) } : {}) }
+}
+
+/** Node tells the family of a descriptor only after a server listens on it. */
+function isUnixSocket(fd: number): boolean {
+  const getsockname = koffi.load('libc.so.6').func('int getsockname(int fd, void *address, void *size)')
+  const family = new Uint16Array(1)
+  return getsockname(fd, family, Uint32Array.of(family.byteLength)) === 0 && family[0] === AF_UNIX
 }
 
 function tcpPlan(host: string, tls: TlsSettings): ListenPlan {

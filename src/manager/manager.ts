@@ -95,6 +95,7 @@ export interface Manager extends Service {
   roleOf(nodeId: string): NodeRoleName | undefined
   /** Calls the listener with the id of each removed node. */
   onNodeRemoved(listener: (nodeId: string) => void): () => void
+  onNodeDemoted(listener: (nodeId: string) => void): () => void
 }
 
 export function createManager(components: ManagerComponents, options: ManagerOptions): Manager {
@@ -219,6 +220,14 @@ class ComposedManager implements Manager {
   isRemoved(nodeId: string): boolean {
     const blacklist = this.store.view((view) => view.cluster())?.blacklistedCertificates
     return blacklist !== undefined && Object.hasOwn(blacklist, nodeId)
+  }
+
+  onNodeDemoted(listener: (nodeId: string) => void): () => void {
+    const isManager = (node: unknown): boolean => (node as Node | undefined)?.role === NodeRole.MANAGER
+    return this.store.onCommit(({ changes }) => {
+      for (const { kind, object, previous } of changes)
+        if (kind === 'node' && isManager(previous) && !isManager(object)) listener(object.id)
+    })
   }
 
   onNodeRemoved(listener: (nodeId: string) => void): () => void {

@@ -360,6 +360,7 @@ export class ManagerHost {
       if (kinds.has('cluster') || kinds.has('node')) update()
     })
     manager.onNodeRemoved((nodeId) => control.disconnect(nodeId))
+    manager.onNodeDemoted((nodeId) => control.demote(nodeId))
     // The unlock key may have been rotated while this manager was down.
     if (manager.store.view((view) => view.cluster())) this.#followCluster(manager)
     update()

@@ -13,7 +13,7 @@ import { createServer, type Server } from 'node:https'
 import { IncomingMessage } from 'node:http'
 import { isIP, type AddressInfo, type Socket } from 'node:net'
 import { TLSSocket } from 'node:tls'
-import type { Agent } from 'undici'
+import type { Dispatcher } from 'undici'
 import type { ApiServer } from '../../api/server.ts'
 import { refusalOfCertificate } from '../../base/certificate-chain.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -27,7 +27,7 @@ import { HANDSHAKE_TIMEOUT_MS, MAX_HANDSHAKES } from '../../manager/rpc/limits.t
 import { serverContextOf } from '../../manager/rpc/tls-listener.ts'
 import { identityOf, type NodeIdentity } from '../../manager/rpc/identity.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
-import { httpPeer, PEER_PATH, serveBlobs, type BlobSource, type PeerRequest } from '../../runtime/registry/index.ts'
+import { httpPeer, PEER_PATH, requireLeastRate, serveBlobs, type BlobSource, type PeerRequest } from '../../runtime/registry/index.ts'
 import { joinHostPort } from './addresses.ts'
 import { hasAddress } from './own-addresses.ts'
 import type { SwarmIdentity } from './contract.ts'
@@ -63,7 +63,7 @@ export class BlobExchange {
   #identity: SwarmIdentity | undefined
   #server: Server | undefined
   #address = ''
-  #dispatcher: { readonly credentials: NodeCredentials; readonly agent: Agent } | undefined
+  #dispatcher: { readonly credentials: NodeCredentials; readonly agent: Dispatcher } | undefined
 
   constructor(components: BlobExchangeComponents, { port }: BlobExchangeOptions) {
     this.#components = components
@@ -227,7 +227,7 @@ export class BlobExchange {
    * Returns a client that uses this node's certificate. It does not check the server's address, because nodes change
    * addresses. The cluster's signature is enough.
    */
-  async #agent(credentials: NodeCredentials): Promise<Agent> {
+  async #agent(credentials: NodeCredentials): Promise<Dispatcher> {
     // Loaded at first use, because it takes 6 MB and a node that has all its images never needs it.
     const undici = await import('../../runtime/registry/undici.ts')
     if (!this.#dispatcher || !sameCredentials(this.#dispatcher.credentials, credentials)) {
@@ -240,7 +240,7 @@ export class BlobExchange {
           connectTimeout: CONNECT_TIMEOUT_MS,
           headersTimeout: ANSWER_TIMEOUT_MS,
           bodyTimeout: ANSWER_TIMEOUT_MS,
-        }),
+        }).compose(requireLeastRate(this.#components.clock)),
       }
     }
     return this.#dispatcher.agent

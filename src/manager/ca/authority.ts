@@ -215,7 +215,7 @@ function subjectNames(subject: LeafSubject): readonly string[] {
  *
  * @throws `invalid-csr`
  */
-async function requestedKey(csrPem: string): Promise<x509.PublicKey> {
+export async function requestedKey(csrPem: string): Promise<x509.PublicKey> {
   if (csrPem.length > MAX_CSR_BYTES)
     throw invalidArgument('invalid-csr', 'the certificate signing request is too large')
   try {

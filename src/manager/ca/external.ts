@@ -34,6 +34,9 @@ interface Components {
 export function externalSigner(components: Components, cas: readonly ExternalCaOptions[], rootPem: string): Signer {
   return {
     async sign(csrPem, subject) {
+      // The request is stored with the node, so it must pass the same checks as without an external CA.
+      const { requestedKey } = await import('./authority.ts')
+      await requestedKey(csrPem)
       const signed = normalPem(await askAll(components, cas, bodyOf(csrPem, subject)))
       checkSigned(signed, rootPem, subject)
       return signed

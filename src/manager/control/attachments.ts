@@ -1,5 +1,5 @@
 /** Allocates addresses for standalone containers on attachable networks. */
-import { NetworkAttachmentsService, type AttachNetworkRequest } from '../../../proto/gen/control.ts'
+import { NetworkAttachmentsService, AttachNetworkRequest } from '../../../proto/gen/control.ts'
 import { Task, TaskState, type Network } from '../../../proto/gen/objects.ts'
 import {
   deadlineExceeded,
@@ -19,6 +19,8 @@ type AttachmentParts = Pick<ControlParts, 'store' | 'clock' | 'random'>
 
 /** How long a container waits for its address. */
 const ATTACH_TIMEOUT_MS = 20_000
+/** Every node on the network receives the name and the aliases. Enough for some hundred aliases. */
+const MAX_REQUEST_BYTES = 16 * 1024
 
 /** Creates the service that the agents of all nodes call. It runs on the leader. */
 export function attachmentsService(parts: AttachmentParts): MountedService {
@@ -34,6 +36,8 @@ export function createAttachmentHandlers({
     /** Resolves with the task when it has its address. If it gets none in time, the task is removed. */
     async attach(request, call) {
       const nodeId = nodeOf(call)
+      if (AttachNetworkRequest.encode(request).len > MAX_REQUEST_BYTES)
+        throw invalidArgument('attachment-too-large', `the container's name and aliases have more than ${MAX_REQUEST_BYTES} bytes`)
       const id = newClusterObjectId(random)
       await store.update((view) => {
         const network = find(view, 'network', request.network)

@@ -12,7 +12,7 @@ import type {
   RelayDown,
   RelayUp,
 } from '../../../proto/gen/dispatcher.ts'
-import { NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
+import { NodeRole, type Cluster, type Node, type NodeDescription } from '../../../proto/gen/objects.ts'
 import type { Timer } from '../../base/clock.ts'
 import {
   conflict,
@@ -33,6 +33,7 @@ import type { LeaderHub } from './leader/hub.ts'
 import { certificateNotice, isAskedToRenew, managerList, ownNodeNews, sameManagers, trustRoot } from './notices.ts'
 import { RelayLink } from './relay-link.ts'
 import { RelayOutbox } from './relay-outbox.ts'
+import { acceptedUpdates, descriptionRefusal } from './reports.ts'
 import { SessionLogHub } from './session-logs.ts'
 import { AgentSession } from './session.ts'
 import { heartbeatTimings, type HeartbeatTimings } from './timings.ts'
@@ -294,7 +295,7 @@ class ManagerDispatcher implements Dispatcher {
           },
         )
       } else if (session !== undefined) this.#receive(session, { frame })
-      else if (early.length < MAX_EARLY_FRAMES) early.push({ frame })
+      else if (greeted && early.length < MAX_EARLY_FRAMES) early.push({ frame })
       else channel.close(invalidArgument('hello-missing', 'a session begins with hello'))
     })
   }
@@ -309,6 +310,8 @@ class ManagerDispatcher implements Dispatcher {
     gone: AbortSignal,
   ): Promise<AgentSession | undefined> {
     try {
+      const refusal = descriptionRefusal(hello.description)
+      if (refusal) throw refusal
       await untilServable(this.#components, { nodeId: caller.nodeId, seenStoreIndex: hello.seenStoreIndex }, gone)
       if (gone.aborted) return undefined
       return this.#open(channel, caller.nodeId, hello)
@@ -392,11 +395,12 @@ class ManagerDispatcher implements Dispatcher {
     if (frame?.$case !== 'restartNotice') this.#heard(session, 0)
     switch (frame?.$case) {
       case 'statuses':
-        this.#outbox.statuses(session, frame.value)
+        this.#outbox.statuses(session, {
+ sequence: frame.value.sequence,
+ updates: this.#components.store.view((view) => acceptedUpdates(view, session.nodeId, frame.value.updates)) })
         break
       case 'description':
-        session.description = frame.value
-        this.#outbox.described(session)
+        this.#described(session, frame.value)
         break
       case 'programmed':
         if (session.programmed(frame.value.assignmentSequence)) this.#outbox.programmedChanged()
@@ -415,6 +419,16 @@ class ManagerDispatcher implements Dispatcher {
       case undefined:
         break
     }
+  }
+
+  #described(session: AgentSession, description: NodeDescription): void {
+    const refusal = descriptionRefusal(description)
+    if (refusal) {
+      this.#close(session, 'ended', refusal)
+      return
+    }
+    session.description = description
+    this.#outbox.described(session)
   }
 
   #end(sessionId: string, error: EssaimError): void {

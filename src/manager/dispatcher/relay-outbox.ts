@@ -5,13 +5,7 @@
  * On every new stream, to the same leader or another, all sessions are announced again and unacknowledged messages are
  * repeated. Only the newest waiting status of each task is kept, so that memory stays small without a leader.
  */
-import type {
-  RelayDown,
-  RelayLiveness_Beat,
-  RelayUp,
-  StatusBatch,
-  TaskStatusUpdate,
-} from '../../../proto/gen/dispatcher.ts'
+import { TaskStatusUpdate, type RelayDown, type RelayLiveness_Beat, type RelayUp, type StatusBatch } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -57,6 +51,8 @@ const MAX_IN_FLIGHT = 64
  * more statuses, a busy leader would receive the heartbeats of thousands of healthy nodes too late.
  */
 const MAX_STATUSES_IN_FLIGHT = 1_000
+/** A frame takes no further status beyond this size. One above gRPC's limit would break the stream again and again. */
+const STATUS_FRAME_BYTES = 1024 * 1024
 /** A frame takes no further usage report beyond this size, so that it stays below gRPC's limit. */
 const USAGE_FRAME_BYTES = 64 * 1024
 
@@ -239,11 +235,21 @@ export class RelayOutbox {
    */
   #takeWaiting(): StatusSet {
     const set: StatusSet = new Map()
+    let bytes = 0
     for (const [nodeId, node] of this.#waiting) {
-      if (this.#statusesInFlight >= MAX_STATUSES_IN_FLIGHT) break
+      if (this.#statusesInFlight >= MAX_STATUSES_IN_FLIGHT || bytes >= STATUS_FRAME_BYTES) break
+      const updates = new Map<string, TaskStatusUpdate>()
+      for (const [taskId, update] of node.updates) {
+        if (bytes >= STATUS_FRAME_BYTES) break
+        bytes += TaskStatusUpdate.encode(update).len
+        updates.set(taskId, update)
+        node.updates.delete(taskId)
+      }
       this.#waiting.delete(nodeId)
-      set.set(nodeId, node)
-      this.#statusesInFlight += node.updates.size
+      // The rest waits behind the other nodes. Only its last part acknowledges the agent's batch.
+      if (node.updates.size > 0) this.#waiting.set(nodeId, node)
+      set.set(nodeId, { ...node, updates, agentSequence: node.updates.size > 0 ? 0 : node.agentSequence })
+      this.#statusesInFlight += updates.size
     }
     return set
   }

@@ -31,6 +31,7 @@ type Method = ServiceDefinitionOf[string]
 export interface IncomingCall {
   readonly metadata: Metadata
   getPeer(): string
+  getPath(): string
 }
 
 export interface AdapterComponents {

@@ -9,6 +9,12 @@ export const MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 export const MAX_REPLY_BYTES = 64 * 1024 * 1024
 /** An agent needs two streams. A follower sends its relay and all forwarded calls of its users over one connection. */
 export const MAX_STREAMS_PER_CONNECTION = 1_000
+/**
+ * Limits for clients that are not nodes of the cluster. A request is read before it is authorised, so with the limits
+ * above, one such connection could use 4 GB. Joining needs one request of about 600 bytes at a time.
+ */
+export const MAX_STRANGER_MESSAGE_BYTES = 32 * 1024
+export const MAX_STRANGER_STREAMS = 4
 /** 10,000 agents with two connections each, if there is only one manager. */
 export const MAX_CONNECTIONS = 24_000
 /**

@@ -4,6 +4,7 @@ import { Server, ServerCredentials, type ConnectionInjector, type ServerOptions 
 import type { Clock } from '../../base/clock.ts'
 import { permissionDenied, unauthenticated } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { ruleOf } from './authorisation.ts'
 import type { Caller, MountedService } from './contract.ts'
 import type { NodeRoleName } from './identity.ts'
 import { localTarget } from './client.ts'
@@ -22,10 +23,12 @@ import {
   MAX_REPLY_BYTES,
   MAX_RATED_ADDRESSES,
   MAX_SESSION_MEMORY_MB,
+  MAX_STRANGER_MESSAGE_BYTES,
+  MAX_STRANGER_STREAMS,
   MAX_STREAMS_PER_CONNECTION,
 } from './limits.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { TlsListener } from './tls-listener.ts'
+import { TlsListener, type Peer } from './tls-listener.ts'
 
 const SERVER_OPTIONS: ServerOptions = {
   'grpc.max_receive_message_length': MAX_MESSAGE_BYTES,
@@ -35,6 +38,18 @@ const SERVER_OPTIONS: ServerOptions = {
   'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
   'grpc-node.max_session_memory': MAX_SESSION_MEMORY_MB,
   'grpc.enable_channelz': 0,
+}
+
+const STRANGER_OPTIONS: ServerOptions = {
+  ...SERVER_OPTIONS,
+  'grpc.max_receive_message_length': MAX_STRANGER_MESSAGE_BYTES,
+  'grpc.max_concurrent_streams': MAX_STRANGER_STREAMS,
+}
+
+/** Creates a server for connections that are decrypted already. */
+function innerServer(options: ServerOptions): { readonly server: Server; readonly injector: ConnectionInjector } {
+  const server = new Server(options)
+  return { server, injector: server.createConnectionInjector(ServerCredentials.createInsecure()) }
 }
 
 export interface ControlServerComponents {
@@ -55,8 +70,10 @@ export interface ControlServerComponents {
 
 export class ControlServer {
   readonly #listener: TlsListener
-  readonly #server = new Server(SERVER_OPTIONS)
-  readonly #injector: ConnectionInjector
+  readonly #forNodes = innerServer(SERVER_OPTIONS)
+  readonly #forStrangers = innerServer(STRANGER_OPTIONS)
+  /** Connections with a call that only managers may make. */
+  readonly #privileged = new WeakSet<Peer>()
   readonly #components: ControlServerComponents
 
   constructor(
@@ -64,13 +81,16 @@ export class ControlServer {
     options: { readonly host: string; readonly port: number; readonly clusterId: string },
   ) {
     this.#components = components
-    this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure())
     this.#listener = new TlsListener(
       {
         credentials: components.credentials,
         clock: components.clock,
         logger: components.logger,
-        onConnection: (socket) => this.#injector.injectConnection(socket),
+        onConnection: (socket, peer) => {
+          const isNode = peer.kind === 'node' && !components.isRemoved(peer.identity.nodeId)
+          const { injector } = isNode ? this.#forNodes : this.#forStrangers
+          injector.injectConnection(socket)
+        },
       },
       options,
     )
@@ -91,7 +111,8 @@ export class ControlServer {
       admitAnonymous: (address) => rate.take(address),
       onLeader: (method, request, call, serveHere) => components.leaderProxy.serve(method, request, call, serveHere),
     }
-    for (const service of components.services) addService(this.#server, service, adapter)
+    for (const { server } of [this.#forNodes, this.#forStrangers])
+    for (const service of components.services) addService(server, service, adapter)
   }
 
   start(): Promise<void> {
@@ -99,9 +120,10 @@ export class ControlServer {
   }
 
   async stop(): Promise<void> {
-    this.#injector.destroy()
+    const both = [this.#forNodes, this.#forStrangers]
+    for (const { injector } of both) injector.destroy()
     await this.#listener.stop()
-    this.#server.forceShutdown()
+    for (const { server } of both) server.forceShutdown()
   }
 
   get port(): number {
@@ -111,6 +133,14 @@ export class ControlServer {
   /** Closes the connections of a removed node. */
   disconnect(nodeId: string): void {
     this.#listener.disconnect(nodeId)
+  }
+
+  /**
+   * Closes the connections on which a demoted node has acted as a manager, because a stream is authorised only at its
+   * start. The session of its agent continues.
+   */
+  demote(nodeId: string): void {
+    this.#listener.disconnect(nodeId, (peer) => this.#privileged.has(peer))
   }
 
   #identify(call: IncomingCall): { readonly caller: Caller; readonly forwardedBy?: string } {
@@ -123,6 +153,7 @@ export class ControlServer {
       throw permissionDenied('node-removed', `node ${nodeId} was removed from the swarm`, { facts: { nodeId } })
     }
     const role = peer.identity.role === 'manager' ? (this.#components.roleOf(nodeId) ?? 'worker') : 'worker'
+    if (role === 'manager' && ruleOf(call.getPath())?.callers.includes('worker') !== true) this.#privileged.add(peer)
     const direct: Caller = { kind: 'node', nodeId, role, address: peer.address }
     // Only a manager may forward calls of other clients.
     const original = role === 'manager' ? forwardedCaller(call.metadata) : undefined

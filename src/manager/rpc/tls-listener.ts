@@ -127,10 +127,10 @@ export class TlsListener {
     return this.#peers.get(address)?.peer
   }
 
-  /** Closes all connections of a node. */
-  disconnect(nodeId: string): void {
+  /** Closes the connections of a node: all, or the chosen ones. */
+  disconnect(nodeId: string, isChosen: (peer: Peer) => boolean = () => true): void {
     for (const { socket, peer } of this.#peers.values()) {
-      if (peer.kind === 'node' && peer.identity.nodeId === nodeId) socket.destroy()
+      if (peer.kind === 'node' && peer.identity.nodeId === nodeId && isChosen(peer)) socket.destroy()
     }
   }
 

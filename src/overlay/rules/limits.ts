@@ -14,9 +14,12 @@ export const NEIGHBOUR_TABLE_SIZE = 65_536
 /** The kernel keeps closed connections for two minutes. At this rate, they use a quarter of a table of usual size. */
 const THROTTLED_CONNECTIONS_PER_SECOND = 500
 
-/** Declares a set that the kernel fills. Within its timeout, the kernel can reuse the entry of an unused neighbour. */
+/**
+ * Declares a set that rules fill. Within its timeout, the kernel can reuse the entry of an unused neighbour. The kernel
+ * limits it to 65,535 elements. With an explicit size, it would allocate the whole hash table in each namespace.
+ */
 const remembering = ({ address }: FamilyWords): string =>
-  `type ${address}; size 65535; flags dynamic,timeout; timeout 60s`
+  `type ${address}; flags dynamic,timeout; timeout 60s`
 
 const faster = (perSecond: number, burst: number): string =>
   `limit rate over ${perSecond}/second burst ${burst} packets`

@@ -172,7 +172,7 @@ export class Images implements ImageService {
   }
 
   async openUrl(url: string, signal?: AbortSignal): Promise<Readable> {
-    return await openRemoteArchive(url, signal)
+    return await openRemoteArchive(url, this.#store.clock, signal)
   }
 
   async pull(text: string, options: PullOptions): Promise<void> {

@@ -36,6 +36,8 @@ const LONGEST_MANIFEST = 4 << 20
 const LONGEST_ERROR = 16 << 10
 /** Tag lists are paged. Further pages are ignored. */
 const MOST_PAGES = 1_000
+/** Limit for all pages together: half a million tags. */
+const LONGEST_TAG_LIST = 16 << 20
 
 export class RegistryClient {
   readonly endpoint: Endpoint
@@ -87,6 +89,8 @@ export class RegistryClient {
       // Never send the token to another host: storage services refuse it, and they must not learn it.
       if (authorization !== undefined && url.origin === home) headers['authorization'] = authorization
       const answer = await this.#exchange(request, url, headers)
+      // Only the registry may say where the password is sent (CVE-2020-15157).
+      if (url.origin !== home) delete answer.headers['www-authenticate']
       const location = headerText(answer.headers['location'])
       const follows =
         [301, 302, 303, 307, 308].includes(answer.statusCode) &&
@@ -187,10 +191,14 @@ export class RegistryClient {
 
   async tags(path: string, signal?: AbortSignal): Promise<readonly string[]> {
     const tags: string[] = []
+    let room = LONGEST_TAG_LIST
     let url: string | undefined = `/v2/${path}/tags/list`
     for (let page = 0; url !== undefined && page < MOST_PAGES; page += 1) {
       const answer = await this.request({ method: 'GET', url, scopes: [pullScope(path)], signal })
-      const body = JSON.parse((await readLimited(answer, LONGEST_MANIFEST, signal)).toString('utf8')) as {
+      const content = await readLimited(answer, LONGEST_MANIFEST, signal)
+      room -= content.length
+      if (room < 0) throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
+      const body = JSON.parse(content.toString('utf8')) as {
         readonly tags?: readonly string[] | null
       }
       tags.push(...(body.tags ?? []))

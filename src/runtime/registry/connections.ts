@@ -9,6 +9,7 @@ import type { Clock } from '../../base/clock.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
+import { requireLeastRate } from './least-rate.ts'
 import { lookupElsewhere, refuseLinkLocal } from './link-local.ts'
 import { endpointsOf, readCertificates, type Endpoint, type RegistryOptions } from './endpoints.ts'
 
@@ -89,7 +90,7 @@ export class RegistryConnections {
         ca,
         cert: pairs.map((pair) => pair.cert),
         key: pairs.map((pair) => pair.key),
-      })
+      }).compose(requireLeastRate(this.#clock))
     this.#dispatchers.set(fullKey, dispatcher)
     for (const [oldKey, old] of this.#dispatchers) {
       if (this.#dispatchers.size <= MOST_HOSTS) break

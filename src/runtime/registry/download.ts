@@ -6,6 +6,7 @@ import { EssaimError, dataLoss, unavailable } from '../../base/errors.ts'
 import type { ContentStore, Ingest } from '../image/content-store.ts'
 import type { ProgressMeter } from '../image/progress.ts'
 import { headerText, pullScope, type RegistryClient } from './client.ts'
+import { LEAST_BYTES } from './least-rate.ts'
 import { networkError } from './registry-error.ts'
 
 /** Opens a blob at a byte offset. Returns the actual start, which is 0 when the source cannot resume. */
@@ -21,7 +22,7 @@ export interface DownloadOptions {
   readonly meter: ProgressMeter
   readonly clock: Clock
   /**
-   * Number of failures in a row after which the download fails. An attempt that received new bytes starts the count
+   * Number of failures in a row after which the download fails. An attempt that received `LEAST_BYTES` starts the count
    * again.
    */
   readonly attempts: number
@@ -57,7 +58,7 @@ async function receiveAll(ingest: Ingest, options: DownloadOptions): Promise<voi
     } catch (error) {
       options.signal?.throwIfAborted()
       if (!isRetryable(error)) throw error
-      failures = ingest.size > before ? 1 : failures + 1
+      failures = ingest.size >= before + LEAST_BYTES ? 1 : failures + 1
       if (failures >= options.attempts) throw error
       const waitMs = FIRST_WAIT_MS * 2 ** (failures - 1)
       options.onRetry(waitMs / 1000)

@@ -10,6 +10,9 @@ import { permissionDenied } from '../../base/errors.ts'
 const LINK_LOCAL = new BlockList()
 LINK_LOCAL.addSubnet('169.254.0.0', 16, 'ipv4')
 LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
+// AWS, Google and Alibaba have the same service at these addresses.
+for (const address of ['fd00:ec2::254', 'fd20:ce::254']) LINK_LOCAL.addAddress(address, 'ipv6')
+LINK_LOCAL.addAddress('100.100.100.200')
 
 /** Returns whether an IP address, with or without brackets, is link-local. Returns false for host names. */
 export function isLinkLocal(host: string): boolean {

@@ -1,17 +1,20 @@
 /** Downloads an archive for `docker import URL`. */
 import type { Readable } from 'node:stream'
+import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, unavailable } from '../../base/errors.ts'
+import { requireLeastRate } from './least-rate.ts'
 import { lookupElsewhere, refuseLinkLocal } from './link-local.ts'
 import { networkError } from './registry-error.ts'
 
 const MOST_REDIRECTS = 5
 
 /** @throws invalid-argument `bad-url`; unavailable `download-failed`; permission-denied `link-local-address` */
-export async function openRemoteArchive(text: string, signal?: AbortSignal): Promise<Readable> {
+export async function openRemoteArchive(text: string, clock: Clock, signal?: AbortSignal): Promise<Readable> {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
   if (url === null) throw invalidArgument('bad-url', `invalid URL: ${text}`)
   const { EnvHttpProxyAgent, interceptors, request } = await import('./undici.ts')
   const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: lookupElsewhere() } }).compose(
+    requireLeastRate(clock),
     refuseLinkLocal(),
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),
   )

@@ -5,7 +5,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { Machine } from '../../kit/daemon-under-test.ts'
-import { closeFd, listenOn, NotifySocket } from './raw-sockets.ts'
+import { closeFd, listenOn, listenOnPort, NotifySocket } from './raw-sockets.ts'
 
 const machine = new Machine('l')
 after(() => machine.remove())
@@ -202,6 +202,22 @@ describe('systemd', () => {
       closeFd(listening)
       notify.close()
     }
+  })
+
+  test('--tlsverify protects a passed TCP socket, and a passed unix socket stays plain', async (t) => {
+    const { ca, server, client } = certificates('passed')
+    const socketPath = join(machine.folder, 'plain.sock')
+    const passed = [listenOn(socketPath), listenOnPort(4007)]
+    t.after(() => passed.forEach((fd) => closeFd(fd)))
+    const tls = ['--tlsverify', '--tlscacert', ca, '--tlscert', server.cert, '--tlskey', server.key]
+    const daemon = machine.daemon(['--host', 'fd://', ...tls])
+    await daemon.start({ passed })
+    // The socket belongs to the namespace of this test.
+    const get = (...args: readonly string[]): string => execFileSync('curl', ['--silent', ...args], { encoding: 'utf8' })
+    assert.match(get('http://127.0.0.1:4007/_ping'), /HTTP request to an HTTPS server/)
+    assert.equal(get('--cacert', ca, '--cert', client.cert, '--key', client.key, 'https://127.0.0.1:4007/_ping'), 'OK')
+    assert.equal((await daemon.call('GET', '/_ping', undefined, { socketPath })).text, 'OK')
+    await daemon.end()
   })
 
   test('fd:// without sockets for this process is an error', async () => {

@@ -6,6 +6,7 @@ import { rmSync } from 'node:fs'
 import koffi from 'koffi'
 
 const AF_UNIX = 1
+const AF_INET = 2
 const SOCK_STREAM = 1
 const SOCK_DGRAM = 2
 const BUFFER_BYTES = 4_096
@@ -31,6 +32,14 @@ function bound(path: string, type: number): number {
   address.write(path, 2)
   const fd = socket(AF_UNIX, type, 0)
   if (fd < 0 || bind(fd, address, address.length) !== 0) throw new Error(`no socket at ${path}`)
+  return fd
+}
+
+/** The same as `listenOn` for a TCP port of 127.0.0.1. */
+export function listenOnPort(port: number): number {
+  const address = Buffer.concat([Buffer.of(AF_INET, 0, port >> 8, port & 255, 127, 0, 0, 1)], 16)
+  const fd = socket(AF_INET, SOCK_STREAM, 0)
+  if (bind(fd, address, address.length) !== 0 || listen(fd, 16) !== 0) throw new Error(`cannot listen on ${port}`)
   return fd
 }
 

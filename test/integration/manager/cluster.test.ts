@@ -2,10 +2,12 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import path from 'node:path'
 import { test } from 'node:test'
+import { ControlService } from '../../../proto/gen/control.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { NodeRole, Reachability, type Node } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../src/base/errors.ts'
 import { identify } from '../../../src/base/process-identity.ts'
+import { openManagerChannel, serverStream } from '../../../src/manager/rpc/client.ts'
 import { TestSwarm, until, type TestNode } from './swarm-nodes.ts'
 
 const LIMIT = { timeout: 180_000 }
@@ -187,6 +189,21 @@ test(
     assert.equal(one.id, id)
   },
 )
+
+test('a demoted manager loses the streams that it has opened before', LIMIT, async (t) => {
+  await using swarm = new TestSwarm()
+  const [one, two] = [await swarm.add(), await swarm.add()]
+  await one.init()
+  await two.join(one, (await one.tokens()).manager)
+  const { manager } = await one.control.getNode({ reference: one.id })
+  const channel = openManagerChannel(manager!.address, two.swarm.identity()!.credentials)
+  t.after(() => channel.close())
+  const events = serverStream(channel, ControlService.watch, { kinds: [], afterStoreIndex: 1 }, t.signal)
+  await events.next()
+  await until('it votes', () => one.status(), ({ managerState }) => managerState?.managerCount === 2)
+  await one.setRole(two.id, NodeRole.WORKER)
+  await assert.rejects(Array.fromAsync(events), { code: 'rpc-failed' })
+})
 
 test('a manager that was demoted while it was down learns of it when it comes back', LIMIT, async () => {
   await using swarm = new TestSwarm()

@@ -6,7 +6,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
+import { promisify } from 'node:util'
 import { connect as tlsConnect } from 'node:tls'
+import { Server, ServerCredentials, type sendUnaryData } from '@grpc/grpc-js'
 import { CAService } from '../../../proto/gen/ca.ts'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
@@ -164,6 +166,33 @@ describe('the control port', () => {
 
   test('refuses whoever shows nothing, with a reason', async () => {
     await assert.rejects(getCluster(anonymous()), { code: 'certificate-required' })
+  })
+
+  test('reads no large request of a stranger or of a removed node', async () => {
+    removed.add('outcast')
+    for (const as of [anonymous(), await leaf(root, { role: 'worker', nodeId: 'outcast' })])
+      await assert.rejects(call(as, ControlService.getCluster, { reference: 'x'.repeat(100_000) }), /larger than max/)
+  })
+
+  test('an impostor that adds its own root to the real one gets no join token', async (t) => {
+    const forged = await createRoot({ random: systemRandom }, Date.now())
+    const own = await leaf(forged, { role: 'manager' })
+    const stolen: string[] = []
+    const impostor = new Server()
+    t.after(() => impostor.forceShutdown())
+    impostor.addService(CAService, {
+      getRootCaCertificate: (_call: unknown, reply: sendUnaryData<unknown>) =>
+        reply(null, { rootCaPem: root.certificatePem + forged.certificatePem, timeMs: 0 }),
+      issueCertificate: ({ request }: { request: { token: string } }, reply: sendUnaryData<unknown>) => {
+        stolen.push(request.token)
+        reply(new Error('thank you'))
+      },
+    })
+    const pair = { cert_chain: Buffer.from(own.certificate), private_key: Buffer.from(own.privateKey) }
+    const port = await promisify(impostor.bindAsync.bind(impostor))(`${HOST}:0`, ServerCredentials.createSsl(null, [pair]))
+    const attempt = { token: tokens.manager, availability: NodeAvailability.ACTIVE, nowMs: Date.now() }
+    await assert.rejects(requestFirstCertificate({ ...attempt, addresses: [`${HOST}:${port}`] }))
+    assert.deepEqual(stolen, [])
   })
 
   test('refuses an expired certificate, with the reason, and logs it once', async () => {

@@ -7,9 +7,14 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { setTimeout as delay } from 'node:timers/promises'
 import { after, before, test } from 'node:test'
+import { systemClock, type Clock } from '../../../src/base/clock.ts'
 import type { EssaimError } from '../../../src/base/errors.ts'
 import { MEDIA } from '../../../src/runtime/image/manifest.ts'
+import { RegistryConnections } from '../../../src/runtime/registry/connections.ts'
+import { DEFAULT_REGISTRY_OPTIONS } from '../../../src/runtime/registry/index.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
 import { createWorkplace, openStore } from './images-fixture.ts'
 
@@ -124,6 +129,7 @@ const attacks: readonly (readonly [string, () => Readonly<Record<string, Answer>
   ['a layer elsewhere', () => ({ [LAYER]: redirect(`http://${METADATA}/latest`) }), /link-local/],
   ['a layer at a mapped address', () => ({ [LAYER]: redirect(`http://[::ffff:${METADATA}]/`) }), /link-local/],
   ['a layer at a name of it', () => ({ [LAYER]: redirect('http://metadata.example/') }), /link-local/],
+  ['a layer at the IPv6 address of AWS', () => ({ [LAYER]: redirect('http://[fd00:ec2::254]/') }), /link-local/],
   ['a layer in a file', () => ({ [LAYER]: redirect('file:///etc/passwd') }), /redirects to file:/],
   ['a token server elsewhere', () => ({ [MANIFEST]: challenge(`http://${METADATA}/token`) }), /link-local/],
   ['a token server in a file', () => ({ [MANIFEST]: challenge('file:///etc/passwd') }), /token server/],
@@ -158,4 +164,58 @@ test('a download for a build or an import does not reach link-local addresses', 
   for (const url of [`http://${METADATA}/`, 'http://metadata.example/', `http://${registry}/1`, `http://${registry}/2`])
     await assert.rejects(store.images.openUrl(url), { code: 'link-local-address' }, url)
   assert.deepEqual(stolen, [])
+})
+
+const real = systemClock()
+/** A minute takes 0.3 s. */
+const hurried: Clock = {
+  ...real,
+  after: (ms, action) => real.after(ms / 200, action),
+  every: (ms, action) => real.every(ms / 200, action),
+}
+
+/** Sends a byte every ten seconds of that clock, and resumes wherever the client asks. */
+const trickle: Answer = (response, request) => {
+  response.writeHead(request.headers.range === undefined ? 200 : 206).write(' ')
+  const timer = hurried.every(10_000, () => response.write(' '))
+  response.once('close', () => timer.clear())
+}
+
+test('a registry that sends a few bytes a minute does not hold a pull open', async () => {
+  const store = await openStore(place, 'trickle', {}, hurried)
+  const token = { [MANIFEST]: challenge(`http://${registry}/token`), '/token': trickle }
+  for (const slow of [{ [MANIFEST]: trickle }, { [CONFIG]: trickle }, { [LAYER]: trickle }, token]) {
+    answers = { ...honest, ...slow }
+    await assert.rejects(store.images.pull(`${registry}/x:1`, {}), { code: 'transfer-too-slow' })
+  }
+  await assert.rejects(buffer(await store.images.openUrl(`http://${registry}/token`)), { code: 'transfer-too-slow' })
+})
+
+test('a slow reader is not taken for a slow server', async () => {
+  answers = { '/large': send(Buffer.alloc(1 << 20)) }
+  const store = await openStore(place, 'reader', {}, hurried)
+  const body = await store.images.openUrl(`http://${registry}/large`)
+  await delay(1_000)
+  assert.equal((await buffer(body)).length, 1 << 20)
+})
+
+const connections = new RegistryConnections({ registry: DEFAULT_REGISTRY_OPTIONS, clock: real })
+place.onLeave(() => connections.stop())
+
+test('CVE-2020-15157: a server to which the registry redirects cannot ask for the password', async () => {
+  const seen: (string | undefined)[] = []
+  const port = await serve('127.0.0.2', 0, () => (response, request) => {
+    seen.push(request.headers.authorization)
+    challenge(`http://${request.headers.host ?? ''}/token`)(response, request)
+  })
+  answers = { [MANIFEST]: redirect(`http://127.0.0.2:${port}/`) }
+  const login = { username: 'user', password: 'secret' }
+  await assert.rejects(connections.withClient(registry, 'pull', login, (client) => client.manifest('x', '1')))
+  assert.deepEqual(seen, [undefined])
+})
+
+test('a list of tags without end is refused', async () => {
+  const page = JSON.stringify({ tags: ['x'.repeat(3 << 20)] })
+  answers = { '/v2/x/tags/list': (response) => response.writeHead(200, { Link: '<list>; rel="next"' }).end(page) }
+  await assert.rejects(connections.withClient(registry, 'pull', {}, (client) => client.tags('x')), { code: 'document-too-long' })
 })

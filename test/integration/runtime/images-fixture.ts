@@ -56,12 +56,13 @@ export async function openStore(
   place: Workplace,
   name: string,
   registry: Partial<RegistryOptions> = {},
+  clock = systemClock({ keepAlive: false }),
 ): Promise<Store> {
   const users = new Map<string, ImageUser[]>()
   const dataRoot = join(place.folder, name)
   const { images, snapshots } = createImages({
     dataRoot,
-    clock: systemClock({ keepAlive: false }),
+    clock,
     logger: silentLogger,
     usersOf: (imageId) => users.get(imageId) ?? [],
     registry: { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: join(place.folder, 'certs.d'), ...registry },

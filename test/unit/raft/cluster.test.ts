@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hasCode } from '../../../src/base/errors.ts'
 import { seededRandom } from '../../../src/base/random.ts'
+import { message } from '../../../src/manager/raft/core/index.ts'
 import { SimCluster, memberNumber } from '../../sim/cluster.ts'
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
@@ -364,3 +365,33 @@ for (const slow of [[1], [2, 3], [1, 2, 3]]) {
     for (const node of cluster.nodes.values()) assert.equal(node.machine.values.length, 600)
   })
 }
+
+test('a former member that claims to lead is not followed, not even during an election', async () => {
+  const cluster = new SimCluster({ seed: 30 })
+  await cluster.form(4)
+  await cluster.settle(cluster.driver(1).removeMember(4), 5000)
+  cluster.crash(4, false)
+  await cluster.clock.run(10_000)
+  const former = cluster.network.transport(memberNumber(4))
+  const term = cluster.driver(1).status().term + 50
+  cluster.clock.every(10, () => former.send([1, 2, 3].map((to) => message('heartbeat', to, { from: 4, term }))))
+  await cluster.clock.run(10_000)
+  cluster.crash(1, true, true)
+  await cluster.clock.run(10_000)
+  assert.ok(cluster.leader())
+  for (const raftId of [2, 3]) assert.ok(cluster.driver(raftId).status().term < term)
+})
+
+test('a member that was away follows a leader that has joined meanwhile', async () => {
+  const cluster = new SimCluster({ seed: 31 })
+  await cluster.form(3)
+  cluster.crash(3, false)
+  await cluster.settle(cluster.driver(1).addLearner(memberNumber(4)), 5000)
+  await cluster.start(4, { mode: 'join', peers: [memberNumber(1)] })
+  await cluster.settle(cluster.driver(1).promote(4), 30_000)
+  await cluster.settle(cluster.driver(1).transferLeadership(4), 5000)
+  await cluster.clock.run(1000)
+  await cluster.settle(cluster.driver(4).propose(bytes('x')), 1000)
+  const back = await cluster.restart(3)
+  assert.ok(await cluster.clock.runUntil(() => back.machine.values.includes('x'), 10_000))
+})

@@ -330,6 +330,18 @@ test('a node that was removed from the cluster is told so and not heard, althoug
   assert.equal(a.received.length, 1)
 })
 
+test('a node that has claimed a free member id is not heard when another node gets it', async () => {
+  const [a, b] = await connected({ name: 'over TLS', make: tlsTransports })
+  b.transport.send([message('heartbeat', 1, { from: 2, term: 1 })])
+  await a.receive(1)
+  a.transport.setPeers([])
+  a.transport.setPeers([{ ...memberAt(2, b.port), nodeId: 'rightful' }])
+  const cut = once(b, 'unreachable')
+  b.transport.send([message('heartbeat', 1, { from: 2, term: 2 })])
+  await cut
+  assert.equal(a.received.length, 1)
+})
+
 describe('a transport over TLS, when a node is removed,', () => {
   /** Member 1, and a connection of node 2 that does not close when the other side does. */
   const start = async (): Promise<{

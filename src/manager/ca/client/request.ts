@@ -108,7 +108,8 @@ async function fetchRoot(
       })
     }
     checkClock(timeMs, nowMs)
-    return rootCaPem
+    // The digest covers only the first certificate. An impostor could have appended its own.
+    return new X509Certificate(rootCaPem).toString()
   } finally {
     channel.close()
   }

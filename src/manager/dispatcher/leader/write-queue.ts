@@ -87,7 +87,7 @@ export class WriteQueue {
     for (const [nodeId] of nodes) this.#nodes.delete(nodeId)
     let retryMs = 0
     try {
-      await this.#commit(statuses, nodes)
+      await this.#commitInParts(statuses, nodes)
       for (const item of statuses) item.done?.()
     } catch (error) {
       if (hasCode(error, 'not-leader')) this.#running = false
@@ -99,6 +99,23 @@ export class WriteQueue {
     }
     this.#writing = false
     if (this.#statuses.length > 0 || this.#nodes.size > 0) this.#arm(retryMs)
+  }
+
+  /** Splits what is too large for one transaction. Drops a report that is too large alone: it would block all others. */
+  async #commitInParts(statuses: readonly StatusItem[], nodes: readonly (readonly [string, NodeWrite])[]): Promise<void> {
+    try {
+      await this.#commit(statuses, nodes)
+    } catch (error) {
+      if (!hasCode(error, 'transaction-too-large')) throw error
+      if (statuses.length + nodes.length <= 1) {
+        const nodeId = statuses[0]?.nodeId ?? nodes[0]?.[0]
+        this.#components.logger.warn({ nodeId }, 'a report is too large for the store: dropped')
+        return
+      }
+      const [statusCut, nodeCut] = [Math.floor(statuses.length / 2), Math.ceil(nodes.length / 2)]
+      await this.#commitInParts(statuses.slice(0, statusCut), nodes.slice(0, nodeCut))
+      await this.#commitInParts(statuses.slice(statusCut), nodes.slice(nodeCut))
+    }
   }
 
   async #commit(statuses: readonly StatusItem[], nodes: readonly (readonly [string, NodeWrite])[]): Promise<void> {

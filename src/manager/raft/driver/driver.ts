@@ -5,7 +5,7 @@ import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTunin
 import { RaftCore, type Configuration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
 import { openRaftLog, type LogStore } from '../log/index.ts'
 import { Application } from './application.ts'
-import { diskFull, notLeader, overloaded, proposalDropped, refuseImplausible, stopped, tooLarge } from './errors.ts'
+import { memberUnknown, diskFull, notLeader, overloaded, proposalDropped, refuseImplausible, stopped, tooLarge } from './errors.ts'
 import { MemberChanges } from './member-changes.ts'
 import {
   ALONE_TICK_MS,
@@ -217,7 +217,7 @@ export class RaftDriver implements RaftNode {
     for (const incoming of messages) {
       refuseImplausible(this.core, incoming)
       this.#peers.heard(incoming)
-      this.#guard(() => this.core.step(incoming))
+      if (this.#peers.admits(incoming.from)) this.#guard(() => this.core.step(incoming))
     }
   }
 
@@ -250,6 +250,7 @@ export class RaftDriver implements RaftNode {
 
   #receiveSnapshot(message: Message): ReturnType<Snapshots['receive']> {
     if (this.#state !== 'running' || this.#snapshots === undefined) return Promise.reject(stopped())
+    if (!this.#peers.admits(message.from)) return Promise.reject(memberUnknown(message.from))
     return this.#snapshots.receive(message)
   }
 

@@ -21,6 +21,7 @@ export class Peers {
   readonly #heardFrom = new Map<number, Member>()
   readonly #lastHeardMs = new Map<number, number>()
   #silentTicks = 0
+  #leaderlessTicks = 0
   #isAsking = false
 
   constructor(host: PeersHost) {
@@ -35,10 +36,33 @@ export class Peers {
 
   /** Passes the members of the configuration to the transport, each with the address that it reported last. */
   update(): void {
-    const { core, components, settings } = this.#host
-    const known = core.configuration.length > 0 ? core.configuration.map(memberFrom) : this.first
-    const peers = known.map((member) => this.#heardFrom.get(member.raftId) ?? member)
+    const { components, settings } = this.#host
+    const peers = this.#known().map((member) => this.#reported(member) ?? member)
     components.transport.setPeers(peers.filter((member) => member.raftId !== settings.self.raftId))
+  }
+
+  #known(): readonly Member[] {
+    const { configuration } = this.#host.core
+    return configuration.length > 0 ? configuration.map(memberFrom) : this.first
+  }
+
+  /** Returns what a member has said about itself. Another node may have claimed its id before it was assigned. */
+  #reported({ raftId, nodeId }: Member): Member | undefined {
+    const heard = this.#heardFrom.get(raftId)
+    return heard?.nodeId === nodeId ? heard : undefined
+  }
+
+  /**
+   * Returns whether messages of this sender reach the core. Raft follows any leader with a higher term, but a demoted
+   * manager still has a valid certificate. So a sender outside the configuration is heard only after a long time
+   * without a leader: this member may then have missed the sender's joining (thesis 4.1).
+   */
+  admits(raftId: number): boolean {
+    const { core } = this.#host
+    if (raftId === core.leader || this.#isMember(raftId)) return true
+    if (core.leader !== 0) return false
+    const isKnown = this.#known().some((member) => member.raftId === raftId)
+    return isKnown || this.#leaderlessTicks >= STRANGER_ELECTIONS * core.options.electionTicks
   }
 
   reachable(peer: Member): void {
@@ -59,6 +83,7 @@ export class Peers {
   }
 
   tick(): void {
+    this.#leaderlessTicks = this.#host.core.leader === 0 ? this.#leaderlessTicks + 1 : 0
     this.#followAddresses()
     this.#askWhetherRemoved()
   }
@@ -122,7 +147,7 @@ export class Peers {
     const { core } = this.#host
     if (core.role !== 'leader' || core.log.applied < core.pendingChangeIndex || !core.hasCommittedInTerm()) return
     for (const member of core.configuration) {
-      const heard = member.raftId === core.id ? this.#self() : this.#heardFrom.get(member.raftId)
+      const heard = member.raftId === core.id ? this.#self() : this.#reported(member)
       if (heard === undefined || (heard.address === member.address && heard.raftPort === member.raftPort)) continue
       this.#host.followAddress(heard)
       return
@@ -136,6 +161,9 @@ export class Peers {
 }
 
 const FIRST_TERM = 1
+
+/** Election time-outs without a leader until strangers are heard. A majority elects a leader within two or three. */
+const STRANGER_ELECTIONS = 5
 
 /**
  * Limit of remembered peers: current, future and past members. When a sender invents new ids, the entry that was

@@ -229,14 +229,15 @@ class TcpTransport implements Transport {
     const bodies = reader.push(rest)
     this.#listener?.known(socket)
     if (hello.purpose === 'snapshot') {
-      this.#receiveSnapshot(socket, peer.raftId, reader, bodies)
+      this.#receiveSnapshot(socket, peer, reader, bodies)
       return
     }
     const { raftId, nodeId, address, raftPort } = peer
     this.#receiveMessages(socket, { raftId, nodeId, address, raftPort }, reader, bodies)
   }
 
-  #receiveSnapshot(socket: RaftSocket, from: number, reader: FrameReader, bodies: readonly Buffer[]): void {
+  #receiveSnapshot(socket: RaftSocket, peer: Member, reader: FrameReader, bodies: readonly Buffer[]): void {
+    const from = peer.raftId
     const count = (this.#snapshots.get(from) ?? 0) + 1
     if (count > MAX_SNAPSHOTS_PER_MEMBER) {
       this.#refuse(socket, `member ${from} sends too many snapshots at once`)
@@ -250,7 +251,7 @@ class TcpTransport implements Transport {
     })
     const open = (message: Message): ReturnType<TransportEvents['openSnapshot']> => {
       if (this.#events === undefined) return Promise.reject(new Error('this manager is stopping'))
-      if (message.from !== from) return Promise.reject(speaksForAnother())
+      if (this.#isImpostor(peer) || message.from !== from) return Promise.reject(speaksForAnother())
       return this.#events.openSnapshot(message)
     }
     const refused = (why: string): void => this.#complain(socket.remoteAddress ?? '', why)
@@ -283,9 +284,12 @@ class TcpTransport implements Transport {
     if (to !== this.#options.self.raftId) return `it looks for member ${to}, this is ${this.#options.self.raftId}`
     const claimed = self?.raftId ?? 0
     if (claimed === 0 || claimed === this.#options.self.raftId) return `it says that it is member ${claimed}`
-    if (this.#credentials === undefined) return undefined
-    const known = this.#links.get(claimed)?.peer
-    return known !== undefined && known.nodeId !== self?.nodeId ? `member ${known.raftId} is another node` : undefined
+    return self && this.#isImpostor(self) ? `member ${claimed} is another node` : undefined
+  }
+
+  /** Checked for all that a peer sends, because its member id may be assigned to another node after the greeting. */
+  #isImpostor({ raftId, nodeId }: Member): boolean {
+    return this.#credentials !== undefined && (this.#links.get(raftId)?.peer.nodeId ?? nodeId) !== nodeId
   }
 
   #refuse(socket: RaftSocket, why: string): void {
@@ -314,7 +318,7 @@ class TcpTransport implements Transport {
     const deliver = (received: readonly Buffer[]): void => {
       const messages = received.flatMap((body) => RaftFrame.decode(body).messages.map(fromWire))
       // A manager may send only in its own name.
-      if (messages.some((item) => item.from !== peer.raftId)) throw speaksForAnother()
+      if (this.#isImpostor(peer) || messages.some((item) => item.from !== peer.raftId)) throw speaksForAnother()
       if (messages.length > 0) this.#events?.onMessages(messages)
     }
     const guarded = (action: () => void): void => {

@@ -292,14 +292,11 @@ class CommandEncoder {
   }
 
   #addSet(name: string, declaration: string): void {
-    const { key, value, userData, dynamic } = parseDeclaration(declaration)
+    const { key, value, userData, timeoutMs } = parseDeclaration(declaration)
     this.#put(NFT_MSG_NEWSET, NLM_F_CREATE, (w) => {
       w.attrString(NFTA_SET_NAME, name)
-      writeTypes(w, (value === undefined ? 0 : NFT_SET_MAP) | (dynamic ? NFT_SET_DYNAMIC : 0), key, value)
-      if (dynamic) {
-        w.attr(NFTA_SET_TIMEOUT, big64(dynamic.timeoutMs))
-        w.nest(NFTA_SET_DESC, (description) => description.attrU32BE(NFTA_SET_DESC_SIZE, dynamic.size))
-      }
+      writeTypes(w, (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_DYNAMIC), key, value)
+      if (timeoutMs !== undefined) w.attr(NFTA_SET_TIMEOUT, big64(timeoutMs))
       w.attrU32BE(NFTA_SET_ID, this.#batch.nextSetId()).attr(NFTA_SET_USERDATA, userData)
     })
   }

@@ -120,8 +120,8 @@ export interface Declaration {
   /** Type of the values in a map; undefined for a set. */
   readonly value: readonly DataType[] | 'verdict' | undefined
   readonly userData: Buffer
-  /** Limits of a set that rules fill. */
-  readonly dynamic?: { readonly size: number; readonly timeoutMs: number }
+  /** Lifetime of the elements in a set that rules fill. Undefined for other sets. */
+  readonly timeoutMs?: number
 }
 
 /**
@@ -142,12 +142,12 @@ const declarations = new Map<string, Declaration>()
 export function parseDeclaration(text: string): Declaration {
   const known = declarations.get(text)
   if (known !== undefined) return known
-  const [types = '', size, timeoutS] = text.split(/; size (\d+); flags dynamic,timeout; timeout (\d+)s$/)
+  const [types = '', timeoutS] = text.split(/; flags dynamic,timeout; timeout (\d+)s$/)
   const space = types.indexOf(' ')
   const [key = '', value] = types.slice(space + 1).split(' : ')
   const parsed = {
     ...(types.slice(0, space) === 'typeof' ? ofExpressions(key, value) : ofTypes(key, value)),
-    ...(size === undefined ? {} : { dynamic: { size: Number(size), timeoutMs: Number(timeoutS) * 1_000 } }),
+    ...(timeoutS === undefined ? {} : { timeoutMs: Number(timeoutS) * 1_000 }),
   }
   declarations.set(text, parsed)
   return parsed

@@ -8,7 +8,7 @@ import type {
   RelayDown,
   RelayUp,
 } from '../../../../proto/gen/dispatcher.ts'
-import { Cluster, Node, NodeRole, NodeState, TaskState, TaskStatus } from '../../../../proto/gen/objects.ts'
+import { Cluster, Node, NodeDescription, NodeRole, NodeState, TaskState, TaskStatus } from '../../../../proto/gen/objects.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import {
@@ -547,5 +547,56 @@ test('a node that is not in the cluster is refused', async () => {
   await group.clock.advance(2_100)
   assert.equal(session.closed, true)
   assert.deepEqual(session.frames, [])
+  await group.close()
+})
+
+const statusOf = (group: Group, id: string): TaskStatus | undefined =>
+  group.managers[0]?.store.view((view) => view.get('task', id)?.status)
+
+function statuses(taskIds: readonly string[], parts: Partial<TaskStatus>): AgentFrame {
+  const status = { ...TaskStatus.fromPartial({ state: TaskState.RUNNING }), ...parts }
+  return { frame: { $case: 'statuses', value: { sequence: 1, updates: taskIds.map((taskId) => ({ taskId, status })) } } }
+}
+
+const described = (parts: Partial<NodeDescription>): AgentFrame => ({
+  frame: { $case: 'description', value: { ...NodeDescription.fromPartial({}), ...parts } },
+})
+
+const HOSTILE_FRAMES: Readonly<Record<string, AgentFrame>> = {
+  'a status that is too large for the store': statuses(['w1', 'w2', 'w3'], { error: 'x'.repeat(1_100_000) }),
+  'a time that is no date': statuses(['w1'], { timestampMs: Number.MAX_SAFE_INTEGER }),
+  'a state that does not exist': statuses(['w1'], { state: 9_999 as TaskState }),
+  'a description that is too large for the store': described({ localSubnets: ['x'.repeat(1_100_000)] }),
+  'descriptions that are too large together': described({ localSubnets: ['x'.repeat(400_000)] }),
+}
+
+for (const [name, frame] of Object.entries(HOSTILE_FRAMES))
+  test(`workers do not hold up the reports of others with ${name}`, async () => {
+    const group = await setUp(2)
+    const ids = ['w1', 'w2', 'w3', 'w4']
+    for (const id of ids) await group.write((view) => view.create('task', assignedTask({ id, nodeId: id })))
+    const sessions = ids.map((id) => connect(group.managers[1], id))
+    await group.clock.advance(50)
+    for (const session of sessions.slice(0, 3)) session.channel.send(frame)
+    sessions[3]?.channel.send(statuses(['w4'], {}))
+    await group.clock.advance(150)
+    assert.equal(statusOf(group, 'w4')?.state, TaskState.RUNNING)
+    const { state = Infinity, timestampMs = NaN } = statusOf(group, 'w1') ?? {}
+    assert.ok(state <= TaskState.RUNNING)
+    assert.match(new Date(timestampMs).toISOString(), /^\d{4}-/)
+    await group.close()
+  })
+
+test('a large batch is acknowledged when all its parts are written', async () => {
+  const group = await setUp(2)
+  const ids = Array.from({ length: 600 }, (_, at) => `t${at}`)
+  for (const id of ids) await group.write((view) => view.create('task', assignedTask({ id, nodeId: 'w1' })))
+  const session = connect(group.managers[1], 'w1')
+  await group.clock.advance(50)
+  session.channel.send(statuses(ids, { error: 'x'.repeat(4_000) }))
+  const acks = (): readonly number[] => session.frames.flatMap((frame) => (frame.$case === 'statusAck' ? [frame.value.sequence] : []))
+  for (let round = 0; round < 200 && !acks().includes(1); round += 1) await group.clock.advance(1)
+  assert.deepEqual(acks(), [0, 0, 1])
+  assert.ok(ids.every((id) => statusOf(group, id)?.state === TaskState.RUNNING))
   await group.close()
 })

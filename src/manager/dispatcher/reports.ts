@@ -1,0 +1,61 @@
+/**
+ * Checks what agents report, before it enters the queues that all nodes share. Workers are not trusted, and a task's
+ * error can contain text that its container or a registry has chosen. Pure.
+ */
+import type { TaskStatusUpdate } from '../../../proto/gen/dispatcher.ts'
+import { NodeDescription, TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { invalidArgument, type EssaimError } from '../../base/errors.ts'
+import type { ReadView } from '../store/contract.ts'
+
+/** Longer messages and errors are cut. */
+const MAX_TEXT_LENGTH = 4_096
+const MAX_NAME_LENGTH = 255
+/** Enough for the 2,000 volumes that a node reports, with the longest names. The node must fit into a transaction. */
+const MAX_DESCRIPTION_BYTES = 640 * 1024
+/** The end of the year 9999. Clients cannot read a list of tasks with a later time. */
+const LATEST_MS = 253_402_300_799_999
+const STATES: ReadonlySet<number> = new Set(Object.values(TaskState))
+
+/** Returns the updates that concern the node's own tasks and have a valid state, cut to a limited size. */
+export function acceptedUpdates(
+  view: ReadView,
+  nodeId: string,
+  updates: readonly TaskStatusUpdate[],
+): readonly TaskStatusUpdate[] {
+  return updates.flatMap(({ taskId, status }) => {
+    const task = view.get('task', taskId)
+    const isValid = task?.nodeId === nodeId && status !== undefined && STATES.has(status.state)
+    return isValid ? [{ taskId, status: bounded(status, task) }] : []
+  })
+}
+
+function bounded(status: TaskStatus, task: Task): TaskStatus {
+  const { container } = status
+  return {
+    ...status,
+    timestampMs: Math.min(Math.max(status.timestampMs, 0), LATEST_MS),
+    message: cut(status.message, MAX_TEXT_LENGTH),
+    error: cut(status.error, MAX_TEXT_LENGTH),
+    container: container && { ...container, containerId: cut(container.containerId, MAX_NAME_LENGTH) },
+    // A port can be bound once for each address family.
+    ports: status.ports
+      .slice(0, 2 * (task.endpoint?.ports.length ?? 0))
+      .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
+    appliedBy: '',
+  }
+}
+
+/** Copies the start of a long text, because a slice would keep all of it in memory. */
+const cut = (text: string, length: number): string =>
+  text.length <= length ? text : Buffer.from(text.slice(0, length)).toString()
+
+/** Returns why a description is refused, or undefined if it is accepted. */
+export function descriptionRefusal(description: NodeDescription | undefined): EssaimError | undefined {
+  if (description === undefined) return undefined
+  const refusal = (why: string): EssaimError => invalidArgument('description-too-large', `the node's ${why}`)
+  // These fields are sent to all other nodes.
+  for (const field of ['hostname', 'dataPathAddress', 'blobAddress', 'tunnelKey'] as const)
+    if (description[field].length > MAX_NAME_LENGTH) return refusal(`${field} has more than ${MAX_NAME_LENGTH} characters`)
+  if (NodeDescription.encode(description).len <= MAX_DESCRIPTION_BYTES) return undefined
+  return refusal(`description has more than ${MAX_DESCRIPTION_BYTES} bytes: give it fewer labels and resources`)
+}

@@ -1,0 +1,46 @@
+/** Ends answers that arrive too slowly. undici only limits the pause between two bytes. */
+import type { Dispatcher } from 'undici'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { unavailable } from '../../base/errors.ts'
+
+/** An answer must end, or bring this many bytes, within `PERIOD_S`. A modem of 1995 is three times as fast. */
+export const LEAST_BYTES = 64 * 1024
+const PERIOD_S = 60
+
+/** Returns an interceptor that fails slow answers with `transfer-too-slow`, which may be retried. */
+export function requireLeastRate(clock: Clock): Dispatcher.DispatcherComposeInterceptor {
+  return (dispatch) => (options, handler) => dispatch(options, watched(handler, clock, String(options.origin)))
+}
+
+function watched(handler: Dispatcher.DispatchHandler, clock: Clock, origin: string): Dispatcher.DispatchHandler {
+  let timer: Timer | undefined
+  let [bytes, waitedS] = [0, 0]
+  const tick = (controller: Dispatcher.DispatchController): void => {
+    if (bytes >= LEAST_BYTES) [bytes, waitedS] = [0, 0]
+    // While the reader here is busy, the server cannot send.
+    else if (!controller.paused) waitedS += 1
+    if (waitedS < PERIOD_S) return
+    timer?.clear()
+    const message = `${origin} sent less than ${LEAST_BYTES} bytes in ${PERIOD_S} seconds`
+    controller.abort(unavailable('transfer-too-slow', message))
+  }
+  return {
+    onRequestStart: (controller, context) => handler.onRequestStart?.(controller, context),
+    onResponseStart(controller, ...head) {
+      timer ??= clock.every(1_000, () => tick(controller))
+      handler.onResponseStart?.(controller, ...head)
+    },
+    onResponseData(controller, chunk) {
+      bytes += chunk.length
+      handler.onResponseData?.(controller, chunk)
+    },
+    onResponseEnd(controller, trailers) {
+      timer?.clear()
+      handler.onResponseEnd?.(controller, trailers)
+    },
+    onResponseError(controller, error) {
+      timer?.clear()
+      handler.onResponseError?.(controller, error)
+    },
+  }
+}
