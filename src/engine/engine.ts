@@ -112,7 +112,13 @@ export class Engine implements ContainerEngine {
     const runtimes = new Map(
       Object.entries(paths).map(([name, path]) => [
         name,
-        new OciRuntime(path, options.conmon ?? DEFAULT_CONMON, join(options.execRoot, 'runtime'), leaving, options.clock),
+        new OciRuntime(
+          path,
+          options.conmon ?? DEFAULT_CONMON,
+          join(options.execRoot, 'runtime'),
+          leaving,
+          options.clock,
+        ),
       ]),
     )
     const exits = new ExitWatch(join(options.execRoot, 'exits'), (id, exitCode) => {

@@ -5,7 +5,13 @@ import { sleep } from '../base/clock.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import type { ExecCreateRequest, ExecInspect } from '../engine-api/containers.ts'
-import { killQuietly, resizeTerminal, StreamHub, type OutputChunk, type Subscription } from '../runtime/container/index.ts'
+import {
+  killQuietly,
+  resizeTerminal,
+  StreamHub,
+  type OutputChunk,
+  type Subscription,
+} from '../runtime/container/index.ts'
 import { planCapabilities, processCapabilities, resolveUser, specJson } from '../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../runtime/oci/runtime-spec.ts'
 import type { Container } from './container.ts'

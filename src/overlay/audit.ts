@@ -57,9 +57,9 @@ export class Audit {
     this.#watching = true
     try {
       await this.#o.alone(async () => {
- await this.#hostRules()
- await this.#o.connections.check()
-})
+        await this.#hostRules()
+        await this.#o.connections.check()
+      })
     } finally {
       this.#watching = false
     }

@@ -38,7 +38,8 @@ export class ConnectionWatch {
     if (clock.monotonicMs() < this.#pausedUntilMs || !isConnectionTableCrowded(size)) return
     const owners = new Map<string, string>()
     for (const { containerId, endpoints } of state.sandboxes())
-      for (const { address, ipv6 } of endpoints) owners.set(address, containerId).set(ipv6?.address ?? address, containerId)
+      for (const { address, ipv6 } of endpoints)
+        owners.set(address, containerId).set(ipv6?.address ?? address, containerId)
     const [containerId] = await kernel.run([{ do: 'flows.trim', size, owners }])
     if (typeof containerId === 'string') await this.#throttle(containerId, size)
     else this.#pausedUntilMs = clock.monotonicMs() + PAUSE_MS

@@ -197,7 +197,16 @@ export class Plane implements NetworkPlane {
     })
     const tableSize = this.#options.connectionTableSize
     const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
-    const audit = new Audit({ state, programmer, cluster, repair, connections, clock, logger, alone: (task) => this.#run(task) })
+    const audit = new Audit({
+      state,
+      programmer,
+      cluster,
+      repair,
+      connections,
+      clock,
+      logger,
+      alone: (task) => this.#run(task),
+    })
     return { kernel, programmer, relay, dns, networks, sandboxes, recovery, repair, cluster, audit }
   }
 

@@ -8,6 +8,7 @@ import { after, before, test } from 'node:test'
 import { ROOT, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { ECHO_COMMAND, ECHO_PORT, Flows, NODE_MOUNTS } from '../kit/flows.ts'
 import { addressOn, nodeIdOf, runningTasksOf, settledTasks, type ListedTask } from '../kit/service-tasks.ts'
+import { withoutTraffic } from '../kit/rules-text.ts'
 
 const IMAGE = 'hostfail:1'
 const REPLICAS = 3
@@ -236,8 +237,10 @@ async function assertNoWayTo(lost: readonly ListedTask[], hosts: readonly TestHo
     await eventually(`${host.name} to know no way to ${dead.join(', ')}`, async () => {
       const names = await lookUp(host, 'tasks.echo')
       const balancers = [
-        await host.host.run(['nft', 'list', 'ruleset']),
-        await host.host.run(['nsenter', `--net=/proc/${await clientPid(host)}/ns/net`, 'nft', 'list', 'ruleset']),
+        withoutTraffic(await host.host.run(['nft', 'list', 'ruleset'])),
+        withoutTraffic(
+          await host.host.run(['nsenter', `--net=/proc/${await clientPid(host)}/ns/net`, 'nft', 'list', 'ruleset']),
+        ),
       ]
       const targets = balancers.flatMap((rules) => rules.split('\n').filter((line) => line.includes('dnat')))
       const ways = [...names, ...targets].filter((each) =>

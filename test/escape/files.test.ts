@@ -20,7 +20,8 @@ test('a container whose /etc/passwd is a pipe does not stop essaimd when a comma
   })
   await host.printed(id, 'ready')
   // runc opens the file itself, and waits there until essaimd gives up.
-  const [output, health] = RUNTIME === 'runc' ? [/did not start the process within/, 'unhealthy'] : [/^alive\n$/, 'healthy']
+  const [output, health] =
+    RUNTIME === 'runc' ? [/did not start the process within/, 'unhealthy'] : [/^alive\n$/, 'healthy']
   assert.match((await host.exec(id, ['echo', 'alive'])).output, output)
   await eventually('health', async () => (await host.inspect(id)).State.Health?.Status === health, PATIENCE_MS)
   const { Processes } = (await host.call('GET', `/containers/${id}/top`)).json<{ Processes: unknown[] }>()
@@ -29,12 +30,17 @@ test('a container whose /etc/passwd is a pipe does not stop essaimd when a comma
 })
 
 test('containers that block the runtime at their start do not keep others from starting', async () => {
-  await host.importImage('pipe:1', (tree) => execFileSync('sh', ['-c', 'mkdir -p etc; rm -f etc/passwd; mkfifo etc/passwd'], { cwd: tree }))
-  const ids = await Promise.all(Array.from({ length: DEFAULT_LAUNCH_LIMIT }, () => host.create('true', { Image: 'pipe:1' })))
+  await host.importImage('pipe:1', (tree) =>
+    execFileSync('sh', ['-c', 'mkdir -p etc; rm -f etc/passwd; mkfifo etc/passwd'], { cwd: tree }),
+  )
+  const ids = await Promise.all(
+    Array.from({ length: DEFAULT_LAUNCH_LIMIT }, () => host.create('true', { Image: 'pipe:1' })),
+  )
   const starts = ids.map(async (id) => (await host.daemon.call('POST', `/containers/${id}/start`)).text)
   assert.equal((await host.run('echo served')).output, 'served\n')
   if (RUNTIME === 'runc') assert.equal(await Promise.race([...starts, Promise.resolve('blocked')]), 'blocked')
-  for (const text of await Promise.all(starts)) assert.match(text, RUNTIME === 'runc' ? /did not start the process/ : /^$/)
+  for (const text of await Promise.all(starts))
+    assert.match(text, RUNTIME === 'runc' ? /did not start the process/ : /^$/)
   for (const id of ids) await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
@@ -52,12 +58,14 @@ test('accounts that are named like numbers, or have too large ids, do not make a
 })
 
 test('folders that are deeper than the longest path are deleted with their container and volume', async () => {
-  const dig = 'for (@ARGV) { chdir $_; for (1..300) { mkdir "abyss\\xff" x 4; chdir "abyss\\xff" x 4 or die } } print "dug"'
+  const dig =
+    'for (@ARGV) { chdir $_; for (1..300) { mkdir "abyss\\xff" x 4; chdir "abyss\\xff" x 4 or die } } print "dug"'
   const id = await host.launch(`perl -e '${dig}' / /v`, { HostConfig: { Binds: ['deep:/v', ...HOST_PROGRAMS] } })
   await host.printed(id, 'dug')
   await host.call('GET', '/system/df')
   const remains = (): boolean =>
-    spawnSync('find', [host.daemon.folder, '-name', 'abyss*', '-print', '-quit'], { env: { LC_ALL: 'C' } }).stdout.length > 0
+    spawnSync('find', [host.daemon.folder, '-name', 'abyss*', '-print', '-quit'], { env: { LC_ALL: 'C' } }).stdout
+      .length > 0
   assert.ok(remains())
   await host.call('DELETE', `/containers/${id}?force=1`)
   await host.call('DELETE', '/volumes/deep')

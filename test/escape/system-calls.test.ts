@@ -49,9 +49,13 @@ const ENOSYS = 38
 /** Runs a 32-bit program for each address family, and returns their exit codes. */
 async function open32(image: string, call: SocketCall, families: readonly number[]): Promise<readonly number[]> {
   mkdirSync(host.path('tools'), { recursive: true })
-  for (const family of families) writeFileSync(host.path(`tools/${family}`), socketProgram(call, family), { mode: 0o755 })
+  for (const family of families)
+    writeFileSync(host.path(`tools/${family}`), socketProgram(call, family), { mode: 0o755 })
   const script = `exec 2>/dev/null; for each in ${families.join(' ')}; do /tools/$each; echo $?; done`
-  const { output } = await host.run(script, { Image: image, HostConfig: { Binds: [`${host.path('tools')}:/tools:ro`] } })
+  const { output } = await host.run(script, {
+    Image: image,
+    HostConfig: { Binds: [`${host.path('tools')}:/tools:ro`] },
+  })
   return output.trim().split('\n').map(Number)
 }
 
@@ -68,7 +72,10 @@ test('a 32-bit program gets no socket of AF_ALG or AF_VSOCK, not even by socketc
   const families = [AF_INET, ...REFUSED]
   assert.deepEqual(await open32('old:1', 'socket', families), [0, EPERM, EPERM])
   const confined = (await host.call('GET', '/info')).text.includes('name=apparmor') && isOwnAppArmorProfile()
-  assert.deepEqual(await open32('old:1', 'socketcall', families), confined ? [0, EACCES, EACCES] : [ENOSYS, ENOSYS, ENOSYS])
+  assert.deepEqual(
+    await open32('old:1', 'socketcall', families),
+    confined ? [0, EACCES, EACCES] : [ENOSYS, ENOSYS, ENOSYS],
+  )
 })
 
 type SocketCall = 'socket' | 'socketcall'

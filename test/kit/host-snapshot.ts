@@ -2,6 +2,7 @@
 import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestHost } from './cluster.ts'
+import { withoutTraffic } from './rules-text.ts'
 
 export type HostSnapshot = Readonly<Record<string, readonly string[]>>
 
@@ -32,7 +33,9 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
     ),
     cgroups: cgroupsOf(host.cgroup),
     // A line for each set, element and rule: their order depends on when each was added.
-    rules: lines((await host.run(['nft', '--stateless', 'list', 'ruleset'])).replaceAll(/\s*[{},\n]\s*/g, '\n')),
+    rules: lines(
+      withoutTraffic(await host.run(['nft', '--stateless', 'list', 'ruleset'])).replaceAll(/\s*[{},\n]\s*/g, '\n'),
+    ),
     containerFolders: existsSync(join(dataRoot, 'containers')) ? readdirSync(join(dataRoot, 'containers')).sort() : [],
     runFolders: lines(
       await host.run([

@@ -27,7 +27,14 @@ import { HANDSHAKE_TIMEOUT_MS, MAX_HANDSHAKES } from '../../manager/rpc/limits.t
 import { serverContextOf } from '../../manager/rpc/tls-listener.ts'
 import { identityOf, type NodeIdentity } from '../../manager/rpc/identity.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
-import { httpPeer, PEER_PATH, requireLeastRate, serveBlobs, type BlobSource, type PeerRequest } from '../../runtime/registry/index.ts'
+import {
+  httpPeer,
+  PEER_PATH,
+  requireLeastRate,
+  serveBlobs,
+  type BlobSource,
+  type PeerRequest,
+} from '../../runtime/registry/index.ts'
 import { joinHostPort } from './addresses.ts'
 import { hasAddress } from './own-addresses.ts'
 import type { SwarmIdentity } from './contract.ts'

@@ -37,7 +37,10 @@ export function createAttachmentHandlers({
     async attach(request, call) {
       const nodeId = nodeOf(call)
       if (AttachNetworkRequest.encode(request).len > MAX_REQUEST_BYTES)
-        throw invalidArgument('attachment-too-large', `the container's name and aliases have more than ${MAX_REQUEST_BYTES} bytes`)
+        throw invalidArgument(
+          'attachment-too-large',
+          `the container's name and aliases have more than ${MAX_REQUEST_BYTES} bytes`,
+        )
       const id = newClusterObjectId(random)
       await store.update((view) => {
         const network = find(view, 'network', request.network)

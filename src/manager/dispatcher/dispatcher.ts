@@ -396,8 +396,9 @@ class ManagerDispatcher implements Dispatcher {
     switch (frame?.$case) {
       case 'statuses':
         this.#outbox.statuses(session, {
- sequence: frame.value.sequence,
- updates: this.#components.store.view((view) => acceptedUpdates(view, session.nodeId, frame.value.updates)) })
+          sequence: frame.value.sequence,
+          updates: this.#components.store.view((view) => acceptedUpdates(view, session.nodeId, frame.value.updates)),
+        })
         break
       case 'description':
         this.#described(session, frame.value)
@@ -470,6 +471,8 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   #answer(stream: Channel<HeartbeatRequest, HeartbeatReply>, reason: string): void {
+    // Answers for an agent that does not read them would fill the memory.
+    if (!stream.writable) return
     stream.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
   }
 

@@ -5,7 +5,13 @@
  * On every new stream, to the same leader or another, all sessions are announced again and unacknowledged messages are
  * repeated. Only the newest waiting status of each task is kept, so that memory stays small without a leader.
  */
-import { TaskStatusUpdate, type RelayDown, type RelayLiveness_Beat, type RelayUp, type StatusBatch } from '../../../proto/gen/dispatcher.ts'
+import {
+  TaskStatusUpdate,
+  type RelayDown,
+  type RelayLiveness_Beat,
+  type RelayUp,
+  type StatusBatch,
+} from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../proto/gen/usage.ts'
 import type { Clock, Timer } from '../../base/clock.ts'

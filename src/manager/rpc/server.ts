@@ -112,7 +112,7 @@ export class ControlServer {
       onLeader: (method, request, call, serveHere) => components.leaderProxy.serve(method, request, call, serveHere),
     }
     for (const { server } of [this.#forNodes, this.#forStrangers])
-    for (const service of components.services) addService(server, service, adapter)
+      for (const service of components.services) addService(server, service, adapter)
   }
 
   start(): Promise<void> {

@@ -89,7 +89,11 @@ export function flowsTo(socket: NetlinkSocket, addresses: ReadonlySet<string>): 
  *
  * @param destinations skips flows with other translated destinations
  */
-export function visitFlows(socket: NetlinkSocket, visit: (flow: Flow) => void, destinations?: ReadonlySet<string>): void {
+export function visitFlows(
+  socket: NetlinkSocket,
+  visit: (flow: Flow) => void,
+  destinations?: ReadonlySet<string>,
+): void {
   socket.query(header(IPCTNL_MSG_CT_GET, NLM_F_DUMP, EVERY_FAMILY), 'list connections', (kind, payload) => {
     if (kind !== type(IPCTNL_MSG_CT_NEW)) return
     const attributes = parseAttributes(payload.subarray(4))

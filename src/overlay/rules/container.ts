@@ -44,7 +44,8 @@ export function vipChainName(address: string): string {
 export function containerRuleset(input: ContainerRulesInput): Ruleset | undefined {
   const builder = limited(input, IPV4)
   const hasVips = input.vips.length > 0
-  if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined) return unlessEmpty(builder.build())
+  if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined)
+    return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV4)
   const dns =
     input.dns === undefined
@@ -69,7 +70,10 @@ export function containerRuleset(input: ContainerRulesInput): Ruleset | undefine
 }
 
 /** Returns a builder with the limits of a container. They need no connection tracking, unlike the other rules. */
-function limited({ neighbourTableSize }: Pick<ContainerRulesInput, 'neighbourTableSize'>, words: FamilyWords): RulesetBuilder {
+function limited(
+  { neighbourTableSize }: Pick<ContainerRulesInput, 'neighbourTableSize'>,
+  words: FamilyWords,
+): RulesetBuilder {
   const builder = new RulesetBuilder(words.family)
   if (neighbourTableSize !== undefined) limitOwnNeighbours(builder, words, neighbourTableSize)
   return builder

@@ -18,8 +18,7 @@ const THROTTLED_CONNECTIONS_PER_SECOND = 500
  * Declares a set that rules fill. Within its timeout, the kernel can reuse the entry of an unused neighbour. The kernel
  * limits it to 65,535 elements. With an explicit size, it would allocate the whole hash table in each namespace.
  */
-const remembering = ({ address }: FamilyWords): string =>
-  `type ${address}; flags dynamic,timeout; timeout 60s`
+const remembering = ({ address }: FamilyWords): string => `type ${address}; flags dynamic,timeout; timeout 60s`
 
 const faster = (perSecond: number, burst: number): string =>
   `limit rate over ${perSecond}/second burst ${burst} packets`
@@ -28,7 +27,8 @@ const faster = (perSecond: number, burst: number): string =>
 const tooManyHops = (tableSize: number): string => faster(Math.ceil(tableSize / 512), Math.ceil(tableSize / 16))
 
 /** Only Ethernet needs neighbours. On other links, each destination is its own next hop. */
-const onNewHop = ({ family }: FamilyWords): string => `meta oiftype ether rt ${family} nexthop != @e_hops jump e_new_hop`
+const onNewHop = ({ family }: FamilyWords): string =>
+  `meta oiftype ether rt ${family} nexthop != @e_hops jump e_new_hop`
 
 function addNewHop(builder: RulesetBuilder, words: FamilyWords, excess: string): void {
   builder.set('e_hops', remembering(words), [])

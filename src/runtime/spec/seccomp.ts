@@ -61,7 +61,11 @@ const NO_SOCKETCALL: OciSeccompRule = { names: ['socketcall'], action: 'SCMP_ACT
  *
  * @param capabilities capabilities of the container, some of which allow further system calls
  */
-export function defaultSeccomp(capabilities: readonly string[], architecture: string, foreign: ForeignCalls): OciSeccomp {
+export function defaultSeccomp(
+  capabilities: readonly string[],
+  architecture: string,
+  foreign: ForeignCalls,
+): OciSeccomp {
   const key = `${architecture} ${foreign} ${capabilities.join()}`
   const known = DEFAULTS.get(key)
   if (known !== undefined) return known

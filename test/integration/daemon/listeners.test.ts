@@ -213,7 +213,8 @@ describe('systemd', () => {
     const daemon = machine.daemon(['--host', 'fd://', ...tls])
     await daemon.start({ passed })
     // The socket belongs to the namespace of this test.
-    const get = (...args: readonly string[]): string => execFileSync('curl', ['--silent', ...args], { encoding: 'utf8' })
+    const get = (...args: readonly string[]): string =>
+      execFileSync('curl', ['--silent', ...args], { encoding: 'utf8' })
     assert.match(get('http://127.0.0.1:4007/_ping'), /HTTP request to an HTTPS server/)
     assert.equal(get('--cacert', ca, '--cert', client.cert, '--key', client.key, 'https://127.0.0.1:4007/_ping'), 'OK')
     assert.equal((await daemon.call('GET', '/_ping', undefined, { socketPath })).text, 'OK')

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import path from 'node:path'
+import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
@@ -198,11 +199,15 @@ test('a demoted manager loses the streams that it has opened before', LIMIT, asy
   const { manager } = await one.control.getNode({ reference: one.id })
   const channel = openManagerChannel(manager!.address, two.swarm.identity()!.credentials)
   t.after(() => channel.close())
-  const events = serverStream(channel, ControlService.watch, { kinds: [], afterStoreIndex: 1 }, t.signal)
+  const events = serverStream(channel, ControlService.watch, { kinds: [], afterStoreIndex: 0 }, t.signal)
   await events.next()
-  await until('it votes', () => one.status(), ({ managerState }) => managerState?.managerCount === 2)
+  await until(
+    'it votes',
+    () => one.status(),
+    ({ managerState }) => managerState?.managerCount === 2,
+  )
   await one.setRole(two.id, NodeRole.WORKER)
-  await assert.rejects(Array.fromAsync(events), { code: 'rpc-failed' })
+  await assert.rejects(Readable.from(events).toArray(), { code: 'rpc-failed' })
 })
 
 test('a manager that was demoted while it was down learns of it when it comes back', LIMIT, async () => {

@@ -189,7 +189,10 @@ describe('the control port', () => {
       },
     })
     const pair = { cert_chain: Buffer.from(own.certificate), private_key: Buffer.from(own.privateKey) }
-    const port = await promisify(impostor.bindAsync.bind(impostor))(`${HOST}:0`, ServerCredentials.createSsl(null, [pair]))
+    const port = await promisify(impostor.bindAsync.bind(impostor))(
+      `${HOST}:0`,
+      ServerCredentials.createSsl(null, [pair]),
+    )
     const attempt = { token: tokens.manager, availability: NodeAvailability.ACTIVE, nowMs: Date.now() }
     await assert.rejects(requestFirstCertificate({ ...attempt, addresses: [`${HOST}:${port}`] }))
     assert.deepEqual(stolen, [])

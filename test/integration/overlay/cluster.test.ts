@@ -14,6 +14,7 @@ import {
   type Companion,
   type Host,
 } from './hosts.ts'
+import { withoutTraffic } from '../../kit/rules-text.ts'
 
 type Endpoint = ClusterNetworkState['endpoints'][number]
 type Service = ClusterNetworkState['services'][number]
@@ -568,8 +569,10 @@ describe('a cluster of three hosts', () => {
   it('changes nothing in the kernel for a state that is the same', async () => {
     const host = lab.hosts[0]!
     const look = (): string =>
-      tried(
-        `nsenter --net=${host.netns} sh -c 'nft -a list ruleset; bridge fdb; ip neigh show nud permanent; ip -o link'`,
+      withoutTraffic(
+        tried(
+          `nsenter --net=${host.netns} sh -c 'nft -a list ruleset; bridge fdb; ip neigh show nud permanent; ip -o link'`,
+        ),
       )
     const earlier = look()
     await cluster.program()

@@ -5,6 +5,7 @@ import { DescriptorQueue } from '../../../src/overlay/linux/descriptor-queue.ts'
 import { openBoundSocket } from '../../../src/overlay/linux/sockets.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Lab, networkRequest, sandboxRequest, sh, tried, type Host } from './hosts.ts'
+import { withoutTraffic } from '../../kit/rules-text.ts'
 
 /** The datagrams that wait in the namespace's sockets, in bytes. */
 const waiting = (netns: string): number =>
@@ -40,7 +41,7 @@ it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async ()
     const requests = await started(host)
     const states = await host.plane.sandboxes()
     const at = states[0]!.netnsPath
-    const rules = sh(`nsenter --net=${at} nft list ruleset`)
+    const rules = withoutTraffic(sh(`nsenter --net=${at} nft list ruleset`))
     const [holder] = host.holders()
     assert.ok(holder !== undefined)
     await host.kill()
@@ -52,7 +53,7 @@ it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async ()
     const lines: string[] = []
     while (lines.at(-1) !== '(ended)') lines.push(await asking.line())
     assert.match(lines.join('\n'), new RegExp(`Address: ${states[1]!.endpoints[0]!.address}`))
-    assert.equal(sh(`nsenter --net=${at} nft list ruleset`), rules, 'the same sockets')
+    assert.equal(withoutTraffic(sh(`nsenter --net=${at} nft list ruleset`)), rules, 'the same sockets')
     assert.deepEqual(host.holders(), [holder], 'the same holder')
     await connected.end()
 

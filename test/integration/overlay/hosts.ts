@@ -10,6 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { NetworkPlane, SandboxRequest, SandboxState } from '../../../src/overlay/index.ts'
+import { withoutTraffic } from '../../kit/rules-text.ts'
 
 export const here = (file: string): string => new URL(file, import.meta.url).pathname
 
@@ -202,7 +203,7 @@ export function kernelOf(host: Host, sandboxes: readonly SandboxState[]): string
   // change.
   const settling =
     /expires \d+sec|(valid|preferred)_lft \w+|NO-CARRIER,|,LOWER_UP|(?<=qdisc \w+.*) state \w+| linkdown|^(33:33|01:00:5e):.*\n/gm
-  return views.join('\n----\n').replace(settling, '')
+  return withoutTraffic(views.join('\n----\n')).replace(settling, '')
 }
 
 let serial = 0

@@ -3,6 +3,7 @@ import { it } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { kernelOf, Lab, networkRequest, sandboxRequest, sh } from './hosts.ts'
+import { withoutTraffic } from '../../kit/rules-text.ts'
 
 const overlay = (
   id: string,
@@ -144,9 +145,9 @@ it('keeps its rules, and the connections that need them, while another program f
       held.say('?')
       assert.equal(await held.line(), 'web 198.18.0.10')
     }
-    const rules = host.sh('nft list table ip essaim')
+    const rules = withoutTraffic(host.sh('nft list table ip essaim'))
     host.sh('nft flush ruleset')
-    assert.equal(host.sh('nft list table ip essaim'), rules)
+    assert.equal(withoutTraffic(host.sh('nft list table ip essaim')), rules)
     await speaks()
     assert.throws(() => host.sh('nft delete table ip essaim'), /not permitted/)
     // They stay without their owner, and the next one takes them over.
@@ -173,7 +174,8 @@ it('writes no rule that stands, and brings back what was flushed, where other pr
     await lab.server(web.netnsPath, 'web')
     const held = await lab.hold(lab.outside, host.address, 8080)
     // Handles are new for what is written anew.
-    const chains = (): readonly string[] => host.sh('nft -a list table ip essaim').split(/(?=^\tchain)/m)
+    const chains = (): readonly string[] =>
+      withoutTraffic(host.sh('nft -a list table ip essaim')).split(/(?=^\tchain)/m)
     const written = chains()
     host.sh('nft add table inet stranger')
     await host.call('audit', [])
@@ -209,7 +211,7 @@ it('does not say that a state is programmed before the namespace of every contai
     await host.call('program', [withBackend(1, '10.0.1.9')])
     const endpoints = [{ networkId: 'shop', address: '10.0.1.5/24', aliases: [], driverOptions: {} }]
     const sandbox = await host.plane.createSandbox(sandboxRequest('web', [], { endpoints }))
-    const rules = (): string => sh(`nsenter --net=${sandbox.netnsPath} nft list table ip essaim`)
+    const rules = (): string => withoutTraffic(sh(`nsenter --net=${sandbox.netnsPath} nft list table ip essaim`))
     const told = async (): Promise<string> => (await host.plane.notices()).map(({ message }) => message).join()
     const taken = async (): Promise<ReturnType<Lab['companion']>> => {
       sh(`nsenter --net=${sandbox.netnsPath} nft delete table ip essaim`)

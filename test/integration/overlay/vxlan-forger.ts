@@ -8,7 +8,13 @@ import { frameOf } from './frames.ts'
 
 const [node = '', port = '', vni = '', source = '', destination = '', inner = ''] = process.argv.slice(2)
 
-const frame = frameOf({sourceMac: macOfAddress(source), destinationMac: macOfAddress(destination), source, destination, port: Number(inner)})
+const frame = frameOf({
+  sourceMac: macOfAddress(source),
+  destinationMac: macOfAddress(destination),
+  source,
+  destination,
+  port: Number(inner),
+})
 const vxlan = Buffer.from([8, 0, 0, 0, Number(vni) >> 16, (Number(vni) >> 8) & 255, Number(vni) & 255, 0])
 
 const socket = createSocket('udp4')

@@ -217,5 +217,8 @@ test('CVE-2020-15157: a server to which the registry redirects cannot ask for th
 test('a list of tags without end is refused', async () => {
   const page = JSON.stringify({ tags: ['x'.repeat(3 << 20)] })
   answers = { '/v2/x/tags/list': (response) => response.writeHead(200, { Link: '<list>; rel="next"' }).end(page) }
-  await assert.rejects(connections.withClient(registry, 'pull', {}, (client) => client.tags('x')), { code: 'document-too-long' })
+  await assert.rejects(
+    connections.withClient(registry, 'pull', {}, (client) => client.tags('x')),
+    { code: 'document-too-long' },
+  )
 })

@@ -102,7 +102,10 @@ export class WriteQueue {
   }
 
   /** Splits what is too large for one transaction. Drops a report that is too large alone: it would block all others. */
-  async #commitInParts(statuses: readonly StatusItem[], nodes: readonly (readonly [string, NodeWrite])[]): Promise<void> {
+  async #commitInParts(
+    statuses: readonly StatusItem[],
+    nodes: readonly (readonly [string, NodeWrite])[],
+  ): Promise<void> {
     try {
       await this.#commit(statuses, nodes)
     } catch (error) {

@@ -5,7 +5,16 @@ import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTunin
 import { RaftCore, type Configuration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
 import { openRaftLog, type LogStore } from '../log/index.ts'
 import { Application } from './application.ts'
-import { memberUnknown, diskFull, notLeader, overloaded, proposalDropped, refuseImplausible, stopped, tooLarge } from './errors.ts'
+import {
+  memberUnknown,
+  diskFull,
+  notLeader,
+  overloaded,
+  proposalDropped,
+  refuseImplausible,
+  stopped,
+  tooLarge,
+} from './errors.ts'
 import { MemberChanges } from './member-changes.ts'
 import {
   ALONE_TICK_MS,

@@ -169,7 +169,12 @@ export function big64(value: number): Buffer {
 const LIMIT_PACKETS = 0
 const LIMIT_INVERTED = 1
 const writeRate = (writer: AttributeWriter, { perSecond, burst }: Rate): void =>
-  void writer.attr(1, big64(perSecond)).attr(2, big64(1)).attrU32BE(3, burst).attrU32BE(4, LIMIT_PACKETS).attrU32BE(5, LIMIT_INVERTED)
+  void writer
+    .attr(1, big64(perSecond))
+    .attr(2, big64(1))
+    .attrU32BE(3, burst)
+    .attrU32BE(4, LIMIT_PACKETS)
+    .attrU32BE(5, LIMIT_INVERTED)
 
 /** Ends the rule unless packets exceed the rate. */
 export const overRate = (rate: Rate): Expression => expression('limit', (w) => writeRate(w, rate))

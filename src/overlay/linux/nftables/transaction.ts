@@ -295,7 +295,12 @@ class CommandEncoder {
     const { key, value, userData, timeoutMs } = parseDeclaration(declaration)
     this.#put(NFT_MSG_NEWSET, NLM_F_CREATE, (w) => {
       w.attrString(NFTA_SET_NAME, name)
-      writeTypes(w, (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_DYNAMIC), key, value)
+      writeTypes(
+        w,
+        (value === undefined ? 0 : NFT_SET_MAP) | (timeoutMs === undefined ? 0 : NFT_SET_DYNAMIC),
+        key,
+        value,
+      )
       if (timeoutMs !== undefined) w.attr(NFTA_SET_TIMEOUT, big64(timeoutMs))
       w.attrU32BE(NFTA_SET_ID, this.#batch.nextSetId()).attr(NFTA_SET_USERDATA, userData)
     })

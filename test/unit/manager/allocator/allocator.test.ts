@@ -431,7 +431,9 @@ test('containers run by hand attach with an address of their choice, which is ta
     addresses: ['10.1.0.77'],
     aliases: ['db'],
   }
-  await assert.rejects(attachments.attach({ ...request, aliases: ['x'.repeat(500_000)] }, agent), { code: 'attachment-too-large' })
+  await assert.rejects(attachments.attach({ ...request, aliases: ['x'.repeat(500_000)] }, agent), {
+    code: 'attachment-too-large',
+  })
   const attached = await attachments.attach(request, agent)
   assert.deepEqual(
     attached.networks.map(({ addresses, aliases }) => [addresses, aliases]),

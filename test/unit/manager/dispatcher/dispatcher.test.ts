@@ -8,7 +8,15 @@ import type {
   RelayDown,
   RelayUp,
 } from '../../../../proto/gen/dispatcher.ts'
-import { Cluster, Node, NodeDescription, NodeRole, NodeState, TaskState, TaskStatus } from '../../../../proto/gen/objects.ts'
+import {
+  Cluster,
+  Node,
+  NodeDescription,
+  NodeRole,
+  NodeState,
+  TaskState,
+  TaskStatus,
+} from '../../../../proto/gen/objects.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import {
@@ -555,7 +563,9 @@ const statusOf = (group: Group, id: string): TaskStatus | undefined =>
 
 function statuses(taskIds: readonly string[], parts: Partial<TaskStatus>): AgentFrame {
   const status = { ...TaskStatus.fromPartial({ state: TaskState.RUNNING }), ...parts }
-  return { frame: { $case: 'statuses', value: { sequence: 1, updates: taskIds.map((taskId) => ({ taskId, status })) } } }
+  return {
+    frame: { $case: 'statuses', value: { sequence: 1, updates: taskIds.map((taskId) => ({ taskId, status })) } },
+  }
 }
 
 const described = (parts: Partial<NodeDescription>): AgentFrame => ({
@@ -594,7 +604,8 @@ test('a large batch is acknowledged when all its parts are written', async () =>
   const session = connect(group.managers[1], 'w1')
   await group.clock.advance(50)
   session.channel.send(statuses(ids, { error: 'x'.repeat(4_000) }))
-  const acks = (): readonly number[] => session.frames.flatMap((frame) => (frame.$case === 'statusAck' ? [frame.value.sequence] : []))
+  const acks = (): readonly number[] =>
+    session.frames.flatMap((frame) => (frame.$case === 'statusAck' ? [frame.value.sequence] : []))
   for (let round = 0; round < 200 && !acks().includes(1); round += 1) await group.clock.advance(1)
   assert.deepEqual(acks(), [0, 0, 1])
   assert.ok(ids.every((id) => statusOf(group, id)?.state === TaskState.RUNNING))
