@@ -1,11 +1,17 @@
 /** Checks for the programs that the daemon calls. */
 import { fit, limited, unfit, type Check } from './contract.ts'
 
-const program = (name: string, purpose: string, debianPackage: string, judge = unfit): Check => ({
+const program = (
+  name: string,
+  purpose: string,
+  debianPackage: string,
+  judge = unfit,
+  versionFlag = '--version',
+): Check => ({
   name,
   purpose,
   async look(machine) {
-    const version = await machine.ask(name, '--version')
+    const version = await machine.ask(name, versionFlag)
     return version === undefined ? judge('not found', `apt-get install ${debianPackage}`) : fit(version)
   },
 })
@@ -30,5 +36,6 @@ export const PROGRAMS: readonly Check[] = [
   program('conmon', 'watching containers while the daemon is away', 'conmon'),
   program('nft', 'this check of the kernel, and a look at the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
+  program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),
 ]

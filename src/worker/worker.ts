@@ -15,7 +15,7 @@ import { StatusReporter } from './agent/reporter.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { Executor } from './executor/contract.ts'
 import { LogPublisher } from './log-publisher.ts'
-import { httpAssignment } from './network/http-assignment.ts'
+import { httpAssignment, wakesService } from './network/http-assignment.ts'
 import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
 import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
@@ -360,6 +360,7 @@ class TaskWorker implements NodeWorker {
     const items = this.#set.items
     this.#hasAllItems = true
     this.#dependencies.replace(items.secrets, items.configs)
+    if (wakesService(items, taken.changes)) void this.#assignProxy()
     // Continue even if the disk is full: removing tasks may free space.
     await this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex))
     this.#network.apply(items, this.#networkFacts(), frame.sequence, taken.networkChanged)

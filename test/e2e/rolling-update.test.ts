@@ -1,11 +1,9 @@
 /** Five updates in a row under steady load through the mesh of every node: no request is lost. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { ROOT, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
+import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { NODE_MOUNTS, SERVER_HEALTH, importServers } from '../kit/graceful-server.ts'
-import type { LoadResult } from '../kit/load-client.ts'
+import { REQUESTS_PER_SECOND, startLoad } from '../kit/steady-load.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 
 const UPDATES = 5
@@ -15,8 +13,6 @@ const REPLICAS = 4
  * at once.
  */
 const PARALLELISM = { 'stop-first': 2, 'start-first': 0 }
-const REQUESTS_PER_SECOND = 500
-const KEPT_CONNECTIONS = 12
 const PORT = 8080
 
 let cluster: TestCluster
@@ -40,30 +36,6 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** Load on all nodes. `stop` gives what came of it; disposing ends it anyhow. */
-function startLoad(): Disposable & { stop(): Promise<LoadResult> } {
-  const urls = cluster.hosts.map((host) => `http://${host.address}:${PORT}/`)
-  const [file, ...args] = cluster.network.enterOutside([
-    process.execPath,
-    join(ROOT, 'test/kit/load-client.ts'),
-    String(REQUESTS_PER_SECOND),
-    String(KEPT_CONNECTIONS),
-    ...urls,
-  ])
-  const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
-  let output = ''
-  client.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()))
-  const ended = new Promise<void>((resolve) => client.on('close', () => resolve()))
-  return {
-    async stop() {
-      client.stdin.end()
-      await ended
-      return JSON.parse(output) as LoadResult
-    },
-    [Symbol.dispose]: () => void client.kill('SIGKILL'),
-  }
-}
-
 async function updateStatus(): Promise<{ readonly state: string; readonly startedAt: string }> {
   const [state = '', startedAt = ''] = (
     await m1.docker('service', 'inspect', '--format', '{{.UpdateStatus.State}} {{.UpdateStatus.StartedAt}}', 'web')
@@ -83,7 +55,10 @@ for (const [order, parallelism] of Object.entries(PARALLELISM)) {
       String(parallelism),
       'web',
     )
-    using load = startLoad()
+    using load = startLoad(
+      cluster,
+      cluster.hosts.map((host) => `http://${host.address}:${PORT}/`),
+    )
     for (let version = UPDATES + 1; version > 1; version -= 1) {
       await m1.docker('service', 'update', '--detach', '--image', `graceful:${version}`, 'web')
       await eventually(

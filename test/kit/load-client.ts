@@ -7,7 +7,9 @@
  * Half of the requests have a connection of their own, the other half share connections that are kept. The rate does
  * not wait for answers: what is slow is not asked less. Nothing is ever tried a second time.
  */
-import { Agent, get } from 'node:http'
+import * as http from 'node:http'
+import * as https from 'node:https'
+import { createSecureContext } from 'node:tls'
 
 /** How the requests of a client ended. */
 export interface LoadResult {
@@ -38,9 +40,12 @@ const MAX_LOSSES = 20
 
 const [rate = '500', kept = '10', ...urls] = process.argv.slice(2)
 const perTick = (Number(rate) * TICK_MS) / 1_000
-const fresh = new Agent({ keepAlive: false })
+const { Agent, get } = urls[0]?.startsWith('https:') === true ? https : http
+// One context for all connections: a new one costs more than the handshake.
+const tls = { rejectUnauthorized: false, secureContext: createSecureContext() }
+const fresh = new Agent({ ...tls, keepAlive: false })
 // In turns, so that none is silent for long.
-const keeping = new Agent({ keepAlive: true, maxSockets: Number(kept), scheduling: 'fifo' })
+const keeping = new Agent({ ...tls, keepAlive: true, maxSockets: Number(kept), scheduling: 'fifo' })
 const failures: Record<string, number> = {}
 const bodies: Record<string, number> = {}
 const losses: Loss[] = []
@@ -54,7 +59,7 @@ function count(counts: Record<string, number>, key: string): void {
   counts[key] = (counts[key] ?? 0) + 1
 }
 
-function ask(url: string, agent: Agent): void {
+function ask(url: string, agent: http.Agent): void {
   const kind = agent === fresh ? 'new connection' : 'kept connection'
   outstanding += 1
   const askedMs = performance.now()

@@ -29,21 +29,18 @@ export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['pee
 }
 
 /**
- * Returns the overlays that this node needs: those with a sandbox here, and the ingress network when a port is
- * published.
+ * Returns the overlays that this node needs: those of its containers, and the ingress network. The managers assign that
+ * one only while there are published ports or HTTP routes.
  */
 export function overlaysInUse(model: Model): readonly NetworkDefinition[] {
   const { cluster } = model
   if (cluster === undefined) return []
   const used = new Set(model.sandboxes.flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.networkId)))
-  const published = new Set(
-    cluster.services.filter((service) => service.ports.length > 0).map((service) => service.networkId),
-  )
   const self = selfPeer(cluster)
   return cluster.networks.filter((network) => {
     if (network.driver !== 'overlay' || network.vni === undefined || (isEncrypted(network) && !model.encrypts))
       return false
-    return used.has(network.id) || (network.ingress && self?.ingressAddress !== undefined && published.has(network.id))
+    return used.has(network.id) || (network.ingress && self?.ingressAddress !== undefined)
   })
 }
 

@@ -1,6 +1,6 @@
 /** Converts assignments to the state that the HTTP proxy must have. Pure. */
 import type { HttpAssignment, HttpEndpoint } from '../../http/contract.ts'
-import type { AssignedItems } from '../state/assignment-set.ts'
+import type { AssignedItems, ItemChange } from '../state/assignment-set.ts'
 import { plain } from './cluster-state.ts'
 
 /**
@@ -23,4 +23,15 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
     certificates: [...items.httpCertificates.values()],
     challenges: [...items.httpChallenges.values()],
   }
+}
+
+/**
+ * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the proxy
+ * should get it before the kernel does. That is safe, because the proxy checks such a task before it uses it.
+ */
+export function wakesService({ endpoints, httpServices }: AssignedItems, changes: readonly ItemChange[]): boolean {
+  return changes.some(({ kind, key }) => {
+    const endpoint = kind === 'endpoints' ? endpoints.get(key) : undefined
+    return endpoint?.serving === true && httpServices.get(endpoint.serviceId)?.scalesToZero === true
+  })
 }

@@ -1,0 +1,172 @@
+/**
+ * The HTTP ingress: `npm run bench -- http [throughput] [changes] [cluster] [--rounds N]`. Needs wrk.
+ *
+ * - `throughput`: requests per second and p99 over TLS, in turns with HAProxy by hand, and with nginx, Caddy and Traefik if
+ *   they are on the PATH. Client, proxy and task share the machine's processors.
+ * - `changes`: the time of one change, and the proxy's memory, with 1,000 routes on a node.
+ * - `cluster`: the time from a service's update until its new route answers on each of three nodes.
+ */
+import assert from 'node:assert/strict'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { eventually, ROOT, runCommand, TestCluster } from '../kit/cluster.ts'
+import { certificateFor, routed, TestProxy, visit, type TestService } from '../kit/http-proxy.ts'
+import { pssOf } from './kit/memory-of.ts'
+import { isInstalled, ORIGIN, OTHER_PROXIES, startProxy } from './kit/proxies.ts'
+import { median, print, ratioOf, row, type Row } from './kit/rows.ts'
+
+const { values, positionals } = parseArgs({
+  options: { rounds: { type: 'string', default: '9' }, json: { type: 'boolean' }, isolated: { type: 'boolean' } },
+  allowPositionals: true,
+})
+
+const services = (count: number): TestService[] => Array.from({ length: count }, (_, at) => routed(`app${at}`))
+
+async function wrk(port: number): Promise<{ readonly rate: number; readonly p99Ms: number }> {
+  const { stdout } = await runCommand('wrk', [
+    '-t1',
+    '-c32',
+    '-d2s',
+    '--latency',
+    '-H',
+    'Host: app0.test',
+    `https://127.0.0.1:${port}/`,
+  ])
+  assert.doesNotMatch(stdout, /Non-2xx|Socket errors/)
+  const [, p99, unit] = /99%\s+([\d.]+)(\w+)/.exec(stdout)!
+  return {
+    rate: Number(/Requests\/sec:\s+(\S+)/.exec(stdout)![1]),
+    p99Ms: Number(p99) * { us: 1e-3, ms: 1, s: 1e3 }[unit!]!,
+  }
+}
+
+async function throughput(): Promise<Row[]> {
+  await using node = new TestProxy()
+  using processes = new DisposableStack()
+  const certificate = certificateFor('app0.test')
+  writeFileSync(join(node.folder, 'site.pem'), certificate.keyPem + certificate.chainPem)
+  const routes = services(20)
+  const others = Object.entries(OTHER_PROXIES).filter(([, proxy]) => isInstalled(proxy))
+  for (const proxy of [ORIGIN, ...others.map(([, other]) => other)])
+    processes.use(
+      startProxy(
+        proxy,
+        routes.map(({ name }) => `${name}.test`),
+        node.folder,
+      ),
+    )
+  await node.serve(routes, { certificates: [certificate] })
+  const ports = [443, ...others.map(([, { port }]) => port)]
+  for (const port of ports)
+    await eventually(`port ${port}`, async () => (await visit('https://app0.test/', { port })).status === 200, 20_000)
+  const results = new Map(ports.map((port) => [port, { rates: [] as number[], p99s: [] as number[] }]))
+  for (let round = 0; round < Number(values.rounds); round += 1) {
+    for (const port of round % 2 === 0 ? ports : ports.toReversed()) {
+      const { rate, p99Ms } = await wrk(port)
+      results.get(port)!.rates.push(rate)
+      results.get(port)!.p99s.push(p99Ms)
+    }
+  }
+  const ours = results.get(443)!
+  return others.flatMap(([name, { port }]) => {
+    const { rates, p99s } = results.get(port)!
+    return [
+      row(`requests, beside ${name}`, median(ours.rates), '1/s', median(rates), ratioOf(ours.rates, rates)),
+      row(`p99, beside ${name}`, median(ours.p99s), 'ms', median(p99s), ratioOf(p99s, ours.p99s)),
+    ]
+  })
+}
+
+async function medianMs(count: number, change: (round: number) => Promise<unknown>): Promise<number> {
+  const times: number[] = []
+  for (let round = 0; round < count; round += 1) {
+    await delay(100)
+    const startMs = performance.now()
+    await change(round)
+    times.push(performance.now() - startMs)
+  }
+  return median(times)
+}
+
+async function changes(): Promise<Row[]> {
+  await using node = new TestProxy()
+  const all = services(1_000)
+  const shared = certificateFor('app0.test')
+  const certificateOf = ({ name }: TestService) => ({ ...shared, domains: [`${name}.test`] })
+  const certificates = all.map(certificateOf)
+  const add = (service: TestService): Promise<void> => {
+    all.push(service)
+    certificates.push(certificateOf(service))
+    return node.serve(all, { certificates })
+  }
+  await node.serve(all, { certificates })
+  const route = await medianMs(21, (round) => add(routed(`new${round}`)))
+  const task = await medianMs(21, (round) => {
+    all[0] = { ...all[0]!, addresses: [`127.0.1.${round}`] }
+    return node.serve(all, { certificates })
+  })
+  const memory = pssOf([node.pid])
+  const process = await medianMs(3, (round) =>
+    add(
+      routed(`own${round}`, {
+        [`routers.own${round}.middlewares`]: 'm',
+        'middlewares.m.addprefix.prefix': `/${round}`,
+      }),
+    ),
+  )
+  assert.deepEqual(node.warnings, [])
+  return [
+    row('1,000 routes and certificates: add one of each', route, 'ms'),
+    row('the same: replace a task', task, 'ms'),
+    row('the same: add a route that needs a new process', process, 'ms'),
+    row('the same: memory of HAProxy', memory, 'MB'),
+  ]
+}
+
+async function cluster(): Promise<Row[]> {
+  await using nodes = await TestCluster.start({ name: 'bhttp', hosts: ['m1', 'w1', 'w2'] })
+  const manager = nodes.host('m1')
+  await Promise.all([nodes.formSwarm(['m1']), nodes.importDemoImage('demo:1')])
+  await manager.api('POST', '/http/enable', {})
+  // A link from this process to the hosts' network, so that a request needs no new process.
+  const [switchPid] = /\d+/.exec(nodes.network.outsideNetns)!
+  const bridge = (await nodes.network.runOutside(['ip', '-br', 'link', 'show', 'type', 'bridge'])).split(' ')[0]!
+  execFileSync('ip', ['-batch', '-'], {
+    input: `link add client up type veth peer client netns ${switchPid}\naddress add 198.18.60.2/24 dev client`,
+  })
+  await nodes.network.runOutside(['ip', 'link', 'set', 'client', 'master', bridge, 'up'])
+  const deploy = async (path: string, Name: string, host: string): Promise<void> => {
+    const Labels = { 'traefik.port': '80', 'traefik.http.routers.web.rule': `Host(\`${host}\`)` }
+    assert.ok(
+      (await manager.api('POST', path, { Name, Labels, TaskTemplate: { ContainerSpec: { Image: 'demo:1' } } })).status <
+        300,
+    )
+    const signal = AbortSignal.timeout(30_000)
+    for (const { address } of nodes.hosts)
+      while ((await visit(`http://${host}/`, { host: address, signal })).status !== 200) await delay(5)
+  }
+  for (const { address } of nodes.hosts) await eventually('the proxy', () => visit('http://none/', { host: address }))
+  const created = await medianMs(15, (round) => deploy('/services/create', `web${round}`, `web${round}.test`))
+  const updated = await medianMs(15, async (round) => {
+    const { Version } = (await manager.api('GET', '/services/web0')).body as { Version: { Index: number } }
+    await deploy(`/services/web0/update?version=${Version.Index}`, 'web0', `new${round}.test`)
+  })
+  return [
+    row('new route of a running service, on 3 nodes', updated, 'ms'),
+    row('new service with a route, including its start', created, 'ms'),
+  ]
+}
+
+if (values.isolated === true) {
+  const rows: Row[] = []
+  for (const part of [throughput, changes, cluster])
+    if (positionals.length === 0 || positionals.includes(part.name)) rows.push(...(await part()))
+  print(rows)
+} else {
+  // The proxies need ports 80 and 443, so the benchmark runs again in namespaces of its own.
+  const command = ['bench-http', process.execPath, import.meta.filename, '--isolated', ...process.argv.slice(2)]
+  process.exitCode = spawnSync(join(ROOT, 'test/kit/own-machine.sh'), command, { stdio: 'inherit' }).status ?? 1
+}

@@ -1,0 +1,31 @@
+/** Runs load-client.ts beside the hosts of a test cluster. */
+import { spawn } from 'node:child_process'
+import { join } from 'node:path'
+import { ROOT, type TestCluster } from './cluster.ts'
+import type { LoadResult } from './load-client.ts'
+
+export const REQUESTS_PER_SECOND = 500
+const KEPT_CONNECTIONS = 12
+
+/** Sends requests to the URLs in turn. `stop` returns the results. */
+export function startLoad(cluster: TestCluster, urls: readonly string[]): Disposable & { stop(): Promise<LoadResult> } {
+  const [file, ...args] = cluster.network.enterOutside([
+    process.execPath,
+    join(ROOT, 'test/kit/load-client.ts'),
+    String(REQUESTS_PER_SECOND),
+    String(KEPT_CONNECTIONS),
+    ...urls,
+  ])
+  const client = spawn(file, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+  let output = ''
+  client.stdout.on('data', (chunk: Buffer) => (output += chunk.toString()))
+  const ended = new Promise<void>((resolve) => client.on('close', () => resolve()))
+  return {
+    async stop() {
+      client.stdin.end()
+      await ended
+      return JSON.parse(output) as LoadResult
+    },
+    [Symbol.dispose]: () => void client.kill('SIGKILL'),
+  }
+}
