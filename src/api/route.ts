@@ -74,6 +74,8 @@ export interface Route {
   readonly method: Method
   /** For example `/containers/{id}/json` or `/images/{name...}/json`. */
   readonly path: string
+  /** Whether `{id}` can also be the name of a link, which has a slash: `web/db`. */
+  readonly takesLinkNames?: boolean
   /** Minor number of the first API version with this route. Defaults to 24. */
   readonly since?: ApiVersion
   /**

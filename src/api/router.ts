@@ -61,6 +61,7 @@ function compile(route: Route): CompiledRoute {
       const name = /^\{([a-zA-Z]+)(\.\.\.)?\}$/.exec(part)
       if (name?.[1] === undefined) return part.replace(/[.*+?^$()|[\]\\]/g, '\\$&')
       names.push(name[1])
+      if (route.takesLinkNames === true) return '([^/]+(?:/[^/]+)?)'
       return name[2] === undefined ? '([^/]+)' : '(.+)'
     })
     .join('')

@@ -102,6 +102,7 @@ export function routesOf(parts: RouteParts): readonly Route[] {
     ...networkRoutes({
       plane,
       engine,
+      defaults: parts.configuration().networkDefaults,
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
         swarm.controlChannel()

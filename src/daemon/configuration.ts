@@ -3,17 +3,15 @@
  *
  * As in dockerd, a setting with different values in both places is an error.
  */
+import type { NetworkDefaults } from '../api/convert/networks.ts'
 import { invalidArgument } from '../base/errors.ts'
+import type { BridgeSettings, LocalPool } from '../overlay/index.ts'
 import { FLAGS, flagByKey, type Flag } from './flags.ts'
 import { parseMetricsAddress } from './metrics-address.ts'
+import { bridgeSettings, checkedAddress, parseAddressPool, parseNetworkDefaults } from './network-configuration.ts'
 
 export type SettingValue = string | boolean | number | readonly string[]
 export type Settings = ReadonlyMap<string, SettingValue>
-
-export interface AddressPool {
-  readonly base: string
-  readonly size: number
-}
 
 export interface Ulimit {
   readonly name: string
@@ -40,18 +38,15 @@ export interface Configuration {
   readonly labels: readonly string[]
   readonly insecureRegistries: readonly string[]
   readonly registryMirrors: readonly string[]
-  readonly addressPools: readonly AddressPool[]
-  readonly bridge: {
-    readonly name: string
-    readonly address: string
-    readonly fixedCidr: string
-    readonly ipv6: boolean
-    readonly fixedCidr6: string
-    readonly mtu: number
-    readonly masquerade: boolean
-    readonly hostAddress: string
-  }
-  readonly hostGatewayAddress: string
+  readonly addressPools: readonly LocalPool[]
+  readonly bridge: BridgeSettings
+  /** MTU of local networks; 0 for the default. */
+  readonly mtu: number
+  /** Host address for published ports that specify none. */
+  readonly hostAddress: string
+  readonly directRouting: boolean
+  readonly networkDefaults: NetworkDefaults
+  readonly hostGatewayAddresses: readonly string[]
   readonly genericResources: readonly string[]
   readonly cdiFolders: readonly string[]
   readonly defaultAdvertiseAddress: string
@@ -136,6 +131,8 @@ function settingOf(flag: Flag, value: unknown, key: string, file: string): Setti
       return typeof value === 'string' ? value : wrong('a string')
     case 'pairs':
     case 'list':
+      // The older key for this list has a single address.
+      if (key === 'host-gateway-ip' && typeof value === 'string') return [value]
       return listOf(value) ?? wrong('a list of strings or an object')
   }
 }
@@ -144,12 +141,12 @@ function listOf(value: unknown): readonly string[] | undefined {
   if (Array.isArray(value))
     return value.map((entry: unknown) => (typeof entry === 'string' ? entry : pairsOf(entry).join(',')))
   if (typeof value !== 'object' || value === null) return undefined
-  return Object.entries(value).map(([name, entry]: [string, unknown]) => {
+  return Object.entries(value).flatMap(([name, entry]: [string, unknown]) => {
     if (typeof entry !== 'object' || entry === null) return `${name}=${String(entry)}`
     const fields = entry as Record<string, unknown>
     if ('path' in fields) return `${name}=${String(fields['path'])}`
     if ('Soft' in fields) return `${name}=${String(fields['Soft'])}:${String(fields['Hard'] ?? fields['Soft'])}`
-    return `${name}=${JSON.stringify(entry)}`
+    return pairsOf(entry).map((pair) => `${name}=${pair}`)
   })
 }
 
@@ -238,17 +235,12 @@ export function configurationOf(settings: Settings): Configuration {
     insecureRegistries: list('insecure-registry'),
     registryMirrors: list('registry-mirror').map(checkedMirror),
     addressPools: list('default-address-pool').map(parseAddressPool),
-    bridge: {
-      name: checkedBridge(text('bridge')),
-      address: checkedCidr('bip', text('bip')),
-      fixedCidr: checkedCidr('fixed-cidr', text('fixed-cidr')),
-      ipv6: flag('ipv6'),
-      fixedCidr6: text('fixed-cidr-v6'),
-      mtu: checkedRange('mtu', number('mtu', 0), 0, 65_535),
-      masquerade: flag('ip-masq', true),
-      hostAddress: text('ip', '0.0.0.0'),
-    },
-    hostGatewayAddress: text('host-gateway-ip'),
+    bridge: bridgeSettings(settings),
+    mtu: checkedRange('mtu', number('mtu', 0), 0, 65_535),
+    hostAddress: checkedAddress('ip', text('ip') || '0.0.0.0'),
+    directRouting: flag('allow-direct-routing'),
+    networkDefaults: parseNetworkDefaults(list('default-network-opt')),
+    hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
     genericResources: list('node-generic-resource'),
     cdiFolders: cdiFolders(list('cdi-spec-dir')),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
@@ -307,14 +299,6 @@ function checkedHost(host: string): string {
   throw configurationError(`unable to parse host "${host}": use unix:///path, tcp://address:port or fd://`)
 }
 
-function checkedBridge(name: string): string {
-  if (name === 'none')
-    throw configurationError(
-      '--bridge=none is not supported: the default bridge is made always; give containers --network none',
-    )
-  return name
-}
-
 /** Accepts Docker's values. Another value must not silently change how containers share IPC. */
 function checkedIpcMode(mode: string): string {
   if (['private', 'shareable'].includes(mode)) return mode
@@ -331,11 +315,6 @@ function checkedMirror(mirror: string): string {
   throw configurationError(`invalid mirror: "${mirror}" must be http(s)://host[:port] without a path`)
 }
 
-function checkedCidr(name: string, cidr: string): string {
-  if (cidr === '' || /^\d{1,3}(\.\d{1,3}){3}\/\d{1,2}$/.test(cidr)) return cidr
-  throw configurationError(`--${name}: "${cidr}" is not an IPv4 CIDR such as 172.20.0.1/16`)
-}
-
 function checkedRange(name: string, value: number, low: number, high: number): number {
   if (Number.isInteger(value) && value >= low && value <= high) return value
   throw configurationError(`--${name} must be an integer from ${String(low)} to ${String(high)}, not ${String(value)}`)
@@ -345,18 +324,6 @@ function parsePair(name: string, entry: string): [string, string] {
   const at = entry.indexOf('=')
   if (at <= 0) throw configurationError(`--${name}: "${entry}" is not key=value`)
   return [entry.slice(0, at), entry.slice(at + 1)]
-}
-
-function parseAddressPool(entry: string): AddressPool {
-  const fields = new Map(entry.split(',').map((pair) => parsePair('default-address-pool', pair)))
-  const base = checkedCidr('default-address-pool', fields.get('base') ?? '')
-  const size = Number(fields.get('size'))
-  if (base === '' || !Number.isInteger(size) || size > 30 || size < Number(base.split('/')[1])) {
-    throw configurationError(
-      `--default-address-pool: "${entry}" must be base=CIDR,size=n with n between the base's prefix length and 30`,
-    )
-  }
-  return { base, size }
 }
 
 function parseUlimit(entry: string): Ulimit {

@@ -2,7 +2,6 @@
 import { readFileSync } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../base/errors.ts'
 import type { EngineOptions } from '../engine/index.ts'
-import { parseCidr, type AddressPoolDefinition } from '../overlay/ipam/index.ts'
 import type { NetworkPlaneOptions } from '../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../runtime/registry/endpoints.ts'
 import type { Configuration } from './configuration.ts'
@@ -33,28 +32,18 @@ export function registryOptions(live: { readonly configuration: Configuration })
   }
 }
 
-export function networkSettings({ bridge, dns, addressPools }: Configuration): Partial<NetworkPlaneOptions> {
+export function networkSettings(configuration: Configuration): Partial<NetworkPlaneOptions> {
+  const { bridge, mtu, directRouting, dns } = configuration
   return {
-    ...(bridge.name !== '' && { bridgeName: bridge.name }),
-    ...(bridge.address !== '' && { bip: bridge.address }),
-    ...(bridge.fixedCidr !== '' && { fixedCidr: bridge.fixedCidr }),
-    ...(bridge.ipv6 && { subnet6: bridge.fixedCidr6 }),
-    ...(bridge.mtu !== 0 && { mtu: bridge.mtu }),
-    masquerade: bridge.masquerade,
-    ...(bridge.hostAddress !== '0.0.0.0' && { defaultHostAddress: bridge.hostAddress }),
-    ...(addressPools.length > 0 && { defaultPools: addressPools.map(addressPool) }),
+    bridge,
+    directRouting,
+    ...(mtu !== 0 && { mtu }),
+    defaultHostAddress: configuration.hostAddress,
+    defaultPools: configuration.addressPools,
     ...(dns.servers.length > 0 && { dnsServers: dns.servers }),
     ...(dns.search.length > 0 && { dnsSearch: dns.search }),
     ...(dns.options.length > 0 && { dnsOptions: dns.options }),
   }
-}
-
-/** @throws invalid-argument `configuration` */
-function addressPool({ base, size }: Configuration['addressPools'][number]): AddressPoolDefinition {
-  const cidr = parseCidr(base)
-  if (cidr === undefined)
-    throw invalidArgument('configuration', `--default-address-pool: ${base} is not the base of a subnet`)
-  return { base: cidr, size }
 }
 
 export function engineSettings(configuration: Configuration): Partial<EngineOptions> {
@@ -70,7 +59,7 @@ export function engineSettings(configuration: Configuration): Partial<EngineOpti
     ...(configuration.initPath !== '' && { initPath: configuration.initPath }),
     noNewPrivileges: configuration.noNewPrivileges,
     ...(configuration.seccompProfile !== 'builtin' && { seccompProfile: seccompProfile(configuration.seccompProfile) }),
-    ...(configuration.hostGatewayAddress !== '' && { hostGateway: configuration.hostGatewayAddress }),
+    ...(configuration.hostGatewayAddresses.length > 0 && { hostGateways: configuration.hostGatewayAddresses }),
     dns: {
       nameservers: configuration.dns.servers,
       search: configuration.dns.search,

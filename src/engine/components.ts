@@ -84,7 +84,7 @@ export interface EngineOptions {
   /** Whether AppArmor's default profile is loaded. Default: false. */
   readonly apparmor?: boolean
   /** Address for `host-gateway`. Default: the gateway of the default bridge. */
-  readonly hostGateway?: string
+  readonly hostGateways?: readonly string[]
   readonly dns?: {
     readonly nameservers: readonly string[]
     readonly search: readonly string[]

@@ -6,14 +6,20 @@ import { attachOne, detach, needsAttachment } from './attachments.ts'
 import type { Attachment } from './components.ts'
 import type { Container } from './container.ts'
 import type { EngineContext } from './context.ts'
+import type { NetworkName } from './contract.ts'
+import { updateHostFiles } from './host-files.ts'
 import { checkEndpoint, checkNotIngress, endpointRequest, networkKind, requireNetwork } from './networks.ts'
 
 export async function connectNetwork(
   context: EngineContext,
   container: Container,
-  networkId: string,
+  { id: networkId, name }: NetworkName,
   settings: EndpointSettings,
 ): Promise<void> {
+  const { plane, clusterNetworks } = context.options
+  // The network may belong to the cluster. As in dockerd, this is checked when the container starts.
+  if (!container.running && clusterNetworks !== undefined && plane.network(networkId) === undefined)
+    return connect(context, container, { id: networkId, name }, settings)
   const attachment = await maybeAttach(context, container, networkId, settings)
   try {
     await connect(
@@ -55,7 +61,7 @@ async function maybeAttach(
  * Checks that a container on the `none` network is on no other network. @throws conflict `private-network`,
  * `no-sandbox`
  */
-function checkPrivate(container: Container, network: NetworkDefinition): void {
+function checkPrivate(container: Container, network: NetworkName): void {
   const others = Object.keys(container.facts.endpoints).filter((name) => name !== network.name)
   if (others.includes('none') || (network.name === 'none' && others.length > 0)) {
     throw conflict(
@@ -74,14 +80,18 @@ function checkPrivate(container: Container, network: NetworkDefinition): void {
 async function connect(
   context: EngineContext,
   container: Container,
-  network: NetworkDefinition,
+  network: NetworkName,
   settings: EndpointSettings,
 ): Promise<void> {
-  checkEndpoint(network, settings)
-  checkNotIngress(network)
+  const { plane } = context.options
+  const known = plane.network(network.id)
+  if (known !== undefined) {
+    checkEndpoint(known, settings)
+    checkNotIngress(known)
+  }
   checkPrivate(container, network)
   const kind = networkKind(container)
-  if (kind === 'host' || network.driver === 'host')
+  if (kind === 'host' || network.name === 'host')
     throw conflict('host-network', 'container cannot be disconnected from host network or connected to host network')
   if (kind === 'shared')
     throw conflict(
@@ -90,47 +100,56 @@ async function connect(
     )
   await container.queue.run(async () => {
     refuseRemoved(container)
-    if (
-      network.name in container.facts.endpoints ||
-      Object.values(container.facts.endpoints).some((each) => each.NetworkID === network.id)
-    ) {
+    const others = endpointsWithout(container, network)
+    // For a stopped container, the new settings replace the old ones.
+    if (container.running && isConnected(container, network)) {
       throw conflict(
         'already-connected',
         `endpoint with name ${container.facts.name} already exists in network ${network.name}`,
       )
     }
+    const before = plane.sandbox(container.id)
     if (container.running && kind === 'sandbox')
-      await context.options.plane.connect(container.id, endpointRequest(container, network, settings))
-    container.facts.endpoints = { ...container.facts.endpoints, [network.name]: settings }
+      await plane.connect(container.id, endpointRequest(container, requireNetwork(plane, network.id), settings))
+    container.facts.endpoints = { ...others, [network.name]: settings }
     context.records.save(container.record)
+    updateHostFiles(context, container, before)
   })
-  if (container.running) tell(context, container, 'connect', network)
+  if (container.running && known) tell(context, container, 'connect', known)
 }
+
+function endpointsWithout({ facts }: Container, { id, name }: NetworkName): Readonly<Record<string, EndpointSettings>> {
+  return Object.fromEntries(
+    Object.entries(facts.endpoints).filter(([key, { NetworkID }]) => key !== name && key !== id && NetworkID !== id),
+  )
+}
+
+const isConnected = (container: Container, network: NetworkName): boolean =>
+  Object.keys(endpointsWithout(container, network)).length < Object.keys(container.facts.endpoints).length
 
 export async function disconnectNetwork(
   context: EngineContext,
   container: Container,
-  networkId: string,
+  network: NetworkName,
   force: boolean,
 ): Promise<void> {
-  const network = requireNetwork(context.options.plane, networkId)
+  const { plane } = context.options
+  // A stopped container can have a network that was removed, or that only the cluster knows.
+  const known = container.running || !isConnected(container, network) ? requireNetwork(plane, network.id) : undefined
   if (networkKind(container) === 'host' && !force)
     throw conflict('host-network', 'container cannot be disconnected from host network or connected to host network')
   await container.queue.run(async () => {
     refuseRemoved(container)
-    const entry = Object.entries(container.facts.endpoints).find(
-      ([name, settings]) => name === network.name || settings.NetworkID === network.id,
-    )
-    if (!entry) throw conflict('not-connected', `container ${container.id} is not connected to network ${network.name}`)
-    if (container.running && networkKind(container) === 'sandbox')
-      await context.options.plane.disconnect(container.id, network.id)
+    if (!isConnected(container, network))
+      throw conflict('not-connected', `container ${container.id} is not connected to network ${network.name}`)
+    const before = plane.sandbox(container.id)
+    if (container.running && networkKind(container) === 'sandbox') await plane.disconnect(container.id, network.id)
     await detach(context.options, container, network.id)
-    container.facts.endpoints = Object.fromEntries(
-      Object.entries(container.facts.endpoints).filter(([name]) => name !== entry[0]),
-    )
+    container.facts.endpoints = endpointsWithout(container, network)
     context.records.save(container.record)
+    updateHostFiles(context, container, before)
   })
-  if (container.running) tell(context, container, 'disconnect', network)
+  if (container.running && known) tell(context, container, 'disconnect', known)
 }
 
 /** Throws if the container is being removed. @throws conflict `container-removing` */

@@ -181,8 +181,8 @@ export interface ContainerEngine {
   getArchive(reference: string, path: string): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
   statArchive(reference: string, path: string): Promise<PathStat>
 
-  connectNetwork(reference: string, networkId: string, settings: EndpointSettings): Promise<void>
-  disconnectNetwork(reference: string, networkId: string, force: boolean): Promise<void>
+  connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
+  disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
 
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void
@@ -205,4 +205,10 @@ export interface PathStat {
   readonly mode: number
   readonly mtime: string
   readonly linkTarget: string
+}
+
+/** Identifies a network. If this node does not know the network, both fields have the user's reference. */
+export interface NetworkName {
+  readonly id: string
+  readonly name: string
 }

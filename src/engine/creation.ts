@@ -22,8 +22,9 @@ import { completeRequest, type WholeRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from './devices.ts'
 import type { ContainerDirectory } from './directory.ts'
 import { prepareImages, snapshotIdsOf, withImageIds } from './image-mounts.ts'
+import { checkLinks } from './links.ts'
 import { mountRequests } from './mount-requests.ts'
-import { checkEndpoint, checkNotIngress, linksOf, requireNetwork } from './networks.ts'
+import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from './networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from './ports.ts'
 import type { ContainerRecord, MountRecord } from './record.ts'
 import { securityOptions } from './spec-input.ts'
@@ -100,7 +101,7 @@ function wholeRequest(
     ipcMode: options.defaultIpcMode ?? 'private',
     init: options.init ?? false,
   })
-  return whole
+  return { ...whole, endpoints: endpointsByName(options.plane, whole.endpoints) }
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
@@ -241,7 +242,7 @@ async function build(
     }
     const container = new Container(record)
     container.memoryFiles = options.memoryFiles ?? []
-    linksOf(container, directory)
+    checkLinks(context, container)
     await records.create(record, { durable: hasToLast(record) })
     directory.add(container)
     context.events.container(container, 'create')

@@ -1,6 +1,6 @@
 /** Stops, restarts, kills and removes containers. */
 import { sleep } from '../base/clock.ts'
-import { conflict, EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
+import { conflict, EssaimError, messageOf } from '../base/errors.ts'
 import { isAlive, signalNumber, wouldDropSignal } from '../runtime/container/index.ts'
 import type { Container } from './container.ts'
 import { cgroupOf, type EngineContext } from './context.ts'
@@ -216,11 +216,6 @@ export class Ending {
 
   /** @param reference the container as the user named it */
   async remove(container: Container, reference: string, options: RemoveOptions): Promise<void> {
-    if (options.link)
-      throw invalidArgument(
-        'no-links',
-        'links are names in the container that has them: there is none to remove on its own',
-      )
     if (container.removing) throw removalInProgress(reference)
     // Use the queue, so that no start is in progress or begins between the check and the mark.
     await container.queue.run(() => {

@@ -47,6 +47,7 @@ import type {
   Filters,
   LogOptions,
   LogStream,
+  NetworkName,
   PathStat,
   WaitCondition,
   WaitResult,
@@ -60,6 +61,7 @@ import { ExecTable, type ExecStartOptions } from './exec.ts'
 import { HealthMonitor } from './health-monitor.ts'
 import { glanceAt, inspectContainer, statusOf } from './inspect.ts'
 import { Lifecycle } from './lifecycle.ts'
+import { findLink, removeLink, renameLinkTarget } from './links.ts'
 import { LogForwarding } from './log-forwarding.ts'
 import { Listing, prune, type ListOptions } from './listing.ts'
 import { readKernelFeatures } from './kernel-features.ts'
@@ -221,7 +223,8 @@ export class Engine implements ContainerEngine {
   }
 
   #get(reference: string): Container {
-    return this.#context.directory.get(reference)
+    const { directory } = this.#context
+    return findLink(directory, reference)?.target ?? directory.get(reference)
   }
 
   async create(options: CreateOptions): Promise<{ readonly id: string; readonly warnings: readonly string[] }> {
@@ -269,6 +272,7 @@ export class Engine implements ContainerEngine {
     container.facts.name = bare
     this.#context.directory.release(oldName)
     this.#context.records.save(container.record)
+    renameLinkTarget(this.#context, oldName, bare)
     await this.#context.records.sync(container.id)
     if (container.running && networkKind(container) === 'sandbox')
       await this.#options.plane.renameSandbox(container.id, bare)
@@ -293,7 +297,8 @@ export class Engine implements ContainerEngine {
   }
 
   async remove(reference: string, options: RemoveOptions): Promise<void> {
-    return this.#ending.remove(this.#get(reference), reference, options)
+    if (options.link) removeLink(this.#context, reference)
+    else await this.#ending.remove(this.#get(reference), reference, options)
   }
 
   wait(reference: string, condition: WaitCondition, signal: AbortSignal): Promise<WaitResult> {
@@ -406,12 +411,12 @@ export class Engine implements ContainerEngine {
     return archives.statArchive(this.#context, this.#get(reference), path)
   }
 
-  async connectNetwork(reference: string, networkId: string, settings: EndpointSettings): Promise<void> {
-    return connectNetwork(this.#context, this.#get(reference), networkId, settings)
+  async connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void> {
+    return connectNetwork(this.#context, this.#get(reference), network, settings)
   }
 
-  async disconnectNetwork(reference: string, networkId: string, force: boolean): Promise<void> {
-    return disconnectNetwork(this.#context, this.#get(reference), networkId, force)
+  async disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void> {
+    return disconnectNetwork(this.#context, this.#get(reference), network, force)
   }
 
   events(listener: (event: EngineEvent) => void): () => void {

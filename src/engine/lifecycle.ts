@@ -5,7 +5,6 @@
  */
 import { chownSync, copyFileSync, existsSync, linkSync, mkdirSync, rmSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { hostname as hostHostname } from 'node:os'
 import { join } from 'node:path'
 import { EssaimError, conflict, invalidArgument, messageOf } from '../base/errors.ts'
 import { Semaphore } from '../base/lifecycle.ts'
@@ -22,11 +21,11 @@ import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, type EngineContext } from './context.ts'
 import { deviceNumbers, deviceRequestsOf } from './devices.ts'
 import type { HealthMonitor } from './health-monitor.ts'
-import { extraHosts, hostFilePaths, hostResolvConf, hostsText, writeHostFile, type HostsEntry } from './host-files.ts'
+import { hostFilePaths, writeHostFiles } from './host-files.ts'
 import { snapshotIdsOf } from './image-mounts.ts'
 import type { LogForwarding } from './log-forwarding.ts'
-import { linkEnvironment } from './link-environment.ts'
-import { linksOf, networkKind, sandboxRequest } from './networks.ts'
+import { linkEnvironment } from './links.ts'
+import { networkKind, sandboxRequest } from './networks.ts'
 import type { ContainerProgress } from './record.ts'
 import { releaseRun } from './release.ts'
 import { VolumeParts } from './volume-parts.ts'
@@ -199,11 +198,11 @@ export class Lifecycle {
 
   async #prepareNetwork(container: Container): Promise<SandboxState | undefined> {
     if (networkKind(container) !== 'sandbox') return undefined
-    const { options, directory } = this.#context
+    const { options } = this.#context
     await attachAll(options, container)
     const remapping = remappingOf(this.#context, container)
     const sandbox = await options.plane.createSandbox({
-      ...sandboxRequest(container, options.plane, directory, options.dns ?? NO_DNS),
+      ...sandboxRequest(container, options.plane, options.dns ?? NO_DNS),
       ...(remapping && { userNamespace: remapping.namespacePath }),
     })
     tellNetworks(this.#context, container, 'connect')
@@ -223,7 +222,7 @@ export class Lifecycle {
     const shared =
       kind === 'shared' ? this.#runningOther(hostConfig.NetworkMode.slice('container:'.length), 'network') : undefined
     if (shared) this.#shareHostFiles(container, shared)
-    else this.#writeHostFiles(container, sandbox)
+    else writeHostFiles(this.#context, container, sandbox)
     const remapping = remappingOf(this.#context, container)
     if (remapping && !shared)
       for (const path of [hostFiles.hosts, hostFiles.hostname, hostFiles.resolvConf])
@@ -286,40 +285,6 @@ export class Lifecycle {
       if (existsSync(from[key])) linkSync(from[key], to[key])
       else copyFileSync(before[key], to[key])
     }
-  }
-
-  #writeHostFiles(container: Container, sandbox: SandboxState | undefined): void {
-    const { options, directory } = this.#context
-    const { config, hostConfig } = container.facts
-    const paths = hostFilePaths(this.#context.records.folder(container.id))
-    const hostname = config.Hostname || hostHostname()
-    const full = config.Domainname ? [`${hostname}.${config.Domainname}`, hostname] : [hostname]
-    const gateway = options.hostGateway ?? options.plane.network('bridge')?.subnets[0]?.gateway ?? '127.0.0.1'
-    const entries: HostsEntry[] = [...extraHosts(hostConfig.ExtraHosts ?? [], gateway)]
-    if (networkKind(container) === 'host') entries.push({ address: '127.0.1.1', names: full })
-    for (const link of networkKind(container) === 'sandbox' ? linksOf(container, directory) : []) {
-      const address = options.plane.sandbox(link.container.id)?.endpoints[0]?.address
-      if (address === undefined)
-        throw invalidArgument(
-          'link-not-running',
-          `Cannot link to a non running container: /${link.name} AS /${container.facts.name}/${link.alias}`,
-        )
-      entries.push({ address, names: [...new Set([link.alias, link.container.facts.config.Hostname, link.name])] })
-    }
-    for (const { address, ipv6 } of sandbox?.endpoints ?? [])
-      for (const own of ipv6 === undefined ? [address] : [address, ipv6.address])
-        entries.push({ address: own, names: full })
-    writeHostFile(paths.hosts, hostsText(entries))
-    writeHostFile(paths.hostname, `${hostname}\n`)
-    writeHostFile(
-      paths.resolvConf,
-      sandbox?.resolvConf ??
-        hostResolvConf({
-          nameservers: hostConfig.Dns ?? [],
-          search: hostConfig.DnsSearch ?? [],
-          options: hostConfig.DnsOptions ?? [],
-        }),
-    )
   }
 
   async #failedStart(container: Container, thrown: unknown): Promise<never> {

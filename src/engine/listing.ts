@@ -7,6 +7,7 @@ import type { Container } from './container.ts'
 import { nowNs, type EngineContext } from './context.ts'
 import type { Filters } from './contract.ts'
 import { statusOf, summarise } from './inspect.ts'
+import { linkNames } from './links.ts'
 import { containerTests, newestFirst, matchesLabel } from './list-filters.ts'
 
 /** Number of containers measured at the same time. Each measurement reads a whole directory tree. */
@@ -37,7 +38,10 @@ export class Listing {
     )
     const shown = limited ? found.slice(0, options.limit) : found
     const summaries = await Promise.all(shown.map((container) => this.#summary(container, options.size)))
-    return summaries.filter((summary) => summary !== undefined)
+    const links = linkNames(this.#context.directory)
+    return summaries
+      .filter((summary) => summary !== undefined)
+      .map((summary) => ({ ...summary, Names: [...summary.Names, ...(links.get(summary.Id) ?? [])] }))
   }
 
   /**

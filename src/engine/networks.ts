@@ -11,7 +11,7 @@ import type {
 } from '../overlay/contract.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../runtime/spec/capabilities.ts'
 import type { Container } from './container.ts'
-import type { ContainerDirectory } from './directory.ts'
+import { parseLink } from './links.ts'
 import { exposedPorts, portBindings, portMap } from './ports.ts'
 
 export type NetworkKind = 'host' | 'none' | 'shared' | 'sandbox'
@@ -26,6 +26,9 @@ export function networkKind(container: Container): NetworkKind {
   return mode.startsWith('container:') ? 'shared' : 'sandbox'
 }
 
+export const turnsIpv6Off = ({ facts }: Container): boolean =>
+  facts.hostConfig.Sysctls?.['net.ipv6.conf.all.disable_ipv6'] === '1'
+
 export interface DnsDefaults {
   readonly nameservers: readonly string[]
   readonly search: readonly string[]
@@ -39,10 +42,28 @@ export function requireNetwork(plane: NetworkPlane, reference: string): NetworkD
   return found
 }
 
+/**
+ * Gives the endpoints of a new container the names of their local networks. A request can have a network twice, by id and
+ * by name. As in Docker, a container has no endpoint on the default bridge if that is turned off.
+ */
+export function endpointsByName(
+  plane: NetworkPlane,
+  sent: Readonly<Record<string, EndpointSettings>>,
+): Readonly<Record<string, EndpointSettings>> {
+  const endpoints = new Map<string, EndpointSettings>()
+  for (const [reference, settings] of Object.entries(sent)) {
+    const network = plane.network(reference)
+    if (network === undefined && reference === 'bridge') continue
+    const name = network?.scope === 'local' ? network.name : reference
+    endpoints.set(name, { ...endpoints.get(name), ...settings })
+  }
+  return Object.fromEntries(endpoints)
+}
+
 export function sandboxRequest(
   container: Container,
   plane: NetworkPlane,
-  directory: ContainerDirectory,
+
   dns: DnsDefaults,
 ): SandboxRequest {
   const { facts } = container
@@ -63,42 +84,13 @@ export function sandboxRequest(
     ),
     ports: portBindings(hostConfig),
     ...(hostConfig.PublishAllPorts ? { publishAll: exposedPorts(config) } : {}),
-    links: linksOf(container, directory).map((link) => ({ containerId: link.container.id, alias: link.alias })),
+    withoutIpv6: turnsIpv6Off(container),
     routes: planCapabilities(
       { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] },
       ALL_CAPABILITIES,
     ).includes('CAP_NET_ADMIN'),
     ...(facts.task ? { taskId: facts.task.taskId } : {}),
   }
-}
-
-/** Resolves `--link name:alias`. @throws invalid-argument `no-such-link`, `link-not-running` */
-export function linksOf(
-  container: Container,
-  directory: ContainerDirectory,
-): readonly { readonly container: Container; readonly alias: string; readonly name: string }[] {
-  return (container.facts.hostConfig.Links ?? []).map((text) => {
-    const [reference = '', alias] = text.replace(/^\//, '').split(':')
-    const linked = directory.find(reference)
-    if (!linked)
-      throw invalidArgument('no-such-link', `could not get container for ${reference}: No such container: ${reference}`)
-    return { container: linked, alias: (alias ?? reference).split('/').at(-1) ?? reference, name: linked.facts.name }
-  })
-}
-
-/**
- * Returns links as Docker's `inspect` shows them: `/db:/web/cache` for `--link db:cache` of the container web. Programs that
- * recreate containers, such as Watchtower, read this form. Links to removed containers are left out.
- */
-export function inspectedLinks(container: Container, directory: ContainerDirectory): readonly string[] | null {
-  const { Links: links } = container.facts.hostConfig
-  if (!links) return null
-  return links.flatMap((text) => {
-    const [reference = '', alias = reference] = text.replace(/^\//, '').split(':')
-    const linked = directory.find(reference)
-    if (linked === undefined) return []
-    return [`/${linked.facts.name}:/${container.facts.name}/${alias.split('/').at(-1) ?? reference}`]
-  })
 }
 
 export function endpointRequest(
@@ -115,6 +107,7 @@ export function endpointRequest(
     ...(address6 ? { address6 } : {}),
     ...(settings.MacAddress ? { macAddress: settings.MacAddress } : {}),
     aliases: settings.Aliases ?? [],
+    links: (settings.Links ?? container.facts.hostConfig.Links ?? []).map(parseLink),
     driverOptions: settings.DriverOpts ?? {},
     ...(settings.GwPriority === undefined ? {} : { gatewayPriority: settings.GwPriority }),
   }

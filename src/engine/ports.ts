@@ -62,7 +62,10 @@ export function portMap(config: ContainerConfig, published: readonly PortBinding
   for (const each of exposedPorts(config)) map[`${each.containerPort}/${each.protocol}`] = null
   for (const each of published) {
     const key = `${each.containerPort}/${each.protocol}`
-    map[key] = [...(map[key] ?? []), { HostIp: each.hostAddress || '0.0.0.0', HostPort: String(each.hostPort) }]
+    map[key] = [
+      ...(map[key] ?? []),
+      { HostIp: each.hostAddress || '0.0.0.0', HostPort: each.routed ? '' : String(each.hostPort) },
+    ]
   }
   return map
 }

@@ -5,10 +5,9 @@ import { conflict, invalidArgument, resourceExhausted } from '../base/errors.ts'
 import { shortId } from '../base/ids.ts'
 import type { Ipv6State, NetworkDefinition } from './contract.ts'
 import {
-  AddressSpace,
   addressPart,
+  AddressSpace,
   containsAddress,
-  containsAddress6,
   formatAddress6,
   pairedAddress,
   pairedAddress4,
@@ -16,8 +15,11 @@ import {
   parseAddress,
   parseAddress6,
   parseCidr,
+  Prefix,
   prefixSize,
+  type Family,
 } from './ipam/index.ts'
+import { OTHER_GATEWAY } from './plan/model.ts'
 
 interface Assigned {
   readonly address: string
@@ -25,6 +27,14 @@ interface Assigned {
   readonly gateway: string
   readonly ipv6?: Ipv6State
 }
+
+export interface AddressRequest {
+  readonly address?: string | undefined
+  readonly address6?: string | undefined
+  readonly withoutIpv6?: boolean | undefined
+}
+
+const NO_IPV4: Assigned = { address: '', prefixLength: 0, gateway: '' }
 
 export class AddressBook {
   /** IPv6 addresses in use, by network id. */
@@ -43,7 +53,12 @@ export class AddressBook {
           ...Object.values(definition.reserved ?? {}).map(addressPart),
         ]
         const range = definition.range === undefined ? undefined : parseCidr(definition.range)
-        return [{ gateway, space: new AddressSpace({ subnet, used, ...(range === undefined ? {} : { range }) }) }]
+        return [
+          {
+            gateway: definition.reserved?.[OTHER_GATEWAY[4]] ?? gateway,
+            space: new AddressSpace({ subnet, used, ...(range === undefined ? {} : { range }) }),
+          },
+        ]
       })
       this.#spaces.set(network.id, spaces)
     }
@@ -52,36 +67,34 @@ export class AddressBook {
 
   /**
    * Assigns the requested addresses, or the next free ones. By default, the IPv6 address is the one paired with the
-   * IPv4 address. If it is in use, the next free address after all paired ones is taken.
+   * IPv4 address. If that is not possible, a free one is taken.
    *
    * @throws conflict `address-in-use`; invalid-argument `address-outside`; resource-exhausted `addresses-exhausted`
    */
-  assign(network: NetworkDefinition, asked: string | undefined, asked6?: string): Assigned {
-    const requested = asked6 === undefined || asked6 === '' ? undefined : addressPart(asked6)
-    const pair = network.ipv6 ? pairOf(network.subnets) : undefined
-    if (pair === undefined) {
-      if (requested !== undefined) throw outside(requested)
-      return this.#assign4(network, asked)
+  assign(network: NetworkDefinition, { address, address6, withoutIpv6 }: AddressRequest): Assigned {
+    if (!network.ipv6 || withoutIpv6 === true) {
+      if (address6 && !network.ipv6) throw outside(address6)
+      if (network.ipv4 === false)
+        throw invalidArgument('no-family', `network ${network.name} has only IPv6, which the container turns off`)
+      return this.#assign4(network, address)
     }
     const used = this.#used6.get(network.id) ?? new Set(reservedOf(network))
     this.#used6.set(network.id, used)
-    const value = requested === undefined ? undefined : parseAddress6(requested)
-    if (requested !== undefined && (value === undefined || !containsAddress6(pair.subnet6, value)))
-      throw outside(requested)
-    const exact = value === undefined ? undefined : formatAddress6(value)
-    if (exact !== undefined && used.has(exact))
-      throw conflict('address-in-use', 'Address already in use', { facts: { address: exact } })
-    const partner =
-      exact === undefined || asked !== undefined ? undefined : pairedAddress4(pair.subnet, pair.subnet6, exact)
-    const isFree = partner !== undefined && this.#of(network).some(({ space }) => space.isFree(partner))
-    const assigned = this.#assign4(network, isFree ? partner : asked)
-    let address = exact ?? pairedAddress(pair.subnet, pair.subnet6, assigned.address) ?? ''
-    // A container has requested the paired address. Take the next free one after all paired addresses.
-    for (let next = pair.subnet6.base + BigInt(prefixSize(pair.subnet.prefixLength)); used.has(address); next += 1n)
-      address = formatAddress6(next)
-    used.add(address)
-    const gateway = network.subnets.find((subnet) => subnet.subnet.includes(':'))?.gateway ?? ''
-    return { ...assigned, ipv6: { address, prefixLength: pair.subnet6.prefixLength, gateway } }
+    const exact = address6 ? requested6(network, address6, used) : undefined
+    const pair = pairOf(network.subnets)
+    const partner = pair && exact && !address ? pairedAddress4(pair.subnet, pair.subnet6, exact.address) : undefined
+    const isFree =
+      partner !== undefined &&
+      !network.subnets[0]?.range &&
+      this.#of(network).some(({ space }) => space.isFree(partner))
+    const assigned = this.#assign4(network, isFree ? partner : address)
+    const ipv6 = exact ?? free6(network, assigned.address, used)
+    if (ipv6 === undefined) {
+      this.release(network, assigned.address)
+      throw exhausted(network, 6)
+    }
+    used.add(ipv6.address)
+    return { ...assigned, ipv6 }
   }
 
   #assign4(network: NetworkDefinition, asked: string | undefined): Assigned {
@@ -100,8 +113,8 @@ export class AddressBook {
       return { address: addressPart(asked), prefixLength, gateway }
     }
     if (asked !== undefined && asked !== '') throw outside(asked)
-    const message = `no available IPv4 addresses on this network's address pools: ${network.name} (${shortId(network.id)})`
-    throw resourceExhausted('addresses-exhausted', message)
+    if (network.ipv4 === false) return NO_IPV4
+    throw exhausted(network, 4)
   }
 
   release(network: NetworkDefinition, address: string, address6?: string): void {
@@ -114,6 +127,56 @@ export class AddressBook {
     this.#spaces.delete(networkId)
     this.#used6.delete(networkId)
   }
+}
+
+interface Subnet6 {
+  readonly subnet: Prefix
+  readonly range: Prefix
+  readonly gateway: string
+}
+
+function subnets6(network: NetworkDefinition): readonly Subnet6[] {
+  return network.subnets.flatMap(({ subnet: text, range = '', gateway = '', reserved }) => {
+    const subnet = Prefix.parse(text)
+    if (subnet?.family !== 6) return []
+    return { subnet, range: Prefix.parse(range) ?? subnet, gateway: reserved?.[OTHER_GATEWAY[6]] ?? gateway }
+  })
+}
+
+function requested6(network: NetworkDefinition, asked: string, used: ReadonlySet<string>): Ipv6State {
+  for (const { subnet, gateway } of subnets6(network)) {
+    const address = subnet.member(asked)
+    if (address === undefined) continue
+    if (used.has(address)) throw conflict('address-in-use', 'Address already in use', { facts: { address } })
+    return { address, prefixLength: subnet.length, gateway }
+  }
+  throw outside(asked)
+}
+
+/** Returns the address that is paired with `address4`, or a free one. The search passes each used address at most once. */
+function free6(network: NetworkDefinition, address4: string, used: ReadonlySet<string>): Ipv6State | undefined {
+  const pair = pairOf(network.subnets)
+  const paired = pair && pairedAddress(pair.subnet, pair.subnet6, address4)
+  for (const { subnet, range, gateway } of subnets6(network)) {
+    // The first address of a subnet stands for all its routers (RFC 4291, 2.6.1).
+    const isFree = (address: string): boolean => !used.has(address) && (subnet.size <= 2n || address !== subnet.at(0n))
+    const found = (address: string): Ipv6State => ({ address, prefixLength: subnet.length, gateway })
+    if (paired && range.member(paired) && isFree(paired)) return found(paired)
+    // Start after the paired addresses, so that other containers can have theirs.
+    const start = pair && range.first === pair.subnet6.base ? BigInt(prefixSize(pair.subnet.prefixLength)) : 0n
+    for (let step = 0n; step < range.size; step += 1n) {
+      const address = range.at((start + step) % range.size)
+      if (isFree(address)) return found(address)
+    }
+  }
+  return undefined
+}
+
+function exhausted({ name, id }: NetworkDefinition, family: Family): Error {
+  return resourceExhausted(
+    'addresses-exhausted',
+    `no available IPv${family} addresses on this network's address pools: ${name} (${shortId(id)})`,
+  )
 }
 
 /** Returns the reserved IPv6 addresses: the gateway and the user's reservations. */

@@ -23,11 +23,13 @@ export interface NetworkDefinition {
   readonly name: string
   readonly driver: NetworkDriver
   readonly scope: 'local' | 'swarm'
-  /** With IPv6: first the IPv4 subnet, then the IPv6 subnet. */
+  /** First the IPv4 subnets, then the IPv6 subnets. */
   readonly subnets: readonly SubnetDefinition[]
   readonly internal: boolean
   readonly attachable: boolean
   readonly ingress: boolean
+  /** True by default. Only local networks can do without IPv4. */
+  readonly ipv4?: boolean
   readonly ipv6: boolean
   readonly labels: Readonly<Record<string, string>>
   /** Driver options as the user set them (`com.docker.network.driver.mtu`, `parent`, `encrypted` …). */
@@ -36,6 +38,10 @@ export interface NetworkDefinition {
   readonly configOnly?: boolean
   /** Name of the network with the settings (`--config-from`). */
   readonly configFrom?: string
+  /** Whether the bridge belongs to the user. The plane never creates or deletes it, and keeps its addresses. */
+  readonly externalBridge?: boolean
+  /** Whether the plane creates the parent interface of this macvlan or ipvlan network. */
+  readonly createsParent?: boolean
   /** VXLAN network identifier; only for overlays. */
   readonly vni?: number
   readonly createdAtMs: number
@@ -52,6 +58,8 @@ export interface PortBinding {
   readonly hostPort: number
   /** Last port of a range to choose from. */
   readonly hostPortEnd?: number
+  /** Set by the plane if clients connect to the container's own address. `hostPort` is then 0. */
+  readonly routed?: true
 }
 
 export interface EndpointRequest {
@@ -65,6 +73,8 @@ export interface EndpointRequest {
   readonly macAddress?: string
   /** Additional DNS names on this network, besides the container's name and short id. */
   readonly aliases: readonly string[]
+  /** Links (`--link`): only for this container, `alias` resolves as `name` does on this network. */
+  readonly links?: readonly { readonly name: string; readonly alias: string }[]
   readonly driverOptions: Readonly<Record<string, string>>
   /**
    * The endpoint with the highest priority provides the default route. With equal priorities, the network's name
@@ -85,6 +95,7 @@ export interface EndpointState {
   readonly endpointId: string
   readonly interfaceName: string
   readonly macAddress: string
+  /** IPv4 address; '' on networks without IPv4. */
   readonly address: string
   readonly prefixLength: number
   readonly gateway: string
@@ -110,8 +121,8 @@ export interface SandboxRequest {
   readonly ports: readonly PortBinding[]
   /** Exposed ports to publish on ports that the plane chooses (`docker run -P`). */
   readonly publishAll?: readonly { readonly protocol: PortProtocol; readonly containerPort: number }[]
-  /** Links (`--link`) on the default bridge: `alias` is the other container's name in this one. */
-  readonly links?: readonly { readonly containerId: string; readonly alias: string }[]
+  /** Whether the container turns IPv6 off. It then gets no IPv6 addresses on local networks. */
+  readonly withoutIpv6?: boolean
   readonly sysctls?: Readonly<Record<string, string>>
   /** Path of the user namespace that owns the container's network namespace. The host's by default. */
   readonly userNamespace?: string

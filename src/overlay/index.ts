@@ -24,3 +24,7 @@ export type { NetworkPlaneOptions } from './options.ts'
 export function createNetworkPlane(options: NetworkPlaneOptions): NetworkPlane {
   return new Plane(options)
 }
+
+export type { BridgeAddressing, BridgeSettings } from './plan/default-bridge.ts'
+export type { LocalPool } from './plan/subnets.ts'
+export { endpointAddresses } from './plan/model.ts'

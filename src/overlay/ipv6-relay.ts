@@ -1,14 +1,14 @@
 /**
  * Forwards published ports for IPv6 clients when no nftables rule can do it. This concerns clients on `::1`, whose
- * replies the kernel would refuse, and all clients when the container has no IPv6 address. The traffic is forwarded to
- * 127.0.0.1, where the rules translate it. All other traffic bypasses this process.
+ * replies the kernel would refuse, and all clients when the container has no IPv6 address. All other traffic bypasses
+ * this process.
  */
 import { createSocket, type RemoteInfo, type Socket as DatagramSocket } from 'node:dgram'
 import { connect, createServer, type Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
+import type { HostPort, RelayTarget } from './plan/publishing.ts'
 
-const LOOPBACK = '127.0.0.1'
 /** Maximum number of concurrent connections per port. Further ones are closed. */
 const CONNECTION_LIMIT = 1_024
 /** Maximum number of clients per UDP port. The least recently active one is dropped. */
@@ -19,6 +19,9 @@ const CLIENT_LIMIT = 1_024
  */
 const LOOK_MS = 60_000
 
+/** Returns where to send a new client. The container's address changes with its networks. */
+type Target = () => RelayTarget | undefined
+
 interface Served {
   /** Closes the socket and its connections. */
   end(): void
@@ -27,20 +30,25 @@ interface Served {
 export class Ipv6Relay {
   readonly #clock: Clock
   readonly #logger: Logger
+  readonly #targetOf: (port: HostPort) => RelayTarget | undefined
   readonly #served = new Map<number, Served>()
 
-  constructor(clock: Clock, logger: Logger) {
+  constructor(clock: Clock, logger: Logger, targetOf: (port: HostPort) => RelayTarget | undefined) {
+    this.#targetOf = targetOf
     this.#clock = clock
     this.#logger = logger
   }
 
   /** Serves a socket that is bound to `port`, and takes ownership of its descriptor. */
-  serve(protocol: 'tcp' | 'udp', fd: number, port: number): void {
+  serve(fd: number, port: HostPort): void {
+    const target: Target = () => this.#targetOf(port)
     const onError = (error: Error): void =>
-      this.#logger.warn({ error, port, protocol }, 'a published port is not served for IPv6')
+      this.#logger.warn({ error, ...port }, 'a published port is not served for IPv6')
     this.#served.set(
       fd,
-      protocol === 'tcp' ? serveConnections(fd, port, onError) : new DatagramRelay(this.#clock, fd, port, onError),
+      port.protocol === 'tcp'
+        ? serveConnections(fd, target, onError)
+        : new DatagramRelay(this.#clock, fd, target, onError),
     )
   }
 
@@ -58,11 +66,13 @@ export class Ipv6Relay {
   }
 }
 
-function serveConnections(fd: number, port: number, onError: (error: Error) => void): Served {
+function serveConnections(fd: number, target: Target, onError: (error: Error) => void): Served {
   const sockets = new Set<Socket>()
-  const server = createServer({ allowHalfOpen: true }, (client) =>
-    join(client, connect({ host: LOOPBACK, port, allowHalfOpen: true }), sockets),
-  )
+  const server = createServer({ allowHalfOpen: true }, (client) => {
+    const to = target()
+    if (to === undefined) client.destroy()
+    else join(client, connect({ ...to, allowHalfOpen: true }), sockets)
+  })
   server.maxConnections = CONNECTION_LIMIT
   server.on('error', onError)
   server.listen({ fd })
@@ -93,20 +103,21 @@ function join(client: Socket, server: Socket, sockets: Set<Socket>): void {
 
 interface Flow {
   readonly socket: DatagramSocket
+  readonly to: RelayTarget
   /** Whether there was traffic since the last check. */
   spoke: boolean
 }
 
-/** Relays datagrams. Each client gets its own port on the loopback, so that answers can be assigned to it. */
+/** Relays datagrams. Each client gets its own socket, so that answers can be assigned to it. */
 class DatagramRelay implements Served {
-  readonly #port: number
+  readonly #target: Target
   readonly #socket = createSocket('udp6')
   /** Flows by the client's address and port, least recently active first. */
   readonly #flows = new Map<string, Flow>()
   readonly #timer: { clear(): void }
 
-  constructor(clock: Clock, fd: number, port: number, onError: (error: Error) => void) {
-    this.#port = port
+  constructor(clock: Clock, fd: number, target: Target, onError: (error: Error) => void) {
+    this.#target = target
     this.#socket.on('error', onError).on('message', (data, client) => this.#pass(data, client))
     this.#socket.bind({ fd })
     this.#socket.unref()
@@ -118,6 +129,7 @@ class DatagramRelay implements Served {
     if (client.port === 0) return
     const key = `${client.address} ${client.port}`
     const flow = this.#flows.get(key) ?? this.#open(client)
+    if (flow === undefined) return
     flow.spoke = true
     this.#flows.delete(key)
     this.#flows.set(key, flow)
@@ -125,19 +137,20 @@ class DatagramRelay implements Served {
       if (this.#flows.size <= CLIENT_LIMIT) break
       this.#forget(oldest)
     }
-    flow.socket.send(data, this.#port, LOOPBACK)
+    flow.socket.send(data, flow.to.port, flow.to.host)
   }
 
-  #open({ address, port }: RemoteInfo): Flow {
+  #open({ address, port }: RemoteInfo): Flow | undefined {
+    const to = this.#target()
+    if (to === undefined) return undefined
     // A datagram that cannot be sent is lost, as usual for UDP.
-    const socket = createSocket('udp4').on('error', () => undefined)
-    const flow = { socket, spoke: true }
+    const socket = createSocket(to.host.includes(':') ? 'udp6' : 'udp4').on('error', () => undefined)
+    const flow = { socket, to, spoke: true }
     socket.on('message', (data, server) => {
       flow.spoke = true
-      // Other processes on this host could send to this socket, too.
-      if (server.port === this.#port) this.#socket.send(data, port, address, () => undefined)
+      // Others could send to this socket, too.
+      if (server.port === to.port && server.address === to.host) this.#socket.send(data, port, address, () => undefined)
     })
-    socket.bind(0, LOOPBACK)
     socket.unref()
     return flow
   }

@@ -1,7 +1,8 @@
 /** Options for creating the data plane. */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
-import type { AddressPoolDefinition } from './ipam/index.ts'
+import type { BridgeSettings } from './plan/default-bridge.ts'
+import type { LocalPool } from './plan/subnets.ts'
 
 export interface NetworkPlaneOptions {
   /** Run directory. Namespaces are mounted in `<execRoot>/netns`. It may be lost at a reboot. */
@@ -12,18 +13,11 @@ export interface NetworkPlaneOptions {
   readonly logger: Logger
   /** Entry file of the kernel thread. By default `thread.ts` in this folder; a bundled program must set it. */
   readonly threadUrl?: URL
-  /** Name of the default bridge. By default `docker0`, or `essaim0` when Docker uses `docker0`. */
-  readonly bridgeName?: string
-  /** `--bip`: address of the default bridge in CIDR notation. */
-  readonly bip?: string
-  /** `--fixed-cidr`: part of the default bridge's subnet from which addresses are assigned. */
-  readonly fixedCidr?: string
-  /** `--ipv6` for the default bridge: the value of `--fixed-cidr-v6`, or '' to let the plane choose a subnet. */
-  readonly subnet6?: string
-  /** `--ip-masq`: whether packets of the default bridge's containers leave with the host's address. True by default. */
-  readonly masquerade?: boolean
+  readonly bridge?: BridgeSettings
   /** `--default-address-pool`. */
-  readonly defaultPools?: readonly AddressPoolDefinition[]
+  readonly defaultPools?: readonly LocalPool[]
+  /** `--allow-direct-routing`: whether other machines reach published ports at the containers' own addresses, too. */
+  readonly directRouting?: boolean
   /** `--mtu` for local networks; 1500 by default. */
   readonly mtu?: number
   /** `--dns`, `--dns-search`, `--dns-opt`: defaults for containers that have no such settings. */

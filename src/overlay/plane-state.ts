@@ -21,6 +21,7 @@ export interface PlaneSettings {
   readonly owner: string
   readonly defaultMtu: number
   readonly neighbourTableSize: number
+  readonly directRouting: boolean
 }
 
 export class PlaneState {
@@ -126,7 +127,9 @@ export class PlaneState {
 
   /** Returns the names of the links that this node creates for its networks and sandboxes. */
   madeLinks(): { readonly bridges: ReadonlySet<string>; readonly ports: ReadonlySet<string> } {
-    const local = [...this.networks.values()].filter((network) => network.driver === 'bridge')
+    const local = [...this.networks.values()].filter(
+      (network) => network.driver === 'bridge' && !network.externalBridge,
+    )
     const ports = this.sandboxes().flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.hostInterface))
     return { bridges: new Set(local.map((network) => bridgeNameOf(this, network))), ports: new Set(ports) }
   }

@@ -31,22 +31,22 @@ import {
 } from './dns/resolv-conf.ts'
 import { ConnectionWatch } from './connection-watch.ts'
 import { prepareHost } from './host-settings.ts'
-import { DEFAULT_LOCAL_POOLS } from './ipam/index.ts'
 import { Ipv6Relay } from './ipv6-relay.ts'
 import { addressPart } from './ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
-import { defaultBridgeName, foreignSubnets, LocalNetworks } from './local-networks.ts'
+import { foreignSubnets, LocalNetworks } from './local-networks.ts'
 import { answersOnDataPath } from './node-probe.ts'
 import type { NetworkPlaneOptions } from './options.ts'
 import { overlaysInUse } from './plan/desired.ts'
 import type { NetworkRequest } from './plan/local-network.ts'
 import type { EndpointRecord, SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX } from './plan/names.ts'
+import { relayTarget } from './plan/publishing.ts'
 import { PlaneState } from './plane-state.ts'
 import { PortHolder } from './port-holder.ts'
 import { Programmer } from './programmer.ts'
 import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
-import { explained } from './sandbox-parts.ts'
+import { explained, isNamespace, upstreamsFor } from './sandbox-parts.ts'
 import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
 import { SandboxResolvers } from './sandbox-resolvers.ts'
 import { SandboxRepair } from './sandbox-repair.ts'
@@ -66,6 +66,9 @@ const RULES_MS = 1_000
  */
 const SWEEP_MS = 1_000
 const DEFAULT_MTU = 1500
+/** Containers cannot reach systemd-resolved at this address. The file lists the servers that it asks. */
+const RESOLVED_STUB = '127.0.0.53'
+const RESOLVED_UPSTREAMS = '/run/systemd/resolve/resolv.conf'
 
 export class Plane implements NetworkPlane {
   readonly #options: NetworkPlaneOptions
@@ -84,6 +87,7 @@ export class Plane implements NetworkPlane {
       owner: this.#owner,
       defaultMtu: options.mtu ?? DEFAULT_MTU,
       neighbourTableSize: options.neighbourTableSize ?? NEIGHBOUR_TABLE_SIZE,
+      directRouting: options.directRouting ?? false,
     })
   }
 
@@ -91,7 +95,6 @@ export class Plane implements NetworkPlane {
     return this.#queue.run(async () => {
       if (this.#parts !== undefined) return
       const kernel = new Kernel(this.#options.threadUrl ?? new URL('./thread.ts', import.meta.url))
-      this.#state.defaultBridgeName = this.#options.bridgeName ?? defaultBridgeName(await kernel.observe('', 'brief'))
       const parts = this.#compose(kernel)
       this.#parts = parts
       try {
@@ -113,10 +116,11 @@ export class Plane implements NetworkPlane {
   }
 
   async #recover(parts: Parts): Promise<void> {
-    await this.#refuseForeignBridge(parts.kernel)
-    await parts.networks.load()
+    await this.#refuseOtherDaemon(parts.kernel)
+    const records = this.#state.store.loadSandboxes()
+    await parts.networks.load(records.filter((record) => record.ready && isNamespace(record.netnsPath)))
     parts.cluster.resume()
-    await recoverSandboxes(parts.recovery, this.#state.store.loadSandboxes())
+    await recoverSandboxes(parts.recovery, records)
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
     await parts.cluster.programNow(() => parts.repair.restoreAll())
@@ -126,16 +130,14 @@ export class Plane implements NetworkPlane {
   #compose(kernel: Kernel): Parts {
     const { clock, logger, execRoot } = this.#options
     const state = this.#state
-    const bridgeName = state.defaultBridgeName
     const programmer = new Programmer({
       kernel,
       owner: this.#owner,
-      defaultBridgeName: bridgeName,
       madeLinks: () => state.madeLinks(),
       ownsRules: this.#options.ownsRules ?? true,
     })
     const addresses = new AddressBook()
-    const relay = new Ipv6Relay(clock, logger)
+    const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))
     const ports = new PortHolder(kernel, relay)
     const dns = new DnsServer({
       clock,
@@ -144,13 +146,10 @@ export class Plane implements NetworkPlane {
         sandbox: (id) => state.sandbox(id),
         names: () => state.names(),
         upstreams: (sandbox) =>
-          sandbox.endpoints.every((endpoint) => endpoint.internal || endpoint.ingress)
-            ? []
-            : upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)),
+          upstreamsFor(sandbox, upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)), state),
       },
     })
-    const pools = this.#options.defaultPools ?? DEFAULT_LOCAL_POOLS
-    const { bip, fixedCidr, subnet6, masquerade = true } = this.#options
+    const { bridge = {}, defaultPools: pools = [] } = this.#options
     const mtu = this.#options.mtu ?? DEFAULT_MTU
     const owner = this.#owner
     const defaultHostAddress = this.#options.defaultHostAddress ?? '0.0.0.0'
@@ -160,11 +159,7 @@ export class Plane implements NetworkPlane {
       addresses,
       clock,
       pools,
-      bridgeName,
-      bip,
-      fixedCidr,
-      subnet6,
-      masquerade,
+      bridge,
       hostAddress: defaultHostAddress,
       mtu,
       owner,
@@ -252,7 +247,8 @@ export class Plane implements NetworkPlane {
 
   removeNetwork(id: string): Promise<void> {
     return this.#run(async (parts) => {
-      parts.networks.remove(id)
+      // Only the kernel can tell who has created the parent interface that exists now.
+      if (parts.networks.remove(id).createsParent === true) parts.programmer.invalidate()
       await parts.programmer.program(this.#state.model())
     })
   }
@@ -332,13 +328,13 @@ export class Plane implements NetworkPlane {
       const overlays = new Set((this.#state.cluster?.networks ?? []).map((network) => network.id))
       const isOverlay = (alias: string): boolean =>
         alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `) && overlays.has(alias.split(' ')[2] ?? '')
-      return foreignSubnets(await parts.kernel.observe('', 'host'), isOverlay, '')
+      return foreignSubnets(await parts.kernel.observe('', 'host'), isOverlay)
     })
   }
 
-  #hostResolver(): ResolvConf {
+  #hostResolver(path = this.#options.resolvConfPath ?? '/etc/resolv.conf'): ResolvConf {
     try {
-      return parseResolvConf(readFileSync(this.#options.resolvConfPath ?? '/etc/resolv.conf', 'utf8'))
+      return parseResolvConf(readFileSync(path, 'utf8'))
     } catch {
       return { nameservers: [], search: [], options: [] }
     }
@@ -355,28 +351,27 @@ export class Plane implements NetworkPlane {
     }
   }
 
-  #shown(record: SandboxRecord): SandboxState {
+  #resolvConfOf(record: SandboxRecord): string {
     const dns = this.#dnsOf(record.dns)
     const host = this.#hostResolver()
-    const render =
-      record.netnsPath === ''
-        ? resolvConfOfHost
-        : record.resolver === undefined
-          ? resolvConfOfDefaultBridge
-          : resolvConfWithResolver
+    if (record.netnsPath === '') return resolvConfOfHost(host, dns)
+    if (record.resolver !== undefined) return resolvConfWithResolver(host, dns)
+    const isStub = host.nameservers.join() === RESOLVED_STUB
+    return resolvConfOfDefaultBridge(isStub ? this.#hostResolver(RESOLVED_UPSTREAMS) : host, dns)
+  }
+
+  #shown(record: SandboxRecord): SandboxState {
     return {
       containerId: record.containerId,
       netnsPath: record.netnsPath,
       endpoints: record.endpoints.map(shownEndpoint),
       ports: record.ports,
-      resolvConf: render(host, dns),
+      resolvConf: this.#resolvConfOf(record),
     }
   }
 
-  /**
-   * Refuses to start when another daemon uses this namespace, or when the default bridge belongs to another program.
-   */
-  async #refuseForeignBridge(kernel: Kernel): Promise<void> {
+  /** Refuses to start when another daemon uses this namespace. */
+  async #refuseOtherDaemon(kernel: Kernel): Promise<void> {
     const { links } = await kernel.observe('', 'brief')
     const ofOther = (alias: string): boolean =>
       alias.startsWith(`${ALIAS_PREFIX} `) && !alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `)
@@ -388,13 +383,6 @@ export class Plane implements NetworkPlane {
         hint: `Start this one in a network namespace of its own; or, when the other is no more, delete what it left (ip link delete ${other.name}).`,
       })
     }
-    const link = links.find((entry) => entry.name === this.#state.defaultBridgeName)
-    if (link === undefined || link.alias.startsWith(`${ALIAS_PREFIX} `)) return
-    if (link.kind === 'bridge' && !links.some((entry) => entry.master === link.index)) return
-    throw conflict('bridge-contested', `bridge ${this.#state.defaultBridgeName} belongs to another program`, {
-      facts: { bridge: this.#state.defaultBridgeName },
-      hint: 'Stop the other one, or start this one in a network namespace of its own or with another --bridge.',
-    })
   }
 
   async #look(what: (audit: Audit) => Promise<void>): Promise<void> {

@@ -50,7 +50,8 @@ export class PortHolder {
     const done: PortBinding[] = []
     try {
       for (const binding of bindings) {
-        if (both && binding.hostAddress === '') done.push(...(await this.#holdBoth(binding)))
+        if (binding.routed) done.push(binding)
+        else if (both && binding.hostAddress === '') done.push(...(await this.#holdBoth(binding)))
         else {
           const one = await this.#holdOne(binding)
           done.push(one)
@@ -103,7 +104,7 @@ export class PortHolder {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address: WILDCARD6, port }])
       const { fd } = result as OpenedSocket
       this.#held.add({ protocol, address: WILDCARD6, port, fd, silent: true })
-      this.#relay.serve(protocol, fd, port)
+      this.#relay.serve(fd, { protocol, hostAddress: WILDCARD6, hostPort: port })
     } catch (thrown) {
       if (!(thrown instanceof EssaimError)) throw thrown
     }
@@ -154,7 +155,8 @@ export class PortHolder {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address, port }])
       const opened = result as OpenedSocket
       this.#held.add({ protocol, address, port: opened.port, fd: opened.fd, silent: false })
-      if (protocol !== 'sctp' && address === WILDCARD6) this.#relay.serve(protocol, opened.fd, opened.port)
+      if (protocol !== 'sctp' && address.includes(':'))
+        this.#relay.serve(opened.fd, { protocol, hostAddress: address, hostPort: opened.port })
       return opened
     } catch (thrown) {
       throw bindError(thrown, protocol, address, port)

@@ -70,7 +70,6 @@ export interface MadeLinks {
 export interface ProgrammerOptions {
   readonly kernel: Kernel
   readonly owner: string
-  readonly defaultBridgeName: string
   readonly madeLinks: () => MadeLinks
   /**
    * Whether the plane owns the host's tables, so that other programs cannot change them. Only on kernels that support
@@ -108,7 +107,6 @@ const openFirewall = ({ bridges }: HostLinks): KernelStep => ({
 export class Programmer {
   readonly #kernel: Kernel
   readonly #owner: string
-  readonly #defaultBridgeName: string
   readonly #vips = new VipTable()
   /** State of the host. Undefined when it is unknown and must be read from the kernel. */
   #applied: Applied | undefined
@@ -124,7 +122,6 @@ export class Programmer {
     this.#madeLinks = options.madeLinks
     this.#ownsRules = options.ownsRules
     this.#owner = options.owner
-    this.#defaultBridgeName = options.defaultBridgeName
   }
 
   /** Forgets the known state. The next plan starts from the kernel's state. */
@@ -139,17 +136,13 @@ export class Programmer {
     this.#applied = { ...NOTHING_APPLIED, links: await this.#observeLinks() }
   }
 
-  /**
-   * Returns the links with the plane's alias, and the default bridge, which an earlier engine may have left without
-   * containers.
-   */
+  /** Returns the links with the plane's alias, and its bridges whose creation was interrupted. */
   async #observeLinks(): Promise<HostLinks> {
     const observation = await this.#kernel.observe('', 'host')
     const { bridges } = this.#madeLinks()
     const isUnfinished = (link: ObservedLink): boolean =>
       link.alias === '' && link.kind === 'bridge' && (bridges.has(link.name) || isOverlayBridge(link.name))
-    const isOurs = (link: ObservedLink): boolean =>
-      link.alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `) || link.name === this.#defaultBridgeName
+    const isOurs = (link: ObservedLink): boolean => link.alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `)
     return linksOf(observation, (link) => isOurs(link) || isUnfinished(link))
   }
 
@@ -175,14 +168,17 @@ export class Programmer {
     if (applied === undefined) return true
     const observed = await this.#observeLinks()
     for (const [name, bridge] of applied.links.bridges) {
+      if (bridge.external) continue
       const there = observed.bridges.get(name)
       if (
         there?.address !== bridge.address ||
-        (there.address6 ?? '') !== (bridge.address6 ?? '') ||
+        // Link-local addresses are not observed.
+        (there.address6 ?? '') !== (bridge.address6 ?? '').replace(/^fe80::.*/, '') ||
         there.alias !== bridge.alias
       )
         return true
     }
+    for (const name of applied.links.parents.keys()) if (!observed.parents.has(name)) return true
     for (const [name, tunnel] of applied.links.tunnels)
       if (observed.tunnels.get(name)?.alias !== tunnel.alias) return true
     for (const [name, bridge] of applied.links.ports) if (observed.ports.get(name) !== bridge) return true

@@ -1,8 +1,8 @@
 /** Helper functions for a single sandbox. */
 import { statfsSync } from 'node:fs'
-import { conflict, EssaimError, failedPrecondition, hasCode, invalidArgument } from '../base/errors.ts'
+import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/errors.ts'
 import { systemRandom } from '../base/ids.ts'
-import type { Ipv6State, NetworkDefinition, PortBinding } from './contract.ts'
+import type { Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './linux/steps.ts'
@@ -16,12 +16,12 @@ const NSFS_MAGIC = 0x6e73_6673
 const FIRST_PORT = 32_768
 const LAST_PORT = 60_999
 
-export function freeInterfaceName(endpoints: readonly EndpointRecord[]): string {
+export function freeInterfaceName(endpoints: readonly EndpointRecord[], prefix: string): string {
   const taken = new Set(endpoints.map((endpoint) => endpoint.interfaceName))
   let index = 0
   // This ends after at most as many steps as there are endpoints.
-  while (taken.has(`eth${index}`)) index += 1
-  return `eth${index}`
+  while (taken.has(`${prefix}${index}`)) index += 1
+  return `${prefix}${index}`
 }
 
 /**
@@ -79,16 +79,17 @@ export function overlayIpv6(network: NetworkDefinition, address: string): Ipv6St
   return { address: paired, prefixLength: pair.subnet6.prefixLength, gateway }
 }
 
-/**
- * Refuses bindings to IPv6 addresses for a container without IPv6.
- *
- * @throws invalid-argument `no-ipv6-endpoint`
- */
-export function checkPortFamilies(bindings: readonly PortBinding[], hasIpv6: boolean): void {
-  const wrong = hasIpv6 ? undefined : bindings.find(({ hostAddress }) => isIpv6Text(hostAddress))
-  if (wrong === undefined) return
-  const message = `cannot publish port ${wrong.containerPort}/${wrong.protocol} on [${wrong.hostAddress}]: the container has no IPv6 address`
-  throw invalidArgument('no-ipv6-endpoint', message, { hint: 'Connect it to a network that was created with --ipv6.' })
+/** Returns the DNS servers that may be asked for a sandbox. On internal networks, these are only its neighbours. */
+export function upstreamsFor(record: SandboxRecord, servers: readonly string[], state: PlaneState): readonly string[] {
+  if (record.endpoints.some((endpoint) => !endpoint.internal && !endpoint.ingress)) return servers
+  // On other networks than these, the host would send the query to its own router.
+  const networks = new Set(
+    record.endpoints.filter((each) => each.driver === 'bridge' && each.gateway !== '').map((each) => each.networkId),
+  )
+  const neighbours = state
+    .sandboxes()
+    .flatMap(({ endpoints }) => endpoints.filter((each) => networks.has(each.networkId)))
+  return servers.filter((server) => neighbours.some(({ address }) => address === server))
 }
 
 /**
@@ -154,9 +155,10 @@ export function explained(thrown: unknown): unknown {
     )
   }
   if (!(thrown instanceof EssaimError) || thrown.code !== 'kernel-refused') return thrown
-  if (thrown.facts.errno === 'EOPNOTSUPP' && /ipvlan|macvlan|vxlan/.test(thrown.message)) {
-    const module = /ipvlan|macvlan|vxlan/.exec(thrown.message)?.[0] ?? ''
-    return failedPrecondition('kernel-feature-missing', `this kernel has no ${module} (module ${module})`, {
+  const kind = /ipvlan|macvlan|vxlan|vlan|dummy/.exec(thrown.message)?.[0]
+  if (thrown.facts.errno === 'EOPNOTSUPP' && kind !== undefined) {
+    const module = kind === 'vlan' ? '8021q' : kind
+    return failedPrecondition('kernel-feature-missing', `this kernel has no ${kind} (module ${module})`, {
       cause: thrown,
       facts: { module },
     })

@@ -61,9 +61,13 @@ async function adopt(
   const { state, addresses, ports, resolvers, logger } = options
   for (const endpoint of record.endpoints) {
     const network = state.networks.get(endpoint.networkId)
-    if (network === undefined || endpoint.address === '') continue
+    if (network === undefined || endpoint.interfaceName === '') continue
     try {
-      addresses.assign(network, endpoint.address, endpoint.ipv6?.address)
+      addresses.assign(network, {
+        address: endpoint.address,
+        address6: endpoint.ipv6?.address,
+        withoutIpv6: !endpoint.ipv6,
+      })
     } catch (thrown) {
       logger.warn(
         { container: record.containerId, reason: messageOf(thrown) },

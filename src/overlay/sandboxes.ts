@@ -11,15 +11,19 @@ import type { Kernel } from './linux/kernel.ts'
 import type { OpenedSocket } from './linux/sockets.ts'
 import type { KernelStep, StepResult } from './linux/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
+import { interfacePrefix } from './plan/driver-options.ts'
 import {
+  endpointAddresses,
   mtuOf,
   OPTION_HOST_BINDING,
+  publishingEndpoint,
   publishingEndpoint6,
   type EndpointRecord,
   type Model,
   type SandboxRecord,
 } from './plan/model.ts'
 import { hostInterfaceName, macOfAddress } from './plan/names.ts'
+import { planBinding } from './plan/publishing.ts'
 import { defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
@@ -27,7 +31,6 @@ import type { Programmer } from './programmer.ts'
 import type { SandboxResolvers } from './sandbox-resolvers.ts'
 import {
   checkEncryption,
-  checkPortFamilies,
   explained,
   freeInterfaceName,
   nodeGateway,
@@ -100,7 +103,7 @@ export class Sandboxes {
       dns: request.dns,
       endpoints: [],
       ports: [],
-      links: request.links ?? [],
+      withoutIpv6: request.withoutIpv6 ?? false,
       routes: request.routes ?? false,
       resolver: undefined,
       ready: false,
@@ -129,7 +132,9 @@ export class Sandboxes {
       )
     const bridged = network.driver === 'bridge' || network.driver === 'overlay'
     const hasInterface = bridged || network.driver === 'macvlan' || network.driver === 'ipvlan'
-    const assigned = hasInterface ? this.#assign(network, request) : { address: '', prefixLength: 0, gateway: '' }
+    const assigned = hasInterface
+      ? this.#assign(record, network, request)
+      : { address: '', prefixLength: 0, gateway: '' }
     const mac =
       request.macAddress !== undefined && request.macAddress !== '' && network.driver !== 'overlay'
         ? request.macAddress.toLowerCase()
@@ -137,10 +142,11 @@ export class Sandboxes {
     return {
       networkId: network.id,
       endpointId: newLocalId(),
-      interfaceName: hasInterface ? freeInterfaceName(record.endpoints) : '',
-      macAddress: hasInterface ? (mac ?? macOfAddress(assigned.address)) : '',
+      interfaceName: hasInterface ? freeInterfaceName(record.endpoints, interfacePrefix(network)) : '',
+      macAddress: hasInterface ? (mac ?? macOfAddress(endpointAddresses(assigned)[0] ?? '')) : '',
       ...assigned,
       aliases: request.aliases,
+      ...(request.links && { links: request.links }),
       dnsNames: namesOf(record, request.aliases),
       driver: network.driver,
       networkName: network.name,
@@ -153,10 +159,11 @@ export class Sandboxes {
   }
 
   #assign(
+    { withoutIpv6 }: SandboxRecord,
     network: NetworkDefinition,
     request: EndpointRequest,
   ): Pick<EndpointRecord, 'address' | 'prefixLength' | 'gateway' | 'ipv6'> {
-    if (network.driver !== 'overlay') return this.#o.addresses.assign(network, request.address, request.address6)
+    if (network.driver !== 'overlay') return this.#o.addresses.assign(network, { ...request, withoutIpv6 })
     if (request.address === undefined) {
       throw failedPrecondition('address-missing', `no address was allocated on network ${network.name}`, {
         retryable: true,
@@ -187,10 +194,13 @@ export class Sandboxes {
     const bindings = [...request.ports, ...all].map((port) =>
       port.hostAddress === '' && fallback !== '0.0.0.0' ? { ...port, hostAddress: fallback } : port,
     )
-    const hasIpv6 = publishingEndpoint6(record.endpoints) !== undefined
-    checkPortFamilies(bindings, hasIpv6)
+    const networks = {
+      4: this.#o.state.find(publishingEndpoint(record.endpoints)?.networkId ?? ''),
+      6: this.#o.state.find(publishingEndpoint6(record.endpoints)?.networkId ?? ''),
+    }
+    const planned = bindings.flatMap((binding) => planBinding(binding, networks))
     try {
-      return await this.#o.ports.hold(bindings, hasIpv6)
+      return await this.#o.ports.hold(planned, networks[6] !== undefined)
     } catch (thrown) {
       const prefix = `driver failed programming external connectivity on endpoint ${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
       throw prefixed(thrown, prefix)
@@ -279,8 +289,7 @@ export class Sandboxes {
 
   #releaseAddress(endpoint: EndpointRecord): void {
     const network = this.#o.state.networks.get(endpoint.networkId)
-    if (network !== undefined && endpoint.address !== '')
-      this.#o.addresses.release(network, endpoint.address, endpoint.ipv6?.address)
+    if (network !== undefined) this.#o.addresses.release(network, endpoint.address, endpoint.ipv6?.address)
   }
 
   async connect(containerId: string, request: EndpointRequest): Promise<EndpointRecord> {
@@ -401,9 +410,7 @@ export class Sandboxes {
       await this.#o.programmer.ensureKnown()
       const host = this.#o.programmer.planHost(this.#o.state.model(), this.#vanishing)
       const published = record.ports.some((port) => port.protocol === 'udp')
-      const dead = record.endpoints.flatMap(({ address, ipv6 }) =>
-        ipv6 === undefined ? [address] : [address, ipv6.address],
-      )
+      const dead = record.endpoints.flatMap(endpointAddresses)
       // A client that keeps sending would keep its flow to the removed container forever.
       const flows: KernelStep[] = published ? [{ do: 'flows.reset', ns: '', dead: [], moved: dead }] : []
       await this.#o.kernel.run([

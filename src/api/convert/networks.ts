@@ -100,6 +100,37 @@ function ipamConfigToJson(config: IpamConfig): NetworkIpamConfig {
   }
 }
 
+/** Options for new networks by driver (`--default-network-opt`). */
+export type NetworkDefaults = ReadonlyMap<string, Readonly<Record<string, string>>>
+
+/**
+ * Adds the daemon's default options to a request. Two options are defaults for `EnableIPv4` and `EnableIPv6`.
+ *
+ * @throws invalid-argument `network-option-invalid`
+ */
+export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDefaults): NetworkCreateRequest {
+  if (request.ConfigFrom?.Network) return request
+  const all: Readonly<Record<string, string>> = { ...defaults.get(request.Driver || 'bridge'), ...request.Options }
+  const {
+    'com.docker.network.enable_ipv4': ipv4 = 'true',
+    'com.docker.network.enable_ipv6': ipv6 = 'false',
+    ...Options
+  } = all
+  const flag = (name: string, value: string): boolean => {
+    if (/^(true|false|[01])$/i.test(value)) return /^[t1]/i.test(value)
+    throw invalidArgument(
+      'network-option-invalid',
+      `invalid value "${value}" for com.docker.network.${name}: it must be true or false`,
+    )
+  }
+  return {
+    ...request,
+    Options,
+    EnableIPv4: request.EnableIPv4 ?? flag('enable_ipv4', ipv4),
+    EnableIPv6: request.EnableIPv6 ?? flag('enable_ipv6', ipv6),
+  }
+}
+
 export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
   if (request.ConfigOnly === true || (request.ConfigFrom?.Network ?? '') !== '') {
     throw invalidArgument(
@@ -107,6 +138,8 @@ export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
       'configuration networks are of one node: a network of the cluster cannot be one, or be made from one',
     )
   }
+  if (request.EnableIPv4 === false)
+    throw invalidArgument('no-ipv4', 'IPv4 cannot be disabled in a Swarm scoped network')
   refuseUnsupported(request)
   const ipam = request.IPAM
   return NetworkSpec.fromPartial({
@@ -154,6 +187,7 @@ export function localNetworkRequest(request: NetworkCreateRequest): Parameters<N
     internal: request.Internal === true,
     attachable: request.Attachable === true,
     ingress: false,
+    ...(request.EnableIPv4 === false && { ipv4: false }),
     ipv6: request.EnableIPv6 === true,
     labels: { ...request.Labels },
     options: { ...request.Options },
@@ -173,7 +207,6 @@ function subnetOf(config: NetworkIpamConfig): SubnetDefinition {
 
 /** Throws an error for settings that are not supported, instead of ignoring them. */
 function refuseUnsupported(request: NetworkCreateRequest): void {
-  if (request.EnableIPv4 === false) throw invalidArgument('no-ipv4', 'networks without IPv4 are not supported')
   const driver = request.IPAM?.Driver ?? ''
   if (driver !== '' && driver !== 'default')
     throw invalidArgument('ipam-driver', `could not find plugin ${driver} in v1 plugin registry: plugin not found`)
@@ -186,7 +219,7 @@ export function localNetworkToJson(network: NetworkDefinition): NetworkResource 
     Created: timeToJson(network.createdAtMs),
     Scope: network.scope,
     Driver: network.driver === 'none' ? 'null' : network.driver,
-    EnableIPv4: true,
+    EnableIPv4: network.ipv4 ?? true,
     EnableIPv6: network.ipv6,
     IPAM: {
       Driver: 'default',

@@ -22,7 +22,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     { method: 'GET', path: '/containers/json', handle: (ctx) => list(ctx, engine) },
     { method: 'POST', path: '/containers/create', handle: (ctx) => create(ctx, engine) },
     { method: 'POST', path: '/containers/prune', since: 25, handle: (ctx) => prune(ctx, engine) },
-    { method: 'GET', path: '/containers/{id}/json', handle: (ctx) => inspect(ctx, engine) },
+    { method: 'GET', path: '/containers/{id}/json', takesLinkNames: true, handle: (ctx) => inspect(ctx, engine) },
     {
       method: 'GET',
       path: '/containers/{id}/top',
@@ -91,6 +91,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     {
       method: 'DELETE',
       path: '/containers/{id}',
+      takesLinkNames: true,
       handle: (ctx) =>
         done(
           ctx,

@@ -9,14 +9,16 @@ import type {
   NetworkDisconnectRequest,
   NetworkResource,
 } from '../../engine-api/networks.ts'
-import type { ContainerEngine, Filters } from '../../engine/contract.ts'
+import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import {
   clusterNetworks,
   containersOf,
   localNetworkRequest,
   localNetworkToJson,
+  withDefaults,
   type ClusterNetworks,
+  type NetworkDefaults,
 } from '../convert/networks.ts'
 import { bodyOf } from '../fields/index.ts'
 import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
@@ -26,6 +28,7 @@ export { clusterNetworks, type ClusterNetworks }
 export interface NetworkRouteDeps {
   readonly plane: Pick<NetworkPlane, 'networks' | 'network' | 'createNetwork' | 'removeNetwork' | 'sandboxes'>
   readonly engine: Pick<ContainerEngine, 'connectNetwork' | 'disconnectNetwork'>
+  readonly defaults?: NetworkDefaults
   /** Returns undefined when this node is not a manager. */
   readonly cluster: () => ClusterNetworks | undefined
   /**
@@ -144,7 +147,8 @@ async function inspect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
 }
 
 async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
-  const request = (await bodyOf(ctx, 'POST /networks/create')) as NetworkCreateRequest
+  const sent = (await bodyOf(ctx, 'POST /networks/create')) as NetworkCreateRequest
+  const request = withDefaults(sent, deps.defaults ?? new Map())
   if ((request.Name ?? '').trim() === '') throw invalidArgument('name-missing', 'network name is required')
   const shared = request.Driver === 'overlay' || request.Scope === 'swarm' || request.Ingress === true
   const id = shared
@@ -182,9 +186,14 @@ async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   }
   // A network that this node does not know may exist in the cluster. If it does not, the managers report this when the
   // container requests an address.
-  await deps.engine.connectNetwork(request.Container ?? '', network?.Id ?? reference, request.EndpointConfig ?? {})
+  await deps.engine.connectNetwork(request.Container ?? '', nameOf(network, reference), request.EndpointConfig ?? {})
   ctx.empty(200)
 }
+
+const nameOf = (network: NetworkResource | undefined, reference: string): NetworkName => ({
+  id: network?.Id ?? reference,
+  name: network?.Name ?? reference,
+})
 
 function unknownHere(error: unknown): undefined {
   if (!hasCode(error, 'network-not-found')) throw error
@@ -192,8 +201,9 @@ function unknownHere(error: unknown): undefined {
 
 async function disconnect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   const request = (await bodyOf(ctx, 'POST /networks/{id}/disconnect')) as NetworkDisconnectRequest
-  const network = await find(ctx, deps, ctx.params['id'] ?? '')
-  await deps.engine.disconnectNetwork(request.Container ?? '', network.Id, request.Force === true)
+  const reference = ctx.params['id'] ?? ''
+  const network = await find(ctx, deps, reference).catch((error: unknown) => unknownHere(error))
+  await deps.engine.disconnectNetwork(request.Container ?? '', nameOf(network, reference), request.Force === true)
   ctx.empty(200)
 }
 

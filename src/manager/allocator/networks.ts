@@ -116,7 +116,7 @@ function subnet6For(
 ): IpamConfig | string {
   const subnet = parseCidr(config?.subnet ?? '')
   if (config === undefined || subnet === undefined) return 'no IPv4 subnet'
-  const planned = planSubnet6(network.id, subnet, addressPart(config.gateway), asked, true)
+  const planned = planSubnet6(network.id, subnet, addressPart(config.gateway), asked)
   return typeof planned === 'string' ? planned : { ...planned, range: '', reserved: asked?.reserved ?? {} }
 }
 

@@ -66,7 +66,7 @@ export function answerLocally(
   // The name exists, but has no records of this type: answer with an empty list instead of forwarding.
   const { type } = question
   if (type !== 'A' && type !== 'AAAA') return reply(query, [], 0)
-  if (entry.addresses.length === 0) return reply(query, [], NXDOMAIN)
+  if (entry.addresses.length + entry.addresses6.length === 0) return reply(query, [], NXDOMAIN)
   const addresses = type === 'A' ? entry.addresses : entry.addresses6
   if (addresses.length === 0) return reply(query, [], 0)
   const start = rotation.next() % addresses.length

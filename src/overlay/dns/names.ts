@@ -1,10 +1,10 @@
 /** Maps names to addresses for each network. Pure: built from the model and used by the DNS server. */
 import { shortId } from '../../base/ids.ts'
 import { addressPart } from '../ipam/cidr.ts'
-import { pairedAddress, pairOf } from '../ipam/ipv6.ts'
+import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
 import { backendsOf } from '../plan/desired.ts'
 import { key } from '../plan/links.ts'
-import type { Model, SandboxRecord } from '../plan/model.ts'
+import { endpointAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
 
 /** Docker's time to live for names whose address does not change. */
 const STABLE_TTL_S = 600
@@ -20,8 +20,9 @@ export interface NameEntry {
 
 interface NetworkNames {
   readonly name: string
+  /** The addresses are of both families, except those that `partnerOf` returns. */
   readonly entries: Map<string, Omit<NameEntry, 'addresses6'>>
-  /** Returns the IPv6 address that is paired with an IPv4 address. */
+  /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
   readonly partnerOf: (address: string) => string | undefined
   /** Names for PTR answers, by address. */
   readonly pointers: Map<string, string>
@@ -31,18 +32,12 @@ interface NetworkNames {
 export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
   readonly #single = new Set<string>()
-  /** IPv6 addresses of this node's containers, by network and IPv4 address. */
-  readonly #partners = new Map<string, string>()
-  /** Addresses of this node's containers, by container and network. */
-  readonly #addresses = new Map<string, ReadonlyMap<string, string>>()
 
   constructor(model: Model) {
     for (const network of [...model.networks, ...(model.cluster?.networks ?? [])]) {
-      const pair = network.ipv6 ? pairOf(network.subnets) : undefined
+      const pair = network.ipv6 && network.driver === 'overlay' ? pairOf(network.subnets) : undefined
       const partnerOf = (address: string): string | undefined =>
-        pair === undefined
-          ? undefined
-          : (this.#partners.get(key(network.id, address)) ?? pairedAddress(pair.subnet, pair.subnet6, address))
+        pair && pairedAddress(pair.subnet, pair.subnet6, address)
       this.#networks.set(network.id, {
         name: network.name.toLowerCase(),
         entries: new Map(),
@@ -50,16 +45,7 @@ export class NameTable {
         partnerOf,
       })
     }
-    for (const { networkId, address, ipv6 } of model.sandboxes.flatMap((sandbox) => sandbox.endpoints)) {
-      if (ipv6 !== undefined) this.#partners.set(key(networkId, address), ipv6.address)
-    }
-    for (const sandbox of model.sandboxes) {
-      this.#addSandbox(model, sandbox)
-      this.#addresses.set(
-        sandbox.containerId,
-        new Map(sandbox.endpoints.map((endpoint) => [endpoint.networkId, endpoint.address])),
-      )
-    }
+    for (const sandbox of model.sandboxes) this.#addSandbox(model, sandbox)
     this.#addCluster(model)
     for (const network of this.#networks.values()) for (const name of network.entries.keys()) this.#single.add(name)
   }
@@ -94,8 +80,9 @@ export class NameTable {
         this.#put(endpoint.networkId, [shortId(sandbox.containerId)], [endpoint.address], BRIEF_TTL_S)
         if (clustered.has(key(endpoint.networkId, endpoint.address))) continue
       }
-      this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), [endpoint.address], BRIEF_TTL_S)
-      this.#point(endpoint.networkId, endpoint.address, sandbox.containerName)
+      const addresses = endpoint.driver === 'overlay' ? [endpoint.address] : endpointAddresses(endpoint)
+      this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), addresses, BRIEF_TTL_S)
+      for (const address of addresses) this.#point(endpoint.networkId, address, sandbox.containerName)
     }
   }
 
@@ -126,45 +113,37 @@ export class NameTable {
     }
   }
 
-  /**
-   * Resolves a link (`--link`): a name that only this sandbox has for another one. Both must be on the same network.
-   */
-  #linked(sandbox: SandboxRecord, name: string): NameEntry | undefined {
-    for (const link of sandbox.links) {
-      if (link.alias.toLowerCase() !== name) continue
-      const addresses = this.#addresses.get(link.containerId)
-      const shared = sandbox.endpoints.find(
-        (endpoint) => !endpoint.ingress && addresses?.has(endpoint.networkId) === true,
-      )
-      const address = shared === undefined ? undefined : addresses?.get(shared.networkId)
-      if (address !== undefined)
-        return {
-          addresses: [address],
-          addresses6: [this.#networks.get(shared?.networkId ?? '')?.partnerOf(address)].filter(
-            (each) => each !== undefined,
-          ),
-          ttlS: BRIEF_TTL_S,
-        }
-    }
-    return undefined
+  #entry(networkId: string, name: string): NameEntry | undefined {
+    const network = this.#networks.get(networkId)
+    if (network === undefined) return undefined
+    const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
+    const found = network.entries.get(name) ?? network.entries.get(bare)
+    return (
+      found && {
+        addresses: found.addresses.filter((address) => !isIpv6Text(address)),
+        addresses6: found.addresses.flatMap((address) =>
+          isIpv6Text(address) ? address : (network.partnerOf(address) ?? []),
+        ),
+        ttlS: found.ttlS,
+      }
+    )
   }
 
   /**
    * Returns the entry for a name as this sandbox sees it. Its networks are searched in order, for the plain name and
-   * for `<name>.<network>`.
+   * for `<name>.<network>`. Its links come first.
    */
   lookup(sandbox: SandboxRecord, asked: string): NameEntry | undefined {
     const name = asked.toLowerCase()
-    const linked = this.#linked(sandbox, name)
-    if (linked !== undefined) return linked
-    for (const endpoint of sandbox.endpoints) {
-      if (endpoint.ingress) continue
-      const network = this.#networks.get(endpoint.networkId)
-      if (network === undefined) continue
-      const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : undefined
-      const found = network.entries.get(name) ?? (bare === undefined ? undefined : network.entries.get(bare))
-      if (found !== undefined)
-        return { ...found, addresses6: found.addresses.flatMap((address) => network.partnerOf(address) ?? []) }
+    const endpoints = sandbox.endpoints.filter((endpoint) => !endpoint.ingress)
+    for (const { networkId, links } of endpoints) {
+      const link = links?.find(({ alias }) => alias.toLowerCase() === name)
+      const found = link && this.#entry(networkId, link.name.toLowerCase())
+      if (found !== undefined) return found
+    }
+    for (const { networkId } of endpoints) {
+      const found = this.#entry(networkId, name)
+      if (found !== undefined) return found
     }
     return undefined
   }

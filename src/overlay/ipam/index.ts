@@ -42,11 +42,6 @@ export {
   type Cidr6,
   type SubnetPair,
 } from './ipv6.ts'
-export {
-  DEFAULT_LOCAL_POOLS,
-  DEFAULT_OVERLAY_POOLS,
-  firstFreeSubnet,
-  freeSubnets,
-  type AddressPoolDefinition,
-} from './subnets.ts'
+export { familyOf, Prefix, type Family } from './prefix.ts'
+export { DEFAULT_OVERLAY_POOLS, firstFreeSubnet, freeSubnets, type AddressPoolDefinition } from './subnets.ts'
 export { AddressSpace, FREED_LIMIT, firstHostAddress, type AddressSpaceOptions, type TakeResult } from './addresses.ts'

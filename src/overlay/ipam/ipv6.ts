@@ -150,18 +150,17 @@ export interface AskedSubnet6 {
 }
 
 /**
- * Returns the IPv6 subnet and gateway for a network. Uses the requested subnet, or one derived from the network's name.
+ * Returns the IPv6 subnet and gateway for an overlay. Uses the requested subnet, or one derived from the network's name.
  * Returns an error message as text when the request is invalid.
  *
- * @param strict refuse reserved addresses that are paired with an IPv4 address, except the gateway's. The cluster does
- * not keep a list of them, so a task could get the same address.
+ * Reserved addresses that are paired with an IPv4 address are refused, except the gateway's. The cluster does not keep
+ * a list of them, so a task could get the same address.
  */
 export function planSubnet6(
   name: string,
   subnet: Cidr,
   gateway: string,
   asked: AskedSubnet6 | undefined,
-  strict: boolean,
 ): { readonly subnet: string; readonly gateway: string } | string {
   const subnet6 = asked === undefined || asked.subnet === '' ? uniqueLocalSubnet(name) : parseCidr6(asked.subnet)
   if (subnet6 === undefined) return `invalid subnet ${asked?.subnet ?? ''}: invalid CIDR block notation`
@@ -171,7 +170,7 @@ export function planSubnet6(
     return `range ${asked?.range ?? ''} cannot be had: IPv6 addresses go with the IPv4 ones, of which a range may be given`
   const usual = pairedAddress(subnet, subnet6, gateway) ?? formatAddress6(subnet6.base + 1n)
   const isPaired = (address: string): boolean =>
-    strict && address !== usual && pairedAddress4(subnet, subnet6, address) !== undefined
+    address !== usual && pairedAddress4(subnet, subnet6, address) !== undefined
   for (const text of [asked?.gateway ?? '', ...Object.values(asked?.reserved ?? {})]) {
     const value = text === '' ? subnet6.base : parseAddress6(text.split('/')[0] ?? '')
     if (value === undefined || !containsAddress6(subnet6, value)) return `no matching subnet for address ${text}`

@@ -8,15 +8,6 @@ export interface AddressPoolDefinition {
   readonly size: number
 }
 
-/** Docker's default pools for local networks: 172.17–172.31 in /16, then 192.168.0.0/16 in /20. */
-export const DEFAULT_LOCAL_POOLS: readonly AddressPoolDefinition[] = [
-  ...Array.from({ length: 15 }, (_, index) => ({
-    base: { base: ((172 * 256 + 17 + index) * 65_536) >>> 0, prefixLength: 16 },
-    size: 16,
-  })),
-  { base: { base: (192 * 256 + 168) * 65_536, prefixLength: 16 }, size: 20 },
-]
-
 /** Default pool for overlay networks: 10.0.0.0/8 in /24, as in swarm. */
 export const DEFAULT_OVERLAY_POOLS: readonly AddressPoolDefinition[] = [
   { base: { base: 10 * 2 ** 24, prefixLength: 8 }, size: 24 },

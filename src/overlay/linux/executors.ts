@@ -33,6 +33,7 @@ const executors: Executors = {
   },
   'link.sub': (spaces, step) =>
     spaces.route(step.ns).addSubinterface({ ...step, namespaceFd: spaces.descriptor(step.peerNs) }),
+  'link.parent': (spaces, step) => spaces.route(HOME).addParent(step.name, step.alias, step.vlan),
   'link.wireguard': (spaces, step) => spaces.route(HOME).addWireguard(step.name, step.mtu),
   'wireguard.check': (spaces) => spaces.withWireguard(() => undefined),
   'wireguard.keys': (spaces, step) =>
@@ -44,7 +45,8 @@ const executors: Executors = {
   'link.change': (spaces, step) => spaces.route(step.ns).changeLink(step.change),
   'link.delete': (spaces, step) => spaces.route(step.ns).deleteLink(step.name),
   'port.flags': (spaces, step) => spaces.route(step.ns).setPortFlags(step.name, step.flags),
-  'address.add': (spaces, step) => spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength),
+  'address.add': (spaces, step) =>
+    spaces.route(step.ns).addAddress(step.link, step.address, step.prefixLength, step.exclusive),
   'address.delete': (spaces, step) => spaces.route(step.ns).deleteAddress(step.link, step.address, step.prefixLength),
   'route.add': (spaces, step) => spaces.route(step.ns).addRoute(step.route),
   'route.delete': (spaces, step) => spaces.route(step.ns).deleteRoute(step.route),

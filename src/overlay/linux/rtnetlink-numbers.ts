@@ -46,6 +46,7 @@ export const IFLA_VXLAN_LEARNING = 7
 export const IFLA_VXLAN_PORT = 15
 export const IFLA_MACVLAN_MODE = 1
 export const IFLA_IPVLAN_MODE = 1
+export const IFLA_VLAN_ID = 1
 
 export const IFLA_BRPORT_MODE = 4
 export const IFLA_BRPORT_LEARNING = 8

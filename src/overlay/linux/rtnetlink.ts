@@ -42,6 +42,7 @@ import {
   IFLA_VXLAN_PORT,
   IFLA_MACVLAN_MODE,
   IFLA_IPVLAN_MODE,
+  IFLA_VLAN_ID,
   IFLA_BRPORT_MODE,
   IFLA_BRPORT_LEARNING,
   IFLA_BRPORT_UNICAST_FLOOD,
@@ -225,6 +226,21 @@ export class RouteSocket {
     )
   }
 
+  /** Creates a VLAN interface, or a dummy interface without `vlan`, and sets it up. */
+  addParent(name: string, alias: string, vlan: { readonly link: string; readonly id: number } | undefined): void {
+    if (vlan === undefined) this.#create(name, 'dummy', undefined, () => undefined)
+    else {
+      const below = this.#required(vlan.link, `create vlan ${name}`)
+      this.#create(
+        name,
+        'vlan',
+        (data) => data.attrU16(IFLA_VLAN_ID, vlan.id),
+        (writer) => writer.attrU32(IFLA_LINK, below),
+      )
+    }
+    this.changeLink({ name, alias, up: true })
+  }
+
   /** Creates a macvlan or ipvlan in another namespace. Its parent is in this one. */
   addSubinterface(options: {
     readonly kind: 'macvlan' | 'ipvlan'
@@ -294,8 +310,8 @@ export class RouteSocket {
     this.#socket.change(linkMessage(RTM_DELLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name), `delete ${name}`)
   }
 
-  addAddress(link: string, address: string, prefixLength: number): void {
-    this.#address(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, link, address, prefixLength)
+  addAddress(link: string, address: string, prefixLength: number, exclusive = false): void {
+    this.#address(RTM_NEWADDR, NLM_F_CREATE | (exclusive ? NLM_F_EXCL : NLM_F_REPLACE), link, address, prefixLength)
   }
 
   deleteAddress(link: string, address: string, prefixLength: number): void {

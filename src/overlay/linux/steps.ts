@@ -69,6 +69,13 @@ export type KernelStep = Tolerant &
         readonly macAddress: string
         readonly peerNs: string
       }
+    /** Creates a VLAN interface on the host, or a dummy interface without `vlan`. */
+    | {
+        readonly do: 'link.parent'
+        readonly name: string
+        readonly alias: string
+        readonly vlan: { readonly link: string; readonly id: number } | undefined
+      }
     /**
      * Fails when the kernel has no WireGuard, and names the missing module. All WireGuard steps use the host's
      * namespace.
@@ -94,6 +101,8 @@ export type KernelStep = Tolerant &
         readonly link: string
         readonly address: string
         readonly prefixLength: number
+        /** Fails with EEXIST instead of replacing the address, which would reset the lifetime that DHCP has set. */
+        readonly exclusive?: boolean
       }
     | {
         readonly do: 'address.delete'

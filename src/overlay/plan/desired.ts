@@ -2,8 +2,10 @@
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { addressPart, isIpv4Text, prefixLengthPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
+import type { Family } from '../ipam/prefix.ts'
 import type { HostRulesInput, RulesBridge, RulesForward, RulesMeshPort } from '../rules/host.ts'
 import type { RulesIngress } from '../rules/container.ts'
+import { gatewayMode, isHostGateway, parentName, sourceAddress } from './driver-options.ts'
 import { WIREGUARD_LINK, wireguardPlan } from './encryption.ts'
 import { key, ROUTER_ADDRESS, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
 import {
@@ -22,6 +24,7 @@ import {
   type SandboxRecord,
 } from './model.ts'
 import { aliasOf, bridgeNameOfLocal, bridgeNameOfOverlay, macOfAddress, macOfTunnel, tunnelName } from './names.ts'
+import { directAccess } from './publishing.ts'
 
 /** Returns this node's own entry among the peers. */
 export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['peers'][number] | undefined {
@@ -47,13 +50,13 @@ export function overlaysInUse(model: Model): readonly NetworkDefinition[] {
 export function bridgeNameOf(model: Pick<Model, 'defaultBridgeName'>, network: NetworkDefinition): string {
   if (network.driver === 'overlay') return bridgeNameOfOverlay(network.vni ?? 0)
   if (isDefaultBridge(network)) return model.defaultBridgeName
-  return network.options[OPTION_BRIDGE_NAME] ?? bridgeNameOfLocal(network.id)
+  return network.options[OPTION_BRIDGE_NAME] || bridgeNameOfLocal(network.id)
 }
 
 /** Returns the address of the bridge in CIDR notation; '' for none. */
 function bridgeAddress(model: Model, network: NetworkDefinition): string {
   const [subnet] = network.subnets
-  if (subnet?.gateway === undefined) return ''
+  if (subnet?.gateway === undefined || network.ipv4 === false || !isHostGateway(network, 4)) return ''
   const length = prefixLengthPart(subnet.subnet, 24)
   if (network.driver === 'overlay' && network.ingress) {
     return (model.cluster === undefined ? undefined : selfPeer(model.cluster)?.ingressAddress) ?? ''
@@ -69,14 +72,15 @@ function bridgeAddress(model: Model, network: NetworkDefinition): string {
 function bridgeAddress6(network: NetworkDefinition): string | undefined {
   const subnet = network.ipv6 ? network.subnets.find((each) => isIpv6Text(each.subnet)) : undefined
   if (subnet === undefined) return undefined
-  if (subnet.gateway === undefined || (network.driver === 'overlay' && network.internal)) return ''
+  if (subnet.gateway === undefined || !isHostGateway(network, 6) || (network.driver === 'overlay' && network.internal))
+    return ''
   return `${addressPart(subnet.gateway)}/${prefixLengthPart(subnet.subnet, 64)}`
 }
 
-/** Returns a MAC address that is derived from the bridge's address, or from the network's when the bridge has none. */
+/** Returns a MAC address that is derived from the bridge's address, or from the gateway's when the bridge has none. */
 function bridgeMac(network: NetworkDefinition, address: string): string {
   const [subnet] = network.subnets
-  return macOfAddress(addressPart(address === '' ? (subnet?.gateway ?? subnet?.subnet ?? '') : address))
+  return macOfAddress(addressPart(address === '' ? (subnet?.gateway ?? '') : address))
 }
 
 function bridgePlan(model: Model, network: NetworkDefinition, published: boolean): BridgePlan {
@@ -90,6 +94,7 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
     multicastSnooping: network.driver !== 'overlay',
     alias: aliasOf(model.owner, network.id),
     loopback: published || network.ingress,
+    ...(network.externalBridge && { external: true }),
   }
 }
 
@@ -128,7 +133,21 @@ export function desiredLinks(model: Model): HostLinks {
       if (endpoint.ipv6 !== undefined) neighbours.set(key(bridge, endpoint.ipv6.address), endpoint.macAddress)
     }
   }
-  return { bridges, tunnels, ports, forwards, tunnelForwards, neighbours, wireguard: wireguardPlan(model, overlays) }
+  const parents = new Map(
+    model.networks
+      .filter((network) => network.createsParent)
+      .map((network) => [parentName(network), { alias: aliasOf(model.owner, 'parent') }]),
+  )
+  return {
+    bridges,
+    tunnels,
+    parents,
+    ports,
+    forwards,
+    tunnelForwards,
+    neighbours,
+    wireguard: wireguardPlan(model, overlays),
+  }
 }
 
 export function networkOf(model: Model, id: string): NetworkDefinition | undefined {
@@ -201,12 +220,16 @@ function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition,
   return entries
 }
 
-function rulesBridge(model: Model, network: NetworkDefinition, addresses: readonly string[]): RulesBridge {
+function rulesBridge(model: Model, network: NetworkDefinition, family: Family): RulesBridge {
+  const addresses = family === 4 ? [bridgeAddress(model, network)] : [bridgeAddress6(network) ?? '', ROUTER_ADDRESS]
+  const translates = !network.internal && !network.ingress && gatewayMode(network, family) !== 'routed'
   return {
     addresses: addresses.filter((address) => address !== '').map(addressPart),
     name: bridgeNameOf(model, network),
     internal: network.internal,
-    masquerade: !network.internal && !network.ingress && isTrue(network.options[OPTION_MASQUERADE], true),
+    sourceAddress: sourceAddress(network, family),
+    direct: directAccess(model, network, family),
+    masquerade: translates && isTrue(network.options[OPTION_MASQUERADE], true),
     kind: network.driver === 'overlay' ? (network.ingress ? 'ingress' : 'overlay') : 'local',
     interContainer: isTrue(network.options[OPTION_INTER_CONTAINER], true),
     macAddress: bridgeMac(network, bridgeAddress(model, network)),
@@ -272,11 +295,11 @@ export function hostRulesInput(model: Model): HostRulesInput {
     else selfPairs.push([ingress.address, ingress.address])
   }
   return {
-    bridges: bridged.map((network) => rulesBridge(model, network, [bridgeAddress(model, network)])),
+    bridges: bridged.map((network) => rulesBridge(model, network, 4)),
     forwards,
     mesh: meshPorts(model).filter((port) => model.heldMeshPorts.has(`${port.protocol} ${port.publishedPort}`)),
     selfPairs,
-    apart: endpointsApart(model).map((endpoint) => endpoint.address),
+    apart: endpointsApart(model).flatMap((endpoint) => endpoint.address || []),
     outgoing: model.sandboxes
       .filter((sandbox) => sandbox.endpoints.every((endpoint) => endpoint.ingress))
       .flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.address)),
@@ -302,7 +325,7 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     return target === undefined ? [] : [{ target, ports: sandbox.ports.filter((port) => isIpv6Text(port.hostAddress)) }]
   })
   return {
-    bridges: networks.map((network) => rulesBridge(model, network, [bridgeAddress6(network) ?? '', ROUTER_ADDRESS])),
+    bridges: networks.map((network) => rulesBridge(model, network, 6)),
     forwards: published.flatMap(({ target, ports }) =>
       ports.map((port) => ({ ...port, targetAddress: target, targetPort: port.containerPort })),
     ),

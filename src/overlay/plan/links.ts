@@ -2,6 +2,7 @@
 import type { ObservedLink } from '../linux/links.ts'
 import type { Observation, KernelStep } from '../linux/steps.ts'
 import { isIpv6Text } from '../ipam/ipv6.ts'
+import { parseVlanName } from './driver-options.ts'
 import { WIREGUARD_LINK, type WireguardPlan } from './encryption.ts'
 
 export interface BridgePlan {
@@ -17,6 +18,14 @@ export interface BridgePlan {
   readonly loopback: boolean
   /** Set for a bridge that was found in the kernel. Settings that are not read from there are written again. */
   readonly found?: true
+  /** Set for the user's own bridge. */
+  readonly external?: true
+}
+
+/** A VLAN or dummy interface that is the parent of macvlan or ipvlan networks. */
+export interface ParentPlan {
+  /** '' for an interface of another program. */
+  readonly alias: string
 }
 
 export interface TunnelPlan {
@@ -32,6 +41,7 @@ export interface TunnelPlan {
 export interface HostLinks {
   readonly bridges: ReadonlyMap<string, BridgePlan>
   readonly tunnels: ReadonlyMap<string, TunnelPlan>
+  readonly parents: ReadonlyMap<string, ParentPlan>
   /**
    * Host ends of veth pairs, with their bridges. They are created with their sandbox. This list is only used to find
    * leftovers and wrongly attached ones.
@@ -51,6 +61,7 @@ export interface HostLinks {
 export const NO_LINKS: HostLinks = {
   bridges: new Map(),
   tunnels: new Map(),
+  parents: new Map(),
   ports: new Map(),
   forwards: new Map(),
   tunnelForwards: new Map(),
@@ -73,7 +84,49 @@ function addressOf(cidr: string): { address: string; prefixLength: number } {
   return { address: cidr.slice(0, slash), prefixLength: Number(cidr.slice(slash + 1)) }
 }
 
+/**
+ * Returns the steps for the user's own bridge. They only add what is missing. The bridge may not exist yet after a boot,
+ * which must not keep the other networks from working.
+ */
+function externalBridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
+  const steps: KernelStep[] = []
+  if (before === undefined) {
+    const tolerate = ['ENODEV', 'EEXIST']
+    steps.push({ do: 'link.change', ns: NS, change: { name, up: true }, tolerate })
+    if (after.address6) steps.push({ do: 'forwarding.ipv6' })
+    for (const cidr of [after.address, after.address6])
+      if (cidr) steps.push({ do: 'address.add', ns: NS, link: name, ...addressOf(cidr), exclusive: true, tolerate })
+  }
+  if ((before?.loopback ?? false) !== after.loopback)
+    steps.push({
+      do: 'sysctl',
+      ns: NS,
+      key: `net/ipv4/conf/${name}/route_localnet`,
+      value: after.loopback ? '1' : '0',
+      optional: true,
+    })
+  return steps
+}
+
+/** Returns the steps that create and delete parent interfaces. The audit tries again if a VLAN's link is missing. */
+function parentSteps({ parents: before }: HostLinks, { parents: after }: HostLinks): KernelStep[] {
+  const unused = [...before].filter(([name, { alias }]) => alias !== '' && !after.has(name))
+  const fresh = [...after].filter(([name]) => !before.has(name))
+  const tolerate = ['ENODEV', 'ENETDOWN', 'EEXIST']
+  return [
+    ...unused.map(([name]): KernelStep => ({ do: 'link.delete', ns: NS, name, tolerate: GONE })),
+    ...fresh.map(([name, { alias }]): KernelStep => ({
+      do: 'link.parent',
+      name,
+      alias,
+      vlan: parseVlanName(name),
+      tolerate,
+    })),
+  ]
+}
+
 function bridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
+  if (after.external) return externalBridgeSteps(name, before, after)
   const steps: KernelStep[] = []
   const { macAddress, mtu, alias } = after
   if (before === undefined) steps.push({ do: 'link.bridge', ns: NS, name, ...after })
@@ -246,9 +299,9 @@ export function planLinks(
   }
   for (const name of before.ports.keys()) if (!after.ports.has(name) && !vanishing.has(name)) remove(name)
   for (const [name] of removedTunnels) remove(name)
-  for (const name of before.bridges.keys()) if (!after.bridges.has(name)) remove(name)
+  for (const [name, { external }] of before.bridges) if (!after.bridges.has(name) && !external) remove(name)
   if (before.wireguard !== undefined && after.wireguard === undefined) remove(WIREGUARD_LINK)
-  const links: KernelStep[] = wireguardSteps(before.wireguard, after.wireguard)
+  const links: KernelStep[] = [...wireguardSteps(before.wireguard, after.wireguard), ...parentSteps(before, after)]
   for (const [name, bridge] of after.bridges) links.push(...bridgeSteps(name, before.bridges.get(name), bridge))
   for (const [name, tunnel] of after.tunnels) {
     const old = before.tunnels.get(name)
@@ -345,7 +398,7 @@ export function linksOf(observation: Observation, isOurs: (link: ObservedLink) =
       )
       const cidrs = own.map((entry) => `${entry.address}/${entry.prefixLength}`)
       const address = cidrs.find((cidr) => !isIpv6Text(cidr)) ?? ''
-      const address6 = cidrs.find((cidr) => isIpv6Text(cidr) && !cidr.startsWith('fe80:'))
+      const address6 = cidrs.find((cidr) => isIpv6Text(cidr) && !cidr.startsWith('fe80::'))
       // The setting for loopback addresses is not read. It counts as off and is written again.
       const { macAddress, mtu } = link
       bridges.set(link.name, {
@@ -363,9 +416,11 @@ export function linksOf(observation: Observation, isOurs: (link: ObservedLink) =
       tunnels.set(link.name, { bridge: nameOf(link.master), ...link.vxlan, macAddress, mtu, alias: aliasIfUp(link) })
     } else if (link.kind === 'veth') ports.set(link.name, link.up ? nameOf(link.master) : '')
   }
+  const parents = observation.links.filter(({ kind }) => kind === 'vlan' || kind === 'dummy')
   return {
     bridges,
     tunnels,
+    parents: new Map(parents.map((link) => [link.name, { alias: isOurs(link) ? link.alias : '' }])),
     ports,
     ...entriesOf(observation, { bridges, tunnels, ports }, nameOf),
     wireguard: wireguardOf(observation, ours),

@@ -1,50 +1,43 @@
 /** Plans a new local network: validates names, drivers and subnets, and chooses a subnet and gateway if necessary. */
-import {
-  failedPrecondition,
-  internalError,
-  invalidArgument,
-  notFound,
-  permissionDenied,
-  conflict,
-} from '../../base/errors.ts'
+import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
-import {
-  cidrTextsOverlap,
-  containsAddress,
-  containsCidr,
-  firstFreeSubnet,
-  firstHostAddress,
-  formatCidr,
-  isIpv6Text,
-  overlaps,
-  parseAddress,
-  parseCidr,
-  planSubnet6,
-  type AddressPoolDefinition,
-  type Cidr,
-} from '../ipam/index.ts'
-import { OPTION_BRIDGE_NAME } from './model.ts'
+import { addressPart, familyOf, Prefix, type Family } from '../ipam/index.ts'
+import type { ObservedLink } from '../linux/links.ts'
+import type { Observation } from '../linux/steps.ts'
+import { checkDriverOptions, isHostGateway, parseVlanName } from './driver-options.ts'
+import { isTrue, OPTION_BRIDGE_NAME, OPTION_INTER_CONTAINER, OPTION_MTU } from './model.ts'
+import { isOfPlane } from './names.ts'
+import { checkedSubnet, freeSubnet, refuseOverlap, type SubnetContext } from './subnets.ts'
 
 export type NetworkRequest = Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'>
 
 export const PREDEFINED = ['bridge', 'host', 'none'] as const
 
-/** Names of interfaces have at most 15 characters (IFNAMSIZ without the terminating zero). */
-const INTERFACE_NAME = /^[^/\s:]{1,15}$/
-
-export interface LocalContext {
-  readonly existing: readonly NetworkDefinition[]
-  readonly pools: readonly AddressPoolDefinition[]
-  /** Subnets that must not be chosen: those of other networks and of the host's routes. */
-  readonly avoid: readonly Cidr[]
+export interface LocalContext extends SubnetContext {
+  readonly host: Pick<Observation, 'links' | 'addresses'>
 }
 
 /**
- * Returns the subnets of the new network.
+ * Completes the request for a new network.
  *
  * @throws Docker's error for an invalid request
  */
-export function planLocalNetwork(request: NetworkRequest, context: LocalContext): readonly SubnetDefinition[] {
+export function planLocalNetwork(request: NetworkRequest, context: LocalContext): NetworkRequest {
+  checkName(request, context)
+  if (request.configOnly === true) return configuration(request)
+  if (request.ipv4 === false && !request.ipv6) throw invalidArgument('no-family', 'IPv4 or IPv6 must be enabled')
+  checkDriverOptions(request)
+  const network = withHostLink(request, context)
+  // As in Docker, subnets of a family that is turned off are ignored.
+  const subnets = familiesOf(network).flatMap((family) => planSubnets(network, family, context))
+  return { ...network, subnets }
+}
+
+export function familiesOf({ ipv4 = true, ipv6 }: Pick<NetworkRequest, 'ipv4' | 'ipv6'>): readonly Family[] {
+  return ([4, 6] as const).filter((family) => (family === 4 ? ipv4 : ipv6))
+}
+
+function checkName(request: NetworkRequest, context: LocalContext): void {
   if ((PREDEFINED as readonly string[]).includes(request.name)) {
     throw permissionDenied('network-predefined', `operation is not permitted on predefined ${request.name} network`)
   }
@@ -58,51 +51,68 @@ export function planLocalNetwork(request: NetworkRequest, context: LocalContext)
       facts: { name: request.name },
     })
   }
-  if (request.configOnly === true) return configuration(request)
-  checkDriver(request, context)
-  const [asked6, another] = request.subnets.filter(({ subnet }) => isIpv6Text(subnet))
-  const asked = request.subnets.filter((subnet) => subnet !== asked6 && subnet !== another)
-  const subnets =
-    asked.length === 0 ? [chosenSubnet(context)] : asked.map((subnet) => checkedSubnet(subnet, request, context))
-  if (!request.ipv6) {
-    if (asked6 !== undefined)
-      throw invalidArgument('ipv6-off', `invalid subnet ${asked6.subnet}: the network has no IPv6`, {
-        hint: 'Add --ipv6.',
-      })
-    return subnets
-  }
-  if (another !== undefined || subnets.length > 1)
-    throw invalidArgument('one-subnet', 'a network with IPv6 has one subnet of IPv4 and one of IPv6')
-  return [...subnets, subnet6Of(request.name, subnets[0], asked6, context)]
 }
 
-function subnet6Of(
+function planSubnets(network: NetworkRequest, family: Family, context: LocalContext): readonly SubnetDefinition[] {
+  const asked = network.subnets.filter((each) => Object.values(each).some(Boolean) && familyOf(each.subnet) === family)
+  if (network.driver === 'bridge' && asked.length > 1)
+    throw invalidArgument('one-subnet', "bridge driver doesn't support multiple subnets")
+  const onBridge = network.driver === 'bridge' && isHostGateway(network, family)
+  const given = onBridge && network.externalBridge ? subnetsOfBridge(network, family, asked[0], context) : asked
+  return (given.length > 0 ? given : [{ subnet: freeSubnet(network.name, family, context) }]).map((each) => {
+    const planned = checkedSubnet(each, onBridge || !network.internal)
+    refuseOverlap(planned.subnet, context.existing)
+    return planned
+  })
+}
+
+/** Returns the addresses of a link in CIDR notation, without the link-local ones that the kernel adds. */
+export function addressesOfLink(
+  { links, addresses }: LocalContext['host'],
   name: string,
-  subnet: SubnetDefinition | undefined,
-  asked: SubnetDefinition | undefined,
-  context: LocalContext,
-): SubnetDefinition {
-  const cidr = parseCidr(subnet?.subnet ?? '')
-  if (cidr === undefined) throw internalError('no-subnet', 'a network without a subnet')
-  const planned = planSubnet6(name, cidr, subnet?.gateway ?? '', asked, false)
-  if (typeof planned === 'string') throw invalidArgument('subnet-invalid', planned)
-  const other = context.existing.find(
-    (network) =>
-      network.configOnly !== true && network.subnets.some((each) => cidrTextsOverlap(each.subnet, planned.subnet)),
-  )
-  if (other !== undefined) throw overlap(planned.subnet, other)
-  return { ...asked, ...planned }
+  family: Family,
+): readonly string[] {
+  const link = links.find((each) => each.name === name)
+  return addresses
+    .filter(
+      ({ index, address }) => index === link?.index && familyOf(address) === family && !address.startsWith('fe80::'),
+    )
+    .map(({ address, prefixLength }) => `${address}/${prefixLength}`)
 }
 
-/** Returns the subnets without checks. Errors are reported when a network is created from this configuration. */
-function configuration(request: NetworkRequest): readonly SubnetDefinition[] {
+/** Takes subnet and gateway from the user's own bridge, if it has an address. */
+function subnetsOfBridge(
+  network: NetworkRequest,
+  family: Family,
+  asked: SubnetDefinition | undefined,
+  { host }: LocalContext,
+): readonly SubnetDefinition[] {
+  const name = network.options[OPTION_BRIDGE_NAME] ?? ''
+  const own = addressesOfLink(host, name, family)
+  if (own.length === 0) return asked ? [asked] : []
+  const wanted = asked && checkedSubnet(asked, false)
+  const fits = (cidr: string): boolean =>
+    Prefix.parse(cidr)?.text === wanted?.subnet && [undefined, addressPart(cidr)].includes(wanted?.gateway)
+  const found = wanted ? own.find(fits) : own[0]
+  if (found !== undefined) return [{ ...wanted, subnet: found, gateway: found }]
+  throw invalidArgument(
+    'bridge-address-differs',
+    `bridge ${name} has the address ${own.join(', ')}, which does not fit the subnet and gateway`,
+    {
+      hint: 'Leave both out. If the gateway is another machine, add --aux-address DefaultGatewayIPv4=ADDRESS.',
+    },
+  )
+}
+
+/** Does not check the settings. Errors are reported when a network is created from this configuration. */
+function configuration(request: NetworkRequest): NetworkRequest {
   if (request.internal || request.attachable || request.ingress) {
     throw permissionDenied(
       'config-only-flags',
       'configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.',
     )
   }
-  return request.subnets
+  return request
 }
 
 /** Adds the settings of the configuration network that a request refers to. */
@@ -129,6 +139,7 @@ export function withConfiguration(request: NetworkRequest, existing: readonly Ne
   return {
     ...request,
     subnets: source.subnets,
+    ...(source.ipv4 === false && { ipv4: false }),
     ipv6: source.ipv6,
     options: source.options,
     labels: { ...source.labels, ...request.labels },
@@ -136,27 +147,14 @@ export function withConfiguration(request: NetworkRequest, existing: readonly Ne
   }
 }
 
-function checkDriver(request: NetworkRequest, context: LocalContext): void {
+/** Decides whether the plane creates the network's bridge or parent interface, or uses one that exists. */
+function withHostLink(request: NetworkRequest, context: LocalContext): NetworkRequest {
   switch (request.driver) {
-    case 'bridge': {
-      const name = request.options[OPTION_BRIDGE_NAME]
-      if (name === undefined) return
-      if (!INTERFACE_NAME.test(name)) throw invalidArgument('bridge-name-invalid', `invalid bridge name: ${name}`)
-      const other = context.existing.find(
-        (network) => network.configOnly !== true && network.options[OPTION_BRIDGE_NAME] === name,
-      )
-      if (other !== undefined)
-        throw conflict('bridge-name-taken', `bridge name ${name} is in use by network ${other.name}`)
-      return
-    }
+    case 'bridge':
+      return withBridge(request, context)
     case 'macvlan':
     case 'ipvlan':
-      if ((request.options.parent ?? '') === '') {
-        throw invalidArgument('parent-missing', `a ${request.driver} network needs a parent interface`, {
-          hint: 'Name it: -o parent=eth0',
-        })
-      }
-      return
+      return withParent(request, context)
     case 'host':
     case 'none':
       throw permissionDenied(
@@ -171,51 +169,43 @@ function checkDriver(request: NetworkRequest, context: LocalContext): void {
   }
 }
 
-function chosenSubnet(context: LocalContext): SubnetDefinition {
-  const free = firstFreeSubnet(context.pools, context.avoid)
-  if (free === undefined) {
-    throw failedPrecondition('address-pools-exhausted', 'all predefined address pools have been fully subnetted', {
-      hint: 'Give a subnet with --subnet, or start the daemon with larger pools (--default-address-pool).',
-    })
-  }
-  return { subnet: formatCidr(free), gateway: firstHostAddress(free) }
+function withBridge(request: NetworkRequest, { existing, host }: LocalContext): NetworkRequest {
+  const name = request.options[OPTION_BRIDGE_NAME]
+  if (!name) return request
+  const other = existing.find((network) => network.configOnly !== true && network.options[OPTION_BRIDGE_NAME] === name)
+  const link = host.links.find((each) => each.name === name)
+  if (other !== undefined || (link !== undefined && isOfPlane(link)))
+    throw conflict(
+      'bridge-name-taken',
+      `bridge name ${name} is in use by ${other ? `network ${other.name}` : 'another network'}`,
+    )
+  return link === undefined ? request : onExternalBridge(request, link)
 }
 
-function overlap(subnet: string, other: NetworkDefinition): Error {
-  return permissionDenied(
-    'subnet-overlaps',
-    'invalid pool request: Pool overlaps with other one on this address space',
-    { facts: { subnet, network: other.name } },
-  )
+/** Puts a network on the user's own bridge. @throws invalid-argument `bridge-unusable` */
+export function onExternalBridge(request: NetworkRequest, link: ObservedLink): NetworkRequest {
+  if (link.kind !== 'bridge')
+    throw invalidArgument('bridge-unusable', `existing interface ${link.name} is not a bridge`)
+  // The rules for this need the bridge's MAC address, which changes with its ports unless the plane sets it.
+  if (!isTrue(request.options[OPTION_INTER_CONTAINER], true))
+    throw invalidArgument(
+      'bridge-unusable',
+      `containers cannot be isolated from each other (icc) on the existing bridge ${link.name}`,
+    )
+  // A port with a smaller MTU would lower that of the bridge.
+  return { ...request, externalBridge: true, options: { [OPTION_MTU]: String(link.mtu), ...request.options } }
 }
 
-function checkedSubnet(subnet: SubnetDefinition, request: NetworkRequest, context: LocalContext): SubnetDefinition {
-  const cidr = parseCidr(subnet.subnet)
-  if (cidr === undefined)
-    throw invalidArgument('subnet-invalid', `invalid subnet ${subnet.subnet}: invalid CIDR block notation`)
-  for (const other of context.existing) {
-    if (other.driver === 'macvlan' || other.driver === 'ipvlan' || other.configOnly === true) continue
-    const clash = other.subnets
-      .map((entry) => parseCidr(entry.subnet))
-      .find((entry) => entry !== undefined && overlaps(entry, cidr))
-    if (clash !== undefined) {
-      throw overlap(subnet.subnet, other)
-    }
-  }
-  const range = subnet.range === undefined || subnet.range === '' ? undefined : parseCidr(subnet.range)
-  if (subnet.range !== undefined && subnet.range !== '' && (range === undefined || !containsCidr(cidr, range))) {
-    throw invalidArgument('range-invalid', `no matching subnet for range ${subnet.range}`)
-  }
-  for (const address of [subnet.gateway ?? '', ...Object.values(subnet.reserved ?? {})]) {
-    const value = address === '' ? cidr.base : parseAddress(address.split('/')[0] ?? '')
-    if (value === undefined || !containsAddress(cidr, value))
-      throw invalidArgument('address-outside', `no matching subnet for gateway ${address}`)
-  }
-  const gateway =
-    subnet.gateway === undefined || subnet.gateway === ''
-      ? firstHostAddress(range ?? cidr)
-      : (subnet.gateway.split('/')[0] ?? '')
-  // The plane provides no gateway for an internal network on a physical interface.
-  const routed = !(request.internal && (request.driver === 'macvlan' || request.driver === 'ipvlan'))
-  return { ...subnet, subnet: formatCidr(cidr), ...(routed ? { gateway } : {}) }
+function withParent(request: NetworkRequest, { host }: LocalContext): NetworkRequest {
+  const { parent } = request.options
+  // A dummy interface leads nowhere.
+  if (!parent) return { ...request, internal: true, createsParent: true }
+  const link = host.links.find(({ name }) => name === parent)
+  if (link !== undefined) return link.kind === 'vlan' && isOfPlane(link) ? { ...request, createsParent: true } : request
+  const below = parseVlanName(parent)?.link ?? parent
+  if (host.links.some(({ name }) => name === below)) return { ...request, createsParent: true }
+  throw failedPrecondition('parent-missing', `parent interface ${below} was not found on the host`, {
+    facts: { parent },
+    hint: 'Name an interface, or a VLAN from 1 to 4094 on one: -o parent=eth0.50',
+  })
 }

@@ -1,5 +1,12 @@
 /** Defines the node's networking as data. The wanted links and rules are computed from it. */
-import type { ClusterNetworkState, DnsOptions, EndpointState, NetworkDefinition, PortBinding } from '../contract.ts'
+import type {
+  ClusterNetworkState,
+  DnsOptions,
+  EndpointRequest,
+  EndpointState,
+  NetworkDefinition,
+  PortBinding,
+} from '../contract.ts'
 
 /** Bytes that WireGuard adds to each packet between nodes with IPv6 addresses. With IPv4, it is 20 bytes less. */
 export const WIREGUARD_OVERHEAD = 80
@@ -21,8 +28,13 @@ export interface EndpointRecord extends EndpointState {
   /** Host end of the veth pair; '' for other drivers. */
   readonly hostInterface: string
   readonly gatewayPriority: number
+  readonly links?: EndpointRequest['links']
   readonly driverOptions: Readonly<Record<string, string>>
 }
+
+/** Returns the addresses of an endpoint, IPv4 first. */
+export const endpointAddresses = ({ address, ipv6 }: Pick<EndpointState, 'address' | 'ipv6'>): readonly string[] =>
+  [address, ipv6?.address ?? ''].filter((each) => each !== '')
 
 /** A sandbox, as stored in a file in the run directory. */
 export interface SandboxRecord {
@@ -36,7 +48,8 @@ export interface SandboxRecord {
   readonly dns: DnsOptions
   readonly endpoints: readonly EndpointRecord[]
   readonly ports: readonly PortBinding[]
-  readonly links: readonly { readonly containerId: string; readonly alias: string }[]
+  /** See `SandboxRequest`. */
+  readonly withoutIpv6?: boolean
   /** See `SandboxRequest`. Absent in records of older versions, where the value is unknown. */
   readonly routes?: boolean
   /** Ports of the DNS server in the namespace; undefined without one. */
@@ -56,6 +69,8 @@ export interface Model {
   readonly owner: string
   readonly defaultBridgeName: string
   readonly defaultMtu: number
+  /** See `NetworkPlaneOptions`. */
+  readonly directRouting?: boolean
   /** MTU of the path between nodes. */
   readonly pathMtu: number
   readonly networks: readonly NetworkDefinition[]
@@ -97,6 +112,9 @@ export const OPTION_INTER_CONTAINER = 'com.docker.network.bridge.enable_icc'
 export const OPTION_HOST_BINDING = 'com.docker.network.bridge.host_binding_ipv4'
 export const OPTION_DEFAULT_BRIDGE = 'com.docker.network.bridge.default_bridge'
 export const OPTION_MTU = 'com.docker.network.driver.mtu'
+
+/** Names of the auxiliary addresses that containers use as their gateway instead of the bridge, by family. */
+export const OTHER_GATEWAY = { 4: 'DefaultGatewayIPv4', 6: 'DefaultGatewayIPv6' } as const
 
 /** Bytes that VXLAN adds to each packet: outer Ethernet, IP, UDP and VXLAN headers. */
 export const VXLAN_OVERHEAD = 50

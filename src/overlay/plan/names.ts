@@ -1,5 +1,6 @@
 /** Derives names and MAC addresses from networks and addresses. */
 import { parseAddress } from '../ipam/cidr.ts'
+import { parseAddress6 } from '../ipam/ipv6.ts'
 
 /**
  * Prefix of the alias of every link that the plane creates. The owner's mark follows. It identifies leftovers and
@@ -34,11 +35,16 @@ export function hostInterfaceName(random: Uint8Array): string {
     .slice(0, 7)}`
 }
 
+/** The largest prime of 40 bits. Two IPv6 addresses have the same remainder only if they are at least this far apart. */
+const MAC_MODULUS = 2n ** 40n - 87n
+
 /**
- * Returns a locally administered MAC address for an IPv4 address. It is known before the container starts, and stays
+ * Returns a locally administered MAC address for an IP address. It is known before the container starts, and stays
  * the same after a restart.
  */
 export function macOfAddress(address: string): string {
+  const value6 = address.includes(':') ? parseAddress6(address) : undefined
+  if (value6 !== undefined) return `06${(value6 % MAC_MODULUS).toString(16).padStart(10, '0').replaceAll(/../g, ':$&')}`
   const value = parseAddress(address) ?? 0
   const octets = [0x02, 0x42, value >>> 24, (value >>> 16) & 255, (value >>> 8) & 255, value & 255]
   return octets.map((octet) => octet.toString(16).padStart(2, '0')).join(':')
@@ -61,3 +67,6 @@ export function isOfTunnel(macAddress: string): boolean {
 export function aliasOf(owner: string, what: string): string {
   return `${ALIAS_PREFIX} ${owner} ${what}`
 }
+
+/** Returns true for a link that this plane or that of another daemon has created. */
+export const isOfPlane = ({ alias }: { readonly alias: string }): boolean => alias.startsWith(`${ALIAS_PREFIX} `)

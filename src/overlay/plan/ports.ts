@@ -37,12 +37,12 @@ function rulesPort(model: Model, sandbox: SandboxRecord, endpoint: EndpointRecor
   const { networkId, hostInterface: name, macAddress, driver, ingress } = endpoint
   const isLocal = driver === 'bridge'
   // A reply leaves by the default route, even if the request came from another network.
-  const speaking = isLocal ? sandbox.endpoints.filter((each) => each.address !== '') : [endpoint]
+  const speaking = isLocal ? sandbox.endpoints : [endpoint]
   return {
     name,
     networkId,
     macAddress,
-    addresses: speaking.map((each) => each.address),
+    addresses: speaking.flatMap((each) => each.address || []),
     addresses6: [
       ...speaking.flatMap((each) => each.ipv6?.address ?? []),
       ...(isLocal && endpoint.ipv6 !== undefined ? [linkLocalAddress(macAddress)] : []),
@@ -56,7 +56,7 @@ function gatewaysOf(network: NetworkDefinition | undefined): BridgeRulesInput['g
   const [subnet] = network?.subnets ?? []
   if (network === undefined || subnet === undefined) return []
   const addresses = network.subnets.flatMap(({ gateway }) => (gateway === undefined ? [] : [addressPart(gateway)]))
-  const macAddress = macOfAddress(addressPart(subnet.gateway ?? subnet.subnet))
+  const macAddress = macOfAddress(addressPart(subnet.gateway ?? ''))
   return [
     {
       networkId: network.id,

@@ -75,7 +75,7 @@ function endpointRepair(
     const present = observation.addresses.some(
       (entry) => entry.index === link.index && entry.address === address && entry.prefixLength === prefixLength,
     )
-    if (!present) steps.push({ do: 'address.add', ns, link: name, address, prefixLength })
+    if (!present && address !== '') steps.push({ do: 'address.add', ns, link: name, address, prefixLength })
   }
   if (!link.up) steps.push({ do: 'link.change', ns, change: { name, up: true } })
   return steps

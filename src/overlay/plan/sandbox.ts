@@ -2,6 +2,7 @@
 import type { NetworkDefinition } from '../contract.ts'
 import type { RouteOptions } from '../linux/links.ts'
 import type { KernelStep } from '../linux/steps.ts'
+import { parentName } from './driver-options.ts'
 import { aliasOf } from './names.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 
@@ -59,13 +60,8 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   const name = endpoint.interfaceName
   const steps: KernelStep[] = [...interfaceSteps(site, endpoint)]
   steps.push(...ipv6Steps(path, endpoint))
-  steps.push({
-    do: 'address.add',
-    ns: path,
-    link: name,
-    address: endpoint.address,
-    prefixLength: endpoint.prefixLength,
-  })
+  const { address, prefixLength } = endpoint
+  if (address !== '') steps.push({ do: 'address.add', ns: path, link: name, address, prefixLength })
   // Connections to a missing address fail after 250 ms instead of three seconds.
   if (endpoint.driver === 'overlay')
     steps.push({ do: 'neighbour.search', ns: path, link: name, probes: 1, intervalMs: 250 })
@@ -101,7 +97,7 @@ function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): KernelSte
   if (endpoint.driver === 'macvlan' || endpoint.driver === 'ipvlan') {
     const kind = endpoint.driver
     const mode = network.options[`${kind}_mode`] ?? (kind === 'macvlan' ? 'bridge' : 'l2')
-    const parent = network.options.parent ?? ''
+    const parent = parentName(network)
     const { interfaceName: subName, macAddress } = endpoint
     return [{ do: 'link.sub', ns: '', kind, name: subName, parent, mode, macAddress, peerNs: path }]
   }

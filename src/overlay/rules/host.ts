@@ -1,4 +1,5 @@
 /** Creates the tables of the host's namespace. */
+import type { GatewayMode } from '../plan/driver-options.ts'
 import { WIREGUARD_LINK } from '../plan/encryption.ts'
 import { balanceRules } from './balance.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
@@ -18,6 +19,17 @@ export interface RulesBridge {
   readonly macAddress: string
   /** Addresses of the bridge in the table's family. */
   readonly addresses: readonly string[]
+  /** Address for masquerading. By default that of the outgoing interface. */
+  readonly sourceAddress?: string | undefined
+  /** Who may connect to the containers' own addresses from outside the network. By default, only the host. */
+  readonly direct?: DirectAccess | undefined
+}
+
+export interface DirectAccess {
+  /** `routed` opens published ports and ICMP, also to other networks of this host. `nat-unprotected` opens all ports. */
+  readonly mode: GatewayMode
+  /** In the mode `nat`, published ports are open on these interfaces of the host. */
+  readonly interfaces: 'all' | readonly string[]
 }
 
 export interface RulesForward {
@@ -27,6 +39,8 @@ export interface RulesForward {
   readonly hostPort: number
   readonly targetAddress: string
   readonly targetPort: number
+  /** Set if there is no port on the host, and clients connect to the target directly. */
+  readonly routed?: true
 }
 
 export interface RulesMeshPort {
@@ -147,7 +161,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   builder.chain('e_in', inputRules(input, ingress, words), 'type filter hook input priority 0')
   builder.chain('e_forward', forwardRules(input, ingress, words), 'type filter hook forward priority 0')
   builder.chain('e_local_out', [`${ip} daddr @e_dead goto e_reset`], 'type filter hook output priority 0')
-  builder.chain('e_post', postroutingRules(ingress, words), 'type nat hook postrouting priority 100')
+  builder.chain('e_post', postroutingRules(input, ingress, words), 'type nat hook postrouting priority 100')
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
   return builder.build()
@@ -245,9 +259,16 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
     'type ifname . ifname',
     input.bridges.filter((bridge) => bridge.kind !== 'ingress').map(pair),
   )
-  const any = input.forwards.filter((forward) => isWildcard(forward.hostAddress))
-  const bound = input.forwards.filter((forward) => !isWildcard(forward.hostAddress))
+  const translated = input.forwards.filter((forward) => !forward.routed)
+  const any = translated.filter((forward) => isWildcard(forward.hostAddress))
+  const bound = translated.filter((forward) => !isWildcard(forward.hostAddress))
   const target = (forward: RulesForward): string => `${forward.targetAddress} . ${forward.targetPort}`
+  if (input.bridges.some((bridge) => bridge.direct !== undefined)) {
+    // A port for one address of the host, such as 127.0.0.1, stays closed to others.
+    const open = input.forwards.filter((forward) => isWildcard(forward.hostAddress))
+    const ports = new Set(open.map((forward) => `${forward.protocol} . ${target(forward)}`))
+    builder.set('e_direct', `type inet_proto . ${address} . inet_service`, ports)
+  }
   builder.map(
     'e_fwd',
     `type inet_proto . inet_service : ${address} . inet_service`,
@@ -301,7 +322,7 @@ const onlyAnswers = (ingress: string): string => `iifname ${quoted(ingress)} ct 
  * packet.
  */
 function forwardRules(
-  { vxlanPort }: HostRulesInput,
+  { vxlanPort, bridges }: HostRulesInput,
   ingress: readonly string[],
   { family: ip }: FamilyWords,
 ): readonly string[] {
@@ -326,6 +347,7 @@ function forwardRules(
       `iifname != ${quoted(name)} oifname ${quoted(name)} ct state established,related accept`,
       `oifname ${quoted(name)} drop`,
     ]),
+    ...bridges.flatMap((bridge) => directRules(bridge, ip)),
     'iifname @e_ours oifname @e_ours drop',
     'oifname @e_ours ct state established,related accept',
     'oifname @e_ours drop',
@@ -333,7 +355,25 @@ function forwardRules(
   ]
 }
 
-function postroutingRules(ingress: readonly string[], { family: ip, loopback }: FamilyWords): readonly string[] {
+/** Returns the rules that let clients reach the containers of a bridge without address translation. */
+function directRules({ name, direct }: RulesBridge, ip: FamilyWords['family']): readonly string[] {
+  if (direct === undefined) return []
+  const to = `oifname ${quoted(name)}`
+  if (direct.mode === 'nat-unprotected') return [`iifname != @e_ours ${to} accept`]
+  const published = `${to} meta l4proto . ${ip} daddr . th dport @e_direct accept`
+  if (direct.mode === 'routed') {
+    const ping = `${to} meta l4proto ${ip === 'ip' ? 'icmp' : 'ipv6-icmp'} accept`
+    return [published, ping, `iifname ${quoted(name)} ct state established,related accept`]
+  }
+  const sources = direct.interfaces === 'all' ? ['!= @e_ours'] : direct.interfaces.map(quoted)
+  return sources.map((source) => `iifname ${source} ${published}`)
+}
+
+function postroutingRules(
+  { bridges }: HostRulesInput,
+  ingress: readonly string[],
+  { family: ip, loopback }: FamilyWords,
+): readonly string[] {
   return [
     `oifname @e_ours ${ip} saddr . ${ip} daddr @e_selfpair masquerade`,
     // The other container could not reply to it directly.
@@ -341,6 +381,9 @@ function postroutingRules(ingress: readonly string[], { family: ip, loopback }: 
     // A client on the host's loopback has a source address that the container cannot reply to.
     `oifname @e_ours ${ip} saddr ${loopback} masquerade`,
     'iifname . oifname @e_hairpin ct status dnat masquerade',
+    ...bridges.flatMap(({ name, masquerade, sourceAddress }) =>
+      masquerade && sourceAddress ? `iifname ${quoted(name)} oifname != @e_ours snat to ${sourceAddress}` : [],
+    ),
     'iifname @e_masq oifname != @e_ours masquerade',
     ...ingress.map((name) => `iifname ${quoted(name)} oifname != @e_ours ip saddr @e_outgoing masquerade`),
   ]

@@ -113,14 +113,13 @@ describe('a bridge network with IPv6', () => {
     await host.plane.destroySandbox(owner.containerId)
   })
 
-  it('refuses a port on an IPv6 address for a container that has none', async () => {
-    const request = sandboxRequest('old', ['bridge'], {
-      ports: [{ protocol: 'tcp', containerPort: 80, hostAddress: '::', hostPort: 8081 }],
-    })
-    await assert.rejects(host.plane.createSandbox(request), {
-      code: 'no-ipv6-endpoint',
-      message: 'cannot publish port 80/tcp on [::]: the container has no IPv6 address',
-    })
+  it('relays a port on an IPv6 address to a container that has none', async () => {
+    const ports = [{ protocol: 'tcp', containerPort: 80, hostAddress: 'fd00:198::11', hostPort: 8081 }] as const
+    const old = await host.plane.createSandbox(sandboxRequest('old', ['bridge'], { ports }))
+    const server = await lab.server(old.netnsPath, 'old')
+    assert.deepEqual(await lab.ask(lab.outside, 'tcp', 'fd00:198::11', 8081), ['old 172.17.0.1'])
+    await server.end()
+    await host.plane.destroySandbox(old.containerId)
   })
 
   it('is found again by the next process, and repaired', async () => {

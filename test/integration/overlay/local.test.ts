@@ -337,7 +337,7 @@ describe('networks that users make', () => {
     ['a subnet that is none', { subnets: [{ subnet: '10.0.0.0/33' }] }, 'subnet-invalid'],
     ['a gateway elsewhere', { subnets: [{ subnet: '10.9.0.0/24', gateway: '10.8.0.1' }] }, 'address-outside'],
     ['a range elsewhere', { subnets: [{ subnet: '10.9.0.0/24', range: '10.8.0.0/25' }] }, 'range-invalid'],
-    ['a macvlan without its parent', { driver: 'macvlan' }, 'parent-missing'],
+    ['a macvlan without its parent', { driver: 'macvlan', options: { parent: 'absent0.50' } }, 'parent-missing'],
     ['an overlay outside of a cluster', { driver: 'overlay' }, 'not-in-a-swarm'],
   ]
   it('are refused with a reason', async () => {
@@ -383,8 +383,10 @@ describe('networks that users make', () => {
   it('answer a link by its alias, to the container that has it alone', async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
-    const links = [{ containerId: one.containerId, alias: 'Database' }]
-    const two = await host.plane.createSandbox(sandboxRequest('two', ['front'], { links }))
+    const links = [{ name: 'one', alias: 'Database' }]
+    const two = await host.plane.createSandbox(
+      sandboxRequest('two', [], { endpoints: [{ networkId: 'front', aliases: [], driverOptions: {}, links }] }),
+    )
     const three = await host.plane.createSandbox(sandboxRequest('three', ['front']))
     assert.equal(lab.resolve(two.netnsPath, 'database'), addressOf(one))
     assert.equal(lab.resolve(three.netnsPath, 'database'), 'NXDOMAIN')
@@ -591,7 +593,7 @@ describe('the daemon beside others', () => {
       await first!.start()
       for (const [name, options] of [
         ['second', {}],
-        ['third', { bridgeName: 'other0' }],
+        ['third', { bridge: { name: 'other0' } }],
       ] as const) {
         const host = new Host(`${lab.prefix}-h1`, first!.address, `${lab.directory}/${name}`, options)
         lab.hosts.push(host)
@@ -607,7 +609,7 @@ describe('the daemon beside others', () => {
   })
 
   it('gives its default bridge the name and the address that --bridge and --bip say', async () => {
-    const lab = new Lab(1, { bridgeName: 'other0', bip: '10.99.0.5/24' })
+    const lab = new Lab(1, { bridge: { name: 'other0', ipv4: { address: '10.99.0.5/24' } } })
     try {
       const host = lab.hosts[0]!
       await host.start()

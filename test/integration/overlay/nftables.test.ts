@@ -91,6 +91,8 @@ const HOST: HostRulesInput = {
       masquerade: true,
       kind: 'local',
       interContainer: false,
+      sourceAddress: '192.0.2.1',
+      direct: { mode: 'routed', interfaces: [] },
     },
     {
       name: 'ov4096',
@@ -144,7 +146,11 @@ const HOST6: HostRulesInput = {
   apart: ['fd00::2'],
   outgoing: [],
   dead: ['fd00::9'],
-  bridges: HOST.bridges.map((bridge) => ({ ...bridge, addresses: ['fd00::1', 'fe80::1'] })),
+  bridges: HOST.bridges.map((bridge) => ({
+    ...bridge,
+    addresses: ['fd00::1', 'fe80::1'],
+    sourceAddress: '2001:db8::1',
+  })),
   relayed: [{ protocol: 'tcp', port: 80 }],
   vxlanPort: undefined,
   vteps: [],

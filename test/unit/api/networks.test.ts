@@ -90,9 +90,9 @@ class Node {
     },
     engine: {
       connectNetwork: async (container, network, settings) =>
-        void this.calls.push(`connect ${container} ${network} ${settings.IPAMConfig?.IPv4Address ?? ''}`),
+        void this.calls.push(`connect ${container} ${network.id} ${settings.IPAMConfig?.IPv4Address ?? ''}`),
       disconnectNetwork: async (container, network, force) =>
-        void this.calls.push(`disconnect ${container} ${network} ${force}`),
+        void this.calls.push(`disconnect ${container} ${network.id} ${force}`),
     },
     cluster: () => (this.manager ? clusterNetworks(this.#control) : undefined),
     requireCluster: () => {
@@ -221,7 +221,7 @@ describe('networks over the API', () => {
   const refusals: readonly [string, object, string][] = [
     ['no name', {}, 'name-missing'],
     ['a driver that there is not', { Name: 'x', Driver: 'weave' }, 'driver-not-found'],
-    ['no IPv4', { Name: 'x', EnableIPv4: false }, 'no-ipv4'],
+    ['an overlay without IPv4', { Name: 'x', Driver: 'overlay', EnableIPv4: false }, 'no-ipv4'],
     ['a configuration for the whole cluster', { Name: 'x', Driver: 'overlay', ConfigOnly: true }, 'config-only'],
     ['another address manager', { Name: 'x', IPAM: { Driver: 'foreign' } }, 'ipam-driver'],
     ['an overlay with the name of a local network', { Name: 'front', Driver: 'overlay' }, 'network-name-taken'],

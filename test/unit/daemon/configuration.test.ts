@@ -51,7 +51,10 @@ describe('flags', () => {
   })
 
   for (const [argument, message] of [
-    ['--icc=false', /--icc=false is not supported/],
+    ['--bip6=10.0.0.1/8', /--bip6: .* is not an IPv6 CIDR/],
+    ['--bip=10.0.0.300/8', /--bip: .* is not an IPv4 CIDR/],
+    ['--default-gateway=router', /is not an IPv4 address/],
+    ['--default-network-opt=mtu', /is not driver=option=value/],
     ['--authorization-plugin=x', /--authorization-plugin=x is not supported/],
     ['--storage-driver=btrfs', /overlay2 is the one storage driver/],
     ['--mtu=70000', /--mtu must be an integer from 0 to 65535/],

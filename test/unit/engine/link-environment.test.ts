@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { linkVariables } from '../../../src/engine/link-environment.ts'
+import { linkVariables } from '../../../src/engine/links.ts'
 
 test('a linked container is told of by its lowest port, each of its ports, its name and its variables', () => {
   const variables = linkVariables('web', {

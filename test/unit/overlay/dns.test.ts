@@ -71,7 +71,6 @@ const sandbox = (name: string, ...endpoints: EndpointRecord[]): SandboxRecord =>
   dns: { nameservers: [], search: [], options: [] },
   endpoints,
   ports: [],
-  links: [],
   resolver: undefined,
   ready: true,
 })
@@ -82,7 +81,7 @@ const bob = sandbox(
   { ...endpoint('home', '10.1.0.3', ['twin']), ipv6: { address: 'fd00:1::beef', prefixLength: 64, gateway: '' } },
   endpoint('mesh', '10.2.0.3'),
 )
-const carol = sandbox('carol', endpoint('home', '10.1.0.4', ['twin']))
+const carol = sandbox('carol', { ...endpoint('home', '10.1.0.4', ['twin']), ipv6: { address: 'fd00:1::4', prefixLength: 64, gateway: '' } })
 const dave = sandbox('dave', endpoint('away', '10.3.0.2'))
 
 const model: Model = {

@@ -3,7 +3,6 @@ import { describe, it } from 'node:test'
 import fc from 'fast-check'
 import {
   AddressSpace,
-  DEFAULT_LOCAL_POOLS,
   firstFreeSubnet,
   firstHostAddress,
   formatAddress,
@@ -12,9 +11,11 @@ import {
   overlaps,
   parseAddress,
   parseCidr,
+  Prefix,
   prefixOf,
   type Cidr,
 } from '../../../src/overlay/ipam/index.ts'
+import { freeSubnet } from '../../../src/overlay/plan/subnets.ts'
 
 const cidr = (text: string): Cidr => {
   const parsed = parseCidr(text)
@@ -60,13 +61,15 @@ describe('CIDR', () => {
 })
 
 describe('subnets from pools', () => {
+  const local = (...routed: string[]): string => freeSubnet('x', 4, { existing: [], pools: [], routed })
+
   it('gives 172.17.0.0/16 first and 192.168.0.0/20 when the sixteens are gone', () => {
-    assert.equal(formatCidr(firstFreeSubnet(DEFAULT_LOCAL_POOLS, [])!), '172.17.0.0/16')
-    assert.equal(formatCidr(firstFreeSubnet(DEFAULT_LOCAL_POOLS, [cidr('172.16.0.0/12')])!), '192.168.0.0/20')
+    assert.equal(local(), '172.17.0.0/16')
+    assert.equal(local('172.16.0.0/12'), '192.168.0.0/20')
   })
 
-  it('is undefined when everything is taken', () => {
-    assert.equal(firstFreeSubnet(DEFAULT_LOCAL_POOLS, [cidr('0.0.0.0/0')]), undefined)
+  it('fails when everything is taken', () => {
+    assert.throws(() => local('0.0.0.0/0'), { code: 'address-pools-exhausted' })
   })
 
   it('agrees with trying every subnet in turn', () => {
@@ -75,6 +78,9 @@ describe('subnets from pools', () => {
     fc.assert(
       fc.property(taken, (pairs) => {
         const avoid = pairs.map(([offset, length]) => prefixOf(pool.base.base + offset, length))
+        const free = firstFreeSubnet([pool], avoid)
+        const prefixes = avoid.map((each) => Prefix.parse(formatCidr(each))!)
+        assert.equal(Prefix.parse('10.0.0.0/16')!.firstFree(24, prefixes)?.text, free && formatCidr(free))
         const tried = Array.from({ length: 256 }, (_, index): Cidr => ({
           base: pool.base.base + index * 256,
           prefixLength: 24,

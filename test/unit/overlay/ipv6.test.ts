@@ -94,7 +94,7 @@ describe('pairs of subnets', () => {
   ]
   for (const [what, asked, message] of wrong) {
     it(`refuse ${what}`, () => {
-      const planned = planSubnet6('x', FOUR, '172.18.0.1', asked, true)
+      const planned = planSubnet6('x', FOUR, '172.18.0.1', asked)
       assert.match(typeof planned === 'string' ? planned : 'nothing wrong', message)
     })
   }
@@ -112,7 +112,7 @@ it('gives another address of IPv6 where somebody asked for the one that is paire
   } as unknown as NetworkDefinition
   const book = new AddressBook()
   const given = (asked?: string, asked6?: string): string => {
-    const { address, ipv6 } = book.assign(network, asked, asked6)
+    const { address, ipv6 } = book.assign(network, { address: asked, address6: asked6 })
     return `${address} ${ipv6?.address ?? ''}`
   }
   assert.equal(given('172.18.0.9', 'fd00:1::2'), '172.18.0.9 fd00:1::2')
@@ -123,4 +123,14 @@ it('gives another address of IPv6 where somebody asked for the one that is paire
   assert.throws(() => given(undefined, 'fd00:2::5'), { code: 'address-outside' })
   book.release(network, '172.18.0.51', 'fd00:1::33')
   assert.equal(given(undefined, 'fd00:1::33'), '172.18.0.51 fd00:1::33')
+})
+
+it('gives the addresses of a small IPv6 range, and keeps no IPv4 address when it is full', () => {
+  const subnets = [{ subnet: '10.1.0.0/24' }, { subnet: 'fd00:1::/64', range: 'fd00:1::ffff:ffff:ffff:fffe/127' }]
+  const network = { id: 'n', name: 'n', ipv6: true, subnets } as unknown as NetworkDefinition
+  const book = new AddressBook()
+  assert.equal(book.assign(network, {}).ipv6?.address, 'fd00:1::ffff:ffff:ffff:fffe')
+  assert.equal(book.assign(network, {}).ipv6?.address, 'fd00:1::ffff:ffff:ffff:ffff')
+  assert.throws(() => book.assign(network, { address: '10.1.0.9' }), { code: 'addresses-exhausted' })
+  assert.equal(book.assign(network, { address: '10.1.0.9', withoutIpv6: true }).address, '10.1.0.9')
 })

@@ -214,7 +214,6 @@ class Node {
       dns: { nameservers: [], search: [], options: [] },
       endpoints,
       ports: both,
-      links: [],
       routes: words.includes('routes'),
       resolver: endpoints.some((endpoint) => endpoint.driver === 'overlay')
         ? { udpPort: 40_001, tcpPort: 40_002 }

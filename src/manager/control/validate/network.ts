@@ -50,7 +50,7 @@ function validateIpv6(isWanted: boolean, configs: readonly IpamConfig[]): void {
   // If the IPv4 subnet is chosen later, this check assumes a /24. The allocator checks again with the real subnet.
   const subnet = parseCidr(subnets[0]?.subnet ?? '') ?? { base: 0, prefixLength: 24 }
   const gateway = subnets[0]?.gateway ?? ''
-  const planned = planSubnet6('', subnet, gateway === '' ? firstHostAddress(subnet) : addressPart(gateway), asked, true)
+  const planned = planSubnet6('', subnet, gateway === '' ? firstHostAddress(subnet) : addressPart(gateway), asked)
   if (typeof planned === 'string') throw badField('IPAM.Config.Subnet', `ipam configuration: ${planned}`)
 }
 

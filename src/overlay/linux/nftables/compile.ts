@@ -105,6 +105,7 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['dnat ip6 to', (rule) => rule.natByMap()],
   ['dnat to numgen random mod', (rule) => rule.natAtRandom()],
   ['dnat to', (rule) => rule.natTo(rule.next())],
+  ['snat to', (rule) => rule.natFrom(rule.next())],
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
   ['ct mark set', (rule) => rule.putFromMap(x.setConnection(x.CT.mark))],
   ['meta mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), x.setMeta(x.META.mark))],
@@ -315,6 +316,10 @@ class Compiler {
       /^\[?(.*?)\]?(?::(\d+))?$/.exec(this.#family === 'ip6' && !target.startsWith('[') ? `[${target}]` : target) ?? []
     this.put(x.immediate(this.#address.parse(address), 0))
     this.#natPort(port)
+  }
+
+  natFrom(address: string): void {
+    this.put(x.immediate(this.#address.parse(address), 0), x.sourceNat(this.#family === 'ip6'))
   }
 
   #natPort(port: string | undefined): void {

@@ -195,6 +195,7 @@ export const randomNumber = (modulus: number): Expression =>
     w.attrU32BE(1, registerAt(0)).attrU32BE(2, modulus).attrU32BE(3, NUMGEN_RANDOM).attrU32BE(4, 0),
   )
 
+const NAT_SNAT = 0
 const NAT_DNAT = 1
 const NFPROTO_IPV4 = 2
 const NFPROTO_IPV6 = 10
@@ -214,6 +215,15 @@ export const destinationNat = (ipv6: boolean, portSlot?: number, constant = fals
     if (portSlot !== undefined) w.attrU32BE(5, registerAt(portSlot))
     if (constant) w.attrU32BE(7, NAT_PORT)
   })
+
+/** Translates the source to the address in the first slot. */
+export const sourceNat = (ipv6: boolean): Expression =>
+  expression('nat', (w) =>
+    w
+      .attrU32BE(1, NAT_SNAT)
+      .attrU32BE(2, ipv6 ? NFPROTO_IPV6 : NFPROTO_IPV4)
+      .attrU32BE(3, registerAt(0)),
+  )
 
 export const masquerade: Expression = expression('masq', () => undefined)
 export const notrack: Expression = (writer) =>

@@ -1,0 +1,64 @@
+/** Decides how clients reach the published ports of a container. */
+import type { NetworkDefinition, PortBinding } from '../contract.ts'
+import { familyOf, type Family } from '../ipam/index.ts'
+import type { DirectAccess } from '../rules/host.ts'
+import { gatewayMode, trustedInterfaces } from './driver-options.ts'
+import { publishingEndpoint, publishingEndpoint6, type Model, type SandboxRecord } from './model.ts'
+
+const ALL_ADDRESSES = { 4: '0.0.0.0', 6: '::' } as const
+
+/**
+ * Splits a binding for all addresses if the two families need different ones. A routed family gets no port on the host.
+ *
+ * @param networks the network that receives published ports, for each family that the container has
+ */
+export function planBinding(
+  binding: PortBinding,
+  networks: Readonly<Record<Family, NetworkDefinition | undefined>>,
+): readonly PortBinding[] {
+  const isRouted = (family: Family): boolean =>
+    networks[family] !== undefined && gatewayMode(networks[family], family) === 'routed'
+  const { protocol, containerPort, hostAddress } = binding
+  if (hostAddress !== '') {
+    const family = familyOf(hostAddress)
+    // A port for one address of the host, such as 127.0.0.1, must not become open to everyone.
+    const isDirect = isRouted(family) && hostAddress === ALL_ADDRESSES[family]
+    return [isDirect ? { protocol, containerPort, hostAddress, hostPort: 0, routed: true } : binding]
+  }
+  const families = ([4, 6] as const).filter((family) => networks[family] !== undefined)
+  if (families[0] !== 6 && !families.some(isRouted)) return [binding]
+  return families.flatMap((family) => planBinding({ ...binding, hostAddress: ALL_ADDRESSES[family] }, networks))
+}
+
+/** Returns undefined when only the host may connect to the addresses of a network's containers. */
+export function directAccess(model: Model, network: NetworkDefinition, family: Family): DirectAccess | undefined {
+  if (network.driver !== 'bridge' || network.internal) return undefined
+  const mode = gatewayMode(network, family)
+  if (model.directRouting === true) return { mode, interfaces: 'all' }
+  const interfaces = trustedInterfaces(network)
+  return mode === 'nat' && interfaces.length === 0 ? undefined : { mode, interfaces }
+}
+
+export type HostPort = Pick<PortBinding, 'protocol' | 'hostAddress' | 'hostPort'>
+
+export interface RelayTarget {
+  readonly host: string
+  readonly port: number
+}
+
+/**
+ * Returns where essaimd forwards the clients of an IPv6 socket (ipv6-relay.ts), or undefined to refuse them. A socket that
+ * no container has asked for accompanies an IPv4 port, for example of the mesh, and the rules for that port apply.
+ */
+export function relayTarget(sandboxes: readonly SandboxRecord[], socket: HostPort): RelayTarget | undefined {
+  for (const { ports, endpoints } of sandboxes) {
+    const binding = ports.find(
+      ({ protocol, hostAddress, hostPort }) =>
+        hostPort === socket.hostPort && protocol === socket.protocol && hostAddress === socket.hostAddress,
+    )
+    if (binding === undefined) continue
+    const host = publishingEndpoint(endpoints)?.address ?? publishingEndpoint6(endpoints)?.ipv6?.address
+    return host === undefined ? undefined : { host, port: binding.containerPort }
+  }
+  return { host: '127.0.0.1', port: socket.hostPort }
+}
