@@ -1,5 +1,5 @@
 /**
- * Manages the forwarders of containers that log to the journal or a syslog server, across starts, ends and restarts of
+ * Manages the forwarders of containers that log to the journal or a server, across starts, ends and restarts of
  * this process.
  */
 import { join } from 'node:path'
@@ -8,6 +8,7 @@ import { EssaimError, messageOf } from '../base/errors.ts'
 import {
   chosenAttributes,
   fillTag,
+  formatTimestampNs,
   LogForwarder,
   openLogTarget,
   planLog,
@@ -34,12 +35,12 @@ export class LogForwarding {
   }
 
   /**
-   * Opens the log destination before a run. Returns undefined if the log stays on this node.
+   * Opens the log destination before a run. Returns undefined if the run does not depend on one.
    * @throws internal `log-target-away` if it cannot be opened: the output would be lost
    */
   async prepare(container: Container): Promise<LogTarget | undefined> {
     const { target } = planOf(container)
-    if (!target) return undefined
+    if (!target || (target.kind === 'fluentd' && target.connectsLater)) return undefined
     try {
       return await openLogTarget(target, originOf(container), this.#context.options.clock)
     } catch (cause) {
@@ -144,6 +145,9 @@ function originOf(container: Container): LogOrigin {
     containerId: id,
     containerName: facts.name,
     imageName: facts.config.Image,
+    imageId: facts.imageId,
+    command: [facts.path, ...facts.args].join(' '),
+    created: formatTimestampNs(BigInt(facts.createdNs)),
     attributes: chosenAttributes(options, { labels: facts.config.Labels, env: facts.config.Env, words }),
   }
 }

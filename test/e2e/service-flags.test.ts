@@ -307,7 +307,7 @@ const REFUSED: readonly (readonly [string, readonly string[], RegExp])[] = [
   ['a Windows account', ['--credential-spec', 'file://spec.json'], /Windows/i],
   ['an isolation of Windows', ['--isolation', 'hyperv'], /isolation/i],
   ['a cluster volume', ['--mount', 'type=cluster,source=x,target=/x'], /cluster volumes|CSI/i],
-  ['a log driver that is not there', ['--log-driver', 'gelf'], /no log driver named 'gelf'/],
+  ['a log driver that is not there', ['--log-driver', 'awslogs'], /no log driver named 'awslogs'/],
 ]
 for (const [what, flags, words] of REFUSED) {
   test(`${what} is refused`, async () => {

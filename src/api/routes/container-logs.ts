@@ -58,6 +58,7 @@ interface LogForm {
 
 /** Length of `2026-01-01T00:00:00.000000000Z `. */
 const STAMP_BYTES = 31
+const NEWLINE = 0x0a
 const FIRST_BUFFER_BYTES = 48 * 1024
 
 /** Encodes batches of lines. All batches use the same buffer. */
@@ -67,6 +68,8 @@ class LogEncoder {
   #buffer = Buffer.allocUnsafeSlow(FIRST_BUFFER_BYTES)
   #second = -1n
   #secondText = ''
+  /** Whether a stream's last entry had no newline. Its next entry continues the line, and gets no timestamp. */
+  readonly #inLine = { stdout: false, stderr: false }
 
   constructor(form: LogForm) {
     this.#form = form
@@ -82,9 +85,11 @@ class LogEncoder {
     const buffer = this.#buffer
     let at = 0
     for (const { stream, timestampNs, line } of batch) {
-      if (framed) at = writeHead(buffer, at, stream, before + line.length)
-      if (timestamps) at += buffer.write(this.#stamp(timestampNs), at, 'latin1')
-      at += this.#details.copy(buffer, at)
+      const begins = !this.#inLine[stream]
+      this.#inLine[stream] = line.at(-1) !== NEWLINE
+      if (framed) at = writeHead(buffer, at, stream, (begins ? before : 0) + line.length)
+      if (begins && timestamps) at += buffer.write(this.#stamp(timestampNs), at, 'latin1')
+      if (begins) at += this.#details.copy(buffer, at)
       at += line.copy(buffer, at)
     }
     return buffer.subarray(0, at)

@@ -309,7 +309,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     vteps: otherVteps(model.cluster),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
     neighbourTableSize: model.neighbourTableSize,
-    throttled: model.throttled.map((endpoint) => endpoint.address),
+    throttled: model.throttled.flatMap((endpoint) => endpoint.address || []),
     unrouted: model.unrouted.ip,
   }
 }

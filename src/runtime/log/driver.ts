@@ -7,6 +7,8 @@
 import { invalidArgument } from '../../base/errors.ts'
 import { fillTag } from './attributes.ts'
 import { bytesOf, filesOf, flagOf, patternOf, refuse, type Options } from './options.ts'
+import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd.ts'
+import { GELF_OPTIONS, gelfPlan, type GelfPlan } from './targets/gelf.ts'
 import { SYSLOG_OPTIONS, syslogPlan, type SyslogPlan } from './targets/syslog-options.ts'
 
 export interface LogPlan {
@@ -24,7 +26,11 @@ export interface LogPlan {
   readonly target?: LogTargetPlan
 }
 
-export type LogTargetPlan = { readonly kind: 'journald' } | ({ readonly kind: 'syslog' } & SyslogPlan)
+export type LogTargetPlan =
+  | { readonly kind: 'journald' }
+  | ({ readonly kind: 'syslog' } & SyslogPlan)
+  | ({ readonly kind: 'gelf' } & GelfPlan)
+  | ({ readonly kind: 'fluentd' } & FluentdPlan)
 
 interface Driver {
   readonly options: readonly string[]
@@ -60,20 +66,20 @@ const DRIVERS: Readonly<Record<string, Driver>> = {
     prefix: '',
     defaults: KEPT_BY_DEFAULT,
   },
-  journald: {
-    options: [...CHOICE, 'tag'],
-    unknown: (option) => `unknown log opt '${option}' for journald log driver`,
+  journald: forwarding('journald', [], () => ({ kind: 'journald' })),
+  syslog: forwarding('syslog', SYSLOG_OPTIONS, (options) => ({ kind: 'syslog', ...syslogPlan(options) })),
+  gelf: forwarding('gelf', GELF_OPTIONS, (options) => ({ kind: 'gelf', ...gelfPlan(options) })),
+  fluentd: forwarding('fluentd', FLUENTD_OPTIONS, (options) => ({ kind: 'fluentd', ...fluentdPlan(options) })),
+}
+
+function forwarding(name: string, own: readonly string[], target: (options: Options) => LogTargetPlan): Driver {
+  return {
+    options: [...CHOICE, 'tag', ...own],
+    unknown: (option) => `unknown log opt '${option}' for ${name} log driver`,
     prefix: 'cache-',
     defaults: KEPT_BY_DEFAULT,
-    target: () => ({ kind: 'journald' }),
-  },
-  syslog: {
-    options: [...CHOICE, 'tag', ...SYSLOG_OPTIONS],
-    unknown: (option) => `unknown log opt '${option}' for syslog log driver`,
-    prefix: 'cache-',
-    defaults: KEPT_BY_DEFAULT,
-    target: (options) => ({ kind: 'syslog', ...syslogPlan(options) }),
-  },
+    target,
+  }
 }
 
 /** Names of the drivers, for `docker info`. */
@@ -99,7 +105,8 @@ export function planLog(name: string, options: Options): LogPlan {
   fillTag(options['tag'] ?? '', {})
   const target = driver.target?.(options)
   // Docker reads logs from the journal itself, so `cache-disabled` has no effect on that driver.
-  const readable = target?.kind !== 'syslog' || !flagOf('cache-disabled', options['cache-disabled'] || 'false')
+  const readable =
+    !target || target.kind === 'journald' || !flagOf('cache-disabled', options['cache-disabled'] || 'false')
   return { kept: true, readable, ...whatStays(driver, options), ...(target ? { target } : {}) }
 }
 

@@ -8,6 +8,7 @@ export { chosenAttributes, fillTag, logAttributes, type LogSubject } from './att
 export { LOG_DRIVERS, planLog, type LogPlan } from './driver.ts'
 export { formatTimestampNs, parseTimestampNs, type LogLine } from './format.ts'
 export { LogForwarder } from './forwarder.ts'
+export { joinedLines } from './messages.ts'
 export { readLog, type LogReadOptions } from './read.ts'
 export { maybeRotate } from './rotate.ts'
 export { openLogTarget, type LogOrigin, type LogTarget } from './targets/index.ts'

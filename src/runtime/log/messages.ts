@@ -53,3 +53,18 @@ export class MessageAssembly {
     return all
   }
 }
+
+/** Yields the lines of a log with their parts joined. They are copies, and stay valid. */
+export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
+  const assembly = new MessageAssembly()
+  for await (const batch of batches) {
+    yield* batch
+      .flatMap((part) => assembly.add(part) ?? [])
+      .map(({ stream, timestampNs, text, partial }) => ({
+        stream,
+        timestampNs,
+        line: Buffer.concat(partial ? [text] : [text, Buffer.of(NEWLINE)]),
+      }))
+  }
+  for (const { stream, timestampNs, text } of assembly.rest()) yield { stream, timestampNs, line: text }
+}

@@ -1,4 +1,5 @@
 /** Parses the values of log options, with Docker's error messages. Pure. */
+import { isIPv6 } from 'node:net'
 import { invalidArgument } from '../../base/errors.ts'
 
 export type Options = Readonly<Record<string, string>>
@@ -56,4 +57,20 @@ export function patternOf(option: string, options: Options): RegExp | undefined 
   } catch {
     return refuse(`invalid regular expression for log option ${option}: "${text}"`)
   }
+}
+
+export type ServerAddress =
+  | { readonly transport: 'unix' | 'unixgram'; readonly path: string }
+  | { readonly transport: 'udp' | 'tcp' | 'tcp+tls'; readonly host: string; readonly port: number }
+
+/** Parses `transport://host[:port]` or `transport:///path`. Returns undefined for anything else. */
+export function parseServerAddress(text: string, defaultPort?: number): ServerAddress | undefined {
+  const local = /^(unix|unixgram):\/\/(\/.+)$/.exec(text)
+  if (local) return { transport: local[1] === 'unix' ? 'unix' : 'unixgram', path: local[2] ?? '' }
+  const [, transport, bracketed, name, digits] =
+    /^(udp|tcp|tcp\+tls):\/\/(?:\[([0-9a-f:.]+)\]|([^:/[\]]+))(?::(\d+))?\/?$/i.exec(text) ?? []
+  const port = Number(digits ?? defaultPort ?? 0)
+  if (transport === undefined || port < 1 || port > 65_535 || (bracketed !== undefined && !isIPv6(bracketed)))
+    return undefined
+  return { transport: transport.toLowerCase() as 'udp' | 'tcp' | 'tcp+tls', host: bracketed ?? name ?? '', port }
 }

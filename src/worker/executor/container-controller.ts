@@ -8,6 +8,7 @@ import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.t
 import type { AuthConfig } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import { parseReference } from '../../runtime/image/reference.ts'
+import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
 import { exitText, type Exit } from '../tasks/transitions.ts'
@@ -322,11 +323,9 @@ class ContainerController {
       },
       signal,
     )
-    for await (const batch of batches) {
-      // Copy each line. The receiver keeps it longer than the log reader keeps its buffer.
-      for (const { stream, timestampNs, data } of batch.map((entry) => ({ ...entry, data: Buffer.from(entry.line) })))
-        yield { stream, timestampNs, data, attributes }
-    }
+    // Clients print the task's name before each entry, and lines of other tasks come in between.
+    for await (const { stream, timestampNs, line } of joinedLines(batches))
+      yield { stream, timestampNs, data: line, attributes }
   }
 
   /**

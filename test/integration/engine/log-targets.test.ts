@@ -1,10 +1,13 @@
-/** Output that goes to the journal or a syslog server as well: a real journald, and servers of the test's own. */
+/** Output that goes to the journal or a server as well: a real journald, and servers of the test's own. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
 import { createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { after, before, test } from 'node:test'
+import { gunzipSync } from 'node:zlib'
+import { decodeMultiStream, encode } from '@msgpack/msgpack'
 import { eventually } from '../../kit/cluster.ts'
 import { NodeUnderTest } from './node-under-test.ts'
 
@@ -153,4 +156,80 @@ test('without a copy the log cannot be read here', async () => {
   assert.equal(reply.status, 501)
   assert.match(reply.json<{ message: string }>().message, /configured logging driver does not support reading/)
   server.close()
+})
+
+/** Runs in the daemon's network namespace, and prints each datagram or TCP segment for port 12201 in hexadecimal. */
+const GELF_SERVER = `const show = (data) => console.log(data.toString('hex'))
+  net.createServer((client) => client.on('data', show)).listen(12201, () => dgram.createSocket('udp4', show).bind(12201, () => console.log('')))`
+
+test("a GELF server gets Docker's fields, compressed or in chunks over UDP, and over TCP", async (t) => {
+  const server = spawn('nsenter', [`--net=/run/netns/${node.namespace}`, process.execPath, '-e', GELF_SERVER])
+  t.after(() => server.kill())
+  const lines = createInterface({ input: server.stdout })[Symbol.asyncIterator]()
+  const next = async (): Promise<Buffer> => Buffer.from(String((await lines.next()).value), 'hex')
+  const parse = (data: Buffer): Record<string, unknown> => JSON.parse(data.toString()) as Record<string, unknown>
+  await next()
+  const udp = { 'gelf-address': 'udp://127.0.0.1:12201' }
+  const { id } = await node.run({
+    ...shell('echo; echo err >&2'),
+    Env: ['TEAM=blue'],
+    ...logging('gelf', { ...udp, env: 'TEAM' }),
+  })
+  assert.partialDeepStrictEqual(parse(gunzipSync(await next())), {
+    version: '1.1',
+    short_message: 'err',
+    level: 3,
+    _container_id: id,
+    _image_name: 'busybox',
+    _TEAM: 'blue',
+  })
+
+  await node.run({ ...shell('printf "%02000d\\n" 0'), ...logging('gelf', { ...udp, 'gelf-compression-type': 'none' }) })
+  const chunks = [await next(), await next()]
+  assert.match(chunks.map((chunk) => chunk.toString('hex', 0, 12)).join(), /^1e0f(.{16})0002,1e0f\1(?:0102)$/)
+  assert.equal(parse(Buffer.concat(chunks.map((chunk) => chunk.subarray(12))))['short_message'], '0'.repeat(2000))
+
+  await node.run({ ...shell('echo out'), ...logging('gelf', { 'gelf-address': 'tcp://127.0.0.1:12201' }) })
+  assert.match((await next()).toString(), /^\{.*"short_message":"out".*"level":6\}\0$/)
+})
+
+test('a Fluentd server that starts late gets every line, and again if it has not confirmed it', async (t) => {
+  const path = join(node.folder, 'fluentd')
+  const options = {
+    'fluentd-address': `unix://${path}`,
+    'fluentd-async': 'true',
+    'fluentd-request-ack': 'true',
+    tag: 'app',
+  }
+  const id = await node.create({ ...shell('echo short; printf "%030000d\\n" 0'), ...logging('fluentd', options) })
+  await node.startContainer(id)
+  const records: Record<string, string>[] = []
+  const serve = async (client: Socket): Promise<void> => {
+    for await (const message of decodeMultiStream(client)) {
+      const [tag, , record, { chunk }] = message as [string, number, Record<string, string>, { chunk: string }]
+      if (records.push({ tag, ...record }) === 1) return
+      client.write(encode({ ack: chunk }))
+    }
+  }
+  const server = createServer((client) => void serve(client)).listen(path)
+  t.after(() => server.close())
+  await eventually('four records', async () => records.length === 4)
+  const short = { tag: 'app', log: 'short', source: 'stdout', container_id: id }
+  const parts = [
+    { partial_ordinal: '1', partial_last: 'false' },
+    { partial_ordinal: '2', partial_last: 'true', partial_id: records[2]?.['partial_id'] },
+  ]
+  assert.partialDeepStrictEqual(records, [short, short, ...parts])
+  assert.equal(records.map((record) => record['log']).join(''), `shortshort${'0'.repeat(30_000)}`)
+})
+
+test('a line that is written in parts has one timestamp', async () => {
+  const id = await node.create({
+    ...shell('echo first; for part in a b c; do printf $part; sleep 0.2; done; echo'),
+    Tty: true,
+  })
+  await node.startContainer(id)
+  await node.call('POST', `/containers/${id}/wait`)
+  const reply = await node.call('GET', `/containers/${id}/logs?stdout=1&timestamps=1`)
+  assert.match(reply.body.toString(), /^\S+Z first\r\n\S+Z abc\r\n$/)
 })

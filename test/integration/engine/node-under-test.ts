@@ -30,7 +30,7 @@ export interface Reply {
 
 export class NodeUnderTest {
   readonly folder = mkdtempSync('/tmp/essaim-engine-')
-  readonly #namespace = `essaimengine${process.pid}`
+  readonly namespace = `essaimengine${process.pid}`
   readonly cgroup = `/essaim-engine-test-${process.pid}`
   #process: ChildProcess | undefined
 
@@ -39,8 +39,8 @@ export class NodeUnderTest {
   }
 
   async up(): Promise<void> {
-    execFileSync('ip', ['netns', 'add', this.#namespace])
-    execFileSync('ip', ['netns', 'exec', this.#namespace, 'ip', 'link', 'set', 'lo', 'up'])
+    execFileSync('ip', ['netns', 'add', this.namespace])
+    execFileSync('ip', ['netns', 'exec', this.namespace, 'ip', 'link', 'set', 'lo', 'up'])
     await this.start()
     await this.#importBusybox()
   }
@@ -51,7 +51,7 @@ export class NodeUnderTest {
     this.#process = spawn(
       'nsenter',
       [
-        `--net=/run/netns/${this.#namespace}`,
+        `--net=/run/netns/${this.namespace}`,
         process.execPath,
         join(import.meta.dirname, 'engine-process.ts'),
         this.folder,
@@ -256,7 +256,7 @@ export class NodeUnderTest {
       endStrays(this.folder)
       await removeCgroups(this.cgroup)
       removeMountsBelow(this.folder)
-      execFileSync('ip', ['netns', 'delete', this.#namespace])
+      execFileSync('ip', ['netns', 'delete', this.namespace])
       rmSync(this.folder, { recursive: true, force: true })
     }
   }

@@ -128,7 +128,7 @@ test('without a log driver nothing is kept, and attaching still works', async ()
 
 test('a log driver or option that is not here is refused when the container is created', async () => {
   for (const [driver, options, words] of [
-    ['fluentd', {}, "logger: no log driver named 'fluentd' is registered"],
+    ['awslogs', {}, "logger: no log driver named 'awslogs' is registered"],
     ['json-file', { x: '1' }, "unknown log opt 'x' for json-file log driver"],
   ] as const) {
     const reply = await node.call('POST', '/containers/create', {

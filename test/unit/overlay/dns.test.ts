@@ -81,7 +81,10 @@ const bob = sandbox(
   { ...endpoint('home', '10.1.0.3', ['twin']), ipv6: { address: 'fd00:1::beef', prefixLength: 64, gateway: '' } },
   endpoint('mesh', '10.2.0.3'),
 )
-const carol = sandbox('carol', { ...endpoint('home', '10.1.0.4', ['twin']), ipv6: { address: 'fd00:1::4', prefixLength: 64, gateway: '' } })
+const carol = sandbox('carol', {
+  ...endpoint('home', '10.1.0.4', ['twin']),
+  ipv6: { address: 'fd00:1::4', prefixLength: 64, gateway: '' },
+})
 const dave = sandbox('dave', endpoint('away', '10.3.0.2'))
 
 const model: Model = {

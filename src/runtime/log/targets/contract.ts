@@ -26,5 +26,9 @@ export interface LogOrigin {
   readonly containerId: string
   readonly containerName: string
   readonly imageName: string
+  readonly imageId: string
+  readonly command: string
+  /** When the container was created, in RFC 3339. */
+  readonly created: string
   readonly attributes: Readonly<Record<string, string>>
 }

@@ -1,21 +1,17 @@
 /** Parses the options of the syslog driver. Pure. */
-import { isIPv6 } from 'node:net'
-import { refuse, type Options } from '../options.ts'
+import { parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
+import type { TlsFiles } from './wire.ts'
 
 export type SyslogFormat = 'unix' | 'rfc3164' | 'rfc5424' | 'rfc5424micro'
 
-export type SyslogAddress =
-  | { readonly transport: 'local' }
-  | { readonly transport: 'unix' | 'unixgram'; readonly path: string }
-  | { readonly transport: 'udp' | 'tcp' | 'tcp+tls'; readonly host: string; readonly port: number }
+export type SyslogAddress = { readonly transport: 'local' } | ServerAddress
 
 export interface SyslogPlan {
   readonly address: SyslogAddress
   /** Facility number, 0 to 23. */
   readonly facility: number
   readonly format: SyslogFormat
-  /** Paths of the TLS files on this node. */
-  readonly tls: { readonly ca?: string; readonly certificate?: string; readonly key?: string; readonly verify: boolean }
+  readonly tls: TlsFiles
 }
 
 export const SYSLOG_OPTIONS = [
@@ -79,17 +75,12 @@ export function syslogPlan(options: Options): SyslogPlan {
 
 function addressOf(text: string): SyslogAddress {
   if (text === '') return { transport: 'local' }
-  const local = /^(unix|unixgram):\/\/(\/.+)$/.exec(text)
-  if (local) return { transport: local[1] === 'unix' ? 'unix' : 'unixgram', path: local[2] ?? '' }
-  const remote = /^(udp|tcp|tcp\+tls):\/\/(?:\[([0-9a-f:.]+)\]|([^:/[\]]+))(?::(\d+))?\/?$/i.exec(text)
-  const [, transport, bracketed, name, digits] = remote ?? []
-  const port = digits === undefined ? DEFAULT_PORT : Number(digits)
-  if (!remote || port < 1 || port > 65_535 || (bracketed !== undefined && !isIPv6(bracketed))) {
-    return refuse(
+  return (
+    parseServerAddress(text, DEFAULT_PORT) ??
+    refuse(
       `syslog-address should be in form proto://address, with udp, tcp, tcp+tls, unix or unixgram for proto, got ${text}`,
     )
-  }
-  return { transport: transport?.toLowerCase() as 'udp' | 'tcp' | 'tcp+tls', host: bracketed ?? name ?? '', port }
+  )
 }
 
 function facilityOf(text: string): number {

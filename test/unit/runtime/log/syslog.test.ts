@@ -42,7 +42,16 @@ async function send(options: Readonly<Record<string, string>>): Promise<void> {
   const { target } = planLog('syslog', options)
   const opened = await openLogTarget(
     target!,
-    { tag: 'web', containerId: '', containerName: '', imageName: '', attributes: {} },
+    {
+      tag: 'web',
+      containerId: '',
+      containerName: '',
+      imageId: '',
+      command: '',
+      created: '',
+      imageName: '',
+      attributes: {},
+    },
     systemClock(),
   )
   for (const text of ['one', 'two'])

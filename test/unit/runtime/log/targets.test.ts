@@ -40,6 +40,9 @@ test("a journal entry has Docker's fields, and lengths for values of several lin
     containerId: 'a'.repeat(64),
     containerName: 'web.1',
     imageName: 'busybox',
+    imageId: '',
+    command: '',
+    created: '',
     attributes: { '_com.example': '1\n2' },
   })
   const entry = journalEntry(head, { ...LINE, stream: 'stderr', partial: true }).toString('latin1')
