@@ -154,6 +154,8 @@ export interface ClusterNetworkState {
   readonly dataPathPort: number
   /** Source address of VXLAN packets. */
   readonly dataPathAddress: string
+  /** TCP ports of the node's HTTP proxy. Like published ports, they are closed to internal networks. */
+  readonly proxyPorts?: readonly number[]
   readonly networks: readonly NetworkDefinition[]
   readonly peers: readonly {
     readonly nodeId: string

@@ -145,6 +145,16 @@ test("a container gets routes from its own labels, and not from its image's", as
   await expect('http://solo/', /404 page not found/)
 })
 
+test('a container on an internal network cannot use the proxy to reach other services', async () => {
+  const visitFrom = async (name: string, prefix: string, ...flags: string[]): Promise<string> => {
+    await worker.docker('network', 'create', '--subnet', `${prefix}.0/24`, ...flags, name)
+    const command = `busybox timeout 3 wget -qO- --header 'Host: api.test' ${prefix}.1; true`
+    return worker.docker('run', '--rm', '--network', name, 'hostile:1', '/bin/sh', '-c', command)
+  }
+  assert.match(await visitFrom('open', '198.19.1'), /example\/api:1/)
+  assert.equal(await visitFrom('closed', '198.19.2', '--internal'), '')
+})
+
 test('the proxy serves while essaimd is away, and gets changes when it is back', async () => {
   await worker.killDaemon('SIGKILL')
   await expect('https://prometheus.test/', /prometheus/, [], [worker])

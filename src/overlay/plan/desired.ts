@@ -359,14 +359,15 @@ const otherVteps = (cluster: ClusterNetworkState | undefined): readonly string[]
     .filter((peer) => peer.nodeId !== cluster?.nodeId && isIpv4Text(peer.vtepAddress))
     .map((peer) => peer.vtepAddress)
 
-/** Returns the ports that are published on all addresses. essaimd may have to relay them for IPv6 clients. */
+/** Returns the ports at which a process of the host may pass connections on to containers. */
 function relayedPorts(model: Model): HostRulesInput['relayed'] {
   const published = model.sandboxes
     .flatMap((sandbox) => sandbox.ports)
     .filter((port) => port.hostAddress === '' || port.hostAddress === '::')
     .map((port) => ({ protocol: port.protocol, port: port.hostPort }))
   const mesh = meshPorts(model).map((port) => ({ protocol: port.protocol, port: port.publishedPort }))
-  return [...published, ...mesh]
+  const proxied = (model.cluster?.proxyPorts ?? []).map((port) => ({ protocol: 'tcp', port }))
+  return [...published, ...mesh, ...proxied]
 }
 
 /** Returns the IPv6 addresses of ended endpoints on a network. */

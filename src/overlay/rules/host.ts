@@ -67,7 +67,7 @@ export interface HostRulesInput {
   readonly outgoing: readonly string[]
   /** Addresses of ended backends. Flows to them are reset. */
   readonly dead: readonly string[]
-  /** Ports on which essaimd relays IPv6 clients to containers (ipv6-relay.ts). */
+  /** Ports on which essaimd relays IPv6 clients to containers (ipv6-relay.ts), and those of the HTTP proxy. */
   readonly relayed: readonly { readonly protocol: string; readonly port: number }[]
   /** UDP port of VXLAN; undefined outside a cluster. */
   readonly vxlanPort: number | undefined

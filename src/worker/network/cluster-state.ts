@@ -24,9 +24,11 @@ const PROTOCOLS: Readonly<Record<number, PlaneProtocol>> = {
 /** Returns the state with sequence 0. The caller sets the sequence. */
 export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): ClusterNetworkState {
   const overlays = [...items.networks.values()].filter((network) => !network.nodeLocal)
+  const [listeners] = items.httpListeners.values()
   return {
     sequence: 0,
     ...facts,
+    ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
     networks: overlays.map(definition),
     peers: [...items.peers.values()].map((peer) => ({
       nodeId: peer.nodeId,

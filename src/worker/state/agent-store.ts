@@ -5,7 +5,7 @@
  * Every write is synced. Writes that arrive during another write share the next one. A failed write, as on a full disk,
  * is repeated with the next write or by `retry`.
  */
-import { ManagerList, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
+import { HttpListeners, ManagerList, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
 import { Config, Network, Task, TaskStatus } from '../../../proto/gen/objects.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
@@ -31,8 +31,8 @@ function codec<T>(message: { encode(value: T): { finish(): Uint8Array }; decode(
   return { encode: (value) => message.encode(value as T).finish(), decode: (bytes) => message.decode(bytes) }
 }
 
-/** Secrets, tickets and the items of the HTTP ingress are never stored. */
-type KeptKind = Exclude<ItemKind, 'secrets' | 'tickets' | `http${string}`>
+/** Secrets, tickets, routes and certificates are never stored. */
+type KeptKind = Exclude<ItemKind, 'secrets' | 'tickets' | 'httpServices' | 'httpCertificates' | 'httpChallenges'>
 
 const isKept = (kind: ItemKind): kind is KeptKind => kind in CODECS
 
@@ -43,6 +43,7 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
   peers: codec(NodePeer),
   services: codec(ServiceEndpoint),
   endpoints: codec(TaskEndpoint),
+  httpListeners: codec(HttpListeners),
 }
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
@@ -224,6 +225,7 @@ async function keptState(
     peers: new Map<string, NodePeer>(),
     services: new Map<string, ServiceEndpoint>(),
     endpoints: new Map<string, TaskEndpoint>(),
+    httpListeners: new Map<string, HttpListeners>(),
   }
   const statuses = new Map<string, TaskStatus>()
   const withoutAuth = new Set<string>()
