@@ -103,6 +103,23 @@ const SERVICE = [
   list('EndpointSpec.Ports', '-p, --publish', PORTS),
 ]
 
+/** These flags write labels, which the managers validate. */
+const AUTOMATION = (
+  [
+    ['scale.min', '--scale-min <count>', 'Smallest number of replicas; 0 stops the service while it gets no requests'],
+    ['scale.max', '--scale-max <count>', 'Largest number of replicas'],
+    ['scale.requests', '--scale-requests <number>', 'Scale to this many HTTP requests per second and task'],
+    ['scale.concurrency', '--scale-concurrency <number>', 'Scale to this many open HTTP requests per task'],
+    ['scale.cpu', '--scale-cpu <percent>', 'Scale to this processor use per task, such as 70%'],
+    ['scale.memory', '--scale-memory <size>', 'Scale to this memory use per task, such as 256M or 70%'],
+    ['scale.quiet', '--scale-quiet <period>', 'Time until an unnecessary task is removed, 5m by default'],
+    ['schedule', '--schedule <cron>', 'Run the job at these times, such as "0 3 * * *"'],
+    ['schedule.timezone', '--schedule-timezone <zone>', 'Time zone of the schedule, UTC by default'],
+    ['schedule.overlap', '--schedule-overlap <action>', 'If the previous run has not ended: skip, allow or replace'],
+    ['update', '--auto-update <period>', 'Check the tag for a new image this often, or only after a "webhook"'],
+  ] as const
+).map(([label, usage, help]) => ({ ...single('', usage, `${help} (Essaim only)`), path: ['Labels', `essaim.${label}`] }))
+
 const CONTAINER = [
   only('update', single('Image', '--image <string>', 'Service image tag', { parse: taggedImage })),
   only('update', single('Args', '--args <command>', 'Service command args', { parse: splitWords })),
@@ -297,6 +314,7 @@ function updateRows(what: 'update' | 'rollback'): readonly Row[] {
 
 export const SERVICE_OPTIONS: readonly Row[] = [
   ...SERVICE,
+  ...AUTOMATION,
   ...under('TaskTemplate', TASK),
   ...under('UpdateConfig', updateRows('update')),
   ...under('RollbackConfig', updateRows('rollback')),
