@@ -6,6 +6,7 @@
  */
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { WebhooksService } from '../../proto/gen/control.ts'
 import type { NodeDescription } from '../../proto/gen/objects.ts'
 import { EVENT_HISTORY_LIMIT } from '../api/routes/system.ts'
 import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../api/router.ts'
@@ -32,6 +33,7 @@ import { containerExecutor, describeNode, parseGenericResource } from '../worker
 import { servedToManagers } from '../api/routes/remote-containers.ts'
 import { ownContainerRoutes } from './api-routes.ts'
 import { BlobExchange } from './node/exchange.ts'
+import { callManager } from './node/call-manager.ts'
 import { ClusterWorker } from './node/agent.ts'
 import { nodeTlsInfo } from './node/tls-info.ts'
 import { untilDescribed } from './node/until-described.ts'
@@ -189,6 +191,7 @@ function engineOf(parts: Parts): ContainerEngine {
 
 function proxyOf(parts: Parts): HttpProxy {
   const { configuration, clock, logger, engine, images } = parts
+  const node = { identity: () => parts.swarm.identity(), worker: () => parts.agent.worker }
   return new HttpProxy(
     {
       clock,
@@ -197,6 +200,7 @@ function proxyOf(parts: Parts): HttpProxy {
       memory: { mount: mountMemory, unmount: detachMount },
       imageLabels: (imageId) => images.inspect(imageId).Config?.Labels ?? {},
       domainsChanged: () => parts.agent.describe(),
+      triggerWebhook: (webhook, signal) => callManager(node, WebhooksService.trigger, webhook, signal),
     },
     configuration,
   )

@@ -23,6 +23,7 @@ import { RouteMeter, ServiceMeter } from './meters.ts'
 import { certificateRequests, linkRoutes, sourceOfService, warningsOf } from './routes/index.ts'
 import type { Labels, Route, RouteSource } from './routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
+import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 
 export { percentile } from './meters.ts'
 
@@ -34,6 +35,7 @@ export interface HttpProxyComponents {
   imageLabels(imageId: string): Labels
   /** Called when `containerDomains` has changed. */
   domainsChanged(): void
+  readonly triggerWebhook: WebhookComponents['triggerWebhook']
 }
 
 /** Pause between checks of HAProxy and the containers when no change is reported. */
@@ -44,6 +46,7 @@ export class HttpProxy implements AssignedProxy {
   readonly accessLog: AccessLog
   readonly #components: HttpProxyComponents
   readonly #haproxy: Haproxy
+  readonly #webhooks: WebhookServer
   readonly #loop: ReconcileLoop
   readonly #logCleaning: ReconcileLoop
   readonly #routeMeter = new RouteMeter()
@@ -71,6 +74,7 @@ export class HttpProxy implements AssignedProxy {
       lost: () => void (this.#loop.failure === '' && this.#checkNow()),
     }
     this.#haproxy = new Haproxy({ clock, logger, memory, listener }, join(execRoot, 'http'))
+    this.#webhooks = new WebhookServer(components)
     this.#loop = new ReconcileLoop(components, {
       failed: 'the HTTP proxy does not have its routes',
       periodMs: CHECK_PERIOD_MS,
@@ -100,6 +104,7 @@ export class HttpProxy implements AssignedProxy {
     this.#unsubscribe()
     await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
     this.#applied?.resolve()
+    this.#webhooks.close()
     if (withMachine) this.#haproxy.remove()
     else this.#haproxy.disconnect()
   }
@@ -178,12 +183,16 @@ export class HttpProxy implements AssignedProxy {
   }
 
   async #apply(): Promise<void> {
-    if (this.#assignment === undefined) return this.#haproxy.remove()
+    if (this.#assignment === undefined) {
+      this.#webhooks.close()
+      return this.#haproxy.remove()
+    }
     const routes = linkRoutes(this.#sources()).map((route) => {
       const servers = this.#endpointsOf(route).map(({ address }) => `${address}:${route.balancer?.port ?? 0}`)
       return { route, servers: [...new Set(servers)] }
     })
     await this.#haproxy.apply({ ...this.#assignment, routes })
+    await this.#webhooks.listen(this.#haproxy.webhookSocket)
   }
 
   async #maybeCheck(): Promise<void> {

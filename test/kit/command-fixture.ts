@@ -152,7 +152,7 @@ const PASSWORDS = 'me:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl
 /**
  * Debian's registries on the host's own loopback, one for everybody and one that asks who it is; gives what ends them.
  */
-async function startRegistries(host: TestHost, folder: string): Promise<() => void> {
+export async function startRegistries(host: TestHost, folder: string): Promise<() => void> {
   const passwords = join(folder, 'passwords')
   writeFileSync(passwords, PASSWORDS)
   const started = [

@@ -49,6 +49,7 @@ export class TestProxy implements AsyncDisposable {
         engine: { list: async () => [], events: () => () => undefined },
         memory: { mount: mountMemory, unmount: detachMount },
         imageLabels: () => ({}),
+        triggerWebhook: () => Promise.reject(new Error('there is no manager')),
         domainsChanged: () => undefined,
       },
       { dataRoot: this.folder, execRoot: this.folder },

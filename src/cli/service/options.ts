@@ -118,7 +118,10 @@ const AUTOMATION = (
     ['schedule.overlap', '--schedule-overlap <action>', 'If the previous run has not ended: skip, allow or replace'],
     ['update', '--auto-update <period>', 'Check the tag for a new image this often, or only after a "webhook"'],
   ] as const
-).map(([label, usage, help]) => ({ ...single('', usage, `${help} (Essaim only)`), path: ['Labels', `essaim.${label}`] }))
+).map(([label, usage, help]) => ({
+  ...single('', usage, `${help} (Essaim only)`),
+  path: ['Labels', `essaim.${label}`],
+}))
 
 const CONTAINER = [
   only('update', single('Image', '--image <string>', 'Service image tag', { parse: taggedImage })),

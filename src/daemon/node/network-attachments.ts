@@ -20,14 +20,12 @@ import {
 } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Attachment, AttachmentRequest, ClusterNetworks } from '../../engine/index.ts'
-import { callUnary, openManagerChannel, type ServiceDefinitionOf } from '../../manager/rpc/index.ts'
 import type { NodeWorker } from '../../worker/index.ts'
+import { callManager } from './call-manager.ts'
 import type { SwarmIdentity } from './contract.ts'
 
 /** Longer than an election, and longer than a busy machine needs to assign and program an address. */
 const ATTACH_TIMEOUT_MS = 30_000
-/** Time limit for one manager. It forwards the call to the leader, and may have to wait for one. */
-const CALL_TIMEOUT_MS = 20_000
 const COMPARE_PERIOD_MS = 15_000
 
 export interface NetworkAttachmentsComponents {
@@ -38,8 +36,6 @@ export interface NetworkAttachmentsComponents {
   /** Returns whether a container uses the attachment of this task. */
   isHeld(containerId: string, taskId: string): boolean
 }
-
-type Method = (typeof NetworkAttachmentsService)[keyof typeof NetworkAttachmentsService]
 
 export class NetworkAttachments implements ClusterNetworks {
   readonly #components: NetworkAttachmentsComponents
@@ -92,7 +88,8 @@ export class NetworkAttachments implements ClusterNetworks {
   async #attach(request: AttachmentRequest, signal: AbortSignal): Promise<Attachment> {
     if (this.#components.identity() === undefined) throw networkNotFound(request.network)
     const { address, address6, ...rest } = request
-    const task = (await this.#call(
+    const task = (await callManager(
+      this.#components,
       NetworkAttachmentsService.attach,
       { ...rest, addresses: [address, address6].filter((each) => each !== undefined) },
       signal,
@@ -109,43 +106,13 @@ export class NetworkAttachments implements ClusterNetworks {
 
   async detach({ taskId }: Attachment): Promise<void> {
     try {
-      await this.#call(NetworkAttachmentsService.detach, { reference: taskId }, this.#stopped.signal)
+      await callManager(this.#components, NetworkAttachmentsService.detach, { reference: taskId }, this.#stopped.signal)
     } catch (error) {
       this.#components.logger.debug(
         { taskId, reason: messageOf(error) },
         'an address on a network of the cluster is given back later',
       )
     }
-  }
-
-  /** Calls a manager. Tries that of the agent's session first, then the others. */
-  async #call<M extends Method>(
-    method: M,
-    request: Parameters<M['requestSerialize']>[0],
-    signal: AbortSignal,
-  ): Promise<unknown> {
-    const identity = this.#components.identity()
-    if (identity === undefined) throw unavailable('no-swarm', 'this node is not part of a swarm')
-    const preferred = this.#components.worker()?.manager()?.address
-    const addresses = [
-      ...new Set([...(preferred === undefined ? [] : [preferred]), ...identity.managers.map(({ address }) => address)]),
-    ]
-    let last: unknown = unavailable('no-manager', 'no manager of the swarm is known')
-    for (const address of addresses) {
-      const channel = openManagerChannel(address, identity.credentials, { clusterId: identity.clusterId })
-      try {
-        return await callUnary(channel, method as ServiceDefinitionOf[string], request as never, {
-          signal,
-          timeoutMs: CALL_TIMEOUT_MS,
-        })
-      } catch (error) {
-        last = error
-        if (signal.aborted || !(error instanceof EssaimError) || error.class !== 'unavailable') throw error
-      } finally {
-        channel.close()
-      }
-    }
-    throw last
   }
 
   /** Returns addresses that no container uses. Only one comparison runs at a time. The next one retries what failed. */

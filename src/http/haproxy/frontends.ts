@@ -1,4 +1,5 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
+import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
 import { matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
@@ -13,6 +14,7 @@ export interface Listeners {
 
 export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
+export const WEBHOOK_SOCKET = 'webhooks.sock'
 export const SCHEMES = ['http', 'https'] as const
 
 /** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
@@ -40,6 +42,10 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
       ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
       NOT_FOUND,
     ]),
+    'backend webhooks',
+    // The path is a secret.
+    'http-request set-log-level silent',
+    `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
     // The script fetches error pages here.
     'frontend pages',
     'bind unix@pages.sock mode 666',
@@ -64,9 +70,12 @@ function frontend(scheme: Scheme, listeners: Listeners, matching: readonly strin
       : []),
     ...NORMALISATION,
     ...forwardingHeaders(scheme, listeners),
+    `acl webhook path -m beg ${WEBHOOK_PATH}`,
+    'http-request allow if webhook',
     ...matching,
     'http-request lua.wait_for_task if { var(txn.route) -m end :waits } { var(txn.route),field(1,:),nbsrv eq 0 }',
     `use_backend successor-${scheme} if { stopping }`,
+    'use_backend webhooks if webhook',
     'use_backend %[var(txn.route),field(1,:)]',
   ]
 }

@@ -15,6 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
+import { WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
 import { listEntry, pemOf, planChange, planStart, type Backend, type Wanted, type WantedRoute } from './layout.ts'
 import { conditionsOf } from './matching.ts'
@@ -70,6 +71,11 @@ export class Haproxy {
   constructor(components: HaproxyComponents, folder: string) {
     this.#components = components
     this.#launcher = new Launcher(folder, components.memory)
+  }
+
+  /** The socket to which HAProxy passes webhooks. Its folder exists after `apply`. */
+  get webhookSocket(): string {
+    return this.#launcher.path(WEBHOOK_SOCKET)
   }
 
   get isRunning(): boolean {

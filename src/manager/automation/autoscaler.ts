@@ -1,6 +1,7 @@
 /** Sets the number of replicas of autoscaled services from the nodes' usage reports. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import { hasRoutes, httpListeners } from '../http-services.ts'
 import type { Cleanup } from '../round-loop.ts'
 import type { ReadView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
@@ -40,10 +41,13 @@ export class Autoscaler extends PolicyLoop {
   protected prepare(ids: ReadonlySet<string>): Decide {
     for (const id of this.#peaks.keys()) if (!ids.has(id)) this.#peaks.delete(id)
     const measurements = new Measurements(this.#usage.reports())
-    return (service, view) => this.#decide(service, view, measurements)
+    // If another router has kept one of the ports, its requests are not counted.
+    const listeners = this.store.view(httpListeners)
+    const seesRequests = Boolean(listeners?.httpPort && listeners.httpsPort)
+    return (service, view) => this.#decide(service, view, measurements, seesRequests && hasRoutes(service, view))
   }
 
-  #decide(service: Service, view: ReadView, measurements: Measurements): Service {
+  #decide(service: Service, view: ReadView, measurements: Measurements, canWake: boolean): Service {
     const policy = policiesOf(service.spec).scale
     if (policy === undefined || service.scaling === undefined) return service
     const { replicas, reason } = service.scaling
@@ -56,6 +60,7 @@ export class Autoscaler extends PolicyLoop {
     if (peaks[0]?.replicas !== replicas || isUpdating(service) || nowMs < this.#informedAtMs)
       peaks = [{ replicas, reason, atMs: nowMs }]
     let need = needOf(policy, replicas, measurements.loadOf(service.id, tasks))
+    if (need.replicas === 0 && !canWake) need = { replicas: 1, reason: 'no HTTP route could start the service' }
     // Otherwise a task whose image takes longer than the quiet period to pull would never run.
     if (need.replicas === 0 && replicas > 0 && tasks.some(isStarting)) need = { ...need, replicas: 1 }
     peaks = withNeed(peaks, need, nowMs, policy.quietMs)

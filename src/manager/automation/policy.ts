@@ -1,7 +1,8 @@
 /** Reads the three policies from a service's spec. */
-import type { ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
 import { AUTOMATION_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { wantsRoutes } from '../../http/routes/index.ts'
 import { containerOf } from '../service-state.ts'
 import { badLabel, Labels, PERIOD, periodMs } from './labels.ts'
 import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'
@@ -45,16 +46,28 @@ export function policiesOf(spec: ServiceSpec | undefined): Policies {
  *
  * @throws invalid-argument `bad-label`, failed-precondition `feature-level`
  */
-export function checkAutomation(spec: ServiceSpec, featureLevel: number): readonly string[] {
+export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined): readonly string[] {
   const { scale, schedule, image } = readPolicies(spec)
   if (scale ?? schedule ?? image)
-    requireLevel(featureLevel, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
+    requireLevel(cluster?.featureLevel ?? 0, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
   const ofContainers = new Labels(containerOf(spec)?.labels ?? {})
   const misplaced = [...OWN_PREFIXES, 'swarm.cronjob'].flatMap((prefix) => ofContainers.under(prefix))
   return [
     ...misplaced.map((name) => `label ${name} has no effect on containers; put it on the service (deploy.labels)`),
+    ...(scale ? routeWarnings(scale, spec, cluster) : []),
     ...cronjobWarnings(new Labels(spec.annotations?.labels ?? {}), spec),
   ]
+}
+
+function routeWarnings(
+  { min, targets }: ScalePolicy,
+  spec: ServiceSpec,
+  cluster: Cluster | undefined,
+): readonly string[] {
+  if (min > 0 && targets.requests === undefined && targets.concurrency === undefined) return []
+  const problem = 'the service cannot scale by its requests'
+  if (cluster?.http?.enabled !== true) return [`${problem} until you run "essaim http enable"`]
+  return wantsRoutes(spec.annotations?.labels ?? {}) ? [] : [`${problem}, because it has no HTTP route`]
 }
 
 function readPolicies(spec: ServiceSpec): Policies {

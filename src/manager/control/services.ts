@@ -155,7 +155,7 @@ function checkTaskLevel(view: ReadView, { resources, runtime }: TaskSpec): void 
 
 /** Validates the labels that the cluster acts on. Returns warnings. */
 function checkLabels(view: ReadView, { spec }: Service): readonly string[] {
-  return spec === undefined ? [] : checkAutomation(spec, view.cluster()?.featureLevel ?? 0)
+  return spec === undefined ? [] : checkAutomation(spec, view.cluster())
 }
 
 function requireIngress(view: ReadView, service: Service): void {

@@ -4,10 +4,10 @@ import fc from 'fast-check'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
 import { policiesOf } from '../../../../src/manager/automation/policy.ts'
 import { needOf } from '../../../../src/manager/automation/scale-plan.ts'
-import { BROKEN, image, Leader, replicated, specOf, withImage } from './leader.ts'
+import { BROKEN, image, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 
 const RANGE = { 'essaim.scale.max': '5', 'essaim.scale.quiet': '30s' }
-const BY_REQUESTS = { ...RANGE, 'essaim.scale.requests': '100' }
+const BY_REQUESTS = { ...RANGE, ...ROUTE, 'essaim.scale.requests': '100' }
 
 /** Returns the number of running tasks after some seconds of requests. */
 async function under(leader: Leader, requestsPerSecond: number, seconds: number): Promise<number> {
@@ -62,7 +62,7 @@ test('a steady load writes nothing to the store', async () => {
 })
 
 test('a waiting request starts a task without delay, and an open connection keeps it', async () => {
-  const leader = await Leader.with({ 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s' })
+  const leader = await Leader.with({ ...ROUTE, 'essaim.scale.min': '0', 'essaim.scale.quiet': '10s' })
   assert.equal(await under(leader, 0, 20), 0)
   leader.usage.put('n1', UsageReport.fromPartial({ traffic: [{ serviceId: leader.service.id, waiting: 1 }] }))
   await leader.clock.advance(0)
@@ -70,6 +70,13 @@ test('a waiting request starts a task without delay, and an open connection keep
   leader.report = () => ({ traffic: [{ serviceId: leader.service.id, active: 1 }] })
   await leader.pass(30)
   assert.equal(leader.running.length, 1)
+})
+
+test('a service that no request could start keeps one task', async () => {
+  const leader = await Leader.with({ ...BY_REQUESTS, 'essaim.scale.min': '0' }, replicated(0))
+  assert.equal(await under(leader, 0, 5), 0)
+  assert.match((await leader.update(specOf({ 'essaim.scale.min': '0' }, replicated(0)))).join(), /no HTTP route/)
+  assert.equal(await under(leader, 0, 5), 1)
 })
 
 test('neither a new leader nor a changed clock shortens the quiet period', async () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { BROKEN, image, imageOf, JOB, Leader, replicated, specOf, withImage } from './leader.ts'
+import { BROKEN, image, imageOf, JOB, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 
 const OFTEN = { 'essaim.update': '5s' }
 
@@ -33,7 +33,10 @@ test("a user's rollback stays", async () => {
 })
 
 test('a service without tasks is started to test the new image', async () => {
-  const leader = await Leader.with({ ...OFTEN, 'essaim.scale.min': '0', 'essaim.scale.quiet': '1s' }, replicated(0))
+  const leader = await Leader.with(
+    { ...OFTEN, ...ROUTE, 'essaim.scale.min': '0', 'essaim.scale.quiet': '1s' },
+    replicated(0),
+  )
   assert.equal(await push(leader, BROKEN), image('1'))
   assert.equal(await push(leader, '2'), image('2'))
   assert.equal(leader.running.length, 0)

@@ -1,6 +1,7 @@
 /** A leader with its real store, control API and loops on a manual clock. The test plays agents and registry. */
 import {
   Cluster,
+  Network,
   Node,
   NodeState,
   ServiceSpec,
@@ -30,6 +31,11 @@ export type SpecChanges = Parameters<typeof ServiceSpec.fromPartial>[0]
 export const image = (digit: string): string => `app:stable@sha256:${digit.repeat(64)}`
 /** Tasks with this image fail when they start. */
 export const BROKEN = 'b'
+export const ROUTE = {
+  'traefik.enable': 'true',
+  'traefik.http.routers.app.rule': 'Host(`app`)',
+  'traefik.http.services.app.loadbalancer.server.port': '80',
+}
 export const JOB: SpecChanges = {
   mode: { mode: { $case: 'replicatedJob', value: { maxConcurrent: 1, totalCompletions: 1 } } },
 }
@@ -69,8 +75,17 @@ export class Leader {
   static async with(labels: Record<string, string>, changes: SpecChanges = {}): Promise<Leader> {
     const leader = new Leader()
     await leader.store.update((view) =>
-      view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: FEATURE_LEVEL })),
+      view.create(
+        'cluster',
+        Cluster.fromPartial({
+          id: 'c',
+          featureLevel: FEATURE_LEVEL,
+          http: { enabled: true, httpPort: 80, httpsPort: 443 },
+        }),
+      ),
     )
+    const ingress = Network.fromPartial({ id: 'ingress', spec: { annotations: { name: 'ingress' }, ingress: true } })
+    await leader.store.update((view) => view.create('network', ingress))
     await leader.addNode('n1')
     await leader.elect()
     await leader.control.createService({ spec: specOf(labels, changes) })

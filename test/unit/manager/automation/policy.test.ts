@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Cluster } from '../../../../proto/gen/objects.ts'
 import { AUTOMATION_LEVEL } from '../../../../src/base/feature-level.ts'
 import { checkAutomation } from '../../../../src/manager/automation/index.ts'
 import { JOB, specOf, withImage, type SpecChanges } from './leader.ts'
+
+const CLUSTER = Cluster.fromPartial({ featureLevel: AUTOMATION_LEVEL })
 
 const REFUSED: readonly (readonly [Record<string, string>, RegExp, SpecChanges?])[] = [
   [{ 'essaim.scale.mini': '1' }, /mini: unknown label; use essaim.scale.min, /],
@@ -31,17 +34,20 @@ const REFUSED: readonly (readonly [Record<string, string>, RegExp, SpecChanges?]
 
 for (const [labels, message, changes] of REFUSED) {
   test(`${JSON.stringify(labels)} is refused with ${message.source}`, () => {
-    assert.throws(() => checkAutomation(specOf(labels, changes), AUTOMATION_LEVEL), { code: 'bad-label', message })
+    assert.throws(() => checkAutomation(specOf(labels, changes), CLUSTER), { code: 'bad-label', message })
   })
 }
 
 test('the labels are refused while a manager runs an earlier version', () => {
-  assert.throws(() => checkAutomation(specOf({ 'essaim.update': '5m' }), AUTOMATION_LEVEL - 1), {
-    code: 'feature-level',
-  })
+  assert.throws(
+    () => checkAutomation(specOf({ 'essaim.update': '5m' }), { ...CLUSTER, featureLevel: AUTOMATION_LEVEL - 1 }),
+    {
+      code: 'feature-level',
+    },
+  )
 })
 
 test('labels on the containers instead of the service cause a warning', () => {
   const spec = specOf({}, { task: { runtime: { $case: 'container', value: { labels: { 'essaim.update': '5m' } } } } })
-  assert.match(checkAutomation(spec, AUTOMATION_LEVEL).join(), /deploy.labels/)
+  assert.match(checkAutomation(spec, CLUSTER).join(), /deploy.labels/)
 })
