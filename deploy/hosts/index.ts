@@ -390,7 +390,7 @@ async function until(what: string, condition: () => boolean): Promise<void> {
       // Does not exist yet.
     }
     if (performance.now() > deadline)
-      throw deadlineExceeded('hosts', `waited ${KILL_DEADLINE_MS} ms in vain for ${what}`)
+      throw deadlineExceeded('hosts', `timed out after ${KILL_DEADLINE_MS} ms waiting for ${what}`)
     await delay(5)
   }
 }

@@ -76,9 +76,9 @@ async function up(): Promise<void> {
     await show()
     return
   }
-  if (existsSync(STATE_DIR)) step('removing what an earlier run left')
+  if (existsSync(STATE_DIR)) step('cleaning up after an earlier run')
   await clean()
-  step('making five hosts, each a namespace with a network of its own')
+  step('creating five hosts, each in its own network namespace')
   const hosts = await makeHosts()
   step('starting essaimd on each')
   await Promise.all(hosts.map(startDaemon))
@@ -89,7 +89,7 @@ async function up(): Promise<void> {
   say(await essaim('manager1', 'stack', 'deploy', '--compose-file', STACK, 'demo'))
   await serviceStands()
   writeFileSync(FINISHED, '')
-  step('the service stands')
+  step('the service is running')
   await show()
 }
 
@@ -277,7 +277,7 @@ async function clean(): Promise<void> {
 }
 
 async function down(): Promise<void> {
-  step('ending all processes of the five hosts and removing what they left')
+  step('stopping and removing the five hosts')
   await clean()
   rmSync(STATE_DIR, { recursive: true, force: true })
   rmSync(RUN_DIR, { recursive: true, force: true })

@@ -26,7 +26,7 @@ interface Connection {
 const COMPLAINT_PERIOD_MS = 10_000
 
 const REFUSAL = (() => {
-  const body = `${JSON.stringify({ message: 'too many connections: all of them are at work; try again later' })}\n`
+  const body = `${JSON.stringify({ message: 'too many connections: all of them are busy; try again later' })}\n`
   return `HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nContent-Length: ${String(body.length)}\r\nConnection: close\r\n\r\n${body}`
 })()
 
@@ -104,7 +104,7 @@ export class ConnectionBound {
     const nowMs = this.#clock.monotonicMs()
     if (nowMs - this.#complainedMs < COMPLAINT_PERIOD_MS) return
     this.#complainedMs = nowMs
-    this.#logger.warn({ most: this.#most }, 'more API connections than there may be: those without a request give way')
+    this.#logger.warn({ most: this.#most }, 'too many API connections; closing idle ones')
   }
 
   #begins(request: IncomingMessage, response: ServerResponse | undefined): void {

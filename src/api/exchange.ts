@@ -69,7 +69,7 @@ export class Exchange implements RouteContext {
       if (body.writableEnded) return
       // Data is waiting to be read, so the delay is ours and not the client's. Start the time limit again.
       if (body.readableLength > 0) request.setTimeout(limits.stallMs)
-      else body.destroy(deadlineExceeded('body-stalled', 'the request body did not go on in time'))
+      else body.destroy(deadlineExceeded('body-stalled', 'timed out waiting for more of the request body'))
     })
     body.once('end', () => request.setTimeout(0))
     return body
@@ -91,7 +91,7 @@ export class Exchange implements RouteContext {
     const { clock, limits } = this.#input
     const { promise: late, reject } = Promise.withResolvers<never>()
     const timer = clock.after(limits.bodyMs, () =>
-      reject(deadlineExceeded('body-too-slow', 'the request body did not come in time', { facts: { status: 408 } })),
+      reject(deadlineExceeded('body-too-slow', 'timed out waiting for the request body', { facts: { status: 408 } })),
     )
     try {
       return await Promise.race([this.#read(), late])

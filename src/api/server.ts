@@ -49,8 +49,8 @@ export const API_LIMITS: ApiLimits = {
  * is 16 KiB.
  */
 const MALFORMED: Readonly<Record<string, readonly [status: string, message: string]>> = {
-  HPE_HEADER_OVERFLOW: ['431 Request Header Fields Too Large', 'the head of the request is larger than 16 KiB'],
-  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'the request did not come in time'],
+  HPE_HEADER_OVERFLOW: ['431 Request Header Fields Too Large', 'the request headers are larger than 16 KiB'],
+  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'timed out waiting for the request'],
 }
 
 export interface ApiServerComponents {
@@ -91,7 +91,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
   const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
-      logger.error({ error, url: request.url }, 'a request ended in an unexpected error')
+      logger.error({ error, url: request.url }, 'request failed with an unexpected error')
       response.destroy()
     })
   }
@@ -114,7 +114,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         // The client may close its sending side and still read output. Sockets of a TLS server do not allow this by
         // default.
         socket.allowHalfOpen = true
-        if (!(socket instanceof Socket)) throw new TypeError('an HTTP server hands out sockets of node:net')
+        if (!(socket instanceof Socket)) throw new TypeError("the HTTP server's socket is not a net.Socket")
         const response = new ServerResponse(request)
         response.assignSocket(socket)
         response.shouldKeepAlive = false
@@ -209,7 +209,7 @@ async function handle(
     if (bound.free < limits.kept && isLong(found.route, exchange.query)) {
       throw unavailable(
         'too-many-streams',
-        'too many connections that last: the places that are left are for short requests; try again later',
+        'too many streaming connections: the remaining ones are reserved for short requests; try again later',
       )
     }
     if (socket !== undefined) await exchange.text()
@@ -218,7 +218,7 @@ async function handle(
     const { status, message } = replyOfError(error)
     const facts = { method: exchange.method, path: exchange.path, status, message }
     // If the client has closed the connection, errors that follow from this are not failures.
-    if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'the client went away')
+    if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'client disconnected')
     else if (isOurs(error, status)) logger.error({ ...facts, error }, 'request failed')
     else logger.debug(facts, 'request refused')
     exchange.fail(error)

@@ -56,10 +56,10 @@ export class PendingConnections<S extends PendingConnection> {
   #makeRoom(): string {
     let most: readonly [string, Map<number, S>] | undefined
     for (const each of this.#waiting) if (most === undefined || each[1].size > most[1].size) most = each
-    if (most === undefined) throw new Error('a crowd without anybody in it')
+    if (most === undefined) throw new Error('no address has pending connections')
     const [address, same] = most
     const [oldest] = same
-    if (oldest === undefined) throw new Error(`nobody waits at ${address}`)
+    if (oldest === undefined) throw new Error(`no pending connection from ${address}`)
     this.#remove(address, oldest[0])
     oldest[1].destroy()
     return address

@@ -61,7 +61,8 @@ class ImageBuilder implements Builder {
   }
 
   async stop(): Promise<void> {
-    for (const { end } of this.#running) end.abort(unavailable('daemon-stops', 'Build cancelled: the daemon stops'))
+    for (const { end } of this.#running)
+      end.abort(unavailable('daemon-stops', 'Build cancelled: the daemon is stopping'))
     await Promise.allSettled([...this.#running].map(({ done }) => done))
   }
 

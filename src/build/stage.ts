@@ -225,7 +225,7 @@ export class StageRun {
     )
     if (await this.#isCached(step)) return
     if (this.#imageId === '')
-      throw invalidArgument('no-base', 'RUN needs files to run: there are none yet after FROM scratch')
+      throw invalidArgument('no-base', 'RUN cannot execute anything: the image is still empty after FROM scratch')
     const prepared = await prepareMounts(requests, this.#context)
     const script = this.#scriptMount(instruction)
     try {

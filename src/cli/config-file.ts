@@ -41,7 +41,7 @@ function parsedConfig(configDir: string): ConfigFile | Error {
     const config = JSON.parse(readFileSync(configPath(configDir), 'utf8')) as ConfigFile | null
     return typeof config === 'object' && config !== null && !Array.isArray(config)
       ? config
-      : new TypeError('it holds no JSON object')
+      : new TypeError('it does not contain a JSON object')
   } catch (error) {
     return systemErrorCode(error) === 'ENOENT' || systemErrorCode(error) === 'ENOTDIR' ? {} : (error as Error)
   }
@@ -67,7 +67,7 @@ export function writeConfigFile(configDir: string, config: object): void {
   mkdirSync(configDir, { recursive: true, mode: 0o700 })
   const known = parsedConfig(configDir)
   if (known instanceof Error)
-    throw failedPrecondition('config-file', `${configPath(configDir)} is left as it is: ${known.message}`)
+    throw failedPrecondition('config-file', `${configPath(configDir)} was not changed: ${known.message}`)
   const file = existsSync(configPath(configDir)) ? realpathSync(configPath(configDir)) : configPath(configDir)
   writeFileSync(`${file}.new`, JSON.stringify(config, undefined, '\t'), { mode: 0o600 })
   renameSync(`${file}.new`, file)

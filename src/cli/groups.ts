@@ -95,12 +95,12 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
 
 /** Docker's commands that Essaim does not support, each with the message that is shown. */
 export const UNSERVED: ReadonlyMap<string, string> = new Map([
-  ['checkpoint', 'containers cannot be frozen to disk and thawed'],
+  ['checkpoint', 'containers cannot be checkpointed and restored'],
   [
     'compose',
     "run docker-compose, with DOCKER_HOST set to the engine's socket; for services on a cluster there is essaim stack deploy",
   ],
-  ['manifest', 'make lists of manifests with skopeo or buildah; images of several platforms are pulled as they are'],
+  ['manifest', 'create manifest lists with skopeo or buildah; pulling multi-platform images works'],
   ['plugin', 'there are no engine plugins: volumes, networks and log drivers are built in'],
   ['trust', 'there is no content trust; services are pinned to the digest of their image'],
 ])

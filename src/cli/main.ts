@@ -131,7 +131,7 @@ async function main(argv: readonly string[]): Promise<number> {
     )
   const specs = await loadGroups(words)
   const located = locate(PROGRAM, specs, words)
-  if (located === undefined) throw new TypeError(`the group of ${name} holds no such command`)
+  if (located === undefined) throw new TypeError(`the command ${name} is missing from its group`)
   if (help) {
     process.stdout.write(helpOf(PROGRAM, located, process.stdout.columns))
     return 0

@@ -27,7 +27,7 @@ export const snapshot: CommandSpec = {
   help: 'Save the whole state of the swarm, sealed with a key, to a file',
   options: [
     { flags: '-o, --output <file>', help: 'Write to a file, instead of STDOUT' },
-    { ...KEY_OPTION, help: `${KEY_OPTION.help}; a new one is made and shown unless given` },
+    { ...KEY_OPTION, help: `${KEY_OPTION.help}; by default a new key is generated and printed` },
   ],
   async run(cli, _args, options) {
     const output = options['output'] as string | undefined

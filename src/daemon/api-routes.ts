@@ -149,7 +149,7 @@ async function committed<T>({ clock, acted }: RouteParts, work: () => Promise<T>
 }
 
 function nearlyFull(dataRoot: string): string {
-  return `WARNING: The disk of ${dataRoot} is nearly full, and new tasks of services start on other nodes; "docker system df" shows what takes the room`
+  return `WARNING: The disk of ${dataRoot} is nearly full, and new tasks of services start on other nodes; "docker system df" shows what uses the space`
 }
 
 function localNetwork(plane: NetworkPlane, reference: string): string | undefined {

@@ -48,7 +48,7 @@ export class ClusterEvents {
   }
 
   async stop(): Promise<void> {
-    this.#stopped.abort(new Error('the daemon stops'))
+    this.#stopped.abort(new Error('the daemon is stopping'))
     await this.#loop
   }
 
@@ -58,7 +58,7 @@ export class ClusterEvents {
       try {
         if (isManager()) await this.#watch(signal)
       } catch (error) {
-        logger.debug({ reason: messageOf(error) }, 'the watch of the cluster ended')
+        logger.debug({ reason: messageOf(error) }, 'stream of cluster events ended')
       }
       this.#pause = new AbortController()
       await sleep(clock, RETRY_MS, AbortSignal.any([signal, this.#pause.signal])).catch(() => undefined)

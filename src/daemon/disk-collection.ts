@@ -46,7 +46,7 @@ export class DiskCollection {
     if (this.#atPercent === 0) return
     this.#timer ??= this.#parts.clock.every(PERIOD_MS, () => {
       this.run().catch((error: unknown) => {
-        this.#parts.logger.warn({ reason: messageOf(error) }, 'the disk could not be cleared of what services left')
+        this.#parts.logger.warn({ reason: messageOf(error) }, 'cannot remove old task containers and unused images')
       })
     })
   }
@@ -101,7 +101,10 @@ export class DiskCollection {
     while (!(await enough()) && (await images.removeOldestOfTasks(beforeMs)) !== undefined) removedImages += 1
     const percent = Math.round(await usage())
     if (containers + removedImages > 0)
-      logger.info({ containers, images: removedImages, percent }, 'the disk was full: what services left was removed')
+      logger.info(
+        { containers, images: removedImages, percent },
+        'disk is nearly full; removed old task containers and unused images',
+      )
     return containers + removedImages
   }
 

@@ -60,7 +60,7 @@ export class DiskWatch {
       this.#isNearlyFull = isNearlyFull
       this.#parts.onChange(isNearlyFull, space)
     } catch (error) {
-      this.#parts.logger.warn({ reason: messageOf(error) }, 'the free space of the disk cannot be read')
+      this.#parts.logger.warn({ reason: messageOf(error) }, 'cannot read the free disk space')
     }
   }
 }

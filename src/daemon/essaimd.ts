@@ -116,7 +116,7 @@ function reload(parts: Parts, next: Configuration): void {
   const { logger, bus, id, machine } = parts
   checkDefaultRuntime(next, parts.runtimes)
   for (const name of changedForRestart(parts.configuration, next))
-    logger.warn({ setting: name }, 'a changed setting counts from the next start on')
+    logger.warn({ setting: name }, 'changed setting takes effect after a restart')
   parts.configuration = { ...parts.configuration, ...pickReloadable(next) }
   logger.info({ ...pickReloadable(next) }, 'configuration reloaded')
   bus.emit('daemon', 'reload', id, reloadAttributes(parts.configuration, machine.hostname))

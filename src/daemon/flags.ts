@@ -86,7 +86,7 @@ export const FLAGS: readonly Flag[] = [
     name: 'collect-at',
     kind: 'number',
     value: 'percent',
-    help: "How full the disk is when what services left is removed: ended tasks' containers, unused images; 0: never (default 85)",
+    help: 'Disk usage in percent at which old task containers and unused images are removed; 0: never (default 85)',
     disposition: implemented,
   },
   {
@@ -206,7 +206,7 @@ export const FLAGS: readonly Flag[] = [
     key: 'exec-opts',
     value: 'key=value',
     help: 'Runtime execution options',
-    disposition: refused('native.cgroupdriver=cgroupfs is what is in force', 'native.cgroupdriver=cgroupfs'),
+    disposition: refused('the cgroup driver is always cgroupfs', 'native.cgroupdriver=cgroupfs'),
   },
   {
     name: 'exec-root',
@@ -227,7 +227,7 @@ export const FLAGS: readonly Flag[] = [
     key: 'features',
     value: 'name=bool',
     help: 'Enable features',
-    disposition: harmless('no feature flag of dockerd exists here'),
+    disposition: harmless("dockerd's feature flags do not apply"),
   },
   {
     name: 'fixed-cidr',
@@ -327,16 +327,13 @@ export const FLAGS: readonly Flag[] = [
     name: 'ip6tables',
     kind: 'flag',
     help: 'Write ip6tables rules',
-    disposition: harmless('rules live in a table of nftables of our own'),
+    disposition: harmless('Essaim uses its own nftables table'),
   },
   {
     name: 'iptables',
     kind: 'flag',
     help: 'Write iptables rules',
-    disposition: refused(
-      "networks need rules; they live in an nftables table of our own and leave the host's alone",
-      'true',
-    ),
+    disposition: refused('networks need rules; Essaim keeps them in its own nftables table', 'true'),
   },
   { name: 'ipv6', kind: 'flag', help: 'IPv6 on the default bridge', disposition: implemented },
   {
@@ -364,8 +361,8 @@ export const FLAGS: readonly Flag[] = [
     name: 'log-format',
     kind: 'text',
     value: 'format',
-    help: 'Format of our log (text, json)',
-    disposition: harmless('the log is JSON, one object a line'),
+    help: "Format of the daemon's log (text, json)",
+    disposition: harmless('the log is always JSON, one object per line'),
   },
   {
     name: 'log-level',
@@ -417,7 +414,7 @@ export const FLAGS: readonly Flag[] = [
     kind: 'number',
     value: 'bytes',
     help: 'MTU of the control plane',
-    disposition: harmless('there is no gossip whose packets it would size'),
+    disposition: harmless('Essaim does not use gossip'),
   },
   { name: 'no-new-privileges', kind: 'flag', help: 'Set no-new-privileges by default', disposition: implemented },
   {
@@ -455,7 +452,7 @@ export const FLAGS: readonly Flag[] = [
     kind: 'number',
     value: 'n',
     help: 'OOM score of the daemon',
-    disposition: harmless('the score of the daemon is left as it was started'),
+    disposition: harmless('the daemon does not change its own OOM score'),
   },
   {
     name: 'pidfile',
@@ -469,7 +466,7 @@ export const FLAGS: readonly Flag[] = [
     name: 'raw-logs',
     kind: 'flag',
     help: 'Full time stamps without colours',
-    disposition: harmless('the log is JSON, one object a line'),
+    disposition: harmless('the log is always JSON, one object per line'),
   },
   {
     name: 'registry-mirror',
@@ -497,7 +494,7 @@ export const FLAGS: readonly Flag[] = [
     name: 'shutdown-timeout',
     kind: 'number',
     value: 'seconds',
-    help: 'Time that containers have to end in when the machine shuts down (default 15)',
+    help: 'Seconds that containers get to stop when the machine shuts down (default 15)',
     disposition: implemented,
   },
   {
@@ -506,7 +503,7 @@ export const FLAGS: readonly Flag[] = [
     kind: 'text',
     value: 'name',
     help: 'Storage driver',
-    disposition: refused('overlay2 is the one storage driver', 'overlay2'),
+    disposition: refused('overlay2 is the only storage driver', 'overlay2'),
   },
   {
     name: 'storage-opt',
@@ -556,7 +553,7 @@ export const FLAGS: readonly Flag[] = [
     name: 'userns-remap',
     kind: 'text',
     value: 'user',
-    help: 'Make root of containers nobody on the host: a user with subordinate ids, or "default"',
+    help: 'Map root in containers to an unprivileged user: a user with subordinate ids, or "default"',
     disposition: implemented,
   },
   { name: 'validate', kind: 'flag', help: 'Check the configuration and exit', disposition: implemented },

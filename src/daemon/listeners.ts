@@ -121,8 +121,8 @@ function tcpPlan(host: string, tls: TlsSettings): ListenPlan {
   if (!tls.verify && !loopback && tls.enabled !== false) {
     throw invalidArgument(
       'insecure-tcp',
-      `binding to ${address === '' ? '0.0.0.0' : address}:${String(port)} without --tlsverify gives root on this machine to whoever can reach it`,
-      { hint: 'use --tlsverify with --tlscacert, --tlscert and --tlskey, or say --tls=false to open it all the same' },
+      `binding to ${address === '' ? '0.0.0.0' : address}:${String(port)} without --tlsverify gives root on this machine to anyone who can connect`,
+      { hint: 'use --tlsverify with --tlscacert, --tlscert and --tlskey, or pass --tls=false to accept the risk' },
     )
   }
   const listenOptions = { port, host: address === '' ? '0.0.0.0' : address }
@@ -175,7 +175,7 @@ async function clearStaleSocket(path: string): Promise<void> {
     probe.once('connect', () => resolve(true)).once('error', () => resolve(false))
     probe.once('connect', () => probe.destroy())
   })
-  if (answered) throw failedPrecondition('socket-taken', `cannot listen on ${path}: another daemon answers there`)
+  if (answered) throw failedPrecondition('socket-taken', `cannot listen on ${path}: another daemon is using it`)
   unlinkSync(path)
 }
 

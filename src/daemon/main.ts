@@ -27,7 +27,7 @@ async function main(): Promise<void> {
     process.stdout.write('configuration OK\n')
     return
   }
-  if (process.getuid?.() !== 0) throw new Error('essaimd needs root: it makes namespaces, mounts and network devices')
+  if (process.getuid?.() !== 0) throw new Error('essaimd needs root: it creates namespaces, mounts and network devices')
   const logger = createLogger({ level: configuration.logLevel })
   for (const warning of configuration.warnings) logger.warn({}, warning)
   applyProxies(configuration.proxies)
@@ -41,7 +41,10 @@ async function main(): Promise<void> {
     stopping = true
     const withMachine = await machineStops()
     const deadlineMs = STOP_DEADLINE_MS + (withMachine ? configuration.shutdownTimeoutSeconds * 1000 : 0)
-    logger.info({ signal }, withMachine ? 'the machine shuts down: containers end' : 'stopping; containers go on')
+    logger.info(
+      { signal },
+      withMachine ? 'the machine is shutting down; stopping containers' : 'stopping; containers keep running',
+    )
     // Ask systemd for more time, because the unit's own limit only fits the default timeout.
     notifySystemd(withMachine ? `STOPPING=1\nEXTEND_TIMEOUT_USEC=${String((deadlineMs + 1_000) * 1000)}` : 'STOPPING=1')
     setTimeout(() => {

@@ -93,7 +93,7 @@ export class MetricsServer implements Service {
       registry.metrics().then(
         (text) => response.writeHead(200, { 'Content-Type': registry.contentType }).end(text),
         (error: unknown) => {
-          logger.error({ error: messageOf(error) }, 'metrics were not collected')
+          logger.error({ error: messageOf(error) }, 'cannot collect metrics')
           response.writeHead(500).end()
         },
       )

@@ -223,7 +223,7 @@ function diskOf(parts: Parts): DiskWatch {
     clock,
     logger: logger.child({ part: 'disk' }),
     onChange(isNearlyFull, { freeBytes }) {
-      logger.warn({ dataRoot, freeBytes }, isNearlyFull ? 'the disk is nearly full' : 'the disk has room again')
+      logger.warn({ dataRoot, freeBytes }, isNearlyFull ? 'the disk is nearly full' : 'the disk has free space again')
       bus.emit('daemon', isNearlyFull ? 'disk_nearly_full' : 'disk_has_room', parts.id, {
         path: dataRoot,
         freeBytes: String(freeBytes),

@@ -44,7 +44,7 @@ function ensureDefaultAccount(): void {
   } catch (cause) {
     throw failedPrecondition(
       'no-remap-account',
-      `--userns-remap=default: the account ${DEFAULT_ACCOUNT} cannot be made: ${messageOf(cause)}`,
+      `--userns-remap=default: cannot create the account ${DEFAULT_ACCOUNT}: ${messageOf(cause)}`,
       { cause },
     )
   }

@@ -23,7 +23,7 @@ export function refuseWebPages({ headers }: IncomingMessage): void {
     })
   }
   if (origin !== undefined && origin !== `http://${host ?? ''}` && origin !== `https://${host ?? ''}`)
-    throw permissionDenied('foreign-origin', `requests of web pages are not served (Origin: ${origin})`)
+    throw permissionDenied('foreign-origin', `requests from web pages are refused (Origin: ${origin})`)
 }
 
 /** Removes the port, the brackets of IPv6 and a final dot. */

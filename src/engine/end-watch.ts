@@ -51,7 +51,7 @@ export class EndWatch {
    * with containerd, the restart policy then applies.
    */
   #endWithoutMonitor(container: Container, process: ProcessIdentity): void {
-    this.#context.options.logger.warn({ container: container.id }, 'conmon was killed, so its container ends')
+    this.#context.options.logger.warn({ container: container.id }, 'conmon was killed; stopping its container')
     signalProcess(process, 'SIGKILL')
   }
 

@@ -91,7 +91,7 @@ export class Ending {
       throw new EssaimError({
         class: 'internal',
         code: 'still-running',
-        message: `container ${container.id} did not end when it was killed`,
+        message: `container ${container.id} is still running after SIGKILL`,
       })
   }
 
@@ -115,7 +115,7 @@ export class Ending {
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
     if (!(await this.#endsWithin(container, LAST_PATIENCE_MS)))
-      this.#context.options.logger.warn({ container: container.id }, 'a container that was killed has not ended')
+      this.#context.options.logger.warn({ container: container.id }, 'container still runs after SIGKILL')
   }
 
   #endsWithin(container: Container, ms: number | undefined): Promise<boolean> {
@@ -158,7 +158,7 @@ export class Ending {
     } catch (error) {
       this.#context.options.logger.debug(
         { container: container.id, reason: messageOf(error) },
-        'the container ended before its signal',
+        'container exited before the signal was sent',
       )
     }
     // A frozen process handles the signal only after it resumes.

@@ -203,7 +203,7 @@ export class Engine implements ContainerEngine {
     })
     const quiet = Promise.all(containers.map((container) => container.queue.run(() => Promise.resolve())))
     if ((await Promise.race([quiet, late])) === 'late')
-      this.#options.logger.warn({}, 'something is still being done to a container: the next start finishes it')
+      this.#options.logger.warn({}, 'container operation is still in progress; the next start completes it')
     timer.clear()
   }
 
@@ -218,7 +218,7 @@ export class Engine implements ContainerEngine {
 
   #ended(container: Container, exitCode: number): void {
     this.#lifecycle.ended(container, exitCode).catch((error: unknown) => {
-      this.#options.logger.error({ container: container.id, error }, 'an ended container could not be cleaned up')
+      this.#options.logger.error({ container: container.id, error }, 'cannot clean up an exited container')
     })
   }
 

@@ -91,7 +91,7 @@ function leave({ options }: EngineContext, container: Container): void {
     .catch((error: unknown) =>
       options.logger.warn(
         { container: container.id, reason: messageOf(error) },
-        'what was mounted to copy files is still there',
+        "cannot unmount the container's files after a copy",
       ),
     )
 }

@@ -69,7 +69,7 @@ export class HealthMonitor {
   stop(): void {
     for (const watch of this.#watches.values()) {
       watch.timer?.clear()
-      watch.abort.abort(new Error('the engine stops'))
+      watch.abort.abort(new Error('the engine is stopping'))
     }
     this.#watches.clear()
   }

@@ -171,8 +171,7 @@ export class Lifecycle {
   async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
     const { devices, logger } = this.#context.options
     const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.machine)
-    for (const warning of warnings)
-      logger.warn({ container: container.id, warning }, 'a limit of a container was dropped')
+    for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
   }
 
@@ -356,7 +355,10 @@ export class Lifecycle {
     else if (!container.removing) {
       // Sync the record so that the exit code survives a power failure. Nobody waits for this.
       records.sync(container.id).catch((error: unknown) => {
-        options.logger.debug({ container: container.id, reason: messageOf(error) }, 'the record could not be synced')
+        options.logger.debug(
+          { container: container.id, reason: messageOf(error) },
+          "cannot sync the container's record to disk",
+        )
       })
     }
   }
@@ -381,7 +383,7 @@ export class Lifecycle {
       if (container.removing || container.progress.status !== 'restarting') return
       container.progress.restartCount += 1
       this.start(container).catch((error: unknown) => {
-        logger.warn({ container: container.id, reason: messageOf(error) }, 'a restart failed')
+        logger.warn({ container: container.id, reason: messageOf(error) }, 'cannot restart a container')
         // A failed start counts as an exit: it is retried after a longer delay.
         this.#afterFailedRestart(container)
       })
@@ -446,7 +448,7 @@ export class Lifecycle {
       try {
         await volumes.remove(mount.name, { force: false })
       } catch (error) {
-        logger.debug({ volume: mount.name, reason: messageOf(error) }, 'an anonymous volume stays')
+        logger.debug({ volume: mount.name, reason: messageOf(error) }, 'cannot remove an anonymous volume')
       }
     }
   }

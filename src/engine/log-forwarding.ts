@@ -103,7 +103,7 @@ export class LogForwarding {
     if (outcome === 'late')
       this.#context.options.logger.warn(
         { container: containerId },
-        'a container was removed before its last lines could be sent on',
+        'container was removed before its last log lines were forwarded',
       )
     await forwarder.stop()
   }

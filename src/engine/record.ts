@@ -187,10 +187,7 @@ export class RecordStore {
       return true
     } catch (error) {
       if (!this.#unwritten.has(id))
-        this.#logger.warn(
-          { container: id, reason: messageOf(error) },
-          'the state of a container cannot be written; it is tried again',
-        )
+        this.#logger.warn({ container: id, reason: messageOf(error) }, "cannot write the container's state; retrying")
       this.#unwritten.set(id, record)
       return false
     }

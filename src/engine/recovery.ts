@@ -32,7 +32,7 @@ export async function recover(
   removeLeftParts(context.options.execRoot)
   await removeForeignSnapshots(context, known)
   for (const id of broken) {
-    context.options.logger.warn({ container: id }, 'a container without a whole record is removed')
+    context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')
     await context.records.remove(id)
   }
   for (const container of containers) await settle(context, lifecycle, health, container)
@@ -50,7 +50,7 @@ function adopt(context: EngineContext, record: ContainerRecord): Container {
     } catch (error) {
       context.options.logger.warn(
         { container: container.id, volume: mount.name, reason: messageOf(error) },
-        'a volume of a container is gone',
+        'volume of a container is missing',
       )
     }
   }
@@ -125,7 +125,7 @@ async function settle(
 }
 
 async function removeTemporary(context: EngineContext, lifecycle: Lifecycle, container: Container): Promise<void> {
-  context.options.logger.info({ container: container.id }, 'a temporary container of an earlier process is removed')
+  context.options.logger.info({ container: container.id }, 'removing a temporary container of an earlier daemon')
   container.removing = true
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   delete container.progress.process
@@ -141,7 +141,7 @@ async function endRemains(context: EngineContext, lifecycle: Lifecycle, containe
   const folder = bundleFolder(context, container.id)
   const remains = foldersOf(join(context.options.execRoot, 'containers')).includes(container.id)
   if (!remains && !context.options.snapshots.isMounted(container.id)) return
-  context.options.logger.info({ container: container.id, folder }, 'remains of a start that was cut off are removed')
+  context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   await lifecycle.releaseRemains(container)
 }
@@ -156,7 +156,7 @@ async function resume(context: EngineContext, health: HealthMonitor, container: 
       if (systemErrorCode(error) !== 'ENOENT' && systemErrorCode(error) !== 'ENXIO')
         context.options.logger.debug(
           { container: container.id, reason: messageOf(error) },
-          'the container runs already',
+          'container is already running',
         )
     })
   container.progress.paused = context.cgroups.isFrozen(cgroupOf(context, container))

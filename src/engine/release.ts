@@ -50,7 +50,7 @@ export async function releaseRun(
     if (outcome.status === 'rejected')
       options.logger.warn(
         { container: id, reason: messageOf(outcome.reason) },
-        'a part of an ended container is still there',
+        'cannot release a resource of an exited container',
       )
   }
 }

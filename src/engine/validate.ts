@@ -42,14 +42,14 @@ const CHECKS: readonly Check[] = [
       : `invalid IPC mode: ${IpcMode}`,
   ({ Cgroup }) => (Cgroup === '' ? undefined : `invalid cgroup: joining another container's cgroup is not supported`),
   ({ ContainerIDFile }) =>
-    ContainerIDFile === '' ? undefined : 'ContainerIDFile is written by the client: the daemon does not',
+    ContainerIDFile === '' ? undefined : 'ContainerIDFile must be written by the client, not the daemon',
   ({ StorageOpt }) =>
     Object.keys(StorageOpt ?? {}).length > 0
       ? `--storage-opt is supported only for overlay over xfs with 'pquota' mount option`
       : undefined,
   ({ CpuCount, CpuPercent, IOMaximumIOps, IOMaximumBandwidth }) =>
     CpuCount || CpuPercent || IOMaximumIOps || IOMaximumBandwidth
-      ? 'invalid option: CpuCount, CpuPercent, IOMaximumIOps and IOMaximumBandwidth are of Windows alone'
+      ? 'invalid option: CpuCount, CpuPercent, IOMaximumIOps and IOMaximumBandwidth are only supported on Windows'
       : undefined,
   (hostConfig, config) => conflictingModes(hostConfig, config),
   ({ ExtraHosts }) => badExtraHost(ExtraHosts ?? []),
@@ -189,7 +189,8 @@ function badResources(limits: Resources): string | undefined {
   if (NanoCpus < 0) return 'Range of CPUs is from 0.01: NanoCPUs cannot be negative'
   if (NanoCpus > 0 && CpuPeriod > 0) return 'Conflicting options: Nano CPUs and CPU Period cannot both be set'
   if (NanoCpus > 0 && CpuQuota > 0) return 'Conflicting options: Nano CPUs and CPU Quota cannot both be set'
-  if (NanoCpus > 0 && NanoCpus < 10_000_000) return 'Range of CPUs is from 0.01: the kernel knows no smaller part'
+  if (NanoCpus > 0 && NanoCpus < 10_000_000)
+    return 'Range of CPUs is from 0.01: the kernel does not support a lower limit'
   if (CpuPeriod !== 0 && (CpuPeriod < 1000 || CpuPeriod > 1_000_000))
     return 'CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)'
   if (CpuQuota > 0 && CpuQuota < 1000) return 'CPU cfs quota can not be less than 1ms (i.e. 1000)'

@@ -70,7 +70,7 @@ export class LeaderLoops {
       try {
         await loop.start()
       } catch (error) {
-        this.#logger.error({ loop: loop.name, error }, 'loop of the leader not started')
+        this.#logger.error({ loop: loop.name, error }, 'cannot start a leader loop')
       }
       // Each loop reads the whole store at its start, so heartbeats are handled in between.
       await sleep(this.#clock, 0)
@@ -82,7 +82,7 @@ export class LeaderLoops {
       try {
         await loop.stop()
       } catch (error) {
-        this.#logger.error({ loop: loop.name, error: messageOf(error) }, 'loop of the leader not stopped')
+        this.#logger.error({ loop: loop.name, error: messageOf(error) }, 'cannot stop a leader loop')
       }
     }
   }

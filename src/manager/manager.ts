@@ -273,7 +273,7 @@ class ComposedManager implements Manager {
     this.#leading = leading
     this.#components.logger.info(
       { leading, term: this.raft.status().term },
-      leading ? 'this manager leads' : 'this manager no longer leads',
+      leading ? 'this manager is now the leader' : 'this manager is no longer the leader',
     )
     void (leading ? this.#takeOver() : this.#loops.set(false))
   }
@@ -286,7 +286,7 @@ class ComposedManager implements Manager {
       await this.#introduce()
     } catch (error) {
       // The leadership was lost. The next leader writes the objects, or this one when it leads again.
-      this.#components.logger.warn({ error: messageOf(error) }, 'the first objects of the cluster are not written yet')
+      this.#components.logger.warn({ error: messageOf(error) }, 'cannot write the initial cluster objects; retrying')
     }
     if (this.#leading) await this.#loops.set(true)
   }
@@ -341,7 +341,7 @@ function asUnheardWorker(node: Node): Node {
   const status: NodeStatus = {
     address: node.status?.address ?? '',
     state: node.status?.state === NodeState.DOWN ? NodeState.DOWN : NodeState.DISCONNECTED,
-    message: 'not heard since the cluster was recovered',
+    message: 'no heartbeat since the cluster was recovered',
     restartGraceMs: 0,
   }
   if (node.spec?.desiredRole !== NodeRole.MANAGER) return { ...node, status }

@@ -186,7 +186,7 @@ export class ClusterProgrammer {
     try {
       await programmer.endFlows(state.model(), flows)
     } catch (error) {
-      logger.warn({ error }, 'some flows to addresses that are gone may linger')
+      logger.warn({ error }, 'cannot delete tracked connections to removed addresses')
       for (const set of [this.#ended, this.#moved, this.#silent])
         for (const address of [...set].slice(0, Math.max(0, set.size - ENDED_LIMIT))) set.delete(address)
       return

@@ -214,11 +214,11 @@ export class Plane implements NetworkPlane {
       this.#sweep?.clear()
       await parts.cluster
         .flush()
-        .catch((error: unknown) => this.#options.logger.warn({ error }, 'the last change was not programmed'))
+        .catch((error: unknown) => this.#options.logger.warn({ error }, 'cannot apply the last network change'))
       parts.cluster.close()
       await parts.sandboxes
         .sweep()
-        .catch((error: unknown) => this.#options.logger.warn({ error }, 'links are left over'))
+        .catch((error: unknown) => this.#options.logger.warn({ error }, 'unused network links remain'))
       parts.dns.close()
       parts.relay.close()
       await parts.kernel.close()
@@ -296,7 +296,7 @@ export class Plane implements NetworkPlane {
       this.#sweep = undefined
       void this.#run((parts) => parts.sandboxes.sweep()).catch((error: unknown) => {
         // `stop` deletes the remaining links itself.
-        if (this.#parts !== undefined) this.#options.logger.warn({ error }, 'cannot sweep links')
+        if (this.#parts !== undefined) this.#options.logger.warn({ error }, 'cannot remove unused network links')
       })
     })
   }
@@ -380,7 +380,7 @@ export class Plane implements NetworkPlane {
     if (other !== undefined) {
       throw conflict('bridge-contested', `bridge ${other.name} belongs to another essaimd in this network namespace`, {
         facts: { bridge: other.name },
-        hint: `Start this one in a network namespace of its own; or, when the other is no more, delete what it left (ip link delete ${other.name}).`,
+        hint: `Start this daemon in its own network namespace. If the other one no longer runs, delete its bridge (ip link delete ${other.name}).`,
       })
     }
   }

@@ -148,11 +148,10 @@ export function explained(thrown: unknown): unknown {
     thrown.facts['errno'] === 'ENOENT' &&
     String(thrown.facts['key']).startsWith('net/ipv6/')
   ) {
-    return failedPrecondition(
-      'kernel-feature-missing',
-      'this kernel has no IPv6, or was told to do without (ipv6.disable=1)',
-      { cause: thrown, facts: { module: 'ipv6' } },
-    )
+    return failedPrecondition('kernel-feature-missing', 'this kernel has no IPv6, or it is disabled (ipv6.disable=1)', {
+      cause: thrown,
+      facts: { module: 'ipv6' },
+    })
   }
   if (!(thrown instanceof EssaimError) || thrown.code !== 'kernel-refused') return thrown
   const kind = /ipvlan|macvlan|vxlan|vlan|dummy/.exec(thrown.message)?.[0]

@@ -71,14 +71,14 @@ async function adopt(
     } catch (thrown) {
       logger.warn(
         { container: record.containerId, reason: messageOf(thrown) },
-        'an adopted container holds an odd address',
+        'adopted container has an unexpected address',
       )
     }
   }
   try {
     await ports.hold(record.ports)
   } catch (thrown) {
-    const message = `a published port of ${record.containerName} was taken while the daemon was away: ${messageOf(thrown)}`
+    const message = `another program took a published port of ${record.containerName} while the daemon was stopped: ${messageOf(thrown)}`
     state.notice(`ports ${record.containerId}`, { code: 'published-port-lost', message })
   }
   await resolvers.resume(record, held, (resumed) => state.putSandbox(resumed))

@@ -90,7 +90,7 @@ export class SandboxResolvers {
     } catch (error) {
       this.#o.logger.warn(
         { error, container: containerId },
-        'the DNS sockets of an earlier process cannot be served: new ones are made',
+        'cannot use the DNS sockets of an earlier daemon; creating new ones',
       )
       await this.#o.holder.drop(containerId)
       return false

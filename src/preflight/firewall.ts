@@ -51,15 +51,13 @@ export function judgeFirewall(ruleset: string, legacy: string): Judgement {
       : tables
   }
   const [forward, input] = [who('forward'), who('input')]
-  if (forward.length + input.length === 0) return fit('packets between nodes, and what is forwarded, pass')
+  if (forward.length + input.length === 0) return fit('allows packets between nodes and forwarded packets')
   const details = [
     ...(forward.length > 0 ? [`${forward.join(' and ')} drops forwarded packets`] : []),
-    ...(input.length > 0 ? [`${input.join(' and ')} drops packets that come in`] : []),
+    ...(input.length > 0 ? [`${input.join(' and ')} drops incoming packets`] : []),
   ]
   const remedies = [
-    ...(forward.length > 0
-      ? ['accept what is forwarded from and to the bridges docker0 (or essaim0), br-* and ov*']
-      : []),
+    ...(forward.length > 0 ? ['allow forwarding from and to the bridges docker0 (or essaim0), br-* and ov*'] : []),
     ...(input.length > 0
       ? ['accept 2377/tcp, 2378/tcp, 7946/tcp, 4789/udp and, for encrypted networks, 4790/udp from the other nodes']
       : []),

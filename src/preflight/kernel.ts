@@ -65,7 +65,7 @@ const FEATURES: readonly Feature[] = [
   },
   {
     name: 'nftables in bridges',
-    purpose: 'containers that speak as themselves alone',
+    purpose: 'protection against address spoofing by containers',
     script: `nft 'table bridge probe { chain c { type filter hook prerouting priority 0; }; }'`,
     remedy: 'modprobe -a nf_tables bridge',
   },
@@ -114,7 +114,7 @@ const check = ({ name, purpose, script, remedy, optional }: Feature): Check => (
     const judge = optional ? limited : unfit
     return tool === undefined
       ? judge(failure, remedy)
-      : judge(`cannot be tried without ${tool}`, `apt-get install ${TOOLS[tool]}`)
+      : judge(`cannot be checked without ${tool}`, `apt-get install ${TOOLS[tool]}`)
   },
 })
 
@@ -133,7 +133,7 @@ const RELEASE: Check = {
 
 const SECCOMP: Check = {
   name: 'seccomp',
-  purpose: 'the filter of system calls of every container',
+  purpose: 'the system call filter of every container',
   look: (machine) =>
     machine.read('/proc/sys/kernel/seccomp/actions_avail')?.includes('errno')
       ? fit('works')

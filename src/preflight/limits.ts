@@ -36,7 +36,7 @@ export function judgeTracking(maximum: string | undefined): Judgement {
 export function judgeReversePath(value: string | undefined): Judgement {
   if (value?.trim() !== '1') return fit(value?.trim() === '2' ? 'loose' : 'off')
   return limited(
-    'strict: on a machine with several links, packets that come and go by different ones are dropped',
+    'strict: drops packets whose replies would leave through another interface',
     'sysctl -w net.ipv4.conf.all.rp_filter=2',
   )
 }
@@ -45,8 +45,8 @@ export function judgeReversePath(value: string | undefined): Judgement {
 export function judgeClock(answer: string | undefined): Judgement {
   if (answer === 'yes') return fit('synchronised')
   return limited(
-    answer === 'no' ? 'not synchronised' : 'cannot be told',
-    'apt-get install systemd-timesyncd, or chrony: certificates are refused by a clock that is off',
+    answer === 'no' ? 'not synchronised' : 'cannot be determined',
+    'apt-get install systemd-timesyncd, or chrony: with a wrong clock, certificates are refused',
   )
 }
 

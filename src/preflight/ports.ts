@@ -52,7 +52,7 @@ export function judgeDocker(pid: string | undefined, bridge: string): Judgement 
   if (pid === undefined) return fit('no dockerd runs here')
   if (!bridge.includes('alias essaim ')) return fit(`dockerd runs here, too (process ${pid}), with a bridge of its own`)
   return limited(
-    `dockerd (process ${pid}) came later and uses our docker0 as well: containers of both get the same addresses`,
+    `dockerd (process ${pid}) started later and also uses docker0: containers of both get the same addresses`,
     'restart the machine, or set "bridge": "essaim0" in /etc/essaim/daemon.json and restart essaimd and its containers',
   )
 }
@@ -69,8 +69,13 @@ const DOCKER: Check = {
 export const PORTS: readonly Check[] = [
   port(2377, 'tcp', 'managers: joining and control', 'swarm init --listen-addr ADDRESS:PORT'),
   port(2378, 'tcp', 'images between nodes; exec and logs of tasks', '"node-port" in daemon.json'),
-  port(7946, 'tcp', 'managers: Raft', 'end the program that has it, or make this node a worker'),
+  port(7946, 'tcp', 'managers: Raft', 'stop the program that uses it, or make this node a worker'),
   port(4789, 'udp', 'overlay networks (VXLAN)', 'swarm init --data-path-port PORT'),
-  port(4790, 'udp', 'encrypted overlay networks (WireGuard)', 'swarm init --data-path-port PORT, which is one below'),
+  port(
+    4790,
+    'udp',
+    'encrypted overlay networks (WireGuard)',
+    'swarm init --data-path-port PORT; WireGuard uses PORT + 1',
+  ),
   DOCKER,
 ]

@@ -33,8 +33,8 @@ const RUNTIME: Check = {
 
 export const PROGRAMS: readonly Check[] = [
   RUNTIME,
-  program('conmon', 'watching containers while the daemon is away', 'conmon'),
-  program('nft', 'this check of the kernel, and a look at the rules', 'nftables', limited),
+  program('conmon', 'monitoring containers while the daemon is stopped', 'conmon'),
+  program('nft', 'checking the kernel and inspecting the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),

@@ -204,7 +204,7 @@ class TaskWorker implements NodeWorker {
     const kept = await this.#store.open(this.#options.nodeId, (error) =>
       this.#components.logger.error(
         { error: messageOf(error) },
-        'the database of the agent cannot be read: it is made anew, and the managers send what was in it',
+        "cannot read the agent's database; rebuilding it from the managers",
       ),
     )
     this.#set = new AssignmentSet(kept)
@@ -378,7 +378,7 @@ class TaskWorker implements NodeWorker {
     }
     if (taken.complete) {
       this.#tasks.removeLeftovers().catch((error: unknown) => {
-        this.#components.logger.warn({ error: messageOf(error) }, 'what former tasks left could not be looked for')
+        this.#components.logger.warn({ error: messageOf(error) }, 'cannot list the leftovers of old tasks')
       })
     }
     return true
@@ -413,7 +413,7 @@ class TaskWorker implements NodeWorker {
     } catch (error) {
       if (this.#storeRetry !== undefined || !this.#started) return
       const { clock, logger } = this.#components
-      logger.error({ error: messageOf(error) }, 'the agent cannot write its database; it is tried again')
+      logger.error({ error: messageOf(error) }, "cannot write the agent's database; retrying")
       this.#storeRetry = clock.after(STORE_RETRY_MS, () => {
         this.#storeRetry = undefined
         void this.#keep(this.#store.retry())

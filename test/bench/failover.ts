@@ -137,6 +137,6 @@ async function troubles(): Promise<{ readonly term: number; readonly down: numbe
   return {
     term: Math.max(...states.map(({ raftTerm }) => raftTerm)),
     down: said('node is down', managerLogFile),
-    sessions: said('session with a manager', ({ logFile }) => logFile),
+    sessions: said('session with a manager opened', ({ logFile }) => logFile),
   }
 }

@@ -109,7 +109,7 @@ test('a certificate past four fifths of its life is renewed, for as long as the 
   await m1.docker('swarm', 'update', '--cert-expiry', '1h')
   await w1.killDaemon('SIGTERM')
   await redate(root, w1, { fromMs: Date.now() - 9 * DAY_MS, toMs: Date.now() + DAY_MS })
-  const sessions = logLines(w1).filter(({ msg }) => msg === 'session with a manager').length
+  const sessions = logLines(w1).filter(({ msg }) => msg === 'session with a manager opened').length
   await w1.startDaemon()
   const { toMs } = await eventually('the next certificate', async () => {
     const life = lifeOf(certificateOf(w1))
@@ -118,7 +118,7 @@ test('a certificate past four fifths of its life is renewed, for as long as the 
   assert.ok(toMs > Date.now())
   await eventually('the node to be ready', async () => (await statusOf('w1')) === 'Ready')
   assert.equal(
-    logLines(w1).filter(({ msg }) => msg === 'session with a manager').length,
+    logLines(w1).filter(({ msg }) => msg === 'session with a manager opened').length,
     sessions + 1,
     'the session outlives the certificate',
   )

@@ -148,7 +148,7 @@ interface Session {
 }
 
 const sessionLines = (host: TestHost): readonly { readonly [fact: string]: unknown }[] =>
-  logLines(host).filter(({ msg }) => msg === 'session with a manager')
+  logLines(host).filter(({ msg }) => msg === 'session with a manager opened')
 
 async function sessions(hosts: readonly TestHost[]): Promise<readonly Session[]> {
   return hosts.map((host) => {

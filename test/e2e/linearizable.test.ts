@@ -71,7 +71,7 @@ test('the link of the leader is cut', async () => {
   await clients.progress(20)
 })
 
-test('the disk of a manager is full, and has room again', async () => {
+test('the disk of a manager is full, and has free space again', async () => {
   const small = cluster.host('m3')
   const said = (words: string): boolean => logLines(small, managerLogFile(small)).some(({ msg }) => msg.includes(words))
   const ballast = `${small.dataRoot}/swarm/raft/ballast`
@@ -89,7 +89,7 @@ test('the disk of a manager is full, and has room again', async () => {
   await clients.progress(20)
   await clients.observe(small)
   await small.host.run(['rm', ballast])
-  await eventually('the manager to write again', async () => said('has room again'))
+  await eventually('the manager to write again', async () => said('has free space again'))
   // It has caught up once it may lead: the other two are not enough without each other.
   await clients.progress(20)
 })

@@ -68,7 +68,7 @@ test(`${PRESSURE_S} s of CPU hogs, memory pressure and image loads: no node is d
 
 /** Sessions that the host's agent has had. */
 const sessionsOf = (host: TestHost): number =>
-  logLines(host).filter(({ msg }) => msg === 'session with a manager').length
+  logLines(host).filter(({ msg }) => msg === 'session with a manager opened').length
 
 /** An image with a layer of bytes that do not compress. */
 async function ballastArchive(host: TestHost, folder: string): Promise<string> {

@@ -181,7 +181,7 @@ export class ManagerGroup implements AsyncDisposable {
   proposerOf(manager: TestManager): Proposer {
     return {
       propose: (data) => {
-        if (this.#leader !== manager) return Promise.reject(unavailable('not-leader', 'this manager does not lead'))
+        if (this.#leader !== manager) return Promise.reject(unavailable('not-leader', 'this manager is not the leader'))
         return this.#log.propose(data)
       },
     }

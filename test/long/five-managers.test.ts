@@ -305,7 +305,7 @@ test('the cluster is recovered from each survivor in turn, with its services, to
   await settledTasks(m1, 'web', 5, LONG)
   assert.equal(
     existsSync(`${m1.dataRoot}/manager.log`) &&
-      readFileSync(`${m1.dataRoot}/manager.log`, 'utf8').includes('the manager ends'),
+      readFileSync(`${m1.dataRoot}/manager.log`, 'utf8').includes('manager exits'),
     false,
   )
 })

@@ -109,7 +109,7 @@ test('an autolocked manager that starts again answers as docker does until it ha
   const keyFile = `${m2.dataRoot}/swarm/certificates/swarm-node.key`
   await eventually(
     'm2 to seal its keys with the new one',
-    async () => logOf(m2).split('keys on disk follow').length > 2,
+    async () => logOf(m2).split('keys on disk updated').length > 2,
   )
   assert.match(readFileSync(keyFile, 'utf8'), /BEGIN ENCRYPTED PRIVATE KEY/)
   for (const file of filesIn(`${m2.dataRoot}/swarm`)) {

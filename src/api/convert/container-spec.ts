@@ -160,7 +160,7 @@ const PRIVILEGE_FIELDS = table(stored.Privileges.create(), [
 const PRIVILEGES: Codec<stored.Privileges> = {
   ...checked(PRIVILEGE_FIELDS, BAD_SPEC, ({ seccompMode, seccompProfile }) =>
     seccompMode === 'custom'
-      ? seccompProfile.length === 0 && 'a custom seccomp profile has to be given'
+      ? seccompProfile.length === 0 && "the seccomp mode 'custom' requires a profile"
       : seccompProfile.length > 0 && "cannot specify a seccomp profile unless the mode is 'custom'",
   ),
   // Docker shows these two fields even when they are not set.

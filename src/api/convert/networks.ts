@@ -133,10 +133,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
 
 export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
   if (request.ConfigOnly === true || (request.ConfigFrom?.Network ?? '') !== '') {
-    throw invalidArgument(
-      'config-only',
-      'configuration networks are of one node: a network of the cluster cannot be one, or be made from one',
-    )
+    throw invalidArgument('config-only', '--config-only and --config-from are only supported for local networks')
   }
   if (request.EnableIPv4 === false)
     throw invalidArgument('no-ipv4', 'IPv4 cannot be disabled in a Swarm scoped network')

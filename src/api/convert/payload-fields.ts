@@ -5,7 +5,7 @@ const COMMON: readonly Field[] = [
   { path: 'Name', kind: 'text', effect: 'name' },
   { path: 'Labels', kind: 'labels', effect: 'labels' },
   { path: 'Data', kind: 'text', effect: 'the data, base64' },
-  { path: 'Templating', kind: 'object', effect: 'how the data are filled in' },
+  { path: 'Templating', kind: 'object', effect: 'template driver for the data' },
   { path: 'Templating.Name', kind: 'text', effect: 'golang' },
   { path: 'Templating.Options', kind: 'labels', effect: 'options' },
 ]

@@ -11,23 +11,23 @@ const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 
 export const EXEC_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['AttachStdin', 'flag', 'a standard input'],
-  ['AttachStdout', 'flag', 'standard output comes back'],
-  ['AttachStderr', 'flag', 'standard error comes back'],
-  ['ConsoleSize', 'integers', 'first size of the terminal: height, width', { since: 42 }],
-  ['DetachKeys', 'text', 'keys that end the session and leave the process'],
-  ['Detach', 'flag', 'none: starting says whether to attach, as with Docker'],
+  ['AttachStdout', 'flag', 'attaches standard output'],
+  ['AttachStderr', 'flag', 'attaches standard error'],
+  ['ConsoleSize', 'integers', 'initial size of the terminal: height, width', { since: 42 }],
+  ['DetachKeys', 'text', 'keys that detach and leave the process running'],
+  ['Detach', 'flag', 'none: the start request decides whether to attach, as in Docker'],
   ['Tty', 'flag', 'a terminal instead of pipes'],
-  ['Env', 'texts', "environment, over the container's", { since: 25 }],
-  ['Cmd', 'command', 'what is run'],
+  ['Env', 'texts', "added to the container's environment", { since: 25 }],
+  ['Cmd', 'command', 'command to run'],
   ['Privileged', 'flag', 'all capabilities'],
-  ['User', 'text', "user and group, by the container's files"],
+  ['User', 'text', 'user and group, looked up in the container'],
   ['WorkingDir', 'text', 'working directory', { since: 35 }],
 ])
 
 export const EXEC_START_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Detach', 'flag', 'does not wait, and attaches nothing', { test: EXEC }],
-  ['Tty', 'flag', 'output as it comes, instead of in frames', { test: EXEC }],
-  ['ConsoleSize', 'integers', 'first size of the terminal: height, width', { since: 42, test: EXEC }],
+  ['Tty', 'flag', 'raw output instead of multiplexed frames', { test: EXEC }],
+  ['ConsoleSize', 'integers', 'initial size of the terminal: height, width', { since: 42, test: EXEC }],
 ])
 
 const INTEGERS: readonly string[] = [

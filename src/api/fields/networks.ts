@@ -9,24 +9,19 @@ export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Name', 'text', 'name of the network'],
   ['CheckDuplicate', 'flag', 'none: names are always unique, as with Docker since 1.44'],
   ['Driver', 'text', 'bridge, macvlan, ipvlan, host, null or overlay'],
-  ['Scope', 'text', 'swarm: made on the cluster, for all nodes'],
-  ['Internal', 'flag', 'no way out: no route, no masquerading'],
-  ['Attachable', 'flag', 'containers run by hand may join an overlay'],
-  ['Ingress', 'flag', 'the network of the mesh of published ports'],
-  [
-    'ConfigOnly',
-    'flag',
-    'keeps settings for other networks of this node; refused for those of the cluster',
-    { test: CONFIGURATIONS },
-  ],
+  ['Scope', 'text', 'swarm: creates the network for all nodes'],
+  ['Internal', 'flag', 'no external access: no route, no masquerading'],
+  ['Attachable', 'flag', 'standalone containers may join the overlay'],
+  ['Ingress', 'flag', 'the network of the routing mesh'],
+  ['ConfigOnly', 'flag', 'stores settings for other local networks; refused for overlays', { test: CONFIGURATIONS }],
   ['ConfigFrom', 'object', 'settings of another network', { test: CONFIGURATIONS }],
   ['ConfigFrom.Network', 'text', 'name or id of a network made with ConfigOnly', { test: CONFIGURATIONS }],
   ['IPAM', 'object', 'addresses'],
   ['IPAM.Driver', 'text', 'default; others are refused', { test: REFUSALS }],
-  ['IPAM.Options', 'labels', 'kept for overlays'],
+  ['IPAM.Options', 'labels', 'stored for overlays'],
   ['IPAM.Config', 'objects', 'subnets'],
   ['IPAM.Config[].Subnet', 'text', 'range of addresses; chosen when empty'],
-  ['IPAM.Config[].IPRange', 'text', 'part of it from which containers get theirs'],
+  ['IPAM.Config[].IPRange', 'text', 'part of the subnet from which containers get addresses'],
   ['IPAM.Config[].Gateway', 'text', 'address of the bridge'],
   ['IPAM.Config[].AuxiliaryAddresses', 'labels', 'addresses that no container gets'],
   [
@@ -41,7 +36,7 @@ export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
 ])
 
 const ENDPOINT = fieldsUnder('EndpointConfig', [
-  ['IPAMConfig', 'object', 'addresses that are asked for'],
+  ['IPAMConfig', 'object', 'requested addresses'],
   ['IPAMConfig.IPv4Address', 'text', 'address of the container'],
   ['IPAMConfig.IPv6Address', 'text', 'IPv6 address of the container', { test: IPV6 }],
   ['IPAMConfig.LinkLocalIPs', 'texts', 'kept, without effect'],
@@ -64,12 +59,12 @@ const ENDPOINT = fieldsUnder('EndpointConfig', [
 export const NETWORK_CONNECT_FIELDS: readonly Field[] = [
   ...fieldsUnder('', [
     ['Container', 'text', 'id or name of the container'],
-    ['EndpointConfig', 'object', 'how it is attached'],
+    ['EndpointConfig', 'object', 'settings of the endpoint'],
   ]),
   ...ENDPOINT,
 ]
 
 export const NETWORK_DISCONNECT_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Container', 'text', 'id or name of the container'],
-  ['Force', 'flag', 'also when the container is gone'],
+  ['Force', 'flag', 'disconnects even if the container no longer exists'],
 ])

@@ -8,32 +8,28 @@ const SPEC = fieldsUnder('', [
   ['Orchestration.TaskHistoryRetentionLimit', 'integer', 'old tasks kept for a slot'],
   ['Orchestration.SchedulerStrategy', 'text', 'binpack, spread or pack (Essaim)'],
   ['Raft', 'object', 'of the log'],
-  [
-    'Raft.SnapshotInterval',
-    'integer',
-    'entries of the log between snapshots of each manager; 64 MiB of them bring one, too',
-  ],
-  ['Raft.KeepOldSnapshots', 'integer', 'kept, without effect: a manager keeps its newest snapshot, and needs no other'],
+  ['Raft.SnapshotInterval', 'integer', 'log entries between snapshots; 64 MiB of entries also cause a snapshot'],
+  ['Raft.KeepOldSnapshots', 'integer', 'stored, without effect: a manager keeps only its newest snapshot'],
   ['Raft.LogEntriesForSlowFollowers', 'integer', 'entries kept behind a snapshot'],
-  ['Raft.ElectionTick', 'integer', 'kept, without effect, as with dockerd: managers have a pace of their own'],
+  ['Raft.ElectionTick', 'integer', 'stored, without effect, as in dockerd'],
   ['Raft.HeartbeatTick', 'integer', 'kept, without effect, as ElectionTick'],
   ['Dispatcher', 'object', 'of agents'],
-  ['Dispatcher.HeartbeatPeriod', 'integer', 'between heartbeats of agents, ns'],
+  ['Dispatcher.HeartbeatPeriod', 'integer', 'time between heartbeats of agents, ns'],
   ['CAConfig', 'object', 'of the certificates'],
-  ['CAConfig.NodeCertExpiry', 'integer', 'life of node certificates, ns'],
+  ['CAConfig.NodeCertExpiry', 'integer', 'validity of node certificates, ns'],
   ['CAConfig.ExternalCAs', 'objects', 'CAs that sign in place of the managers'],
   ['CAConfig.ExternalCAs[].Protocol', 'text', 'cfssl'],
-  ['CAConfig.ExternalCAs[].URL', 'text', 'where it signs'],
+  ['CAConfig.ExternalCAs[].URL', 'text', 'URL for signing requests'],
   ['CAConfig.ExternalCAs[].Options', 'labels', 'options of the protocol'],
-  ['CAConfig.ExternalCAs[].CACert', 'text', 'the root that it signs for'],
+  ['CAConfig.ExternalCAs[].CACert', 'text', 'root certificate of the external CA'],
   ['CAConfig.SigningCACert', 'text', 'root certificate to rotate to'],
   ['CAConfig.SigningCAKey', 'text', 'its key'],
   ['CAConfig.ForceRotate', 'integer', 'a new number rotates to a new root'],
-  ['TaskDefaults', 'object', 'of tasks that say nothing'],
+  ['TaskDefaults', 'object', 'defaults for tasks'],
   ['TaskDefaults.LogDriver', 'object', 'log driver'],
   ['TaskDefaults.LogDriver.Name', 'text', 'its name'],
   ['TaskDefaults.LogDriver.Options', 'labels', 'its options'],
-  ['EncryptionConfig', 'object', 'of the log at rest'],
+  ['EncryptionConfig', 'object', 'encryption of the log on disk'],
   ['EncryptionConfig.AutoLockManagers', 'flag', 'managers need the unlock key after a restart'],
 ])
 
@@ -45,7 +41,7 @@ export const SWARM_INIT_FIELDS: readonly Field[] = [
     ['AdvertiseAddr', 'text', 'address that others use'],
     ['DataPathAddr', 'text', 'address of the VXLAN tunnels'],
     ['DataPathPort', 'integer', 'UDP port of the VXLAN tunnels', { since: 40 }],
-    ['ForceNewCluster', 'flag', 'a cluster of this manager alone, from its store'],
+    ['ForceNewCluster', 'flag', 'creates a cluster with only this manager, from its stored state'],
     ['Spec', 'object', 'the cluster'],
     ['AutoLockManagers', 'flag', 'as EncryptionConfig.AutoLockManagers of the spec'],
     ['Availability', 'text', 'active, pause or drain'],
@@ -65,7 +61,7 @@ export const SWARM_JOIN_FIELDS: readonly Field[] = fieldsUnder('', [
 ])
 
 export const SWARM_UNLOCK_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['UnlockKey', 'text', 'opens the keys of this manager'],
+  ['UnlockKey', 'text', 'decrypts the keys of this manager'],
 ])
 
 export const NODE_UPDATE_FIELDS: readonly Field[] = fieldsUnder('', [

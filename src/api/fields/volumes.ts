@@ -4,7 +4,7 @@ import { fieldsUnder, type Field } from '../convert/field.ts'
 export const VOLUME_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Name', 'text', 'name of the volume; generated when empty'],
   ['Driver', 'text', 'local; others are refused'],
-  ['DriverOpts', 'labels', 'type, device and o: what is mounted in its place'],
+  ['DriverOpts', 'labels', 'type, device and o, as for mount'],
   ['Labels', 'labels', 'labels of the volume'],
   ['ClusterVolumeSpec', 'object', '', { refused: 'cluster volumes are not supported: there are no CSI plugins' }],
 ])

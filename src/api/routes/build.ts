@@ -45,7 +45,7 @@ export function buildRoutes(deps: BuildRouteDeps): readonly Route[] {
  */
 function upgraded(ctx: RouteContext): Duplex {
   if (ctx.headers.upgrade?.toLowerCase() !== 'h2c')
-    throw invalidArgument('no-upgrade', `${ctx.path} speaks HTTP/2: ask for an upgrade to h2c`)
+    throw invalidArgument('no-upgrade', `${ctx.path} requires HTTP/2: request an upgrade to h2c`)
   const connection = ctx.hijack('application/grpc')
   // HTTP/2 has its own end of a stream. When the client closes its side of the connection, it is gone.
   connection.allowHalfOpen = false

@@ -60,8 +60,7 @@ function served(call: Cancellable): ServedCall {
 
 function answerTo(error: unknown, logger: Logger): CallFailure {
   if (error instanceof CallFailure) return error
-  if (!(error instanceof EssaimError))
-    logger.error({ error }, 'a call of a BuildKit client ended in an unexpected error')
+  if (!(error instanceof EssaimError)) logger.error({ error }, 'BuildKit call failed with an unexpected error')
   return failure(messageOf(error))
 }
 

@@ -107,7 +107,7 @@ export function contextOf(
   if (attributes['dockerfilekey'] !== undefined)
     throw notImplemented(
       'no-such-context',
-      'a Dockerfile of your own for a context that is fetched is not supported: fetch it first, and build the folder',
+      'a local Dockerfile cannot be used with a remote context: download the context and build the folder',
     )
   const [, path] = UPLOADED.exec(context) ?? []
   return path === undefined ? context : Readable.from(uploaded(session, path, signal), { objectMode: false })

@@ -25,7 +25,7 @@ export async function sendFolder(session: Session, folder: string, signal: Abort
   for await (const message of call.messages) {
     const { type, id, data } = Packet.decode(message)
     if (type === Packet_Type.ERROR)
-      throw failedPrecondition('client-refused', `the client could not take the files: ${data.toString()}`)
+      throw failedPrecondition('client-refused', `the client could not receive the files: ${data.toString()}`)
     if (type === Packet_Type.REQUEST) await deliver(call, contentOf(join(folder, entries[id]?.path ?? ''), id))
     if (type !== Packet_Type.FINISHED) continue
     call.send(packet({ type: Packet_Type.FINISHED }))

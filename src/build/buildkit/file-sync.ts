@@ -177,7 +177,7 @@ class Receiver {
 
   async finish(): Promise<number> {
     if (!this.#finished)
-      throw internalError('transfer-cut', `the client ended the transfer of ${this.#request.folder} before its end`)
+      throw internalError('transfer-cut', `the client interrupted the transfer of ${this.#request.folder}`)
     // Remove files that the client no longer has. If the parent folder was removed or replaced, they are already gone.
     for (const path of this.#kept.keys())
       if (this.#folders.has(dirname(path)))
@@ -208,7 +208,7 @@ class Receiver {
       path.startsWith('/') ||
       path.includes('\0')
     )
-      throw bad('which is no path within a folder')
+      throw bad('which is not a path inside the folder')
     if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
     const target = join(this.#request.destination, path)
     const isThere = this.#isKept(stat)
@@ -223,7 +223,7 @@ class Receiver {
     } else if ([MODE.device, MODE.pipe, MODE.socket, MODE.irregular].some((bit) => has(mode, bit))) {
       // Skip devices, pipes and sockets.
     } else if (linkName !== '') {
-      if (!this.#files.has(linkName)) throw bad(`a link to ${JSON.stringify(linkName)}, which is no file that it sent`)
+      if (!this.#files.has(linkName)) throw bad(`a link to ${JSON.stringify(linkName)}, which it did not send`)
       this.#links.push({ path, original: linkName })
     } else {
       this.#files.add(path)

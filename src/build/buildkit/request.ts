@@ -73,9 +73,12 @@ function check(name: string, value: string): void {
   if (name === 'build-arg:BUILDKIT_SYNTAX')
     throw notImplemented('no-such-attribute', 'BUILDKIT_SYNTAX is not supported: the engine reads Dockerfiles itself')
   if (name === 'no-cache' && value !== '')
-    throw notImplemented('no-such-attribute', '--no-cache-filter is not supported: --no-cache makes all stages anew')
+    throw notImplemented(
+      'no-such-attribute',
+      '--no-cache-filter is not supported: use --no-cache to rebuild all stages',
+    )
   if (name === 'platform' && value.includes(','))
-    throw notImplemented('no-such-attribute', `one platform at a time: ${value} are several`)
+    throw notImplemented('no-such-attribute', `cannot build several platforms at once: ${value}`)
   if (!PLAIN.has(name) && !/^(?:build-arg|label):/.test(name) && !WITHOUT_EFFECT.test(name))
     throw notImplemented('no-such-attribute', `${name} is not supported by this engine's builder`)
 }
@@ -118,8 +121,7 @@ function numberOf(name: string, text = ''): number {
 /** Parses a limit such as `nofile=1024:2048`. */
 function ulimitOf(text: string): { readonly Name: string; readonly Soft: number; readonly Hard: number } {
   const [, name = '', soft = '', hard = soft] = /^(\w+)=(-?\d+)(?::(-?\d+))?$/.exec(text) ?? []
-  if (name === '')
-    throw invalidArgument('bad-attribute', `invalid ulimit: ${text} (nofile=1024:2048 is one that is allowed)`)
+  if (name === '') throw invalidArgument('bad-attribute', `invalid ulimit: ${text} (example: nofile=1024:2048)`)
   return { Name: name, Soft: Number(soft), Hard: Number(hard) }
 }
 
@@ -141,7 +143,7 @@ export function exportOf({
     exporters.length > 0 ? exporters : exporter === '' ? [] : [{ type: exporter, attributes: exporterAttributes }]
   const [first, second] = asked
   if (second !== undefined)
-    throw notImplemented('no-such-exporter', 'several outputs are not supported: build again for each, from the cache')
+    throw notImplemented('no-such-exporter', 'several outputs are not supported: run one build per output')
   if (first === undefined) return { tags: [], files: undefined }
   const { type, attributes } = first
   if (type === 'local' || type === 'tar') return { tags: [], files: type }

@@ -248,7 +248,7 @@ export class BuildkitServer {
 
   async #ask({ signal, metadata }: ServedCall, request: FrontendSolveRequest): Promise<FrontendSolveResponse> {
     const job = await this.#jobs.get(jobOf(metadata), signal)
-    if (request.definition.length > 0) throw notImplemented('no-such-frontend', 'this engine builds Dockerfiles alone')
+    if (request.definition.length > 0) throw notImplemented('no-such-frontend', 'this engine only builds Dockerfiles')
     job.options = frontendOptions(request.frontend, request.frontendOptions, request.frontendInputs)
     return { result: { reference: { id: 'dockerfile' } } }
   }
@@ -271,7 +271,7 @@ function frontendOptions(frontend: string, options: Attributes, inputs: Readonly
   if (request !== undefined)
     throw notImplemented(
       'no-such-frontend',
-      `${request} is not supported: this engine builds Dockerfiles, and does not tell about them`,
+      `${request} is not supported: this engine builds Dockerfiles, but does not analyse them`,
     )
   const [input] = Object.keys(inputs)
   if (input !== undefined)
@@ -303,7 +303,9 @@ async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
 
 async function answer(session: Session, clock: Clock): Promise<void> {
   const late = new AbortController()
-  const timer = clock.after(PATIENCE_MS, () => late.abort(unavailable('session-silent', 'the client answers no more')))
+  const timer = clock.after(PATIENCE_MS, () =>
+    late.abort(unavailable('session-silent', 'the client no longer responds')),
+  )
   try {
     await session.ask('/grpc.health.v1.Health/Check', new Uint8Array(), late.signal)
   } catch (error) {

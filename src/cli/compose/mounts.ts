@@ -80,7 +80,7 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
   const type = textOf(entry['type']) ?? 'volume'
   const source = textOf(entry['source'])
   if (!TYPES.includes(type))
-    throw invalidArgument('compose-file', `${place}: volume type must be ${TYPES.join(', ')}: ${type} is none of them`)
+    throw invalidArgument('compose-file', `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
   const strange = TYPES.find((each) => each !== type && entry[each] !== undefined && entry[each] !== null)
   if (strange !== undefined)
     throw invalidArgument('compose-file', `${place}: ${strange} options are incompatible with type ${type}`)

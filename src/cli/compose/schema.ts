@@ -64,7 +64,7 @@ const deploy = object({
 })
 
 const port = either(
-  'a port or a map of its parts',
+  'a port or a map in the long syntax',
   scalar,
   object({
     name: text,
@@ -77,12 +77,12 @@ const port = either(
   }),
 )
 const fileReference = either(
-  'a name or a map of its parts',
+  'a name or a map in the long syntax',
   text,
   object({ source: text, target: text, uid: scalar, gid: scalar, mode: scalar }),
 )
 const volume = either(
-  'a volume or a map of its parts',
+  'a volume or a map in the long syntax',
   text,
   object({
     type: text,
@@ -195,7 +195,7 @@ export const SERVICE_KEYS: Readonly<Record<string, Shape>> = {
   pull_policy: text,
   scale: number,
   runtime: text,
-  extends: either('a service or a map of its file and name', text, object({ file: text, service: text })),
+  extends: either('a service name or a map with file and service', text, object({ file: text, service: text })),
   cpus: scalar,
   cpu_shares: scalar,
   cpu_quota: scalar,
@@ -273,7 +273,11 @@ export const FILE_KEYS: Readonly<Record<string, Shape>> = {
   secrets: map(fileObject),
   configs: map(fileObject),
   include: list(
-    either('a file or a map of its parts', text, object({ path: strings, project_directory: text, env_file: strings })),
+    either(
+      'a file or a map in the long syntax',
+      text,
+      object({ path: strings, project_directory: text, env_file: strings }),
+    ),
   ),
   models: any,
 }

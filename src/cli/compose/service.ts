@@ -450,7 +450,7 @@ function ports(place: string, value: unknown, warn: (text: string) => void): rea
     if (Number.isNaN(published))
       throw invalidArgument(
         'compose-file',
-        `${place}.ports: published must be one port: ${JSON.stringify(entry['published'])} is none`,
+        `${place}.ports: published must be a single port, not ${JSON.stringify(entry['published'])}`,
       )
     if (entry['host_ip'] !== undefined)
       warn(`ignoring IP-address (${String(entry['host_ip'])} of port ${target}) service will listen on '0.0.0.0'`)

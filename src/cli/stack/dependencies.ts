@@ -100,6 +100,6 @@ export function stateOf(
   const once = (TaskTemplate['RestartPolicy'] as { Condition?: string } | undefined)?.Condition === 'none'
   const failure = current.find((task) => ['failed', 'rejected'].includes(task.Status.State))
   if (once && failure !== undefined && current.every((task) => ENDED.includes(task.Status.State)))
-    return { failed: `did not come to be ${condition}: ${failure.Status.Err ?? failure.Status.State}` }
+    return { failed: `did not become ${condition}: ${failure.Status.Err ?? failure.Status.State}` }
   return 'waiting'
 }

@@ -200,8 +200,7 @@ export class GroupEntry {
     const removed = await isManagerNoMore([address], credentials.current(), identity.clusterId, signal).catch(
       () => false,
     )
-    if (removed)
-      throw failedPrecondition('manager-no-more', 'the cluster has this node as a worker', { cause: refusal })
+    if (removed) throw failedPrecondition('manager-no-more', 'this node is a worker in the cluster', { cause: refusal })
   }
 
   async #askToJoin(address: string): Promise<JoinReply> {

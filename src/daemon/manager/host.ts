@@ -108,7 +108,7 @@ export class ManagerHost {
 
   #fail(error: unknown): void {
     const errorCode = error instanceof EssaimError ? error.code : (systemErrorCode(error) ?? 'internal')
-    this.#components.logger.error({ error }, 'manager not started')
+    this.#components.logger.error({ error }, 'cannot start the manager')
     const hint = error instanceof EssaimError && error.hint !== undefined ? `: ${error.hint}` : ''
     this.#components.board.update({
       ...{ phase: ManagerPhase.FAILED, leader: false },
@@ -196,7 +196,7 @@ export class ManagerHost {
     const running = this.#running
     this.#running = undefined
     if (running && options.transferLeadership) await this.#transfer(running.manager)
-    this.#stopping.abort(new Error('the manager process stops'))
+    this.#stopping.abort(new Error('the manager process is stopping'))
     if (running) await this.#takeDown(running)
   }
 
@@ -214,7 +214,10 @@ export class ManagerHost {
     try {
       await manager.raft.transferLeadership(undefined, AbortSignal.timeout(TRANSFER_TIMEOUT_MS))
     } catch (error) {
-      this.#components.logger.warn({ error: messageOf(error) }, 'leadership not handed over: the others elect a leader')
+      this.#components.logger.warn(
+        { error: messageOf(error) },
+        'cannot transfer the leadership; the other managers will hold an election',
+      )
     }
   }
 
@@ -429,7 +432,7 @@ export class ManagerHost {
   }
 
   #onRemoved(): void {
-    this.#components.logger.info({}, 'the raft group no longer holds this manager')
+    this.#components.logger.info({}, 'this manager was removed from the raft group')
     this.#components.board.update({ phase: ManagerPhase.REMOVED, leader: false })
     this.#withdraw()
   }
@@ -439,7 +442,7 @@ export class ManagerHost {
     if (!running) return
     this.#running = undefined
     void this.#takeDown(running).catch((error: unknown) =>
-      this.#components.logger.error({ error }, 'manager not stopped'),
+      this.#components.logger.error({ error }, 'cannot stop the manager'),
     )
   }
 }

@@ -88,7 +88,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   writeFileSync(configuration.pidFile, JSON.stringify(identify(process.pid)))
   const localServer = new LocalServer({ logger }, { socketPath: configuration.socketPath })
   const fatal = (error: Error): void => {
-    logger.error({ error }, 'the manager ends')
+    logger.error({ error }, 'manager exits')
     process.exit(EXIT_FATAL)
   }
   const host = new ManagerHost(
@@ -134,7 +134,7 @@ async function stopAll(
     await localServer.stop()
     rmSync(configuration.pidFile, { force: true })
   } catch (error) {
-    logger.error({ error: messageOf(error) }, 'the manager was not stopped in good order')
+    logger.error({ error: messageOf(error) }, 'manager did not stop cleanly')
   }
   process.exit(0)
 }

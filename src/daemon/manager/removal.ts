@@ -70,7 +70,7 @@ export class RemovalWatch {
 
   stop(): void {
     this.#timer?.clear()
-    this.#stopping.abort(new Error('nobody needs to know any more'))
+    this.#stopping.abort(new Error('the membership check was cancelled'))
   }
 
   async #ask(): Promise<void> {
@@ -93,7 +93,7 @@ export class RemovalWatch {
     } catch (error) {
       this.#components.logger.debug(
         { error: messageOf(error) },
-        'no other manager could say whether this one is still a member',
+        'no other manager can confirm that this one is still a member',
       )
       return false
     }
@@ -109,10 +109,7 @@ export class RemovalWatch {
         () => undefined,
       )
       if ((status?.recoveredAtMs ?? 0) <= this.#options.recoveredAtMs) continue
-      this.#components.logger.warn(
-        { address },
-        'the cluster was recovered: a manager of the group that it has now answers there',
-      )
+      this.#components.logger.warn({ address }, 'the cluster was recovered; found a manager of the new raft group')
       return true
     }
     return false

@@ -53,7 +53,7 @@ async function selfIssued(
   const certificatePem = await signer.sign(csrPem, identity, MIN_CERTIFICATE_LIFE_MS)
   logger.warn(
     { nodeId: identity.nodeId },
-    'the certificate of this manager had expired: it has signed itself one, to ask the cluster for the next',
+    'manager certificate expired; using a temporary one to request a new certificate',
   )
   return { ca: trustRoot(cluster), certificate: `${certificatePem}${issuing.chainPem}`, privateKey: privateKeyPem }
 }

@@ -55,7 +55,7 @@ async function clusterIn(request: RestoreRequest): Promise<Cluster> {
   const { chunks } = await opened(request)
   let cluster: Cluster | undefined
   for await (const { kind, object } of objectsIn(chunks)) if (kind === 'cluster') cluster = object as Cluster
-  if (!cluster) throw dataLoss('backup-damaged', 'the backup holds no cluster')
+  if (!cluster) throw dataLoss('backup-damaged', 'the backup does not contain a cluster')
   return cluster
 }
 

@@ -94,7 +94,7 @@ export class ManagerSecrets {
   sealLater(unlockKey: () => string, raft: RaftNode): void {
     this.#changes
       .run(() => this.#seal(unlockKey(), raft))
-      .catch((error: unknown) => this.#components.logger.error({ error }, 'keys on disk not sealed'))
+      .catch((error: unknown) => this.#components.logger.error({ error }, 'cannot encrypt the keys on disk'))
   }
 
   /**
@@ -104,7 +104,7 @@ export class ManagerSecrets {
   followRootLater(rootPem: () => string | undefined): void {
     this.#changes
       .run(() => this.#followRoot(rootPem()))
-      .catch((error: unknown) => this.#components.logger.error({ error }, 'new root CA not taken'))
+      .catch((error: unknown) => this.#components.logger.error({ error }, 'cannot adopt the new root CA'))
   }
 
   #take(credentials: NodeCredentials): void {
@@ -140,7 +140,7 @@ export class ManagerSecrets {
       await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
     }
     this.#sealedWith = unlockKey
-    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk follow the unlock key of the swarm')
+    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk updated for the current unlock key')
   }
 
   /**
@@ -152,7 +152,7 @@ export class ManagerSecrets {
     if (!credentials || rootPem === undefined) return
     const decision = decideRoot(credentials, rootPem)
     if (decision === 'renew')
-      this.#components.logger.warn({}, 'the certificate of this manager does not lead to the root CA of the swarm')
+      this.#components.logger.warn({}, 'manager certificate was not issued by the root CA of the swarm')
     if (decision !== 'adopt') return
     const next = { ...credentials, ca: rootPem }
     await this.#files.write(next, this.#sealedWith)

@@ -162,7 +162,7 @@ export class ManagerSupervisor {
     try {
       await callUnary(this.channel(), LocalManagerService.leave, {}, { timeoutMs: LEAVE_TIMEOUT_MS })
     } catch (error) {
-      this.#components.logger.warn({ error: messageOf(error) }, 'the raft group was not left in good order')
+      this.#components.logger.warn({ error: messageOf(error) }, 'cannot leave the raft group cleanly')
     }
   }
 
@@ -191,7 +191,7 @@ export class ManagerSupervisor {
   }
 
   async #endLoop(): Promise<void> {
-    this.#stopping?.abort(new Error('the supervisor stops'))
+    this.#stopping?.abort(new Error('the supervisor is stopping'))
     this.#stopping = undefined
     await this.#loop
     this.#loop = undefined
@@ -363,7 +363,9 @@ function exitOf(child: ChildProcess): Promise<string> {
   return new Promise((resolve) => {
     child.once('error', (error) => resolve(messageOf(error)))
     child.once('exit', (code, signal) =>
-      resolve(code === EXIT_FOLDER_TAKEN ? 'another one has its folder' : (signal ?? `code ${String(code)}`)),
+      resolve(
+        code === EXIT_FOLDER_TAKEN ? 'another manager process uses its folder' : (signal ?? `code ${String(code)}`),
+      ),
     )
   })
 }

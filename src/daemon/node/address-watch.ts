@@ -23,7 +23,7 @@ export class AddressWatch {
 
   /** The addresses that `hasMoved` found last. */
   get now(): NodeAddresses {
-    if (this.#found === undefined) throw new Error('nobody has looked for addresses yet')
+    if (this.#found === undefined) throw new Error('the addresses have not been read yet')
     return this.#found.addresses
   }
 

@@ -77,11 +77,11 @@ export class ClusterWorker {
     this.#components = components
     this.#dataRoot = options.dataRoot
     this.#loop = new ReconcileLoop(components, {
-      failed: 'the agent does not follow the identity of this node yet',
+      failed: "cannot update the agent to the node's identity; retrying",
       round: (signal) => this.#round(signal),
     })
     this.#description = new ReconcileLoop(components, {
-      failed: 'the node could not be described to the managers',
+      failed: "cannot send the node's description to the managers",
       periodMs: DESCRIBE_PERIOD_MS,
       round: async () => this.#worker?.descriptionChanged(),
     })
@@ -170,7 +170,7 @@ export class ClusterWorker {
     if (!hasCode(failure, 'node-removed') || this.#removed === nodeId) return
     const { swarm, logger } = this.#components
     this.#removed = nodeId
-    logger.warn({ nodeId }, 'this node was removed from the swarm: its tasks end')
+    logger.warn({ nodeId }, 'this node was removed from the swarm; stopping its tasks')
     swarm.noticeRemoval(failure)
     this.#loop.kick()
   }

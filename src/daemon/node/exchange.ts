@@ -115,7 +115,7 @@ export class BlobExchange {
       if (address === '' || ticket === '')
         return silentPeer(
           name,
-          address === '' ? 'its address is not known yet' : 'no manager has given the right to fetch the image yet',
+          address === '' ? 'its address is not known yet' : 'no manager has issued a ticket for the image yet',
         )
       return httpPeer({ name, origin: `https://${address}`, ticket, dispatcher: () => this.#agent(credentials) })
     })
@@ -188,7 +188,7 @@ export class BlobExchange {
     if (port !== this.#port)
       this.#components.logger.warn(
         { wanted: this.#port, port },
-        'the port for other nodes is in use, another one is taken: set --node-port to a free port that the firewall lets through',
+        'node port is in use; using another one: set --node-port to a free port that the firewall allows',
       )
     return port
   }
@@ -206,14 +206,14 @@ export class BlobExchange {
       socket instanceof TLSSocket && socket.authorized ? identityOf(socket.getPeerCertificate()) : undefined
     const own = this.#identity
     if (caller === undefined || own === undefined || caller.clusterId !== own.clusterId)
-      throw permissionDenied('not-of-this-cluster', 'the certificate is not one of this cluster')
+      throw permissionDenied('not-of-this-cluster', 'the certificate belongs to another cluster')
     return { caller, own }
   }
 
   #admitManager(request: PeerRequest): void {
     const { caller, own } = this.#caller(request)
     if (caller.role !== 'manager' || !isManagerOf(own, caller.nodeId))
-      throw permissionDenied('not-a-manager', 'only managers may look into the containers of another node')
+      throw permissionDenied('not-a-manager', 'only managers may access the containers of another node')
   }
 
   async #authorise(ticket: string, request: PeerRequest): Promise<{ readonly targetDigest: string }> {
@@ -226,7 +226,7 @@ export class BlobExchange {
     })
     // This error can be retried: this node may not know yet that the other one has joined.
     if (!(await this.#components.isMember(caller.nodeId)))
-      throw unavailable('unknown-node', `node ${caller.nodeId} is not known here as one of the cluster`)
+      throw unavailable('unknown-node', `node ${caller.nodeId} is not a known member of the cluster`)
     return { targetDigest }
   }
 

@@ -61,7 +61,7 @@ export class MembershipLoop {
   constructor(components: MembershipLoopComponents) {
     this.#components = components
     this.#loop = new ReconcileLoop(components, {
-      failed: 'this node does not follow its place in the swarm yet',
+      failed: "cannot update the node's role or certificate; retrying",
       round: (signal) => this.#round(signal),
     })
     components.supervisor.onState(() => this.kick())
@@ -99,7 +99,7 @@ export class MembershipLoop {
 
   /** Discards everything that was reported in the swarm that the node leaves. Call this within the queue. */
   forget(): void {
-    this.#asking?.abort(new Error('the node leaves the swarm'))
+    this.#asking?.abort(new Error('the node is leaving the swarm'))
     this.#told = undefined
     this.#letGoAtMs = undefined
     this.#heardManagers = []
@@ -170,7 +170,7 @@ export class MembershipLoop {
       const { membership, supervisor, addresses, logger } = this.#components
       const now = addresses.now
       if (JSON.stringify(now) !== JSON.stringify(addressesOf(record))) {
-        logger.info({ before: record.advertise.host, now: now.advertise.host }, 'this node has another address')
+        logger.info({ before: record.advertise.host, now: now.advertise.host }, 'address of this node changed')
         // A running manager still listens on the old address.
         await supervisor.stop({ transferLeadership: true })
       }

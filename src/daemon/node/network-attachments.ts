@@ -110,7 +110,7 @@ export class NetworkAttachments implements ClusterNetworks {
     } catch (error) {
       this.#components.logger.debug(
         { taskId, reason: messageOf(error) },
-        'an address on a network of the cluster is given back later',
+        'cannot release an overlay address; retrying later',
       )
     }
   }
@@ -134,7 +134,8 @@ export class NetworkAttachments implements ClusterNetworks {
 function attachmentOf(task: Task): Attachment {
   const [network] = task.networks
   const address = network?.addresses[0]
-  if (network === undefined || address === undefined) throw unavailable('no-address', 'the network gave no address')
+  if (network === undefined || address === undefined)
+    throw unavailable('no-address', 'no address was allocated on the network')
   return { taskId: task.id, networkId: network.networkId, address }
 }
 

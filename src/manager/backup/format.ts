@@ -54,7 +54,10 @@ export interface OpenedBackup {
 export function backupKeyBytes(text: string): Uint8Array {
   const encoded = KEY_TEXT.exec(text.trim())?.[1]
   if (encoded === undefined)
-    throw invalidArgument('invalid-backup-key', 'invalid backup key: SWMBAK-1- and 43 characters are expected')
+    throw invalidArgument(
+      'invalid-backup-key',
+      'invalid backup key: expected SWMBAK-1- followed by 43 characters, as printed by "essaim swarm snapshot"',
+    )
   return new Uint8Array(Buffer.from(encoded, 'base64'))
 }
 
@@ -115,7 +118,7 @@ async function* chunksOf(records: RecordReader): AsyncGenerator<Uint8Array, void
   for (;;) {
     const record = await records.next()
     if (!record)
-      throw dataLoss('backup-damaged', `the backup is damaged or cut off at its record ${String(records.number)}`)
+      throw dataLoss('backup-damaged', `the backup is damaged or truncated at record ${String(records.number)}`)
     if (record.last) return
     yield record.plain
   }

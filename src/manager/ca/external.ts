@@ -110,12 +110,12 @@ function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
   if (!named)
     throw internalError(
       'external-ca-refused',
-      'the external CA signed a certificate with another subject than it was asked for',
+      'the external CA signed a certificate with a different subject than requested',
     )
   if (!leadsTo(pem, rootPem))
     throw internalError(
       'external-ca-refused',
-      "the certificate that the external CA signed does not lead to the swarm's root CA",
+      "the certificate from the external CA does not chain to the swarm's root CA",
     )
 }
 
@@ -209,6 +209,6 @@ function parsedReply(reply: string): unknown {
   try {
     return JSON.parse(reply)
   } catch {
-    throw internalError('external-ca-refused', 'the external CA answered with something else than JSON')
+    throw internalError('external-ca-refused', 'the response of the external CA is not JSON')
   }
 }

@@ -61,7 +61,7 @@ class RootRotationLoop extends RoundLoop {
     if (rotation.certificatePem !== this.#target) {
       this.#target = rotation.certificatePem
       this.#askedAtMs.clear()
-      logger.info({}, 'the root CA is rotated')
+      logger.info({}, 'root CA rotation started')
     }
     const nowMs = clock.monotonicMs()
     const { ask, converged } = store.view((view) => planRound(rotation, view.list('node'), this.#askedAtMs, nowMs))
@@ -95,6 +95,6 @@ class RootRotationLoop extends RoundLoop {
       view.update('cluster', { ...cluster, rootCa })
       return true
     }, signal)
-    if (finished) logger.info({}, 'the root CA has been rotated: all nodes have certificates of the new one')
+    if (finished) logger.info({}, 'root CA rotation completed; all nodes have new certificates')
   }
 }

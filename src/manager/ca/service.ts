@@ -161,7 +161,10 @@ export async function signerOf(
   if (issuing.keyPem !== '') return rootSigner({ random, nowMs: () => clock.wallMs() }, issuing)
   const external = externalCasFor(cluster, cluster.spec, issuing.certificatePem)
   if (external.length === 0 || !credentials) {
-    throw failedPrecondition('ca-without-key', 'the swarm has no key of its root CA and no external CA that could sign')
+    throw failedPrecondition(
+      'ca-without-key',
+      'cannot sign certificates: the swarm has neither the key of its root CA nor an external CA',
+    )
   }
   return externalSigner({ credentials }, external, issuing.certificatePem)
 }

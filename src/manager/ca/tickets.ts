@@ -79,7 +79,7 @@ export function checkTicket(ticket: string, check: TicketCheck): string {
     trusted &&
     ofManager &&
     verify('sha256', Buffer.from(payload), issuer.publicKey, Buffer.from(signature, 'base64url'))
-  if (!genuine) throw permissionDenied('bad-ticket', 'the ticket is not one of this cluster')
+  if (!genuine) throw permissionDenied('bad-ticket', 'the ticket was not issued by this cluster')
   const issuerId = subject.find((line) => line.startsWith('CN='))?.slice('CN='.length) ?? ''
   if (!check.isManager(issuerId))
     throw unavailable('unknown-issuer', `the ticket was signed by node ${issuerId}, which is not known as a manager`)

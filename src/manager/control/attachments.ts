@@ -54,7 +54,7 @@ export function createAttachmentHandlers({
       })
       const timeout = new AbortController()
       const timer = clock.after(ATTACH_TIMEOUT_MS, () =>
-        timeout.abort(deadlineExceeded('attach-timeout', 'the network gave no address in time')),
+        timeout.abort(deadlineExceeded('attach-timeout', 'timed out waiting for an address on the network')),
       )
       try {
         return await addressed(store, id, AbortSignal.any([call.signal, timeout.signal]))
@@ -75,7 +75,7 @@ export function createAttachmentHandlers({
         const task = view.get('task', reference)
         if (task === undefined) return
         if (task.nodeId !== nodeId)
-          throw permissionDenied('task-of-another-node', `task ${task.id} is not of node ${nodeId}`)
+          throw permissionDenied('task-of-another-node', `task ${task.id} does not belong to node ${nodeId}`)
         if (task.spec?.runtime?.$case !== 'attachment')
           throw failedPrecondition('not-an-attachment', `task ${task.id} is not a network attachment`)
         view.remove('task', task.id)
@@ -99,12 +99,12 @@ function addressesAsked(network: Network, asked: readonly string[]): readonly st
   if (pair === undefined || partner === undefined)
     throw invalidArgument(
       'address-outside',
-      `no address ${address6} can be had on network ${network.spec?.annotations?.name ?? network.id}`,
+      `address ${address6} is not available on network ${network.spec?.annotations?.name ?? network.id}`,
     )
   if (address !== undefined && address !== partner) {
-    const message = `on an overlay the IPv6 address ${address6} goes with ${partner}, not with ${address}`
+    const message = `on an overlay the IPv6 address ${address6} is paired with ${partner}, not with ${address}`
     throw invalidArgument('addresses-unpaired', message, {
-      hint: `Ask for one of both, or for ${address} and ${pairedAddress(pair.subnet, pair.subnet6, address) ?? 'no other'}.`,
+      hint: `Request only one address, or ${address} and ${pairedAddress(pair.subnet, pair.subnet6, address) ?? 'no other'}.`,
     })
   }
   return [partner]
@@ -113,7 +113,7 @@ function addressesAsked(network: Network, asked: readonly string[]): readonly st
 /** Returns the calling node's id. A node can attach only its own containers. */
 function nodeOf({ caller }: CallContext): string {
   if (caller.kind !== 'node')
-    throw permissionDenied('not-a-node', 'only a node, with its own certificate, attaches containers to networks')
+    throw permissionDenied('not-a-node', 'a node certificate is required to attach containers to networks')
   return caller.nodeId
 }
 

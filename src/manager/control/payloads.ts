@@ -58,7 +58,7 @@ function validateConfigSpec(spec: ConfigSpec | undefined): asserts spec is Confi
 
 function validateTemplating(templating: Driver | undefined): void {
   if (templating !== undefined && !['', 'golang'].includes(templating.name)) {
-    throw badField('Templating.Name', `unknown templating driver '${templating.name}': golang is known`)
+    throw badField('Templating.Name', `unknown templating driver '${templating.name}' (allowed: golang)`)
   }
 }
 

@@ -29,7 +29,7 @@ export function streamVerbs({ store, logBroker }: ControlParts) {
           throw new EssaimError({
             class: 'out-of-range',
             code: 'watch-too-old',
-            message: 'the events asked for are no longer kept',
+            message: 'the requested events are no longer available',
           })
         }
         await replies.write({ storeIndex: initial, action: undefined, previous: undefined, established: true })

@@ -103,7 +103,7 @@ class ManagerDispatcher implements Dispatcher {
       acknowledged: (sessionId, sequence) =>
         this.#sessions.get(sessionId)?.send({ $case: 'statusAck', value: { sequence } }),
       superseded: (sessionId) =>
-        this.#end(sessionId, conflict('session-superseded', 'a newer session of this node counts')),
+        this.#end(sessionId, conflict('session-superseded', 'a newer session of this node has replaced this one')),
       refused: (sessionId, reason) => this.#end(sessionId, notFound('node-not-found', reason)),
       programmed: () => this.#programmedIndex(),
     })
@@ -277,7 +277,7 @@ class ManagerDispatcher implements Dispatcher {
     const early: AgentFrame[] = []
     const gone = new AbortController()
     const helloTimer = this.#components.clock.after(HELLO_MS, () =>
-      channel.close(invalidArgument('hello-missing', 'a session begins with hello')),
+      channel.close(invalidArgument('hello-missing', 'the first message of a session must be hello')),
     )
     channel.onClosed((reason) => {
       helloTimer.clear()
@@ -327,7 +327,11 @@ class ManagerDispatcher implements Dispatcher {
     if (board === undefined) throw failedPrecondition('dispatcher-stopped', 'the dispatcher is not running')
     const earlier = this.#byNode.get(nodeId)
     if (earlier !== undefined)
-      this.#close(earlier, 'ended', conflict('session-superseded', 'a newer session of this node counts'))
+      this.#close(
+        earlier,
+        'ended',
+        conflict('session-superseded', 'a newer session of this node has replaced this one'),
+      )
     const session = new AgentSession({
       id: newClusterObjectId(random),
       nodeId,
@@ -458,7 +462,7 @@ class ManagerDispatcher implements Dispatcher {
     const nowMs = this.#components.clock.monotonicMs()
     for (const session of this.#sessions.values()) {
       if (nowMs - session.heardMs > limitMs)
-        this.#close(session, 'reset', unavailable('heartbeat-missed', 'no heartbeat of this session'))
+        this.#close(session, 'reset', unavailable('heartbeat-missed', 'the session missed its heartbeats'))
     }
   }
 
@@ -503,7 +507,7 @@ class ManagerDispatcher implements Dispatcher {
     const hub = this.#link.hub
     if (caller.role !== NodeRole.MANAGER)
       channel.close(permissionDenied('not-a-manager', 'only managers relay sessions'))
-    else if (hub === undefined) channel.close(failedPrecondition('not-leader', 'this manager does not lead'))
+    else if (hub === undefined) channel.close(failedPrecondition('not-leader', 'this manager is not the leader'))
     else hub.attach(caller.nodeId, channel)
   }
 }

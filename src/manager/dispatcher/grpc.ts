@@ -32,7 +32,7 @@ export function dispatcherServices(dispatcher: Dispatcher): readonly MountedServ
 /** Returns the calling node. A node can open only its own session, and only directly, not through another manager. */
 function nodeCaller({ caller, forwardedBy }: CallContext): Caller {
   if (caller.kind !== 'node' || forwardedBy !== undefined) {
-    throw permissionDenied('not-a-node', 'only a node, with its own certificate, speaks to the dispatcher')
+    throw permissionDenied('not-a-node', 'a node certificate is required to call the dispatcher')
   }
   return { nodeId: caller.nodeId, role: caller.role === 'manager' ? NodeRole.MANAGER : NodeRole.WORKER }
 }
@@ -54,7 +54,7 @@ export function grpcRelay(
       const call = client.relay()
       call.on('close', () => client.close())
       return clientChannel<RelayDown, RelayUp>(call, (error) =>
-        components.logger.debug({ leader: leader.nodeId, error }, 'relay to the leader broke'),
+        components.logger.debug({ leader: leader.nodeId, error }, 'relay connection to the leader lost'),
       )
     },
   }

@@ -103,7 +103,7 @@ function remote(
   const call: ClientDuplexStream<LogSubscription, LogBatch> = client.subscribe()
   call.on('close', () => client.close())
   return clientChannel<LogBatch, LogSubscription>(call, (error) =>
-    components.logger.debug({ address, error }, 'logs of a manager broke off'),
+    components.logger.debug({ address, error }, 'log stream from a manager was interrupted'),
   )
 }
 

@@ -188,7 +188,7 @@ export class LogRequest {
       this.#queue.push(reply)
       this.#waitingBytes += bytesOf(reply)
       if (this.#waitingBytes > MAX_WAITING_BYTES) {
-        this.#failure = resourceExhausted('log-reader-too-slow', 'the logs come faster than they are read')
+        this.#failure = resourceExhausted('log-reader-too-slow', 'the client reads the logs too slowly')
       }
     }
     this.#wake?.()

@@ -154,7 +154,7 @@ export class SessionSide {
       } else if (!subscription.options.follow) {
         const lost = unfinished.filter((task) => task.asked)
         for (const task of lost) task.finished = true
-        const error = `node ${nodeId} went away before it had sent all`
+        const error = `node ${nodeId} disconnected before it had sent all logs`
         if (lost.length > 0)
           subscription.channel.send(batch(subscription.id, { finishedTaskIds: lost.map((task) => task.id), error }))
       }

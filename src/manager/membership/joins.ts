@@ -36,12 +36,12 @@ async function join(components: JoinComponents, request: JoinRequest, call: Call
   if (request.featureLevel < featureLevel) {
     throw failedPrecondition(
       'manager-too-old',
-      'this version of Essaim is older than what the managers of the swarm speak: install theirs',
+      'this version of Essaim is too old for the swarm: install the version that the managers run',
       { facts: { nodeId, featureLevel } },
     )
   }
   if (!/:\d+$/.test(request.address) || request.raftPort === 0)
-    throw invalidArgument('member-address', `not an address of a manager: "${request.address}"`)
+    throw invalidArgument('member-address', `invalid manager address: "${request.address}"`)
   const known = memberOfNode(raft.status().members, nodeId)
   const raftId =
     known && known.raftId === request.previousRaftId

@@ -102,7 +102,7 @@ class RoleManager extends RoundLoop {
 
   async #try(step: RoleStep, signal: AbortSignal): Promise<boolean> {
     const limit = new AbortController()
-    const timer = this.#components.clock.after(STEP_TIMEOUT_MS, () => limit.abort(new Error('no result in time')))
+    const timer = this.#components.clock.after(STEP_TIMEOUT_MS, () => limit.abort(new Error('the step timed out')))
     try {
       const execute = this.#execute[step.kind] as (step: RoleStep, signal: AbortSignal) => Promise<void>
       await execute(step, AbortSignal.any([signal, limit.signal]))
@@ -110,7 +110,7 @@ class RoleManager extends RoundLoop {
       return true
     } catch (error) {
       if (!signal.aborted)
-        this.#components.logger.warn({ step, error: messageOf(error) }, 'role of a node not changed yet')
+        this.#components.logger.warn({ step, error: messageOf(error) }, 'cannot change the role of a node; retrying')
       return false
     } finally {
       timer.clear()

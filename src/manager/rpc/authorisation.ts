@@ -110,7 +110,7 @@ export function kindOf(caller: Caller): CallerKind {
 /** Returns why the client may not make the call, or undefined if it may. */
 export function refusal(path: string, caller: Caller): EssaimError | undefined {
   const rule = ruleOf(path)
-  if (!rule) return permissionDenied('method-unknown', `method ${path} has no rule of authorisation`)
+  if (!rule) return permissionDenied('method-unknown', `method ${path} has no authorisation rule`)
   const kind = kindOf(caller)
   if (rule.callers.includes(kind)) return undefined
   if (kind === 'anonymous')

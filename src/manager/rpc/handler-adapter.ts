@@ -55,7 +55,7 @@ export interface AdapterComponents {
 export function addService(server: Server, service: MountedService, components: AdapterComponents): void {
   const implementation: Record<string, UntypedHandleCall> = {}
   for (const [name, method] of Object.entries(service.definition)) {
-    if (!ruleOf(method.path)) throw new Error(`${method.path} is missing from the table of authorisation`)
+    if (!ruleOf(method.path)) throw new Error(`${method.path} is missing from the authorisation table`)
     const handler = service.handlers[name]
     if (!handler) throw new Error(`${method.path} has no handler`)
     implementation[name] = adapt(method, handler, components)
@@ -171,7 +171,7 @@ export function hostOf(address: string): string {
 function abortOf(call: { on(event: 'cancelled', listener: () => void): unknown }): AbortSignal {
   const controller = new AbortController()
   call.on('cancelled', () =>
-    controller.abort(new EssaimError({ class: 'canceled', code: 'caller-gone', message: 'the caller has gone away' })),
+    controller.abort(new EssaimError({ class: 'canceled', code: 'caller-gone', message: 'the caller disconnected' })),
   )
   return controller.signal
 }

@@ -141,10 +141,7 @@ export class LeaderProxy {
 const REPLACED_GRACE_MS = 250
 
 function leaderReplaced(): EssaimError {
-  return unavailable(
-    'leader-replaced',
-    'another manager took the lead before the call was answered: what was asked may or may not take effect',
-  )
+  return unavailable('leader-replaced', 'the leader changed during the call: the request may or may not take effect')
 }
 
 /**

@@ -99,7 +99,7 @@ export class TlsListener {
         resolve()
       })
     })
-    this.#server.on('error', (error: Error) => this.#components.logger.error({ error }, 'control port'))
+    this.#server.on('error', (error: Error) => this.#components.logger.error({ error }, 'error on the control port'))
     let { ca } = this.#components.credentials.current()
     this.#unsubscribe = this.#components.credentials.onChange((credentials) => {
       this.#server.setSecureContext(serverContextOf(credentials))

@@ -113,7 +113,7 @@ class CommitQueue implements AsyncIterable<Commit>, AsyncIterator<Commit, undefi
       })
     }
     if (this.#overrun) {
-      throw resourceExhausted('watch-overrun', 'the watch fell too far behind and has to begin anew', {
+      throw resourceExhausted('watch-overrun', 'the watch fell too far behind and must be restarted', {
         facts: { bound: this.#bound },
         retryable: true,
       })

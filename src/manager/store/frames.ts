@@ -45,13 +45,13 @@ export async function* unframed(chunks: AsyncIterable<Uint8Array>): AsyncGenerat
       rest = rest.subarray(LENGTH_BYTES + length)
     }
   }
-  throw corrupt('it ends early')
+  throw corrupt('it is truncated')
 }
 
 function frameLength(bytes: Uint8Array): number | undefined {
   if (bytes.length < LENGTH_BYTES) return undefined
   const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0)
-  if (length > MAX_FRAME_BYTES) throw corrupt('a length makes no sense')
+  if (length > MAX_FRAME_BYTES) throw corrupt('a length is invalid')
   return length
 }
 

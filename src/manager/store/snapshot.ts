@@ -127,5 +127,7 @@ export class Cut {
 const LAST = '\u{10FFFF}'
 
 function superseded(): Error {
-  return failedPrecondition('snapshot-superseded', 'the snapshot was given up for newer ones', { retryable: true })
+  return failedPrecondition('snapshot-superseded', 'the snapshot was cancelled in favour of newer ones', {
+    retryable: true,
+  })
 }

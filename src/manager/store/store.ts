@@ -206,7 +206,7 @@ class Batch {
 
   run(waiting: Waiting): void {
     if (waiting.signal?.aborted === true) {
-      waiting.reject(waiting.signal.reason ?? canceled('canceled', 'the transaction was given up before it ran'))
+      waiting.reject(waiting.signal.reason ?? canceled('canceled', 'the transaction was cancelled before it ran'))
       return
     }
     try {

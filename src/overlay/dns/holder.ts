@@ -56,7 +56,7 @@ export class SocketHolder {
       for (const { name } of held) this.#names.add(name)
       return new Map(held.map((each) => [each.name, each]))
     } catch (error) {
-      this.#o.logger.warn({ error }, 'the DNS sockets of an earlier process cannot be taken over: new ones are made')
+      this.#o.logger.warn({ error }, 'cannot adopt the DNS sockets of an earlier daemon; creating new ones')
       await this.#end()
       return new Map()
     }
@@ -89,7 +89,7 @@ export class SocketHolder {
       // Another program has ended the holder. This process still has the queues, so it starts a new holder.
       if (this.#holder === undefined || !isAlive(this.#holder)) this.#start(queues)
     } catch (error) {
-      this.#o.logger.warn({ error, container: name }, 'the DNS sockets of a container are not held over a restart')
+      this.#o.logger.warn({ error, container: name }, 'DNS sockets of a container will not survive a daemon restart')
     }
   }
 
@@ -102,9 +102,11 @@ export class SocketHolder {
       cwd: '/',
     })
     child.unref()
-    child.on('error', (error) => this.#o.logger.warn({ error }, 'the holder of DNS sockets does not start'))
+    child.on('error', (error) => this.#o.logger.warn({ error }, 'cannot start the process that holds DNS sockets'))
     const told = child.stdin as Writable
-    told.on('error', (error) => this.#o.logger.warn({ error }, 'the holder of DNS sockets ended while it was started'))
+    told.on('error', (error) =>
+      this.#o.logger.warn({ error }, 'the process that holds DNS sockets exited during its start'),
+    )
     this.#holder = child.pid === undefined ? undefined : identify(child.pid)
     try {
       if (this.#holder !== undefined) writeFileSync(this.#file, JSON.stringify(this.#holder))
@@ -137,7 +139,7 @@ export class SocketHolder {
     try {
       process.kill(holder.pid, 'SIGKILL')
     } catch (error) {
-      this.#o.logger.debug({ error, pid: holder.pid }, 'the holder of DNS sockets has ended already')
+      this.#o.logger.debug({ error, pid: holder.pid }, 'the process that holds DNS sockets has already exited')
     }
   }
 }

@@ -68,8 +68,8 @@ export class DnsServer {
         if (this.#sites.get(containerId)?.udp === udp) udp.send(answer, peer.port, peer.address, () => undefined)
       })
     })
-    udp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'DNS socket'))
-    tcp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'DNS socket'))
+    udp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'error on a DNS socket'))
+    tcp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'error on a DNS socket'))
     try {
       await Promise.all([
         opened(udp, () => udp.bind({ fd: descriptors.udp })),

@@ -165,9 +165,9 @@ export function planSubnet6(
   const subnet6 = asked === undefined || asked.subnet === '' ? uniqueLocalSubnet(name) : parseCidr6(asked.subnet)
   if (subnet6 === undefined) return `invalid subnet ${asked?.subnet ?? ''}: invalid CIDR block notation`
   if (!canPair(subnet, subnet6))
-    return `subnet ${formatCidr6(subnet6)} has fewer addresses than the network's IPv4 subnet, whose addresses it goes with`
+    return `subnet ${formatCidr6(subnet6)} must have at least as many addresses as the network's IPv4 subnet`
   if ((asked?.range ?? '') !== '')
-    return `range ${asked?.range ?? ''} cannot be had: IPv6 addresses go with the IPv4 ones, of which a range may be given`
+    return `IPv6 range ${asked?.range ?? ''} is not supported: IPv6 addresses are paired with IPv4 addresses, so set an IPv4 range`
   const usual = pairedAddress(subnet, subnet6, gateway) ?? formatAddress6(subnet6.base + 1n)
   const isPaired = (address: string): boolean =>
     address !== usual && pairedAddress4(subnet, subnet6, address) !== undefined
@@ -175,7 +175,7 @@ export function planSubnet6(
     const value = text === '' ? subnet6.base : parseAddress6(text.split('/')[0] ?? '')
     if (value === undefined || !containsAddress6(subnet6, value)) return `no matching subnet for address ${text}`
     if (text !== '' && isPaired(formatAddress6(value)))
-      return `address ${text} goes with the IPv4 address ${pairedAddress4(subnet, subnet6, text) ?? ''}, which tasks may get`
+      return `address ${text} is paired with the IPv4 address ${pairedAddress4(subnet, subnet6, text) ?? ''}, which may be assigned to a task`
   }
   const own = parseAddress6((asked?.gateway ?? '').split('/')[0] ?? '')
   return {

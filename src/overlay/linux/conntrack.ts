@@ -146,7 +146,7 @@ export function destroyTcpSocket(socket: NetlinkSocket, original: Tuple): boolea
   message.bytes(ports).bytes(socketAddress(original.source)).bytes(socketAddress(original.destination))
   // Interface 0 and no cookie match any socket with these addresses and ports.
   message.u32(0).u32(0xffff_ffff).u32(0xffff_ffff)
-  return ignoringAbsence(() => socket.change(message, 'end a socket'))
+  return ignoringAbsence(() => socket.change(message, 'close a socket'))
 }
 
 /** Returns false when the object did not exist. */

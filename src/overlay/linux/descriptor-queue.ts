@@ -92,10 +92,7 @@ export class DescriptorQueue {
 
   static create(): DescriptorQueue {
     const pair = Buffer.alloc(8)
-    check(
-      libc.socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, pair),
-      'make a queue of descriptors',
-    )
+    check(libc.socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0, pair), 'create a descriptor queue')
     const queue = new DescriptorQueue([pair.readInt32LE(0), pair.readInt32LE(4)])
     queue.#resize(QUEUE_BYTES)
     return queue
@@ -134,7 +131,7 @@ export class DescriptorQueue {
     )
     const length = libc.recvmsg(this.#out, message.header, flags | MSG_DONTWAIT | MSG_CMSG_CLOEXEC)
     if (length > 0) return { name: message.data.toString('utf8', 0, length), fds: message.fds }
-    if (length < 0 && lastErrno() !== EAGAIN) check(length, 'look into a queue of descriptors')
+    if (length < 0 && lastErrno() !== EAGAIN) check(length, 'read a descriptor queue')
     return undefined
   }
 

@@ -217,7 +217,7 @@ export class Namespaces {
    * Returns how `describeRules` shows an unchanged table of this ruleset. Creates the table in a temporary namespace.
    */
   expectRules(ruleset: Ruleset): string {
-    check(libc.unshare(CLONE_NEWNET), 'make a network namespace')
+    check(libc.unshare(CLONE_NEWNET), 'create a network namespace')
     try {
       const socket = new NetlinkSocket(NETLINK_NETFILTER)
       this.#retired.push(socket)
@@ -262,7 +262,7 @@ export class Namespaces {
         execFileSync('sh', ['-c', CREATE_OWNED, 'sh', owner, path], { timeout: OWNED_TIMEOUT_MS, stdio: 'pipe' })
         return
       }
-      check(libc.unshare(CLONE_NEWNET), 'make a network namespace')
+      check(libc.unshare(CLONE_NEWNET), 'create a network namespace')
       try {
         check(libc.mount('/proc/thread-self/ns/net', path, null, MS_BIND, null), `pin a network namespace at ${path}`)
       } finally {

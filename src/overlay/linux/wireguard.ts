@@ -134,12 +134,16 @@ export class WireguardSocket {
     let publicKey = ''
     let port = 0
     const peers: [string, string][] = []
-    this.#socket.query(this.#message(WG_CMD_GET_DEVICE, NLM_F_DUMP, name), `look at ${name}`, (_, payload) => {
-      const device = parseAttributes(payload.subarray(4))
-      publicKey = device.get(WGDEVICE_A_PUBLIC_KEY)?.toString('base64') ?? publicKey
-      port = device.get(WGDEVICE_A_LISTEN_PORT)?.readUInt16LE(0) ?? port
-      for (const item of parseList(device.get(WGDEVICE_A_PEERS))) peers.push(peerOf(parseAttributes(item)))
-    })
+    this.#socket.query(
+      this.#message(WG_CMD_GET_DEVICE, NLM_F_DUMP, name),
+      `read the settings of ${name}`,
+      (_, payload) => {
+        const device = parseAttributes(payload.subarray(4))
+        publicKey = device.get(WGDEVICE_A_PUBLIC_KEY)?.toString('base64') ?? publicKey
+        port = device.get(WGDEVICE_A_LISTEN_PORT)?.readUInt16LE(0) ?? port
+        for (const item of parseList(device.get(WGDEVICE_A_PEERS))) peers.push(peerOf(parseAttributes(item)))
+      },
+    )
     return { publicKey, port, peers }
   }
 }

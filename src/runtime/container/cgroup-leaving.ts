@@ -52,7 +52,7 @@ export class CgroupLeaving {
     } catch (error) {
       this.#logger.debug(
         { procsFile: way.inside, reason: messageOf(error) },
-        'processes of an earlier daemon cannot be looked for',
+        'cannot list the processes of an earlier daemon',
       )
     }
   }
@@ -90,7 +90,7 @@ export class CgroupLeaving {
       } catch (error) {
         this.#logger.debug(
           { procsFile: outside, reason: messageOf(error) },
-          'processes stay in the cgroup of the daemon',
+          "cannot move processes out of the daemon's cgroup",
         )
       } finally {
         await procs?.close()
@@ -112,7 +112,7 @@ export class CgroupLeaving {
       await procs.write(String(pid))
     } catch (error) {
       if (HAS_ENDED.includes(systemErrorCode(error) ?? '')) return
-      this.#logger.warn({ pid, reason: messageOf(error) }, 'a process stays in the cgroup of the daemon')
+      this.#logger.warn({ pid, reason: messageOf(error) }, "cannot move a process out of the daemon's cgroup")
     }
   }
 }

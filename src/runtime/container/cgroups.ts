@@ -261,12 +261,12 @@ export function adoptLeftControllers(logger: Logger): void {
     try {
       mkdirSync(folder, { recursive: true })
       mountFilesystem('cgroup', folder, 'cgroup', 0, controller)
-      logger.info({ controller, folder }, 'mounted the version 1 hierarchy of a controller that had none here')
+      logger.info({ controller, folder }, 'mounted a missing cgroup v1 hierarchy')
     } catch (error) {
       if (systemErrorCode(error) === 'EBUSY' && isMounted(controller)) continue
       logger.warn(
         { controller, reason: messageOf(error) },
-        'a controller has no version 1 hierarchy beside the others: crun refuses this, use runc',
+        'a cgroup v1 hierarchy is missing; crun needs it, so use runc',
       )
     }
   }

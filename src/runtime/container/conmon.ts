@@ -136,7 +136,7 @@ function readOutcome(
           else {
             failed = true
             reject(
-              internalError('runtime-refused', line.message ?? 'the OCI runtime failed without a word', {
+              internalError('runtime-refused', line.message ?? 'the OCI runtime failed without an error message', {
                 facts: { status: line.data },
               }),
             )

@@ -40,7 +40,7 @@ const bad = (message: string): Error => invalidArgument('bad-substitution', mess
 
 function checkLength(value: string): void {
   if (value.length > MAX_VALUE_LENGTH)
-    throw bad(`a value has more than ${MAX_VALUE_LENGTH} characters with its variables`)
+    throw bad(`a value has more than ${MAX_VALUE_LENGTH} characters after variable substitution`)
 }
 
 class Expansion {

@@ -35,7 +35,7 @@ export function readHealthcheck(text: string, flags: Flags): HealthConfig {
     flags.text(name) === '' ? [] : [[field, nanoseconds(name, flags.text(name))] as const],
   )
   const retries = flags.text('retries')
-  if (!/^\d*$/.test(retries)) throw bad(`--retries has to be a number from 0 on, not: ${retries}`)
+  if (!/^\d*$/.test(retries)) throw bad(`--retries must be a number of at least 0, not: ${retries}`)
   return {
     Test: list === undefined ? ['CMD-SHELL', command] : ['CMD', ...list],
     ...Object.fromEntries(times),

@@ -127,7 +127,7 @@ function readDocuments(
     if (whole === undefined) continue
     const shown = (text: string): string => (dash === '-' ? text.replace(/^\t+/, '') : text)
     const end = physical.findIndex((text, index) => index >= at && shown(text) === name)
-    if (end === -1) throw faultAt(line, `unterminated heredoc: no line is ${name}`)
+    if (end === -1) throw faultAt(line, `unterminated heredoc: missing the closing line ${name}`)
     found.push({
       name,
       content: physical

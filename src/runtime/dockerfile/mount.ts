@@ -60,7 +60,7 @@ export function readMount(text: string): RunMount {
   if (type === 'secret' && given.has('env'))
     throw notImplemented(
       'no-secret-env',
-      "env of a secret is not supported: a container's variables are on the disk; read the file that is mounted",
+      'env of a secret is not supported, because it would be stored on disk; read the mounted file instead',
     )
   for (const name of given.keys()) {
     if (name !== 'type' && name !== 'readwrite' && !KEYS[type].includes(name))
@@ -98,6 +98,6 @@ function numeric(given: ReadonlyMap<string, string>, name: string, fallback: str
 
 function sizeOf(text: string): number {
   const [, number = '', unit = ''] = /^(\d+)([kmg]?)b?$/i.exec(text) ?? []
-  if (number === '') throw bad(`invalid value ${text} for size of a mount: 64m is one that is allowed`)
+  if (number === '') throw bad(`invalid value ${text} for size of a mount (example: 64m)`)
   return Number(number) * 1024 ** ['', 'k', 'm', 'g'].indexOf(unit.toLowerCase())
 }

@@ -31,14 +31,14 @@ export class BlobRepair {
     // Checks of one blob run one after the other. Otherwise a second check could delete the blob that was just
     // downloaded again.
     if (await this.#looks.run(digest, () => store.content.verify(digest))) return true
-    logger.warn({ digest }, 'a blob of an image was damaged on the disk, and is deleted')
+    logger.warn({ digest }, 'deleting a damaged image blob')
     const pull = this.#pullAgain(digest).finally(() => this.#pulls.delete(pull))
     this.#pulls.add(pull)
     return false
   }
 
   async stop(): Promise<void> {
-    this.#stopped.abort(new Error('the images stop'))
+    this.#stopped.abort(new Error('the image service is stopping'))
     await Promise.all(this.#pulls)
   }
 

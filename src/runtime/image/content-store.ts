@@ -66,7 +66,7 @@ export class ContentStore {
   async read(digest: string): Promise<Buffer> {
     const size = this.size(digest)
     if (size === undefined) throw notFound('no-such-blob', `no such blob: ${digest}`)
-    if (size > LONGEST_DOCUMENT) throw dataLoss('damaged-blob', `blob ${digest} is too long for a document`)
+    if (size > LONGEST_DOCUMENT) throw dataLoss('damaged-blob', `blob ${digest} is too large for a manifest or config`)
     const content = await readFile(this.path(digest))
     if (sha256Digest(content) !== digest)
       throw dataLoss('damaged-blob', `blob ${digest} is damaged on the disk`, { facts: { digest } })

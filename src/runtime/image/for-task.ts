@@ -49,7 +49,7 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
   if (isSilence(silence))
     logger.info(
       { registry: messageOf(registry.error), reason: messageOf(silence) },
-      'nobody has given an image yet; the nodes are asked again',
+      'no node has provided the image; retrying',
     )
   for (let pauseMs = FIRST_PAUSE_MS; isSilence(silence); pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
     if (clock.monotonicMs() + pauseMs > deadlineMs)

@@ -86,7 +86,7 @@ export class ImageStore {
       try {
         await this.#unpackMissing(image)
       } catch (error) {
-        this.#logger.warn({ image: image.id, error: messageOf(error) }, 'an image has lost a layer and is dropped')
+        this.#logger.warn({ image: image.id, error: messageOf(error) }, 'removing an image with a missing layer')
         for (const name of this.records.namesOf(image.id)) await this.records.deleteName(name)
         await this.records.delete(image.id)
       }

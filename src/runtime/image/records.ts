@@ -192,11 +192,11 @@ export class ImageRecords {
     try {
       const record = JSON.parse(await readFile(path, 'utf8')) as ImageRecord
       if (`${digestHex(record.id)}.json` !== name || record.forms.length === 0)
-        throw new Error('the record does not fit its name')
+        throw new Error('the record does not match its file name')
       const document = readImageDocument(await this.#content.read(record.id))
       this.#images.set(record.id, { ...record, document, chainIds: chainsOf(document.rootfs.diff_ids) })
     } catch (error) {
-      this.#logger.warn({ record: name, error: messageOf(error) }, 'an image record is damaged and is dropped')
+      this.#logger.warn({ record: name, error: messageOf(error) }, 'removing a damaged image record')
       await unlink(path)
     }
   }
@@ -212,10 +212,7 @@ export class ImageRecords {
       if (!this.#images.has(imageId)) throw new Error(`image ${imageId} is gone`)
       this.#remember(key, { reference: parseReference(key), imageId, target })
     } catch (error) {
-      this.#logger.warn(
-        { reference: name, error: messageOf(error) },
-        'an image reference is damaged or leads nowhere and is dropped',
-      )
+      this.#logger.warn({ reference: name, error: messageOf(error) }, 'removing a damaged or dangling image reference')
       await unlink(path)
     }
   }

@@ -62,7 +62,7 @@ export function fillTag(tag: string, words: Readonly<Record<string, string>>): s
     return TAG_WORDS.includes(word)
       ? (words[word] ?? '')
       : refuse(
-          `failed to parse log tag template: ${whole} is none of ${TAG_WORDS.map((each) => `{{.${each}}}`).join(', ')}`,
+          `failed to parse log tag template: ${whole} is not one of ${TAG_WORDS.map((each) => `{{.${each}}}`).join(', ')}`,
         )
   })
 }

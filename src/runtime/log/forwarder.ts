@@ -46,7 +46,7 @@ export class LogForwarder {
     this.#options = options
     this.#target = options.target
     this.done = this.#run(onEnd).catch((error: unknown) => {
-      options.logger.warn({ log: options.logPath, reason: messageOf(error) }, 'a log is not sent on any more')
+      options.logger.warn({ log: options.logPath, reason: messageOf(error) }, 'log forwarding stopped')
     })
   }
 
@@ -105,7 +105,10 @@ export class LogForwarder {
     try {
       const known = files.find(({ inode }) => inode === place?.inode)
       if (place && !known)
-        this.#options.logger.warn({ log: this.#options.logPath }, 'rotation has dropped lines that were not sent yet')
+        this.#options.logger.warn(
+          { log: this.#options.logPath },
+          'log rotation dropped lines before they were forwarded',
+        )
       await follower.beginAt(known ?? files.find(({ compressed }) => !compressed), known && place ? place.offset : 0)
     } finally {
       await closeAll(files)
@@ -136,7 +139,7 @@ export class LogForwarder {
         this.#target?.close()
         this.#target = undefined
         if (pauseMs === FIRST_RETRY_MS && !this.#stopped())
-          logger.warn({ log: logPath, reason: messageOf(error) }, 'a log cannot be sent on; its lines wait')
+          logger.warn({ log: logPath, reason: messageOf(error) }, 'cannot forward a log; retrying')
       }
       await sleep(clock, pauseMs, this.#stop.signal).catch(() => undefined)
     }

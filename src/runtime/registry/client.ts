@@ -215,7 +215,7 @@ function redirectTarget(location: string, from: URL): URL {
     unavailable('registry-redirect', `the registry redirects to ${why}`, { retryable: false })
   const target = URL.parse(location, from.href)
   if (target === null) throw refused('a malformed address')
-  if (!['http:', 'https:'].includes(target.protocol)) throw refused(`${target.protocol}, which is no web address`)
+  if (!['http:', 'https:'].includes(target.protocol)) throw refused(`${target.protocol}, which is not an HTTP URL`)
   if (target.protocol === 'http:' && from.protocol === 'https:')
     throw refused(`http://${target.host}, which is not encrypted`)
   return target

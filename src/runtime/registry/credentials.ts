@@ -96,7 +96,7 @@ export class Credentials {
   ): Promise<Readonly<Record<string, unknown>>> {
     const realm = URL.parse(challenge.parameters['realm'] ?? '')
     if (realm === null || !['http:', 'https:'].includes(realm.protocol))
-      throw unauthenticated('no-token', `the registry's token server has no web address: ${String(realm)}`)
+      throw unauthenticated('no-token', `the registry's token server is not an HTTP URL: ${String(realm)}`)
     const service = challenge.parameters['service'] ?? ''
     const identity = this.#auth.identitytoken
     const method = identity === undefined || identity === '' ? 'GET' : 'POST'

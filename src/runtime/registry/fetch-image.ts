@@ -123,7 +123,7 @@ export class ImageFetcher {
     checkSize(fetched.content, entry)
     const manifest = { ...fetched, mediaType: entry.mediaType === '' ? fetched.mediaType : entry.mediaType }
     if (manifestKind(parseJson(manifest.content), manifest.mediaType) !== 'manifest')
-      throw invalidArgument('bad-manifest', 'an index within an index is not an image')
+      throw invalidArgument('bad-manifest', 'nested image indexes are not supported')
     await this.#store.content.put(manifest.content, lease.blob)
     return { target: descriptorOf(target), manifest }
   }
@@ -245,10 +245,7 @@ export class ImageFetcher {
  */
 function checkSize(content: Buffer, { digest, size }: OciDescriptor): void {
   if (content.length !== size)
-    throw dataLoss(
-      'wrong-size',
-      `${digest} has ${content.length} bytes instead of ${size}, which its manifest promises`,
-    )
+    throw dataLoss('wrong-size', `${digest} has ${content.length} bytes, but its manifest says ${size}`)
 }
 
 function descriptorOf(manifest: FetchedManifest): OciDescriptor {

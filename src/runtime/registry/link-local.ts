@@ -22,10 +22,7 @@ export function isLinkLocal(host: string): boolean {
 }
 
 function refusal(host: string): Error {
-  return permissionDenied(
-    'link-local-address',
-    `refused to connect to ${host}: its address is link-local, where only this machine's own services are`,
-  )
+  return permissionDenied('link-local-address', `refused to connect to ${host}: its address is link-local`)
 }
 
 /**

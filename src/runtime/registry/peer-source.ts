@@ -50,7 +50,9 @@ async function readDocument(peer: BlobSource, digest: string, signal: AbortSigna
 }
 
 function wrongBlob(peer: BlobSource, digest: string): Error {
-  return dataLoss('wrong-digest', `${peer.name} sent something else for ${digest}`, { facts: { expected: digest } })
+  return dataLoss('wrong-digest', `${peer.name} sent content that does not match ${digest}`, {
+    facts: { expected: digest },
+  })
 }
 
 /**

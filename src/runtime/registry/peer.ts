@@ -74,7 +74,7 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
   }
   return (request, response) => {
     answer(request, response).catch((error: unknown) => {
-      options.logger.debug({ url: request.url, error: messageOf(error) }, 'a blob was not sent to another node')
+      options.logger.debug({ url: request.url, error: messageOf(error) }, 'cannot send a blob to another node')
       refuse(response, error)
     })
   }

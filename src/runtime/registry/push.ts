@@ -148,7 +148,7 @@ async function sendBlob(request: PushRequest, blob: OciDescriptor, label: string
   await begun.body.dump()
   if (begun.statusCode === 201 && from !== undefined) return `Mounted from ${from}`
   const location = headerText(begun.headers['location'])
-  if (location === '') throw unavailable('registry-no-location', 'the registry began an upload without saying where')
+  if (location === '') throw unavailable('registry-no-location', 'the registry did not return an upload location')
   const url = new URL(location, `${client.endpoint.url}/v2/`)
   url.searchParams.set('digest', blob.digest)
   const done = await client.request({

@@ -153,7 +153,8 @@ export class RegistryTransfers implements ImageTransfers {
     context: TransferContext,
   ): Promise<StoredImage> {
     const digest = reference.digest
-    if (digest === undefined) throw invalidArgument('no-digest', 'another node gives images by digest alone')
+    if (digest === undefined)
+      throw invalidArgument('no-digest', 'images can be fetched from other nodes only by digest')
     let silence: Error | undefined
     let damage: Error | undefined
     for (const peer of sources) {
@@ -170,10 +171,13 @@ export class RegistryTransfers implements ImageTransfers {
         context.signal?.throwIfAborted()
         // The node has the image, but this node has no room for it. Another source would not help.
         if (hasCode(error, 'no-space')) throw error
-        this.#logger.info({ peer: peer.name, digest, reason: messageOf(error) }, 'a node could not give an image')
+        this.#logger.info(
+          { peer: peer.name, digest, reason: messageOf(error) },
+          'cannot fetch an image from another node',
+        )
         damage ??= await damageAt(peer, error, context.signal)
         if (error instanceof EssaimError && error.class === 'unavailable')
-          silence ??= unavailable('peer-silent', `${peer.name} could not be asked: ${error.message}`, { cause: error })
+          silence ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, { cause: error })
       }
     }
     throw silence ?? damage ?? notFound('no-peer', 'no other node has the image')

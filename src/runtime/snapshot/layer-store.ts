@@ -222,7 +222,7 @@ export class LayerStore {
     ) {
       this.#logger.warn(
         { layer: name },
-        'a layer was not safe on the disk when the machine stopped: it is unpacked again when it is needed',
+        'layer was not synced before the machine stopped; it will be unpacked again when needed',
       )
       this.moveAway(folder)
       return

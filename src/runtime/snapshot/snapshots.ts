@@ -287,10 +287,7 @@ export class Snapshots implements SnapshotService {
       unmountOverlay(view)
       this.#layers.moveAway(view)
     } catch (error) {
-      this.#logger.warn(
-        { view, error: messageOf(error) },
-        'the view of an export could not be unmounted; the next start does it',
-      )
+      this.#logger.warn({ view, error: messageOf(error) }, 'cannot unmount after an export; the next start tries again')
     }
   }
 }

@@ -152,7 +152,7 @@ class TreeCopy {
     try {
       const made = fstatSync(copy)
       if ((made.mode & S_IFMT) !== (facts.mode & S_IFMT) || made.rdev !== facts.rdev)
-        throw conflict('replaced-meanwhile', `cannot copy "${toText(name)}": a process has put something in its place`)
+        throw conflict('replaced-meanwhile', `cannot copy "${toText(name)}": another process replaced it`)
       copyAttributes(source, copy, facts, this.#options)
     } finally {
       closeSync(copy)

@@ -109,7 +109,7 @@ export class Remapping {
     try {
       await Promise.race([
         once(holder.stdout, 'data'),
-        gone.then(() => Promise.reject(new Error('no user namespace can be made'))),
+        gone.then(() => Promise.reject(new Error('cannot create a user namespace'))),
       ])
       for (const [file, { first, count }] of [
         ['uid_map', this.uids],

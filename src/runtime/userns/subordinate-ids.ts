@@ -59,7 +59,7 @@ export function subordinateIds(
     if (range === undefined)
       throw invalidArgument(
         'configuration',
-        `--userns-remap: ${file} gives ${account} no ${LEAST_IDS + 1} ids in a row`,
+        `--userns-remap: ${file} does not give ${account} a range of ${LEAST_IDS + 1} ids`,
         { hint: `usermod --add-subuids 100000-165535 --add-subgids 100000-165535 ${account}` },
       )
     return range

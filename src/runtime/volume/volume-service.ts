@@ -103,8 +103,7 @@ export class Volumes implements VolumeService {
     // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
     // may have restored it by hand. It becomes a volume when a volume with this name is created.
     else if (name.startsWith('.')) this.#deleteInBackground(folder)
-    else if (NAME.test(name))
-      this.#logger.warn({ volume: name }, 'a folder among the volumes has no record and is left alone')
+    else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
   }
 
   async create(request: VolumeCreateRequest, referrer?: string): Promise<Volume> {
@@ -253,7 +252,7 @@ export class Volumes implements VolumeService {
         await this.remove(volume.name, { force: false })
       } catch (error) {
         // A container has started to use the volume in the meantime.
-        this.#logger.debug({ volume: volume.name, error: messageOf(error) }, 'a volume was not pruned')
+        this.#logger.debug({ volume: volume.name, error: messageOf(error) }, 'cannot prune a volume')
         continue
       }
       deleted.push(volume.name)

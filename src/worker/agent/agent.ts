@@ -112,7 +112,7 @@ export class Agent {
   async announceRestart(graceMs: number): Promise<void> {
     const session = this.#session
     if (session === undefined || session.sessionId === '') return
-    this.#stopped.abort(new Error('the agent stops'))
+    this.#stopped.abort(new Error('the agent is stopping'))
     session.send({ $case: 'restartNotice', value: { graceMs } })
     const over = new AbortController()
     await Promise.race([
@@ -123,8 +123,8 @@ export class Agent {
   }
 
   async stop(): Promise<void> {
-    this.#stopped.abort(new Error('the agent stops'))
-    this.#session?.end('the agent stops')
+    this.#stopped.abort(new Error('the agent is stopping'))
+    this.#session?.end('the agent is stopping')
     await this.#loop
     await this.#frames
     await this.#components.heartbeats.stop()
@@ -227,7 +227,7 @@ export class Agent {
 
   #welcomed(session: ManagerSession, welcome: Welcome): void {
     const { clock, heartbeats, reporter, credentials, logger } = this.#components
-    logger.info({ manager: session.manager.address, sessionId: welcome.sessionId }, 'session with a manager')
+    logger.info({ manager: session.manager.address, sessionId: welcome.sessionId }, 'session with a manager opened')
     this.#lastSessionId = welcome.sessionId
     this.#picker.replace(welcome.managers?.managers ?? [])
     this.#programmedSequence = 0
@@ -299,10 +299,10 @@ export class Agent {
     try {
       // Only a valid assignment ends the search for a manager. Until then, the pauses between sessions become longer.
       if (await this.#worker.assigned(frame)) this.#picker.answered(session.manager.address)
-      else session.end('the manager sent an assignment that cannot follow what was seen')
+      else session.end('the manager sent an assignment out of sequence')
     } catch (error) {
-      this.#components.logger.error({ error: messageOf(error) }, 'an assignment could not be kept')
-      session.end('an assignment could not be kept')
+      this.#components.logger.error({ error: messageOf(error) }, 'cannot store an assignment')
+      session.end('cannot store an assignment')
     }
   }
 
@@ -329,7 +329,7 @@ export class Agent {
       for (const other of this.#picker.others(session.manager.address)) {
         if (session.ended) return
         if (!(await knowsLeader(this.#components, other, this.#components.credentials.current()))) continue
-        session.end(`no leader at ${session.manager.address}, but at ${other.address}`)
+        session.end(`manager ${session.manager.address} has no leader; switching to ${other.address}`)
         return
       }
     } finally {

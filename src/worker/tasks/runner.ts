@@ -75,7 +75,7 @@ export class TaskRunner {
 
   /** Stops managing the task. Its container keeps running. */
   async close(): Promise<void> {
-    this.#closed.abort(new Error('the worker stops'))
+    this.#closed.abort(new Error('the worker is stopping'))
     this.#operation?.abort(this.#closed.signal.reason)
     this.#wake?.()
     await this.#loop

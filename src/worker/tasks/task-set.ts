@@ -80,10 +80,7 @@ export class TaskSet {
       try {
         await this.#executor.removeLeftover(taskId)
       } catch (error) {
-        this.#components.logger.warn(
-          { taskId, error: messageOf(error) },
-          'what a former task left could not be removed',
-        )
+        this.#components.logger.warn({ taskId, error: messageOf(error) }, 'cannot remove the leftovers of an old task')
       }
     }
   }

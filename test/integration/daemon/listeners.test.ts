@@ -79,7 +79,7 @@ describe('two daemons', () => {
     // Whichever it meets first is named: the socket, or the bridge that two daemons in one namespace always share.
     assert.match(
       sameSocket.stderr,
-      /another daemon answers there|bridge docker0 belongs to another essaimd in this network namespace/,
+      /another daemon is using it|bridge docker0 belongs to another essaimd in this network namespace/,
     )
     assert.equal((await first.call('GET', '/_ping')).text, 'OK')
     await first.end()
@@ -136,7 +136,7 @@ describe('TCP', () => {
       assert.equal(status, 1)
       assert.match(
         stderr,
-        /:4003 without --tlsverify gives root on this machine to whoever can reach it: use --tlsverify/,
+        /:4003 without --tlsverify gives root on this machine to anyone who can connect: use --tlsverify/,
       )
     }
     const daemon = machine.daemon(['--host', 'tcp://0.0.0.0:4003', '--tls=false'])

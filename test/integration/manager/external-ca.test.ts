@@ -131,7 +131,7 @@ describe('an external CA', () => {
     const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     signer.subjectInstead = '/O=somebody/OU=swarm-manager/CN=intruder'
     try {
-      await assert.rejects(join(), { code: 'external-ca-refused', message: /another subject/ })
+      await assert.rejects(join(), { code: 'external-ca-refused', message: /different subject/ })
     } finally {
       signer.subjectInstead = undefined
     }

@@ -122,7 +122,11 @@ const attacks: readonly (readonly [string, () => Readonly<Record<string, Answer>
   ['a manifest without end', () => ({ [MANIFEST]: endless() }), /more than 4194304 bytes/],
   ['a config without end', () => ({ [CONFIG]: endless() }), /more than \d+ bytes/],
   ['a layer without end', () => ({ [LAYER]: endless() }), /longer than \d+ bytes/],
-  ['a config of another size', () => ({ [MANIFEST]: send(JSON.stringify(wrongSize)) }), /has \d+ bytes instead of \d+/],
+  [
+    'a config of another size',
+    () => ({ [MANIFEST]: send(JSON.stringify(wrongSize)) }),
+    /has \d+ bytes, but its manifest says \d+/,
+  ],
   ['another config', () => ({ [CONFIG]: send(Buffer.alloc(config.length)) }), /verification failed/],
   ['another layer', () => ({ [LAYER]: send(Buffer.alloc(layer.length)) }), /verification failed/],
   ['a manifest elsewhere', () => ({ [MANIFEST]: redirect(`http://${METADATA}/latest`) }), /link-local/],

@@ -163,7 +163,7 @@ test('half a head, and half a JSON body, are let go', async (t) => {
   )
   await Promise.all([slowHead.closed, slowBody.closed])
   assert.match(slowHead.text, /^HTTP\/1\.1 408 /)
-  assert.match(slowBody.text, /^HTTP\/1\.1 408 [^]*the request body did not come in time/)
+  assert.match(slowBody.text, /^HTTP\/1\.1 408 [^]*timed out waiting for the request body/)
 })
 
 test('an archive of which nothing more comes is let go, one that trickles is taken, and streams last', async (t) => {
@@ -299,7 +299,7 @@ test('streams that last leave the last places to short requests', async (t) => {
   const held = [client(follow), client(attach)]
   await Promise.all(held.map((each) => each.gets(/begun/)))
   for (const refused of [client(follow), client(attach)]) {
-    await refused.gets(/^HTTP\/1\.1 503 [^]*too many connections that last/)
+    await refused.gets(/^HTTP\/1\.1 503 [^]*too many streaming connections/)
     refused.socket.destroy()
     await refused.closed
   }

@@ -274,7 +274,7 @@ test('a client that goes away before its answer is no error of ours', async () =
       const begun = once(other, 'request')
       socket.write(sent)
       await begun
-      const heard = once(events, 'the client went away')
+      const heard = once(events, 'client disconnected')
       socket.destroy()
       await heard
     }

@@ -54,7 +54,7 @@ for (const [attributes, message] of [
   [{ 'context:more': 'local:more' }, /^--build-context more is not supported/],
   [{ 'build-arg:BUILDKIT_SYNTAX': 'x' }, /^BUILDKIT_SYNTAX is not supported/],
   [{ 'no-cache': 'a,b' }, /^--no-cache-filter is not supported/],
-  [{ platform: 'linux/amd64,linux/arm64' }, /^one platform at a time/],
+  [{ platform: 'linux/amd64,linux/arm64' }, /^cannot build several platforms/],
   [{ 'attest:sbom': '' }, /^attest:sbom is not supported/],
   [{ ulimit: 'nofile' }, /^invalid ulimit: nofile/],
   [{ memory: '1g' }, /^invalid value "1g" for memory/],

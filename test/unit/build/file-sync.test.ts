@@ -111,26 +111,22 @@ test('the client is told which folder, which paths and what to leave out, in ASC
 })
 
 for (const [what, entries, message] of [
-  ['a path above the destination', [{ path: '../a' }], /which is no path within a folder/],
-  ['an absolute path', [{ path: '/a' }], /which is no path within a folder/],
-  ['a path with a detour', [{ path: 'd', mode: FOLDER }, { path: 'd/../a' }], /which is no path within a folder/],
+  ['a path above the destination', [{ path: '../a' }], /which is not a path inside the folder/],
+  ['an absolute path', [{ path: '/a' }], /which is not a path inside the folder/],
+  ['a path with a detour', [{ path: 'd', mode: FOLDER }, { path: 'd/../a' }], /which is not a path inside the folder/],
   [
     'a file behind a link',
     [{ path: 'l', mode: LINK, linkName: '/tmp' }, { path: 'l/a' }],
     /whose folder it did not send/,
   ],
-  [
-    'a second name for a file of the machine',
-    [{ path: 'a', linkName: '../../etc/passwd' }],
-    /which is no file that it sent/,
-  ],
+  ['a second name for a file of the machine', [{ path: 'a', linkName: '../../etc/passwd' }], /which it did not send/],
   [
     'a second name for a link',
     [
       { path: 'l', mode: LINK, linkName: '/etc/passwd' },
       { path: 'm', linkName: 'l' },
     ],
-    /which is no file that it sent/,
+    /which it did not send/,
   ],
 ] as const)
   test(`${what} is refused`, () =>
@@ -169,7 +165,7 @@ test('a client that refuses the folder says why', () =>
 test('a transfer that ends early is no folder', () =>
   assert.rejects(
     receive(async (stream) => stream.end()),
-    /before its end/,
+    /interrupted the transfer/,
   ))
 
 test('the next transfer of a kept folder brings what has changed, and removes what is gone', async () => {

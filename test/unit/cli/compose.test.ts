@@ -527,7 +527,7 @@ describe('a mistake is named with its file, its place and what is allowed', () =
     ],
     'one port of several': [
       'services: { web: { image: x, ports: [{ target: 80, published: "8000-8001" }] } }',
-      /services\.web\.ports: published must be one port: "8000-8001" is none/,
+      /services\.web\.ports: published must be a single port, not "8000-8001"/,
     ],
     'permissions that are none': [
       'services: { web: { image: x, secrets: [{ source: t, mode: rw }] } }\nsecrets: { t: { external: true } }',

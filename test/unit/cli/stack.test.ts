@@ -121,7 +121,7 @@ describe('when a dependency is as it has to be', () => {
       stateOf('service_completed_successfully', once, [
         task(1, 'failed', { Status: { State: 'failed', Err: 'task: non-zero exit (3)' } }),
       ]),
-      { failed: 'did not come to be service_completed_successfully: task: non-zero exit (3)' },
+      { failed: 'did not become service_completed_successfully: task: non-zero exit (3)' },
     )
   })
 })

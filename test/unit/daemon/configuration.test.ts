@@ -56,7 +56,7 @@ describe('flags', () => {
     ['--default-gateway=router', /is not an IPv4 address/],
     ['--default-network-opt=mtu', /is not driver=option=value/],
     ['--authorization-plugin=x', /--authorization-plugin=x is not supported/],
-    ['--storage-driver=btrfs', /overlay2 is the one storage driver/],
+    ['--storage-driver=btrfs', /overlay2 is the only storage driver/],
     ['--mtu=70000', /--mtu must be an integer from 0 to 65535/],
     ['--label=novalue', /a label is key=value/],
     ['--default-address-pool=base=10.0.0.0/8', /must be base=CIDR,size=n/],

@@ -171,7 +171,7 @@ describe('containers of tasks on another node', () => {
     for (const who of ['neighbour', 'demoted']) {
       const answer = await ask(who, {})
       assert.equal(answer.status, 403, who)
-      assert.match(await textOf(answer.body), /only managers may look into the containers of another node/)
+      assert.match(await textOf(answer.body), /only managers may access the containers of another node/)
       const attach = await ask(who, { method: 'POST', path: `/v1.50/containers/${CONTAINER}/attach`, upgrade: true })
       assert.equal(attach.status, 403, who)
       assert.equal(attach.upgraded, undefined)

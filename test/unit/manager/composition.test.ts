@@ -215,7 +215,7 @@ describe('managers, composed', () => {
     const ask = joinRequest
     await assert.rejects(
       group.ask(one, MembershipService.join, { ...ask, featureLevel: FEATURE_LEVEL - 1 }, joiner),
-      /older than what the managers of the swarm speak/,
+      /too old for the swarm/,
     )
     const two = await group.joined(one, first, joiner)
 

@@ -83,13 +83,13 @@ describe('pairs of subnets', () => {
 
   const wrong: readonly [string, Parameters<typeof planSubnet6>[3], RegExp][] = [
     ['a subnet that is none', { subnet: 'fd00::/129' }, /^invalid subnet/],
-    ['one that is too small', { subnet: 'fd00::/113' }, /has fewer addresses/],
-    ['a range', { subnet: 'fd00::/64', range: 'fd00::/80' }, /cannot be had/],
+    ['one that is too small', { subnet: 'fd00::/113' }, /at least as many addresses/],
+    ['a range', { subnet: 'fd00::/64', range: 'fd00::/80' }, /IPv6 range .* is not supported/],
     ['a gateway elsewhere', { subnet: 'fd00::/64', gateway: 'fd01::1' }, /^no matching subnet/],
     [
       'a gateway that a task may get',
       { subnet: 'fd00::/64', gateway: 'fd00::5' },
-      /goes with the IPv4 address 172\.18\.0\.5/,
+      /is paired with the IPv4 address 172\.18\.0\.5/,
     ],
   ]
   for (const [what, asked, message] of wrong) {

@@ -126,7 +126,7 @@ const LIES: readonly {
     name: 'in the name of this member',
     core: following,
     said: message('heartbeat', 1, { from: 1, term: 3 }),
-    says: /as this member itself/,
+    says: /own id/,
   },
   {
     name: 'for another member',
@@ -169,19 +169,19 @@ const LIES: readonly {
     name: 'a leader beside the only voter',
     core: alone,
     said: message('heartbeat', 1, { from: 2, term: 9 }),
-    says: /nobody can have voted/,
+    says: /cannot have been elected/,
   },
   {
     name: 'a campaign asked for by one that does not lead',
     core: following,
     said: message('timeout-now', 1, { from: 3, term: 3 }),
-    says: /as the leader/,
+    says: /but the leader is/,
   },
   {
     name: 'a read confirmed by one that does not lead',
     core: following,
     said: message('read-index-response', 1, { from: 3, term: 3, context: 1, index: 1 }),
-    says: /as the leader/,
+    says: /but the leader is/,
   },
   {
     name: 'entries with a gap',
@@ -217,7 +217,7 @@ const LIES: readonly {
     name: 'entries in an answer',
     core: leading,
     said: message('append-response', 1, { from: 2, term: 3, entries: [entry(8, 3)] }),
-    says: /brings entries/,
+    says: /must not contain entries/,
   },
   {
     name: 'an acknowledgement of what was never sent',
@@ -229,13 +229,13 @@ const LIES: readonly {
     name: 'an answer to a round that was never begun',
     core: leading,
     said: message('heartbeat-response', 1, { from: 2, term: 3, context: 99 }),
-    says: /never begun/,
+    says: /never started/,
   },
   {
     name: 'a snapshot that is none',
     core: following,
     said: message('snapshot', 1, { from: 2, term: 3 }),
-    says: /nothing of itself/,
+    says: /no metadata/,
   },
   {
     name: 'a snapshot of a term to come',
@@ -247,13 +247,13 @@ const LIES: readonly {
     name: 'a snapshot without anybody to vote',
     core: following,
     said: message('snapshot', 1, { from: 2, term: 3, snapshot: meta(90, 3, []) }),
-    says: /members in the snapshot/,
+    says: /invalid list of members/,
   },
   {
     name: 'a snapshot with a member twice',
     core: following,
     said: message('snapshot', 1, { from: 2, term: 3, snapshot: meta(90, 3, [member(1), member(1)]) }),
-    says: /members in the snapshot/,
+    says: /invalid list of members/,
   },
 ]
 
@@ -272,7 +272,7 @@ test('whom a member voted for may lead it, though by what it still knows it is a
   })
   const append = (from: number): Message => message('append', 1, { from, term: 3, index: 4, logTerm: 2, commit: 4 })
   assert.equal(implausible(core, append(2)), undefined)
-  assert.match(implausible(core, append(3)) ?? '', /nobody can have voted/)
+  assert.match(implausible(core, append(3)) ?? '', /cannot have been elected/)
 })
 
 test('the vote of a member that is alone makes nobody its leader', () => {
@@ -284,7 +284,7 @@ test('the vote of a member that is alone makes nobody its leader', () => {
   for (const type of ['append', 'heartbeat', 'snapshot', 'timeout-now'] as const) {
     assert.match(
       implausible(core, message(type, 1, { from: 2, term: 3, index: 4, logTerm: 2, commit: 4 })) ?? 'it was believed',
-      /nobody can have voted/,
+      /cannot have been elected/,
     )
   }
 })
@@ -294,7 +294,7 @@ test('nobody deposes a member that is alone', () => {
     assert.match(
       implausible(alone(), message(type, 1, { from: 2, term: 9, context: type === 'vote' ? 1 : 0 })) ??
         'it was believed',
-      /nobody but this member/,
+      /only this member/,
     )
   }
   // A member that was removed, and never heard of it, is told so.

@@ -246,12 +246,12 @@ describe('a transport cuts off a member', () => {
     {
       name: 'that speaks in the name of another',
       bytes: [helloOf(2, 'messages'), ...framesOf(message('heartbeat', 1, { from: 3, term: 1 }))],
-      why: /in the name of another/,
+      why: /with the id of another/,
     },
     {
       name: 'that sends a snapshot in the name of another',
       bytes: [helloOf(2, 'snapshot'), ...snapshotFrames([{ message: toWire(aSnapshot(3)) }])],
-      why: /in the name of another/,
+      why: /with the id of another/,
     },
     {
       name: 'whose snapshot begins with a part of it',
@@ -268,7 +268,7 @@ describe('a transport cuts off a member', () => {
           { chunk: Buffer.from('ghi'), offset: 6 },
         ]),
       ],
-      why: /begins at byte 6, where byte 3 is due/,
+      why: /begins at byte 6, expected 3/,
     },
     {
       name: 'whose snapshot ends before its end',
@@ -276,7 +276,7 @@ describe('a transport cuts off a member', () => {
         helloOf(2, 'snapshot'),
         ...snapshotFrames([{ message: toWire(aSnapshot(2)) }, { offset: 3, last: true }]),
       ],
-      why: /begins at byte 3, where byte 0 is due/,
+      why: /begins at byte 3, expected 0/,
     },
   ]
   for (const { name, bytes, why } of cases) {
@@ -309,7 +309,7 @@ test('a member of before the recovery of the cluster is told that it is none any
   b.transport.setPeers([memberAt(1, a.port)])
   a.transport.setPeers([memberAt(2, b.port)])
   await told
-  assert.match(JSON.stringify(await survivor.said), /of before the recovery of the cluster/)
+  assert.match(JSON.stringify(await survivor.said), /from before the recovery/)
   assert.match(JSON.stringify(await old.said), /recovered elsewhere/)
   assert.deepEqual([a.received, b.received], [[], []])
 })
@@ -446,7 +446,7 @@ describe('a transport over TLS lets in nobody but managers of its cluster', () =
       organization: 'cluster-a',
       role: 'swarm-manager',
       certifiedAs: 'node3',
-      why: /not that of node node2/,
+      why: /does not belong to node node2/,
     },
     {
       name: 'a manager of another cluster',

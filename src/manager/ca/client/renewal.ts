@@ -110,7 +110,7 @@ export class RenewalLoop {
       if (!signal.aborted) this.#schedule()
     } catch (error) {
       if (signal.aborted) return
-      this.#components.logger.warn({ error: messageOf(error), retryMs: this.#retryMs }, 'certificate not renewed')
+      this.#components.logger.warn({ error: messageOf(error), retryMs: this.#retryMs }, 'cannot renew the certificate')
       this.#arm(this.#retryMs)
       this.#retryMs = Math.min(this.#retryMs * 2, MAX_RETRY_MS)
     }

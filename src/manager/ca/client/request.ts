@@ -103,7 +103,7 @@ async function fetchRoot(
     const { rootCaPem, timeMs } = await callUnary(channel, CAService.getRootCaCertificate, {}, options)
     if (rootDigestOrEmpty(rootCaPem) !== digest) {
       throw permissionDenied('root-ca-mismatch', `remote CA does not match fingerprint. Expected: ${digest}`, {
-        hint: 'the join token belongs to another swarm, or something stands between this node and the manager',
+        hint: 'the join token belongs to another swarm, or a proxy intercepts the connection to the manager',
         facts: { address },
       })
     }
@@ -122,7 +122,7 @@ function checkClock(managerMs: number, ownMs: number): void {
   throw failedPrecondition(
     'clock-is-off',
     `the clock of this machine is ${Math.round(Math.abs(aheadMs) / 60_000)} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} the manager's: here it is ${new Date(ownMs).toISOString()}, there ${new Date(managerMs).toISOString()}`,
-    { hint: 'set the clock that is wrong (timedatectl set-ntp true), then join again' },
+    { hint: 'correct the wrong clock (timedatectl set-ntp true), then join again' },
   )
 }
 
@@ -150,10 +150,7 @@ async function issue(
     const issued = await callUnary(channel, CAService.issueCertificate, { csrPem, ...ask }, options)
     const identity = identityOfPem(issued.certificatePem)
     if (identity.nodeId !== issued.nodeId || identity.clusterId !== issued.clusterId) {
-      throw permissionDenied(
-        'certificate-mismatch',
-        'the certificate that the manager sent does not name the node that it answered for',
-      )
+      throw permissionDenied('certificate-mismatch', 'the manager sent a certificate for a different node')
     }
     return {
       ...identity,

@@ -117,7 +117,7 @@ function validatePlacement(placement: Placement): void {
     if (!/^(node|engine)\.labels\../i.test(spreadDescriptor)) {
       throw badField(
         'TaskTemplate.Placement.Preferences',
-        `unknown placement preference 'spread=${spreadDescriptor}': node.labels.* and engine.labels.* are known`,
+        `unknown placement preference 'spread=${spreadDescriptor}' (allowed: node.labels.*, engine.labels.*)`,
       )
     }
   }
@@ -126,7 +126,7 @@ function validatePlacement(placement: Placement): void {
   if (placement.strategy !== '' && !strategyNames().includes(placement.strategy)) {
     throw badField(
       'TaskTemplate.Placement.Strategy',
-      `unknown placement strategy '${placement.strategy}': ${strategyNames().join(', ')} are known`,
+      `unknown placement strategy '${placement.strategy}' (allowed: ${strategyNames().join(', ')})`,
     )
   }
 }

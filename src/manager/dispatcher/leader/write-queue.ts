@@ -92,7 +92,7 @@ export class WriteQueue {
     } catch (error) {
       if (hasCode(error, 'not-leader')) this.#running = false
       else if (!this.#abort.signal.aborted)
-        this.#components.logger.warn({ error: messageOf(error) }, 'statuses are not written yet')
+        this.#components.logger.warn({ error: messageOf(error) }, 'cannot write statuses; retrying')
       this.#statuses = [...statuses, ...this.#statuses]
       for (const [nodeId, write] of nodes) this.#nodes.set(nodeId, { ...write, ...this.#nodes.get(nodeId) })
       retryMs = RETRY_MS
@@ -135,7 +135,7 @@ export class WriteQueue {
     for (const item of refused) {
       logger.warn(
         { nodeId: item.nodeId, taskId: item.update.taskId },
-        'a node reported on a task of another node: refused',
+        'refused a status report for a task of another node',
       )
     }
   }

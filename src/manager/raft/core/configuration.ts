@@ -66,10 +66,10 @@ export function decodeChange(data: Uint8Array): ConfigurationChange {
   const parsed = JSON.parse(new TextDecoder().decode(data)) as ConfigurationChange & { readonly version: number }
   const known = ['add-learner', 'promote', 'remove', 'update', 'only']
   if (parsed.version !== 1 || !known.includes(parsed.kind)) {
-    throw new Error(`membership change of an unknown form: version ${String(parsed.version)}, kind ${parsed.kind}`)
+    throw new Error(`unknown format of a membership change: version ${String(parsed.version)}, kind ${parsed.kind}`)
   }
   const isWhole = 'member' in parsed ? isMember(parsed.member) : Number.isSafeInteger(parsed.raftId)
-  if (!isWhole) throw new Error(`membership change ${parsed.kind} does not say whom it is about`)
+  if (!isWhole) throw new Error(`membership change ${parsed.kind} does not name a member`)
   return parsed
 }
 

@@ -34,24 +34,24 @@ const PRE_VOTES: ReadonlySet<string> = new Set(['pre-vote', 'pre-vote-response']
  */
 export function implausible(core: RaftCore, incoming: Message): string | undefined {
   const { term } = incoming
-  if (incoming.from === core.id) return 'it speaks as this member itself'
-  if (incoming.to !== core.id) return `it speaks to member ${incoming.to}`
+  if (incoming.from === core.id) return "the sender uses this member's own id"
+  if (incoming.to !== core.id) return `the message is addressed to member ${incoming.to}`
   if (
     [term, incoming.logTerm, incoming.index, incoming.commit, incoming.rejectHint, incoming.context].some(
       (number) => number > MAX_NUMBER,
     )
   )
-    return 'a number in it is too large'
-  if (term === 0 && NEEDS_TERM.has(incoming.type)) return 'it has no term'
+    return 'a number in the message is too large'
+  if (term === 0 && NEEDS_TERM.has(incoming.type)) return 'the message has no term'
   if (core.term > 0 && term > core.term + MAX_TERM_STEP) return `its term ${term} is far ahead of ${core.term}`
   // Messages of an old term are answered or dropped, whatever they contain.
   if (term < core.term) return undefined
   if (isAlone(core)) {
     const mayStand = mayHaveMadeVoters(core)
     if (LEADERS_ONLY.has(incoming.type) && !(mayStand && term === core.term && core.vote === incoming.from))
-      return 'it speaks as a leader, for whom nobody can have voted'
+      return 'the sender claims to be the leader, but cannot have been elected'
     if (term > core.term && !mayStand && !PRE_VOTES.has(incoming.type))
-      return `nobody but this member can begin a term, and it began none after ${core.term}`
+      return `only this member can start a term, and its last term is ${core.term}`
   }
   return (
     implausibleEntries(incoming) ??
@@ -78,7 +78,7 @@ function mayHaveMadeVoters({ log }: RaftCore): boolean {
 
 function implausibleEntries({ type, term, index, logTerm, entries }: Message): string | undefined {
   if (entries.length === 0) return undefined
-  if (type !== 'append') return `a message of the type ${type} brings entries`
+  if (type !== 'append') return `a message of type ${type} must not contain entries`
   let before: Pick<Entry, 'index' | 'term'> = { index, term: logTerm }
   for (const entry of entries) {
     if (entry.index !== before.index + 1) return `entry ${entry.index} follows ${before.index}`
@@ -105,11 +105,12 @@ function isReadable({ data }: Entry): boolean {
 }
 
 function implausibleSnapshot({ type, term, snapshot }: Message): string | undefined {
-  if (type !== 'snapshot') return snapshot === undefined ? undefined : `a message of the type ${type} brings a snapshot`
-  if (snapshot === undefined) return 'the snapshot says nothing of itself'
+  if (type !== 'snapshot')
+    return snapshot === undefined ? undefined : `a message of type ${type} must not contain a snapshot`
+  if (snapshot === undefined) return 'the snapshot has no metadata'
   if (snapshot.index === 0 || snapshot.index > MAX_NUMBER || snapshot.term === 0 || snapshot.term > term)
     return `a snapshot of index ${snapshot.index} and term ${snapshot.term} in a message of term ${term}`
-  return isConfiguration(snapshot.members) ? undefined : 'the members in the snapshot are none that a cluster can have'
+  return isConfiguration(snapshot.members) ? undefined : 'the snapshot has an invalid list of members'
 }
 
 /** Returns true if the ids are in ascending order without duplicates and at least one member votes. */
@@ -136,13 +137,15 @@ function implausibleNow(core: RaftCore, incoming: Message): string | undefined {
     case 'read-index-response':
       // Index 0 reports a failed read. Any member that received the request may send it.
       if (type === 'read-index-response' && incoming.index === 0) return undefined
-      return core.leader === 0 || core.leader === from ? undefined : `it speaks as the leader, which is ${core.leader}`
+      return core.leader === 0 || core.leader === from
+        ? undefined
+        : `the sender claims to be the leader, but the leader is ${core.leader}`
     case 'append-response':
       if (core.role !== 'leader' || incoming.reject || incoming.index <= core.log.lastIndex) return undefined
       return `it acknowledges entry ${incoming.index}, which is beyond the end of the log at ${core.log.lastIndex}`
     case 'heartbeat-response':
       return core.role === 'leader' && incoming.context > core.reads.lastRound
-        ? `it answers the round ${incoming.context}, which was never begun`
+        ? `the message answers read round ${incoming.context}, which was never started`
         : undefined
     case 'vote':
     case 'vote-response':

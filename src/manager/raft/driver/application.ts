@@ -148,7 +148,7 @@ export class Application {
     if (waiting === undefined) return
     this.#whenApplied.delete(entry.index)
     if (waiting.term === entry.term) waiting.resolve()
-    else waiting.reject(proposalDropped('another leader took its place in the log'))
+    else waiting.reject(proposalDropped('a new leader overwrote its log entry'))
   }
 
   lostLeadership(): void {

@@ -123,7 +123,7 @@ export class RaftDriver implements RaftNode {
     })
     this.#store = opened.store
     if (opened.cut !== undefined)
-      logger.warn({ ...opened.cut }, 'the raft log ended in a torn write, which was cut off')
+      logger.warn({ ...opened.cut }, 'truncated an incomplete write at the end of the raft log')
     const { initial, toWrite } = planStart(this.settings.start, this.settings.self, opened.initial)
     if (toWrite.length > 0) await opened.store.write({ hardState: initial.hardState, entries: toWrite })
     await this.#application.begin(initial.snapshot)
@@ -243,7 +243,7 @@ export class RaftDriver implements RaftNode {
   #onDiskFull(full: boolean): void {
     this.components.logger.warn(
       { full },
-      full ? 'the disk of the raft log is full' : 'the disk of the raft log has room again',
+      full ? 'the disk of the raft log is full' : 'the disk of the raft log has free space again',
     )
     this.#core?.setDiskFull(full)
     this.schedule()
@@ -426,7 +426,7 @@ export class RaftDriver implements RaftNode {
     if (this.#state !== 'running') throw stopped()
     if (data.length > MAX_PROPOSAL_BYTES) throw tooLarge(data.length, MAX_PROPOSAL_BYTES)
     if (data.length === 0)
-      throw internalError('proposal-empty', 'a proposal needs data: empty entries are the leader’s own')
+      throw internalError('proposal-empty', 'a proposal needs data: empty entries are reserved for the leader')
     if (this.core.role !== 'leader') throw notLeader(this.leader())
     const outcome = this.#proposals.add(data, signal)
     this.schedule()

@@ -14,7 +14,7 @@ import { implausible, type Message, type RaftCore } from '../core/index.ts'
 export function notLeader(leader: Member | undefined): EssaimError {
   const facts = { leaderRaftId: leader?.raftId ?? 0, leaderAddress: leader?.address ?? '' }
   if (leader !== undefined)
-    return unavailable('not-leader', `this manager does not lead; ${leader.address} does`, { facts })
+    return unavailable('not-leader', `this manager is not the leader; the leader is ${leader.address}`, { facts })
   return unavailable(
     'not-leader',
     "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.",
@@ -48,7 +48,7 @@ export const stopped = (): EssaimError => unavailable('raft-stopped', 'this mana
 
 export const diskFull = (): EssaimError =>
   resourceExhausted('disk-full', 'the disk of this manager is full: it cannot make changes', {
-    hint: 'Make room on the file system of the data root; the manager then goes on by itself.',
+    hint: 'Free some space on the file system of the data root; the manager then resumes automatically.',
   })
 
 export const changePending = (): EssaimError =>

@@ -73,7 +73,7 @@ export class Proposals {
     if (found === undefined) return
     this.#appended.delete(index)
     if (found.term === term) found.proposal.resolve({ index, term })
-    else found.proposal.reject(proposalDropped('another leader took its place in the log'))
+    else found.proposal.reject(proposalDropped('a new leader overwrote its log entry'))
   }
 
   /**

@@ -141,10 +141,7 @@ export class Snapshots {
       this.#host.fatal(error)
       return
     }
-    this.#host.components.logger.warn(
-      { error: messageOf(error) },
-      'no room for a raft snapshot; it is tried again later',
-    )
+    this.#host.components.logger.warn({ error: messageOf(error) }, 'no disk space for a raft snapshot; retrying later')
     await writer?.abort()
   }
 
@@ -160,7 +157,7 @@ export class Snapshots {
   async send(message: Message): Promise<void> {
     const { components, core } = this.#host
     const abort = new AbortController()
-    this.#sending.get(message.to)?.abort(new Error('a newer snapshot is on its way'))
+    this.#sending.get(message.to)?.abort(new Error('a newer snapshot is being transferred'))
     this.#sending.set(message.to, abort)
     let delivered = false
     let reader: SnapshotReader | undefined

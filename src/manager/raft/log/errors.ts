@@ -12,7 +12,7 @@ export function corruptLog(file: string, offset: number, what: string): EssaimEr
 }
 
 export function wrongKey(file: string): EssaimError {
-  return failedPrecondition('raft-key-wrong', `raft file ${file} was written under another key`, {
+  return failedPrecondition('raft-key-wrong', `raft file ${file} is encrypted with a different key`, {
     facts: { file },
     hint: 'The unlock key is wrong, or the key file of this manager belongs to other data.',
   })

@@ -81,7 +81,8 @@ export function encodeGroup(group: Group): Uint8Array {
 export function decodeGroup(plaintext: Uint8Array): Group {
   const bytes = Buffer.from(plaintext.buffer, plaintext.byteOffset, plaintext.length)
   const form = bytes.readUInt8(0)
-  if (form !== FORM) throw new Error(`the log was written by a later version (form ${form}, this one knows ${FORM})`)
+  if (form !== FORM)
+    throw new Error(`the log was written by a later version (format ${form}; this version supports ${FORM})`)
   const flags = bytes.readUInt8(1)
   let at = 2
   const safe = (): number => {

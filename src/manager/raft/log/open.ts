@@ -61,7 +61,7 @@ async function newestSnapshot(options: RaftLogOptions): Promise<SnapshotMeta | u
 
 function combine(recovered: RecoveredLog, snapshot: SnapshotMeta): InitialState {
   if (recovered.base !== undefined && recovered.base.index > snapshot.index) {
-    throw corruptLog(snapshotName(recovered.base), 0, 'the snapshot behind which the log begins is missing')
+    throw corruptLog(snapshotName(recovered.base), 0, 'the snapshot that precedes the log is missing')
   }
   const entries = entriesBehind(recovered.entries, snapshot)
   const found = recovered.hardState ?? { term: 0, vote: 0, commit: 0, catchingUp: false }

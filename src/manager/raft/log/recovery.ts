@@ -117,7 +117,7 @@ function checkAgainstNext(segment: ScannedSegment, next: ScannedSegment | undefi
   if (next === undefined) return
   const ended = next.groups[0]?.previousEnd
   if (ended === undefined)
-    throw corruptLog(next.name, HEADER_BYTES, 'its first record does not name the end of the segment before')
+    throw corruptLog(next.name, HEADER_BYTES, 'its first record does not match the end of the previous segment')
   if (segment.end < ended)
     throw corruptLog(segment.name, segment.end, `records up to ${ended} were synced and are not valid`)
 }

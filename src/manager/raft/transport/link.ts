@@ -88,7 +88,7 @@ export class PeerLink {
     socket.write(framed(encodeHello(this.#host.self(), this.peer.raftId, 'messages', this.#host.recoveredAtMs)))
     this.#check = this.#host.clock.every(CHECK_MS, () => {
       if (this.#host.clock.monotonicMs() - this.#lastAnswerMs > SILENCE_MS)
-        socket.destroy(new Error('the peer is silent'))
+        socket.destroy(new Error('the peer does not respond'))
     })
     this.#host.onUp(this.peer)
   }

@@ -161,7 +161,7 @@ class MemoryTransport implements Transport {
   /** Waits for one delay of the network. Rejects if the network loses the message. */
   #hop(to: number): Promise<void> {
     const [delay] = this.#network.delays(this.#self.raftId, to)
-    if (delay === undefined) return Promise.reject(new Error(`the way to member ${to} is cut`))
+    if (delay === undefined) return Promise.reject(new Error(`the link to member ${to} is down`))
     return new Promise((resolve) => this.#network.clock.after(delay, resolve))
   }
 

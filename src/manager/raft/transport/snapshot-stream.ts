@@ -31,7 +31,7 @@ export async function sendSnapshotOver(
     socket.destroy(signal.reason as Error)
   }
   signal.addEventListener('abort', stop, { once: true })
-  socket.setTimeout(IDLE_MS, () => socket.destroy(new Error('the peer does not take the snapshot')))
+  socket.setTimeout(IDLE_MS, () => socket.destroy(new Error('the peer is not reading the snapshot')))
   try {
     const write = async (frame: Partial<SnapshotFrame>): Promise<void> => {
       const body = SnapshotFrame.encode({
@@ -52,7 +52,7 @@ export async function sendSnapshotOver(
       offset += chunk.length
     }
     await write({ offset, last: true })
-    if (!(await nextAck(answers)).done) throw unavailable('snapshot-refused', 'the peer did not take the snapshot')
+    if (!(await nextAck(answers)).done) throw unavailable('snapshot-refused', 'the peer did not accept the snapshot')
   } finally {
     signal.removeEventListener('abort', stop)
     socket.destroy()
@@ -61,7 +61,7 @@ export async function sendSnapshotOver(
 
 async function nextAck(answers: AsyncGenerator<Buffer>): Promise<SnapshotAck> {
   const next = await answers.next()
-  if (next.done === true) throw unavailable('snapshot-broken', 'the connection ended within the snapshot')
+  if (next.done === true) throw unavailable('snapshot-broken', 'the connection closed during the snapshot transfer')
   const ack = SnapshotAck.decode(next.value)
   if (ack.error !== '') throw unavailable('snapshot-refused', `the peer refused the snapshot: ${ack.error}`)
   return ack
@@ -102,7 +102,7 @@ export async function receiveSnapshotFrom(
       } else if (frame.offset !== offset) {
         throw invalidArgument(
           'snapshot-out-of-order',
-          `a part of the snapshot begins at byte ${frame.offset}, where byte ${offset} is due`,
+          `a part of the snapshot begins at byte ${frame.offset}, expected ${offset}`,
         )
       } else if (frame.last) {
         await sink.finish()

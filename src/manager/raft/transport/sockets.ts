@@ -33,10 +33,10 @@ export function refusalOf(
   const subject = (certificate.subject as Readonly<Record<string, string | string[] | undefined>> | undefined) ?? {}
   const has = (field: string, wanted: string): boolean => [subject[field]].flat().includes(wanted)
   if (policy.organization !== undefined && !has('O', policy.organization))
-    return 'its certificate is of another cluster'
+    return "the peer's certificate belongs to another cluster"
   if (policy.organizationalUnit !== undefined && !has('OU', policy.organizationalUnit))
-    return 'its certificate is not a manager’s'
-  if (nodeId !== undefined && !has('CN', nodeId)) return `its certificate is not that of node ${nodeId}`
+    return "the peer's certificate is not a manager certificate"
+  if (nodeId !== undefined && !has('CN', nodeId)) return `the peer's certificate does not belong to node ${nodeId}`
   return undefined
 }
 
@@ -129,7 +129,7 @@ export function listenOn(
   const pending = new PendingConnections<net.Socket>(MAX_PENDING)
   server.on('connection', (socket: net.Socket) => {
     const crowded = pending.add(socket)
-    if (crowded !== undefined) onRefused(crowded, 'too many connections that do not say who they are')
+    if (crowded !== undefined) onRefused(crowded, 'too many unidentified connections')
   })
   return new Promise((resolve, reject) => {
     server.once('error', reject)

@@ -17,7 +17,8 @@ import { FrameReader, MAX_FRAME_BYTES, framed, fromWire } from './wire.ts'
 
 /** Interval at which the accepting side sends an empty frame, to show that it is running. See link.ts. */
 const SIGN_OF_LIFE_MS = 500
-const speaksForAnother = (): Error => invalidArgument('raft-message-refused', 'it speaks in the name of another member')
+const speaksForAnother = (): Error =>
+  invalidArgument('raft-message-refused', 'the peer sent a message with the id of another member')
 /** An empty frame. */
 const SIGN_OF_LIFE = new Uint8Array(4)
 const PROTOCOL_VERSION = 1
@@ -140,7 +141,7 @@ class TcpTransport implements Transport {
       self: () => this.#self(),
       recoveredAtMs: this.#recoveredAtMs,
       credentials: () => this.#credentials,
-      onUp: (peer) => logger.debug({ peer: peer.raftId, address: peer.address }, 'raft connection made'),
+      onUp: (peer) => logger.debug({ peer: peer.raftId, address: peer.address }, 'raft connection established'),
       onDown: (raftId) => this.#events?.onUnreachable(raftId),
       onRemoved: () => this.#events?.onRemoved(),
       onError: (peer, error) => logger.debug({ peer: peer.raftId, error: messageOf(error) }, 'raft connection failed'),
@@ -222,7 +223,7 @@ class TcpTransport implements Transport {
     const refusal = this.#strangerBy(socket, hello) ?? this.#recoveryBetween(socket, hello) ?? this.#mistakeIn(hello)
     const peer = hello.self
     if (refusal !== undefined || peer === undefined) {
-      this.#refuse(socket, refusal ?? 'it does not say who it is')
+      this.#refuse(socket, refusal ?? 'the peer did not identify itself')
       return
     }
     const reader = new FrameReader(MAX_FRAME_BYTES)
@@ -260,11 +261,11 @@ class TcpTransport implements Transport {
 
   #strangerBy(socket: RaftSocket, hello: Hello): string | undefined {
     if (hello.protocol !== PROTOCOL_VERSION)
-      return `it speaks version ${hello.protocol} of the protocol, this manager ${PROTOCOL_VERSION}`
+      return `the peer uses protocol version ${hello.protocol}, and this manager uses ${PROTOCOL_VERSION}`
     if (this.#credentials === undefined) return undefined
     if (this.#isRefused(socket)) {
       endAsRemoved(socket)
-      return 'its node was removed from the cluster'
+      return "the peer's node was removed from the cluster"
     }
     return refusalOf((socket as TLSSocket).getPeerCertificate(), this.#options.policy ?? {}, hello.self?.nodeId ?? '')
   }
@@ -275,13 +276,14 @@ class TcpTransport implements Transport {
   #recoveryBetween(socket: RaftSocket, { recoveredAtMs }: Hello): string | undefined {
     const group = groupOfPeer(this.#recoveredAtMs, recoveredAtMs)
     if (group === 'same') return undefined
-    if (group === 'later') return 'the cluster was recovered elsewhere: this manager has no part in its group any more'
+    if (group === 'later') return 'the cluster was recovered elsewhere: this manager is no longer in its raft group'
     endAsRemoved(socket)
-    return 'its group is of before the recovery of the cluster: it is told that it is no manager any more'
+    return 'the peer belongs to the raft group from before the recovery, and is no longer a manager'
   }
 
   #mistakeIn({ to, self }: Hello): string | undefined {
-    if (to !== this.#options.self.raftId) return `it looks for member ${to}, this is ${this.#options.self.raftId}`
+    if (to !== this.#options.self.raftId)
+      return `the peer expects member ${to}, but this is member ${this.#options.self.raftId}`
     const claimed = self?.raftId ?? 0
     if (claimed === 0 || claimed === this.#options.self.raftId) return `it says that it is member ${claimed}`
     return self && this.#isImpostor(self) ? `member ${claimed} is another node` : undefined

@@ -20,7 +20,7 @@ export class DatagramSocket {
 
   async send(data: Buffer): Promise<void> {
     for (;;) {
-      if (this.#closed) throw new Error('the socket was closed before its receiver took the line')
+      if (this.#closed) throw new Error('the socket was closed before the line was delivered')
       try {
         sendDatagram(this.#fd, data)
         return

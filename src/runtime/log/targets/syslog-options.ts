@@ -97,6 +97,6 @@ function formatOf(text: string): SyslogFormat {
   if (text === '') return 'unix'
   return (
     FORMATS.find((format) => format === text) ??
-    refuse(`invalid syslog format: "${text}" is none of ${FORMATS.join(', ')}`)
+    refuse(`invalid syslog format: "${text}" is not one of ${FORMATS.join(', ')}`)
   )
 }

@@ -188,7 +188,7 @@ export class TarParser {
     }
     // A single zero block is an error. Some readers would stop here and others continue, and they would see different
     // archives.
-    if (this.#zeroBlocks === 1) throw badArchive('a block of zeros stands before a header')
+    if (this.#zeroBlocks === 1) throw badArchive('a header follows a block of zeros')
     checkSum(block)
     const typeFlag = String.fromCharCode(block[156] ?? 0)
     const size = numberField(block, 124, 12)

@@ -68,12 +68,12 @@ const BAD_SPECS: readonly [string, Changes, string, string?][] = [
   [
     'a preference that is no label',
     withTask({ placement: { preferences: [{ spreadDescriptor: 'node.id' }] } }),
-    "unknown placement preference 'spread=node.id': node.labels.* and engine.labels.* are known",
+    "unknown placement preference 'spread=node.id' (allowed: node.labels.*, engine.labels.*)",
   ],
   [
     'a strategy that is unknown',
     withTask({ placement: { strategy: 'random' } }),
-    "unknown placement strategy 'random': binpack, spread, pack are known",
+    "unknown placement strategy 'random' (allowed: binpack, spread, pack)",
   ],
   ['a negative restart delay', withTask({ restart: { delayNs: -1 } }), 'TaskSpec: restart-delay cannot be negative'],
   [
@@ -392,7 +392,11 @@ test('networks: names, subnets that overlap, drivers, in use they stay', async (
       { ipv6: true, ipam: { configs: [{ subnet: 'fd00::/64' }, { subnet: 'fd01::/64' }] } },
       /has one subnet of IPv4 and one of IPv6$/,
     ],
-    ['x', { ipv6: true, ipam: { configs: [{ subnet: 'fd00::/64', gateway: 'fd00::9' }] } }, /which tasks may get$/],
+    [
+      'x',
+      { ipv6: true, ipam: { configs: [{ subnet: 'fd00::/64', gateway: 'fd00::9' }] } },
+      /which may be assigned to a task$/,
+    ],
     ['x', { ipv6: true, ingress: true }, /^the ingress network has no IPv6/],
     ['x', { driver: { name: 'macvlan' } }, /^network driver 'macvlan' cannot span the cluster/],
     ['x', { ingress: true }, /^ingress network \(.*\) is already present$/],

@@ -163,6 +163,6 @@ describe('logs of several nodes', () => {
       await clock.advance(0)
     })
     assert.deepEqual(lines, ['line of node1', 'line of node3'])
-    assert.deepEqual(missing, ['task2: node node2 went away before it had sent all'])
+    assert.deepEqual(missing, ['task2: node node2 disconnected before it had sent all logs'])
   })
 })

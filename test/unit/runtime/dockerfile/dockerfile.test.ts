@@ -87,7 +87,7 @@ describe('mistakes name the line and what is allowed', () => {
       'FROM a\nONBUILD COPY b',
       'dockerfile parse error on line 2: COPY requires at least two arguments, but only one was provided. Destination could not be determined',
     ],
-    ['FROM a\nRUN <<EOF\nx\n', 'dockerfile parse error on line 2: unterminated heredoc: no line is EOF'],
+    ['FROM a\nRUN <<EOF\nx\n', 'dockerfile parse error on line 2: unterminated heredoc: missing the closing line EOF'],
     ['# escape=x\nFROM a', "dockerfile parse error on line 1: invalid escape token 'x' does not match ` or \\"],
   ] as const)
     test(JSON.stringify(text), () => assert.throws(() => parseDockerfile(text), { message }))
@@ -204,7 +204,7 @@ describe('mounts of RUN', () => {
     ['type=ssh', '--mount=type=ssh is not supported: give a key as a secret (--mount=type=secret)'],
     [
       'type=secret,id=x,env=X',
-      "env of a secret is not supported: a container's variables are on the disk; read the file that is mounted",
+      'env of a secret is not supported, because it would be stored on disk; read the mounted file instead',
     ],
     ['type=secret', '--mount=type=secret needs a target'],
     ['type=cache', '--mount=type=cache needs a target'],
