@@ -116,7 +116,13 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         socket.allowHalfOpen = true
         if (!(socket instanceof Socket)) throw new TypeError("the HTTP server's socket is not a net.Socket")
         const response = new ServerResponse(request)
-        response.assignSocket(socket)
+        try {
+          response.assignSocket(socket)
+        } catch {
+          // The client has not waited for the response to its previous request, which still owns the connection.
+          socket.destroy()
+          return
+        }
         response.shouldKeepAlive = false
         if (request.headers.expect?.toLowerCase() === '100-continue') response.writeContinue()
         // This was a normal HTTP response. Close the connection, even if the client keeps its side open.

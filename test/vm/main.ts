@@ -37,6 +37,7 @@ const PACKAGES: Readonly<Record<string, string>> = {
   'qemu-system-x86_64': 'qemu-system-x86',
   depmod: 'kmod',
   cpio: 'cpio',
+  apparmor_parser: 'apparmor',
   busybox: 'busybox-static',
 }
 

@@ -37,9 +37,8 @@ function bounded(status: TaskStatus, task: Task): TaskStatus {
     message: cut(status.message, MAX_TEXT_LENGTH),
     error: cut(status.error, MAX_TEXT_LENGTH),
     container: container && { ...container, containerId: cut(container.containerId, MAX_NAME_LENGTH) },
-    // A port can be bound once for each address family.
     ports: status.ports
-      .slice(0, 2 * (task.endpoint?.ports.length ?? 0))
+      .slice(0, task.endpoint?.ports.length ?? 0)
       .map((port) => ({ ...port, name: cut(port.name, MAX_NAME_LENGTH) })),
     appliedBy: '',
   }

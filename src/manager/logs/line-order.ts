@@ -8,6 +8,9 @@ export const HOLD_MS = 200
  */
 const MAX_HELD_BYTES = 16 * 1_048_576
 
+/** Estimates the memory of a line. A container can print millions of empty ones. */
+export const bytesOfLine = ({ data }: LogLine): number => data.length + 100
+
 type Time = Pick<LogLine, 'timestampS' | 'timestampNanos'>
 
 interface Held {
@@ -34,7 +37,7 @@ export class LineOrder {
       const before = this.#newest.get(line.taskId)
       const time = before !== undefined && compareTimes(line, before) < 0 ? before : line
       this.#held.push({ line, time, arrivedMs: nowMs })
-      this.#bytes += line.data.length
+      this.#bytes += bytesOfLine(line)
       this.#newest.set(line.taskId, { timestampS: time.timestampS, timestampNanos: time.timestampNanos })
     }
   }
@@ -48,7 +51,7 @@ export class LineOrder {
     this.#held.sort((left, right) => compareTimes(left.time, right.time))
     const count = this.#bytes > MAX_HELD_BYTES ? this.#held.length : this.#readyCount(open, nowMs)
     const taken = this.#held.splice(0, count).map(({ line }) => line)
-    for (const { data } of taken) this.#bytes -= data.length
+    for (const line of taken) this.#bytes -= bytesOfLine(line)
     return taken
   }
 

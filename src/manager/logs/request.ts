@@ -6,7 +6,7 @@ import { resourceExhausted } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { Store } from '../store/contract.ts'
-import { HOLD_MS, LineOrder } from './line-order.ts'
+import { bytesOfLine, HOLD_MS, LineOrder } from './line-order.ts'
 
 export interface LogManagers {
   /** Opens a stream to every manager, including this one. */
@@ -197,6 +197,6 @@ export class LogRequest {
 
 function bytesOf(reply: LogsReply): number {
   let bytes = 0
-  for (const line of reply.lines) bytes += line.data.length + 100
+  for (const line of reply.lines) bytes += bytesOfLine(line)
   return bytes
 }

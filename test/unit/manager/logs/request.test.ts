@@ -5,10 +5,11 @@
 import assert from 'node:assert/strict'
 import { beforeEach, describe, test } from 'node:test'
 import type { LogsReply } from '../../../../proto/gen/control.ts'
-import type { DispatcherFrame, LogBatch, LogSubscription } from '../../../../proto/gen/dispatcher.ts'
+import { LogLine, type DispatcherFrame, type LogBatch, type LogSubscription } from '../../../../proto/gen/dispatcher.ts'
 import { Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { channelPair, type Channel } from '../../../../src/manager/dispatcher/channel.ts'
 import { SessionLogHub } from '../../../../src/manager/dispatcher/session-logs.ts'
+import { LineOrder } from '../../../../src/manager/logs/line-order.ts'
 import { LogRequest } from '../../../../src/manager/logs/request.ts'
 import { SessionSide } from '../../../../src/manager/logs/session-side.ts'
 import type { Store } from '../../../../src/manager/store/contract.ts'
@@ -165,4 +166,10 @@ describe('logs of several nodes', () => {
     assert.deepEqual(lines, ['line of node1', 'line of node3'])
     assert.deepEqual(missing, ['task2: node node2 disconnected before it had sent all logs'])
   })
+})
+
+test('empty lines do not pile up while another task is silent', () => {
+  const order = new LineOrder({ follow: false })
+  order.add(new Array<LogLine>(200_000).fill(LogLine.fromPartial({ taskId: 'loud', data: Buffer.from('\n') })), 0)
+  assert.equal(order.take(['loud', 'silent'], 0).length, 200_000)
 })
