@@ -56,25 +56,17 @@ export function issuerOf(chainPem: string, rootsPem: string): X509Certificate | 
 export function leadsTo(chainPem: string, rootsPem: string): boolean {
   const [leaf, ...rest] = certificatesOf(chainPem)
   if (!leaf) return false
-  return reaches(
-    leaf,
-    rest.filter((each) => each.ca),
-    certificatesOf(rootsPem),
-    MAX_DEPTH,
-  )
-}
-
-function reaches(
-  certificate: X509Certificate,
-  intermediates: readonly X509Certificate[],
-  roots: readonly X509Certificate[],
-  depth: number,
-): boolean {
-  if (roots.some((root) => isIssuedBy(certificate, root))) return true
-  if (depth === 0) return false
-  return intermediates.some(
-    (each, at) => isIssuedBy(certificate, each) && reaches(each, intermediates.toSpliced(at, 1), roots, depth - 1),
-  )
+  const roots = certificatesOf(rootsPem)
+  // Each intermediate is used once. Trying every order would take very long for certificates that sign each other.
+  let unused = rest.filter((each) => each.ca)
+  let reached = [leaf]
+  const hasIssued = (issuer: X509Certificate): boolean => reached.some((each) => isIssuedBy(each, issuer))
+  for (let depth = 0; depth <= MAX_DEPTH; depth += 1) {
+    if (roots.some(hasIssued)) return true
+    reached = unused.filter(hasIssued)
+    unused = unused.filter((each) => !reached.includes(each))
+  }
+  return false
 }
 
 /**

@@ -87,7 +87,7 @@ function completeConfig(
     ...(request.NetworkDisabled ? { NetworkDisabled: true } : {}),
     ...(request.MacAddress ? { MacAddress: request.MacAddress } : {}),
     OnBuild: image.OnBuild ?? null,
-    Labels: { ...image.Labels, ...request.Labels },
+    Labels: { ...inheritedLabels(image.Labels ?? {}), ...request.Labels },
     ...(stopSignal ? { StopSignal: stopSignal } : {}),
     ...(stopTimeout === undefined ? {} : { StopTimeout: stopTimeout }),
     ...((request.Shell ?? image.Shell) ? { Shell: request.Shell ?? image.Shell } : {}),
@@ -248,4 +248,9 @@ function endpointsOf(
   const main = endpoints[mode]
   if (main && config.MacAddress && !main.MacAddress) endpoints[mode] = { ...main, MacAddress: config.MacAddress }
   return endpoints
+}
+
+/** Leaves out the labels by which tasks are recognised. With them, an image could receive `docker exec SERVICE`. */
+function inheritedLabels(labels: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
+  return Object.fromEntries(Object.entries(labels).filter(([name]) => !name.startsWith('com.docker.swarm.')))
 }

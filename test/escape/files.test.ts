@@ -57,6 +57,15 @@ test('accounts that are named like numbers, or have too large ids, do not make a
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test('the labels of an image do not make its container the task of a service', async () => {
+  const labels = 'LABEL kept=1 com.docker.swarm.task.id=x com.docker.swarm.service.name=database'
+  await host.importImage('poser:1', () => undefined, [labels])
+  const id = await host.launch('exec sleep 1000', { Image: 'poser:1' })
+  assert.equal((await host.daemon.call('GET', '/containers/database/json')).status, 404)
+  assert.deepEqual((await host.inspect(id)).Config.Labels, { kept: '1' })
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
 test('folders that are deeper than the longest path are deleted with their container and volume', async () => {
   const dig =
     'for (@ARGV) { chdir $_; for (1..300) { mkdir "abyss\\xff" x 4; chdir "abyss\\xff" x 4 or die } } print "dug"'

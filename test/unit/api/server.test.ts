@@ -288,7 +288,6 @@ test('a client that goes away before its answer is no error of ours', async () =
 })
 
 test('an upgrade behind an unanswered request ends only that connection', async () => {
-  const { port } = server.address() as AddressInfo
   const socket = connect(port, '127.0.0.1').resume()
   const upgrade = 'POST /shout HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n'
   socket.write(`GET /conflict HTTP/1.1\r\nHost: x\r\n\r\n${upgrade}`)
