@@ -304,7 +304,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
       .filter((sandbox) => sandbox.endpoints.every((endpoint) => endpoint.ingress))
       .flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.address)),
     dead: overlays.flatMap((network) => model.dead.get(network.id) ?? []),
-    relayed: [],
+    relayed: proxyPorts(model),
     vxlanPort: model.cluster?.dataPathPort,
     vteps: otherVteps(model.cluster),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
@@ -366,9 +366,11 @@ function relayedPorts(model: Model): HostRulesInput['relayed'] {
     .filter((port) => port.hostAddress === '' || port.hostAddress === '::')
     .map((port) => ({ protocol: port.protocol, port: port.hostPort }))
   const mesh = meshPorts(model).map((port) => ({ protocol: port.protocol, port: port.publishedPort }))
-  const proxied = (model.cluster?.proxyPorts ?? []).map((port) => ({ protocol: 'tcp', port }))
-  return [...published, ...mesh, ...proxied]
+  return [...published, ...mesh, ...proxyPorts(model)]
 }
+
+const proxyPorts = ({ cluster }: Model): HostRulesInput['relayed'] =>
+  (cluster?.proxyPorts ?? []).map((port) => ({ protocol: 'tcp', port }))
 
 /** Returns the IPv6 addresses of ended endpoints on a network. */
 export function deadOf6(model: Pick<Model, 'dead'>, network: NetworkDefinition): readonly string[] {
