@@ -27,6 +27,13 @@ export interface ExchangeInput {
   readonly limits: { readonly bodyMs: number; readonly stallMs: number; readonly lingerMs: number }
 }
 
+export interface ResponseSummary {
+  readonly status: number
+  readonly contentType: string
+  /** Empty for a stream. */
+  readonly body: string
+}
+
 export class Exchange implements RouteContext {
   readonly method: Method
   readonly path: string
@@ -35,8 +42,12 @@ export class Exchange implements RouteContext {
   readonly headers: IncomingMessage['headers']
   readonly version: ApiVersion
   readonly signal: AbortSignal
+  /** If this rejects, its error replaces a whole response. A stream does not wait for it, and is cut off. */
+  review: ((response: ResponseSummary) => Promise<void>) | undefined
   readonly #input: ExchangeInput
   #text: Promise<string> | undefined
+  /** The body, once `text` has read it. */
+  #bytes: Buffer | undefined
   #bodyStream: PassThrough | undefined
   #answered: 'no' | 'whole' | 'json-stream' | 'stream' | 'hijacked' = 'no'
 
@@ -58,7 +69,7 @@ export class Exchange implements RouteContext {
   }
 
   get bodyStream(): Readable {
-    this.#bodyStream ??= this.#watched(detachedBody(this.#input.request))
+    this.#bodyStream ??= this.#bytes ? new PassThrough().end(this.#bytes) : this.#watched(detachedBody(this.#input.request))
     return this.#bodyStream
   }
 
@@ -124,7 +135,8 @@ export class Exchange implements RouteContext {
     if (size > declared) socket?.unshift(all.subarray(declared))
     if (socket !== undefined && size < declared)
       throw unavailable('body-cut', 'the client closed the connection in the middle of the request body')
-    return all.subarray(0, declared).toString('utf8').trim()
+    this.#bytes = all.subarray(0, declared)
+    return this.#bytes.toString('utf8').trim()
   }
 
   #parsed(text: string): unknown {
@@ -137,22 +149,42 @@ export class Exchange implements RouteContext {
     }
   }
 
+  setHeader(name: string, value: string): void {
+    this.#input.response.setHeader(name, value)
+  }
+
   json(status: number, value: unknown): void {
-    this.#answer('whole')
-    const { response } = this.#input
-    const text = `${JSON.stringify(value)}\n`
-    response.writeHead(status, { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) })
-    response.end(text)
+    this.#respond(jsonResponse(status, value))
   }
 
   empty(status: number): void {
+    this.#respond({ status, contentType: '', body: '' })
+  }
+
+  #respond(whole: ResponseSummary): void {
     this.#answer('whole')
-    this.#input.response.writeHead(status, status === 200 ? { 'Content-Length': 0 } : {})
-    this.#input.response.end()
+    const refuse = (error: unknown): void => {
+      const { status, message } = replyOfError(error)
+      this.#send(jsonResponse(status, { message }))
+    }
+    if (this.review) this.review(whole).then(() => this.#send(whole), refuse)
+    else this.#send(whole)
+  }
+
+  #send({ status, contentType, body }: ResponseSummary): void {
+    const { response } = this.#input
+    if (body === '') response.writeHead(status, status === 200 ? { 'Content-Length': 0 } : {})
+    else response.writeHead(status, { 'Content-Type': contentType, 'Content-Length': Buffer.byteLength(body) })
+    response.end(body)
+  }
+
+  #reviewStream(status: number, contentType: string): void {
+    this.review?.({ status, contentType, body: '' }).catch(() => this.#input.response.destroy())
   }
 
   stream(status: number, contentType: string, headers: Readonly<Record<string, string>> = {}): Writable {
     this.#answer('stream')
+    this.#reviewStream(status, contentType)
     const { response } = this.#input
     response.writeHead(status, { 'Content-Type': contentType, ...headers })
     // `docker run` waits for the headers of this response before it starts the container.
@@ -162,6 +194,7 @@ export class Exchange implements RouteContext {
 
   jsonStream(status = 200, contentType = 'application/json'): JsonStream {
     this.#answer('json-stream')
+    this.#reviewStream(status, 'application/json')
     const { response } = this.#input
     response.writeHead(status, { 'Content-Type': contentType })
     const [before, after] = contentType === JSON_SEQUENCE ? ['\x1e', '\n'] : ['', '\r\n']
@@ -269,6 +302,14 @@ export class Exchange implements RouteContext {
   }
 }
 
+function jsonResponse(status: number, value: unknown): ResponseSummary {
+  return { status, contentType: 'application/json', body: `${JSON.stringify(value)}\n` }
+}
+
+const mediaTypeOf = (contentType = ''): string | undefined => contentType.split(';', 1)[0]?.trim().toLowerCase()
+
+export const isJson = (contentType: string | undefined): boolean => mediaTypeOf(contentType) === 'application/json'
+
 /**
  * Refuses bodies with another content type. Web pages can send other types to any server without a preflight request.
  * Source: moby, api/server/httputils.
@@ -276,11 +317,10 @@ export class Exchange implements RouteContext {
  * @throws invalid-argument `content-type`
  */
 function requireJson(contentType: string): void {
-  const type = contentType.split(';', 1)[0]?.trim().toLowerCase()
-  if (type === 'application/json') return
+  if (isJson(contentType)) return
   throw invalidArgument(
     'content-type',
-    type === ''
+    mediaTypeOf(contentType) === ''
       ? `malformed Content-Type header (${contentType}): mime: no media type`
       : `unsupported Content-Type header (${contentType}): must be 'application/json'`,
   )

@@ -39,6 +39,8 @@ export interface RouteContext {
   /** The body as a stream, for archives. */
   readonly bodyStream: Readable
 
+  /** Adds a header to the response, which must not have started. */
+  setHeader(name: string, value: string): void
   json(status: number, value: unknown): void
   /** Responds with a status and no body: 200, 201, 204 or 304. */
   empty(status: number): void

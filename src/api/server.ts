@@ -11,6 +11,7 @@ import type { Duplex } from 'node:stream'
 import { systemClock, type Clock } from '../base/clock.ts'
 import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, notImplemented } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
+import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionBound } from './connections.ts'
 import { Exchange } from './exchange.ts'
 import { takeOverHttp2 } from './http2-preface.ts'
@@ -57,6 +58,7 @@ export interface ApiServerComponents {
   readonly routes: readonly Route[]
   readonly logger: Logger
   readonly clock?: Clock
+  readonly authorization?: Authorization
 }
 
 export interface ApiServerOptions {
@@ -87,7 +89,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
   const { logger, clock = systemClock() } = components
   const limits = { ...API_LIMITS, ...options.limits }
   const bound = new ConnectionBound(limits.connections, clock, logger)
-  const serving = { ...options, limits, bound, clock, logger }
+  const serving = { ...options, limits, bound, clock, logger, authorization: components.authorization }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
   const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
@@ -165,6 +167,7 @@ interface Serving {
   readonly logger: Logger
   readonly socket: Socket | undefined
   readonly share: ServerShare | undefined
+  readonly authorization: Authorization | undefined
 }
 
 /**
@@ -181,7 +184,7 @@ async function handle(
   router: Router,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, limits, bound, clock, logger, socket, share }: Serving,
+  { version, limits, bound, clock, logger, socket, share, authorization }: Serving,
 ): Promise<void> {
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
   response.setHeader('Docker-Experimental', 'false')
@@ -219,6 +222,7 @@ async function handle(
       )
     }
     if (socket !== undefined) await exchange.text()
+    if (authorization?.names().length) await authorize(authorization, request, exchange, found.route.path)
     await found.route.handle(exchange)
   } catch (error) {
     const { status, message } = replyOfError(error)

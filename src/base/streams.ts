@@ -1,4 +1,5 @@
 import type { Writable } from 'node:stream'
+import { resourceExhausted } from './errors.ts'
 
 /**
  * Resolves when the stream accepts more data, or is closed. Removes both of its listeners, because a large transfer
@@ -15,4 +16,20 @@ export function drained(stream: Pick<Writable, 'once' | 'off' | 'closed'>): Prom
     stream.once('drain', done)
     stream.once('close', done)
   })
+}
+
+/**
+ * Reads a stream to its end.
+ *
+ * @throws resource-exhausted `reply-too-large`
+ */
+export async function readAtMost(stream: AsyncIterable<Buffer>, maxBytes: number): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of stream) {
+    bytes += chunk.length
+    if (bytes > maxBytes) throw resourceExhausted('reply-too-large', `the reply has more than ${maxBytes} bytes`)
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
 }

@@ -44,6 +44,7 @@ import { createImageResolver } from './image-resolver.ts'
 import { systemInfo, versionReply, type ProductVersion } from './info.ts'
 import type { HostInfo } from './host-info.ts'
 import { PRODUCT_ROOT } from './paths.ts'
+import type { NodePlugins } from './plugins.ts'
 import type { SwarmNode } from './node/swarm.ts'
 import { swarmHeader, swarmInfo } from './node/info.ts'
 import { toolVersions } from './tool-versions.ts'
@@ -61,6 +62,7 @@ export interface RouteParts {
   readonly images: ImageService
   readonly snapshots: SnapshotService
   readonly volumes: VolumeService
+  readonly plugins: NodePlugins
   readonly disk: Pick<DiskWatch, 'isNearlyFull'>
   readonly devices: DeviceCatalog
   readonly builder: Builder
@@ -97,7 +99,7 @@ export function routesOf(parts: RouteParts): readonly Route[] {
       onPruned: (bytes) => bus.emit('builder', 'prune', '', { reclaimed: String(bytes) }),
     }),
     ...distributionRoutes({ images: resolver }),
-    ...pluginRoutes(),
+    ...pluginRoutes(parts.plugins.managed),
     ...volumeRoutes({ volumes }),
     ...networkRoutes({
       plane,
@@ -172,6 +174,7 @@ function systemDeps(parts: RouteParts): SystemDeps {
         configuration: configuration(),
         version,
         runtimes,
+        plugins: parts.plugins,
         containers: () => engine.counts(),
         images: () => images.list({ filters: ALL_FILTERS }).length,
         eventListeners: () => bus.listeners(),

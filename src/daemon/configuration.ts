@@ -36,6 +36,7 @@ export interface Configuration {
   readonly group: string
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error' | 'fatal'
   readonly labels: readonly string[]
+  readonly authorizationPlugins: readonly string[]
   readonly insecureRegistries: readonly string[]
   readonly registryMirrors: readonly string[]
   readonly addressPools: readonly LocalPool[]
@@ -232,6 +233,7 @@ export function configurationOf(settings: Settings): Configuration {
     group: text('group'),
     logLevel: level,
     labels: list('label'),
+    authorizationPlugins: list('authorization-plugin'),
     insecureRegistries: list('insecure-registry'),
     registryMirrors: list('registry-mirror').map(checkedMirror),
     addressPools: list('default-address-pool').map(parseAddressPool),

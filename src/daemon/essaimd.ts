@@ -72,10 +72,12 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
 
 async function startParts(parts: Parts): Promise<void> {
   await parts.remapping?.start()
+  await parts.plugins.managed.start()
   await parts.plane.start()
   await parts.images.start()
   await parts.volumes.start()
   await parts.engine.start()
+  await parts.plugins.follow()
   await parts.disk.start()
   await parts.builder.start()
   parts.agent.follow()
@@ -109,6 +111,7 @@ async function stopParts(parts: Parts, listeners: Listeners | undefined, withMac
   await parts.proxy.stop({ withMachine })
   if (withMachine) await parts.engine.endContainers(parts.configuration.shutdownTimeoutSeconds * 1000)
   await parts.engine.stop()
+  await parts.plugins.stop({ withMachine })
   await Promise.all([parts.plane.stop(), parts.images.stop(), parts.volumes.stop()])
 }
 
@@ -146,6 +149,7 @@ function apiServerOf(parts: Parts): ApiServer {
     builder,
     buildkit,
     volumes,
+    plugins: parts.plugins,
     disk,
     devices: parts.devices,
     engine,
@@ -154,7 +158,7 @@ function apiServerOf(parts: Parts): ApiServer {
     agent,
     acted: (action, seconds) => metrics.acted(action, seconds),
   })
-  return createApiServer({ routes, logger: logger.child({ part: 'api' }) }, { version: version.product })
+  return createApiServer({ routes, authorization: parts.plugins.authorization, logger: logger.child({ part: 'api' }) }, { version: version.product })
 }
 
 /** Publishes the events of the parts for `docker events`. Returns the functions that unsubscribe. */

@@ -50,7 +50,7 @@ export const FLAGS: readonly Flag[] = [
     key: 'authorization-plugins',
     value: 'list',
     help: 'Authorization plugins to load',
-    disposition: refused('authorization plugins are not supported, and requests would go unchecked'),
+    disposition: implemented,
   },
   { name: 'bip', kind: 'text', value: 'address', help: 'CIDR address of the default bridge', disposition: implemented },
   {

@@ -7,6 +7,7 @@ import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '.
 import type { BuildFacts } from './build-facts.ts'
 import type { Configuration } from './configuration.ts'
 import { readOr, type HostInfo } from './host-info.ts'
+import type { NodePlugins } from './plugins.ts'
 import type { ToolVersions } from './tool-versions.ts'
 
 /** Version of Essaim and the API versions it serves, which `src/api/router.ts` defines. */
@@ -23,6 +24,7 @@ export interface InfoParts {
   readonly version: ProductVersion
   readonly runtimes: ReadonlyMap<string, string>
   containers(): { readonly running: number; readonly paused: number; readonly stopped: number }
+  readonly plugins: NodePlugins
   images(): number
   eventListeners(): number
   swarm(): Promise<SwarmInfo>
@@ -83,9 +85,9 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
       ['Native Overlay Diff', 'true'],
     ],
     Plugins: {
-      Volume: ['local'],
+      Volume: ['local', ...parts.plugins.directory.names('volumedriver')],
       Network: ['bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay'],
-      Authorization: null,
+      Authorization: parts.plugins.authorization.names().length > 0 ? parts.plugins.authorization.names() : null,
       Log: [...LOG_DRIVERS],
     },
     MemoryLimit: has('memory'),

@@ -24,6 +24,7 @@ import { detachMount } from '../runtime/container/index.ts'
 import { nodeHttpRoutes } from '../api/routes/http.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
+import { volumePlugins } from '../plugins/index.ts'
 import { createImages } from '../runtime/image/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
@@ -49,6 +50,7 @@ import { readHostInfo, type HostInfo } from './host-info.ts'
 import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions } from './part-settings.ts'
 import { besideUs, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
+import { NodePlugins } from './plugins.ts'
 import { remappingOf } from './remapping.ts'
 import type { ReconcileLoop } from '../base/reconcile-loop.ts'
 import { tagAnswers } from './tag-answers.ts'
@@ -74,6 +76,7 @@ export class Parts {
   readonly bus: EventBus
   readonly images: ImageParts['images']
   readonly snapshots: ImageParts['snapshots']
+  readonly plugins: NodePlugins
   readonly volumes: Volumes
   readonly devices: DeviceCatalog
   readonly builder: Builder
@@ -102,12 +105,13 @@ export class Parts {
     checkDefaultRuntime(configuration, this.runtimes)
     this.remapping = remappingOf(configuration)
     this.bus = createEventBus(clock, EVENT_HISTORY_LIMIT)
+    this.plugins = pluginsOf(this)
     this.plane = planeOf(this)
     const { images, snapshots, steps } = imagesOf(this)
     this.images = images
     this.snapshots = snapshots
     this.attachments = attachmentsOf(this)
-    this.volumes = new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }) })
+    this.volumes = volumesOf(this)
     this.devices = new DeviceCatalog(configuration.cdiFolders)
     this.engine = engineOf(this)
     this.proxy = proxyOf(this)
@@ -124,6 +128,27 @@ export class Parts {
     this.clusterEvents = clusterEventsOf(this)
     this.tagAnswers = tagAnswersOf(this)
   }
+}
+
+function pluginsOf(parts: Parts): NodePlugins {
+  const { clock, logger, bus } = parts
+  const { dataRoot, execRoot } = parts.configuration
+  return new NodePlugins({
+    dataRoot,
+    execRoot,
+    clock,
+    bus,
+    logger: logger.child({ part: 'plugins' }),
+    registry: registryOptions(parts),
+    host: () => parts.engine.host(join(execRoot, 'plugins', 'runtime')),
+    volumes: () => parts.volumes,
+    authorizers: () => parts.configuration.authorizationPlugins,
+    onChange: () => parts.agent.describe(),
+  })
+}
+
+function volumesOf({ configuration: { dataRoot }, clock, logger, plugins }: Parts): Volumes {
+  return new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }), plugins: volumePlugins(plugins.directory) })
 }
 
 function planeOf(parts: Parts): NetworkPlane {
@@ -336,6 +361,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
         { type: 'Network', name: 'overlay' },
         { type: 'Network', name: 'bridge' },
         { type: 'Volume', name: 'local' },
+        ...parts.plugins.described(),
         ...LOG_DRIVERS.map((name) => ({ type: 'Log', name })),
       ],
     },

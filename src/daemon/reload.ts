@@ -11,6 +11,7 @@ const RELOADABLE = [
   'insecureRegistries',
   'registryMirrors',
   'defaultRuntime',
+  'authorizationPlugins',
 ] as const satisfies readonly (keyof Configuration)[]
 
 type Reloadable = Pick<Configuration, (typeof RELOADABLE)[number]>
@@ -21,8 +22,9 @@ export function pickReloadable({
   insecureRegistries,
   registryMirrors,
   defaultRuntime,
+  authorizationPlugins,
 }: Configuration): Reloadable {
-  return { labels, logLevel, insecureRegistries, registryMirrors, defaultRuntime }
+  return { labels, logLevel, insecureRegistries, registryMirrors, defaultRuntime, authorizationPlugins }
 }
 
 /** Returns the names of changed settings that apply only after a restart. */

@@ -56,7 +56,7 @@ export interface SystemInfo {
   readonly Plugins: {
     readonly Volume: readonly string[]
     readonly Network: readonly string[]
-    readonly Authorization: null
+    readonly Authorization: readonly string[] | null
     readonly Log: readonly string[]
   }
   readonly MemoryLimit: boolean

@@ -21,6 +21,8 @@ import type { EngineEvent } from '../engine-api/events.ts'
 
 /** Filters of the Engine API. All keys must match, with any of their values. */
 export type Filters = ReadonlyMap<string, readonly string[]>
+import type { OciRuntime } from '../runtime/container/index.ts'
+import type { KernelFeatures } from '../runtime/spec/index.ts'
 
 export type WaitCondition = 'not-running' | 'next-exit' | 'removed'
 
@@ -111,7 +113,17 @@ export interface CreateOptions {
 /** The part of `inspect` that is available without any lookup. */
 export type ContainerGlance = Pick<ContainerInspect, 'Id' | 'State' | 'Config'>
 
+/** What another part needs to run containers that the engine does not manage. */
+export interface ContainerHost {
+  readonly runtimes: readonly OciRuntime[]
+  readonly defaultRuntime: OciRuntime
+  readonly features: KernelFeatures
+  readonly cgroupParent: string
+}
+
 export interface ContainerEngine {
+  /** Returns runtimes that keep their state in that folder. Works before `start` and after `stop`. */
+  host(stateRoot: string): ContainerHost
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
   start(): Promise<void>
   /** Stops the engine. The containers keep running. */

@@ -42,6 +42,7 @@ import type {
   AttachedStreams,
   AttachOptions,
   ContainerEngine,
+  ContainerHost,
   ContainerGlance,
   CreateOptions,
   Filters,
@@ -156,6 +157,16 @@ export class Engine implements ContainerEngine {
     this.#lifecycle.commandsEnded = (container) => this.#execs.allEnded(container)
     this.#lifecycle.onAutoRemove = (container) => {
       this.#ending.autoRemove(container)
+    }
+  }
+
+  host(stateRoot: string): ContainerHost {
+    const { options, runtimes, runtime, machine } = this.#context
+    return {
+      runtimes: runtimes.map((each) => each.withStateIn(stateRoot)),
+      defaultRuntime: runtime(options.defaultRuntime ?? 'crun').withStateIn(stateRoot),
+      features: machine,
+      cgroupParent: join('/', options.cgroupParent ?? DEFAULT_CGROUP_PARENT),
     }
   }
 

@@ -37,6 +37,7 @@ export function mountRequests(
     const destination = cleanDestination(target)
     requested.set(destination, {
       kind: 'volume',
+      ...(hostConfig.VolumeDriver ? { driver: hostConfig.VolumeDriver } : {}),
       source: '',
       destination,
       mode: '',
@@ -94,7 +95,7 @@ function parseBind(text: string, driver: string): MountRequest {
       createSource: true,
     }
   }
-  if (!/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(first)) {
+  if ((driver || 'local') === 'local' && !/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(first)) {
     throw invalidArgument(
       'bad-mount',
       `create ${first}: "${first}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path`,

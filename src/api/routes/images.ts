@@ -110,7 +110,7 @@ export function registryAuth(ctx: RouteContext): AuthConfig {
  * Returns a sink that sends progress to the client. The response starts with the first line, so that an earlier error
  * has its own status. For a slow client, intermediate numbers are skipped, but no other lines.
  */
-function progressTo(ctx: RouteContext): { readonly sink: ProgressSink; readonly end: () => void } {
+export function progressTo(ctx: RouteContext): { readonly sink: ProgressSink; readonly end: () => void } {
   let stream: JsonStream | undefined
   let writing = 0
   return {

@@ -7,6 +7,7 @@ import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
 /** The functions of the volume service that these routes use. */
 export interface VolumeRouteService {
   create(request: VolumeCreateRequest): Promise<Volume>
+  discover(name?: string): Promise<readonly string[]>
   inspect(name: string): Volume
   list(filters: Filters): readonly Volume[]
   remove(name: string, options: { readonly force: boolean }): Promise<void>
@@ -21,22 +22,29 @@ const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 
 export function volumeRoutes({ volumes }: VolumeRouteDeps): readonly Route[] {
   return [
-    { method: 'GET', path: '/volumes', handle: async (ctx) => list(ctx, volumes) },
+    { method: 'GET', path: '/volumes', handle: (ctx) => list(ctx, volumes) },
     { method: 'POST', path: '/volumes/create', handle: (ctx) => create(ctx, volumes) },
     { method: 'POST', path: '/volumes/prune', since: 25, handle: (ctx) => prune(ctx, volumes) },
     {
       method: 'GET',
       path: '/volumes/{name}',
-      handle: async (ctx) => ctx.json(200, volumes.inspect(ctx.params['name'] ?? '')),
+      handle: (ctx) => inspect(ctx, volumes),
     },
     { method: 'DELETE', path: '/volumes/{name}', handle: (ctx) => remove(ctx, volumes) },
   ]
 }
 
-function list(ctx: RouteContext, volumes: VolumeRouteService): void {
+async function inspect(ctx: RouteContext, volumes: VolumeRouteService): Promise<void> {
+  const name = ctx.params['name'] ?? ''
+  await volumes.discover(name)
+  ctx.json(200, volumes.inspect(name))
+}
+
+async function list(ctx: RouteContext, volumes: VolumeRouteService): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, LIST_FILTERS)
-  ctx.json(200, { Volumes: volumes.list(filters), Warnings: null })
+  const warnings = await volumes.discover()
+  ctx.json(200, { Volumes: volumes.list(filters), Warnings: warnings.length > 0 ? warnings : null })
 }
 
 async function create(ctx: RouteContext, volumes: VolumeRouteService): Promise<void> {
@@ -46,7 +54,9 @@ async function create(ctx: RouteContext, volumes: VolumeRouteService): Promise<v
 }
 
 async function remove(ctx: RouteContext, volumes: VolumeRouteService): Promise<void> {
-  await volumes.remove(ctx.params['name'] ?? '', { force: ctx.version >= 25 && ctx.query.flag('force') })
+  const name = ctx.params['name'] ?? ''
+  await volumes.discover(name)
+  await volumes.remove(name, { force: ctx.version >= 25 && ctx.query.flag('force') })
   ctx.empty(204)
 }
 

@@ -3,6 +3,7 @@ import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { messageOf, systemErrorCode, unavailable } from '../../base/errors.ts'
+import { readAtMost } from '../../base/streams.ts'
 
 const TIMEOUT_MS = 30_000
 /** The largest reply is a chain of certificates. */
@@ -41,7 +42,7 @@ export async function webRequest(url: URL, { method, headers, json, caPem, signa
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       protocol.request(url, options, resolve).on('error', reject).end(JSON.stringify(json))
     })
-    return { status: response.statusCode ?? 0, headers: response.headers, text: await textOf(response) }
+    return { status: response.statusCode ?? 0, headers: response.headers, text: (await readAtMost(response, MAX_REPLY_BYTES)).toString() }
   } catch (error) {
     // The error for a host with several addresses has no message.
     const why = limit.aborted ? 'no reply in time' : messageOf(error) || String(systemErrorCode(error))
@@ -49,17 +50,6 @@ export async function webRequest(url: URL, { method, headers, json, caPem, signa
   } finally {
     agent.destroy()
   }
-}
-
-async function textOf(response: AsyncIterable<Buffer>): Promise<string> {
-  const chunks: Buffer[] = []
-  let bytes = 0
-  for await (const chunk of response) {
-    bytes += chunk.length
-    if (bytes > MAX_REPLY_BYTES) throw new Error('the reply is too large')
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks).toString()
 }
 
 /** Reading all public roots blocks the manager for tens of milliseconds, so the last result is kept. */

@@ -94,7 +94,7 @@ const devices: Filter = (requirement) => {
 const plugins: Filter = ({ volumeDrivers, logDriver }) => {
   const explain = (driver: string) => (nodes: number) => `missing plugin ${driver} ${onNodes(nodes)}`
   const checks: Check[] = volumeDrivers.map((driver) => ({
-    passes: (node) => namesOf(node, 'Volume').includes(driver),
+    passes: (node) => namesOf(node, 'Volume').some((name) => name === driver || name === `${driver}:latest`),
     explain: explain(driver),
   }))
   if (logDriver !== '' && logDriver !== 'none') {

@@ -98,6 +98,11 @@ export class OciRuntime {
     this.#leaving = leaving
   }
 
+  /** Returns the same runtime for a separate set of containers. */
+  withStateIn(stateRoot: string): OciRuntime {
+    return new OciRuntime(this.#path, this.#conmon, stateRoot, this.#leaving)
+  }
+
   /** Prepares faster starts. Call it once before the first start; starts also work without it. */
   async prepare(logger: Logger): Promise<void> {
     if (this.name === 'crun') await this.#sealed.prepare(logger)

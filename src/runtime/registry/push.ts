@@ -16,15 +16,20 @@ import { DEFAULT_DOMAIN, canonicalName, type ImageReference } from '../image/ref
 import type { TransferContext } from '../image/transfers.ts'
 import { headerText, pullScope, pushScope, type RegistryClient } from './client.ts'
 
-export interface PushRequest {
-  readonly store: ImageStore
+export interface PushTarget {
+  /** With `records`, a blob that another repository of the registry has is not uploaded. */
+  readonly store: Pick<ImageStore, 'content' | 'clock'> & Partial<Pick<ImageStore, 'records'>>
   readonly client: RegistryClient
   /** The repository, without tag and digest. */
   readonly repository: ImageReference
   readonly tag: string
+  readonly context: TransferContext
+}
+
+export interface PushRequest extends PushTarget {
+  readonly store: ImageStore
   readonly image: StoredImage
   readonly uploadsAtOnce: number
-  readonly context: TransferContext
 }
 
 /** Maximum number of attempts for one blob, the same as Docker's. */
@@ -49,7 +54,7 @@ export async function pushTag(request: PushRequest): Promise<void> {
     for (const result of results) if (result.status === 'rejected') throw result.reason
     const config = await store.content.read(request.image.id)
     await pushBlob(request, configDescriptor(request.image.id, config), undefined)
-    const digest = await putManifest(request, form)
+    const digest = await putManifest(request, form.manifest)
     await store.add({ id: request.image.id, form, names: [{ ...repository, digest }] })
     context.progress({ status: `${request.tag}: digest: ${digest} size: ${form.manifest.size}` })
     context.progress({ progressDetail: {}, aux: { Tag: request.tag, Digest: digest, Size: form.manifest.size } })
@@ -100,7 +105,7 @@ async function compressed(store: ImageStore, layer: OciDescriptor, lease: Lease)
  *
  * @param label id of the blob's progress messages; undefined for the config, which has none
  */
-async function pushBlob(request: PushRequest, blob: OciDescriptor, label: string | undefined): Promise<void> {
+export async function pushBlob(request: PushTarget, blob: OciDescriptor, label: string | undefined): Promise<void> {
   const say = (status: string): void => {
     if (label !== undefined) request.context.progress({ status, progressDetail: {}, id: label })
   }
@@ -123,7 +128,7 @@ async function pushBlob(request: PushRequest, blob: OciDescriptor, label: string
  *
  * @returns the result, as Docker's progress message
  */
-async function sendBlob(request: PushRequest, blob: OciDescriptor, label: string | undefined): Promise<string> {
+async function sendBlob(request: PushTarget, blob: OciDescriptor, label: string | undefined): Promise<string> {
   const { client, repository, context, store } = request
   const scopes = [pushScope(repository.path)]
   const signal = context.signal
@@ -136,7 +141,7 @@ async function sendBlob(request: PushRequest, blob: OciDescriptor, label: string
   })
   await head.body.dump()
   if (head.statusCode === 200) return 'Layer already exists'
-  const from = mountCandidate(store, repository, blob.digest)
+  const from = store.records && mountCandidate(store.records, repository, blob.digest)
   const mount = from === undefined ? '' : `?mount=${blob.digest}&from=${encodeURIComponent(from)}`
   const begun = await client.request({
     method: 'POST',
@@ -163,7 +168,7 @@ async function sendBlob(request: PushRequest, blob: OciDescriptor, label: string
   return 'Pushed'
 }
 
-function uploadBody(request: PushRequest, blob: OciDescriptor, label: string | undefined): Readable {
+function uploadBody(request: PushTarget, blob: OciDescriptor, label: string | undefined): Readable {
   if (label === undefined) return request.store.content.open(blob.digest)
   const meter = new ProgressMeter({
     sink: request.context.progress,
@@ -176,33 +181,33 @@ function uploadBody(request: PushRequest, blob: OciDescriptor, label: string | u
 }
 
 /** Returns another repository of the same registry that has the blob, as far as this node knows. */
-function mountCandidate(store: ImageStore, repository: ImageReference, digest: string): string | undefined {
-  for (const { reference, imageId } of store.records.names()) {
+function mountCandidate(records: ImageStore['records'], repository: ImageReference, digest: string): string | undefined {
+  for (const { reference, imageId } of records.names()) {
     if (
       reference.digest === undefined ||
       reference.domain !== repository.domain ||
       canonicalName(reference) === canonicalName(repository)
     )
       continue
-    const image = store.records.image(imageId)
+    const image = records.image(imageId)
     if (image?.forms.some((form) => form.layers.some((layer) => layer.digest === digest)) === true)
       return reference.path
   }
   return undefined
 }
 
-async function putManifest(request: PushRequest, form: ImageForm): Promise<string> {
+export async function putManifest(request: PushTarget, manifest: OciDescriptor): Promise<string> {
   const { client, repository, context, store } = request
   const answer = await client.request({
     method: 'PUT',
     url: `/v2/${repository.path}/manifests/${request.tag}`,
     scopes: [pushScope(repository.path)],
-    headers: { 'content-type': form.manifest.mediaType },
-    body: await store.content.read(form.manifest.digest),
+    headers: { 'content-type': manifest.mediaType },
+    body: await store.content.read(manifest.digest),
     signal: context.signal,
   })
   await answer.body.dump()
-  return form.manifest.digest
+  return manifest.digest
 }
 
 /** Returns the first message of a push. */

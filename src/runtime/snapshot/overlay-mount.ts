@@ -1,6 +1,6 @@
 /** Mounts overlayfs with any number of lower folders that the kernel accepts. */
-import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { closeSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { basename, dirname } from 'node:path'
 import { failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { MNT_DETACH, mount, mountLater, unmount } from './linux/syscalls.ts'
 
@@ -117,4 +117,10 @@ export function isMountPoint(folder: string): boolean {
   const here = statSync(folder, { throwIfNoEntry: false })
   if (here === undefined) return false
   return here.dev !== statSync(dirname(folder)).dev
+}
+
+/** Slower than `isMountPoint`, but also sees binds within one file system, and never waits for a network file system. */
+export function isInMountTable(path: string): boolean {
+  const parent = realpathSync(dirname(path))
+  return mountPointsBelow(parent).includes(`${parent}/${basename(path)}`)
 }

@@ -26,6 +26,32 @@ export interface CopyUpRequest {
   readonly place?: (path: string) => string
 }
 
+/** A volume as its plugin describes it. */
+export interface ExternalVolume {
+  readonly name: string
+  readonly driver: string
+  readonly scope: Volume['Scope']
+  readonly status: Readonly<Record<string, unknown>>
+}
+
+/** The volume plugins of this node. A call rejects with `plugin-refused` if the plugin answers with an error. */
+export interface VolumePlugins {
+  drivers(): Promise<readonly string[]>
+  /**
+   * Returns the full name of a driver.
+   *
+   * @throws not-found `no-such-volume-driver`
+   */
+  resolve(driver: string): Promise<string>
+  list(driver: string): Promise<readonly ExternalVolume[]>
+  get(driver: string, name: string): Promise<ExternalVolume | undefined>
+  create(driver: string, name: string, options: Readonly<Record<string, string>>): Promise<ExternalVolume>
+  remove(driver: string, name: string): Promise<unknown>
+  /** Returns the folder with the data. No link in `path` may lead out of `root`. */
+  mount(driver: string, name: string, mountId: string): Promise<{ readonly root: string; readonly path: string }>
+  unmount(driver: string, name: string, mountId: string): Promise<unknown>
+}
+
 export interface VolumeService {
   start(): Promise<void>
   stop(): Promise<void>
@@ -39,6 +65,13 @@ export interface VolumeService {
    * `no-such-volume-driver`
    */
   create(request: VolumeCreateRequest, referrer?: string): Promise<Volume>
+  /**
+   * Asks the plugins about one volume or about all, because other nodes create and remove them too. Call it before
+   * `inspect`, `list` and `remove`. Returns a warning for each plugin that does not answer.
+   */
+  discover(name?: string): Promise<readonly string[]>
+  /** Makes plugins unmount what no container uses. This completes what a crash or an absent plugin has interrupted. */
+  releaseUnused(): Promise<void>
   /** @throws not-found `no-such-volume` */
   inspect(name: string): Volume
   exists(name: string): boolean

@@ -1,63 +1,33 @@
-/**
- * Stores local volumes. contract.ts describes what the service guarantees.
- *
- *     <data-root>/volumes/<name>/_data        content that containers see
- *     <data-root>/volumes/<name>/volume.json  written last and synced; a folder without it is not a volume
- */
-import { lookup } from 'node:dns/promises'
-import { chmodSync, mkdirSync, readFileSync, readdirSync } from 'node:fs'
-import { mkdir, rename } from 'node:fs/promises'
+/** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import { join } from 'node:path'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../engine-api/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
-import {
-  conflict,
-  failedPrecondition,
-  invalidArgument,
-  messageOf,
-  notFound,
-  systemErrorCode,
-} from '../../base/errors.ts'
+import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../snapshot/changes.ts'
-import { writeDurably } from '../../base/durable-file.ts'
-import {
-  MNT_DETACH,
-  MS_BIND,
-  MS_PROPAGATION,
-  MS_REC,
-  MS_REMOUNT,
-  MS_SLAVE,
-  mount,
-  unmount,
-} from '../snapshot/linux/syscalls.ts'
-import { isMountPoint, mountPointsBelow } from '../snapshot/overlay-mount.ts'
-import { deleteTree } from '../tree/index.ts'
-import type { CopyUpRequest, VolumeEvent, VolumeFilters, VolumeService } from './contract.ts'
+import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
+import { isMountPoint } from '../snapshot/overlay-mount.ts'
+import type { CopyUpRequest, ExternalVolume, VolumeEvent, VolumeFilters, VolumePlugins, VolumeService } from './contract.ts'
 import { copyUp } from './copy-up.ts'
-import { planVolumeMount, withServerAddress } from './mount-options.ts'
+import { mountDevice } from './device-mounts.ts'
+import { checkName, VolumeFolders, type VolumeRecord } from './folders.ts'
+import { planVolumeMount } from './mount-options.ts'
+import { isHeld, mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } from './plugin-mounts.ts'
 
 /** Docker's label for volumes that the user did not name. */
 export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
 
-const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
-/** Maximum length of a volume name, which is also a folder name. */
-const LONGEST_NAME = 255
+/** Go's zero time, which Docker shows for a volume that was created elsewhere. */
+const UNKNOWN_TIME = '0001-01-01T00:00:00Z'
 const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 const PRUNE_FILTERS = ['label', 'label!', 'all']
 
-interface VolumeRecord {
-  readonly name: string
-  readonly createdAt: string
-  readonly labels: Readonly<Record<string, string>>
-  /** Driver options; null when there are none. */
-  readonly options: Readonly<Record<string, string>> | null
-}
-
 interface VolumeState extends VolumeRecord {
+  /** False for a volume that a plugin lists, and that this node has neither created nor used. */
+  readonly isStored: boolean
   readonly referrers: Set<string>
   /** Containers that have mounted the volume. */
   readonly users: Set<string>
@@ -65,101 +35,102 @@ interface VolumeState extends VolumeRecord {
 
 export interface VolumeOptions {
   readonly dataRoot: string
+  readonly plugins?: VolumePlugins
   readonly clock: Clock
   readonly logger: Logger
 }
 
+const stateOf = (record: VolumeRecord, isStored: boolean): VolumeState => ({ ...record, isStored, referrers: new Set(), users: new Set() })
+const driverOf = ({ external }: VolumeRecord): string => external?.driver ?? 'local'
+
 export class Volumes implements VolumeService {
-  readonly #root: string
+  readonly #folders: VolumeFolders
+  readonly #plugins: VolumePlugins | undefined
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #volumes = new Map<string, VolumeState>()
   readonly #changes = new KeyedQueue()
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
-  readonly #background = new Set<Promise<void>>()
 
   constructor(options: VolumeOptions) {
-    this.#root = join(options.dataRoot, 'volumes')
+    this.#folders = new VolumeFolders(options.dataRoot, options.logger)
+    this.#plugins = options.plugins
     this.#clock = options.clock
     this.#logger = options.logger
   }
 
-  start(): Promise<void> {
-    return Promise.resolve().then(() => {
-      mkdirSync(this.#root, { recursive: true, mode: 0o701 })
-      for (const name of readdirSync(this.#root)) this.#adopt(name)
-    })
+  async start(): Promise<void> {
+    for (const record of this.#folders.load()) if (!this.exists(record.name)) this.#volumes.set(record.name, stateOf(record, true))
   }
 
-  async stop(): Promise<void> {
-    await Promise.all(this.#background)
-  }
-
-  #adopt(name: string): void {
-    if (this.#volumes.has(name)) return
-    const folder = join(this.#root, name)
-    const record = name.startsWith('.') ? undefined : readRecord(join(folder, 'volume.json'))
-    if (record?.name === name) this.#volumes.set(name, { ...record, referrers: new Set(), users: new Set() })
-    // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
-    // may have restored it by hand. It becomes a volume when a volume with this name is created.
-    else if (name.startsWith('.')) this.#deleteInBackground(folder)
-    else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
+  stop(): Promise<void> {
+    return this.#folders.stop()
   }
 
   async create(request: VolumeCreateRequest, referrer?: string): Promise<Volume> {
-    const driver = request.Driver ?? ''
-    if (driver !== '' && driver !== 'local') {
-      throw notFound('no-such-volume-driver', `error looking up volume plugin ${driver}: plugin "${driver}" not found`)
-    }
-    const isAnonymous = request.Name === undefined || request.Name === ''
-    const name = isAnonymous ? newLocalId() : (request.Name ?? '')
-    checkName(name)
-    const options = request.DriverOpts ?? {}
-    planVolumeMount(options)
-    const labels = { ...(isAnonymous ? { [ANONYMOUS_LABEL]: '' } : {}), ...(request.Labels ?? {}) }
+    const name = request.Name || newLocalId()
+    const options = Object.keys(request.DriverOpts ?? {}).length === 0 ? null : { ...request.DriverOpts }
+    const labels = { ...(request.Name ? {} : { [ANONYMOUS_LABEL]: '' }), ...request.Labels }
     return await this.#changes.run(name, async () => {
-      const present = this.#volumes.get(name)
-      if (present !== undefined) {
-        const volume = this.#same(present, options)
-        if (referrer !== undefined) present.referrers.add(referrer)
-        return volume
+      const driver = await this.#driverFor(request)
+      const stored = this.#volumes.get(name)?.isStored === true ? this.#need(name) : undefined
+      if (driver === 'local') {
+        checkName(name)
+        planVolumeMount(options ?? {})
       }
-      const record: VolumeRecord = {
-        name,
-        createdAt: this.#now(),
-        labels,
-        options: Object.keys(options).length === 0 ? null : options,
+      if (stored) requireSame(stored, driver, options)
+      const external = driver === 'local' ? undefined : await this.#provide(driver, name, stored?.options ?? options)
+      if (!stored) {
+        const record = { name, createdAt: this.#now(), labels, options, external }
+        await this.#folders.make(record)
+        this.#volumes.set(name, stateOf(record, true))
       }
-      await this.#make(record)
       if (referrer !== undefined) this.refer(name, referrer)
-      this.#emit('create', name, { driver: 'local' })
+      if (!stored) this.#emit('create', name, { driver })
       return this.inspect(name)
     })
   }
 
-  /**
-   * Returns an existing volume, as Docker does. Fails when other options were requested, because they would have no
-   * effect.
-   */
-  #same(present: VolumeState, options: Readonly<Record<string, string>>): Volume {
-    const before = present.options ?? {}
-    const differs =
-      Object.keys(options).length > 0 &&
-      Object.keys({ ...before, ...options }).some((key) => before[key] !== options[key])
-    if (differs)
-      throw conflict('volume-options-differ', `a volume named ${present.name} already exists with different options`, {
-        hint: 'remove the volume first, or take another name',
-      })
-    return this.inspect(present.name)
+  /** A request without a driver means the existing volume of that name, whichever driver has it. */
+  async #driverFor({ Name: name, Driver: driver }: VolumeCreateRequest): Promise<string> {
+    if (driver) return driver === 'local' ? driver : await this.#pluginsFor(driver).resolve(driver)
+    if (name && this.#volumes.get(name)?.isStored !== true) await this.discover(name)
+    const known = this.#volumes.get(name ?? '')
+    return known ? driverOf(known) : 'local'
   }
 
-  async #make(record: VolumeRecord): Promise<void> {
-    const folder = join(this.#root, record.name)
-    await mkdir(folder, { recursive: true, mode: 0o701 })
-    mkdirSync(join(folder, '_data'), { recursive: true, mode: 0o755 })
-    chmodSync(join(folder, '_data'), 0o755)
-    await writeDurably(join(folder, 'volume.json'), JSON.stringify(record))
-    this.#volumes.set(record.name, { ...record, referrers: new Set(), users: new Set() })
+  /** Asks the plugin even about a stored volume, which another node may have removed. */
+  async #provide(driver: string, name: string, options: VolumeRecord['options']): Promise<ExternalVolume> {
+    const plugins = this.#pluginsFor(driver)
+    return (await plugins.get(driver, name)) ?? (await plugins.create(driver, name, options ?? {}))
+  }
+
+  async discover(name?: string): Promise<readonly string[]> {
+    const plugins = this.#plugins
+    const known = this.#volumes.get(name ?? '')
+    if (!plugins || (known && !known.external)) return []
+    const drivers = known?.isStored === true ? [driverOf(known)] : await plugins.drivers()
+    const warnings: string[] = []
+    const ask = async (driver: string): Promise<ExternalVolume | readonly ExternalVolume[]> => {
+      try {
+        return (await (name === undefined ? plugins.list(driver) : plugins.get(driver, name))) ?? []
+      } catch (error) {
+        warnings.push(`volume plugin ${driver}: ${messageOf(error)}`)
+        return []
+      }
+    }
+    this.#learn((await Promise.all(drivers.map(ask))).flat(), name === undefined ? this.#volumes.keys() : [name])
+    return warnings
+  }
+
+  /** Replaces what plugins have said earlier about these names. Stored volumes stay, because they have labels and users. */
+  #learn(found: readonly ExternalVolume[], asked: Iterable<string>): void {
+    for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
+    for (const external of found.filter(({ name }) => name !== '')) {
+      const { name, driver } = external
+      const known = this.#volumes.get(name) ?? stateOf({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
+      if (known.external?.driver === driver) this.#volumes.set(name, { ...known, external })
+    }
   }
 
   /** Returns the time in Docker's format for volumes, without fractions of a second. */
@@ -169,14 +140,16 @@ export class Volumes implements VolumeService {
 
   inspect(name: string): Volume {
     const volume = this.#need(name)
+    const { scope = 'local', status = {} } = volume.external ?? {}
     return {
       CreatedAt: volume.createdAt,
-      Driver: 'local',
+      Driver: driverOf(volume),
       Labels: Object.keys(volume.labels).length === 0 ? null : volume.labels,
-      Mountpoint: this.#path(name),
+      Mountpoint: this.#path(volume),
       Name: name,
       Options: volume.options,
-      Scope: 'local',
+      Scope: scope,
+      ...(Object.keys(status).length > 0 && { Status: status }),
     }
   }
 
@@ -188,54 +161,35 @@ export class Volumes implements VolumeService {
     for (const key of filters.keys())
       if (!LIST_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
     const dangling = booleanFilter(filters, 'dangling')
-    const drivers = filters.get('driver') ?? []
+    const drivers = filters.get('driver')?.flatMap((driver) => [driver, `${driver}:latest`]) ?? []
     const names = filters.get('name') ?? []
     return [...this.#volumes.values()]
       .filter((volume) => dangling === undefined || dangling === (volume.referrers.size === 0))
       .filter((volume) => names.length === 0 || names.some((name) => volume.name.includes(name)))
-      .filter((volume) => (drivers.length === 0 || drivers.includes('local')) && labelsMatch(filters, volume.labels))
+      .filter((volume) => (drivers.length === 0 || drivers.includes(driverOf(volume))) && labelsMatch(filters, volume.labels))
       .map((volume) => this.inspect(volume.name))
       .sort((a, b) => (a.Name < b.Name ? -1 : 1))
   }
 
   ownData(): readonly string[] {
     return [...this.#volumes.values()]
-      .filter(({ options, labels }) => options === null && !Object.hasOwn(labels, ANONYMOUS_LABEL))
+      .filter(({ options, labels, external }) => !external && options === null && !Object.hasOwn(labels, ANONYMOUS_LABEL))
       .map(({ name }) => name)
       .sort()
   }
 
   async remove(name: string, options: { readonly force: boolean }): Promise<void> {
     await this.#changes.run(name, async () => {
-      const volume = this.#volumes.get(name)
-      if (volume === undefined && options.force) return
-      const { referrers } = this.#need(name)
+      if (!this.exists(name) && options.force) return
+      const volume = this.#need(name)
+      const { referrers } = volume
       if (referrers.size > 0)
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
-      await this.#delete(name)
-      this.#emit('destroy', name, { driver: 'local' })
+      if (volume.external) await removeByPlugin(this.#ofPlugin(volume), options)
+      if (volume.isStored) await this.#folders.delete(volume)
+      this.#volumes.delete(name)
+      this.#emit('destroy', name, { driver: driverOf(volume) })
     })
-  }
-
-  /** Renames the folder first, so that a crash leaves either the whole volume or none of it. */
-  async #delete(name: string): Promise<void> {
-    const folder = join(this.#root, name)
-    for (const path of mountPointsBelow(folder)) unmount(path, MNT_DETACH)
-    const away = join(this.#root, `.removed-${newLocalId().slice(0, 16)}`)
-    await rename(folder, away)
-    this.#volumes.delete(name)
-    this.#deleteInBackground(away)
-  }
-
-  #deleteInBackground(path: string): void {
-    const deletion = deleteTree(path).catch((error: unknown) => {
-      this.#logger.warn(
-        { path, error: messageOf(error) },
-        'a removed volume could not be deleted; the next start tries again',
-      )
-    })
-    this.#background.add(deletion)
-    void deletion.finally(() => this.#background.delete(deletion))
   }
 
   async prune(filters: VolumeFilters, options: { readonly anonymousOnly: boolean }): Promise<VolumesPruneReport> {
@@ -245,7 +199,8 @@ export class Volumes implements VolumeService {
     const deleted: string[] = []
     let reclaimed = 0
     for (const volume of [...this.#volumes.values()]) {
-      if (volume.referrers.size > 0 || !labelsMatch(filters, volume.labels)) continue
+      // Other nodes may use the volume of a plugin.
+      if (volume.external || volume.referrers.size > 0 || !labelsMatch(filters, volume.labels)) continue
       if (!all && !Object.hasOwn(volume.labels, ANONYMOUS_LABEL)) continue
       const size = await this.#size(volume)
       try {
@@ -265,6 +220,7 @@ export class Volumes implements VolumeService {
   async usage(): Promise<readonly (Volume & { readonly UsageData: VolumeUsage })[]> {
     const listed: (Volume & { readonly UsageData: VolumeUsage })[] = []
     for (const volume of [...this.#volumes.values()]) {
+      if (volume.external || !this.exists(volume.name)) continue
       listed.push({
         ...this.inspect(volume.name),
         UsageData: { Size: await this.#size(volume), RefCount: volume.referrers.size },
@@ -277,7 +233,7 @@ export class Volumes implements VolumeService {
   async #size(volume: VolumeState): Promise<number> {
     if (volume.options !== null) return 0
     try {
-      return await treeSize(this.#path(volume.name))
+      return await treeSize(this.#path(volume))
     } catch (error) {
       if (systemErrorCode(error) === 'ENOENT') return 0
       throw error
@@ -298,13 +254,14 @@ export class Volumes implements VolumeService {
 
   async mount(name: string, containerId: string): Promise<string> {
     const volume = this.#need(name)
-    const path = this.#path(name)
+    const path = this.#path(volume)
     await this.#changes.run(name, async () => {
-      if (volume.options !== null && !isMountPoint(path)) await this.#mountDevice(volume.options, path)
+      if (volume.external) await mountByPlugin(this.#ofPlugin(volume))
+      else if (volume.options !== null && !isMountPoint(path)) await mountDevice(volume.options, path)
       volume.users.add(containerId)
     })
     this.#emit('mount', name, {
-      driver: 'local',
+      driver: driverOf(volume),
       container: containerId,
       destination: '',
       'read/write': 'true',
@@ -313,50 +270,30 @@ export class Volumes implements VolumeService {
     return path
   }
 
-  async #mountDevice(options: Readonly<Record<string, string>>, path: string): Promise<void> {
-    const plan = planVolumeMount(options)
-    if (plan === undefined) return
-    let isMounted = false
-    try {
-      const data =
-        plan.serverName === undefined
-          ? plan.data
-          : withServerAddress(plan.data, (await lookup(plan.serverName)).address)
-      mount(plan.device, path, plan.type, plan.isBind ? plan.flags | MS_REC : plan.flags, plan.isBind ? '' : data)
-      isMounted = true
-      // Without this, unmounting the volume would also unmount the host's mounts inside it, because systemd makes
-      // mounts shared.
-      if (plan.isBind) mount('', path, '', MS_REC | (plan.flags & MS_PROPAGATION || MS_SLAVE), '')
-      // The flags of a bind mount need a second call.
-      if (plan.isBind && (plan.flags & ~(MS_BIND | MS_REC | MS_PROPAGATION)) !== 0)
-        mount('', path, '', plan.flags | MS_REMOUNT, '')
-    } catch (error) {
-      // Undo the mount. Otherwise the next container would use it, although it lacks some of the requested flags.
-      if (isMounted) unmount(path, MNT_DETACH)
-      throw failedPrecondition(
-        'volume-mount-failed',
-        `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: 0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
-        { cause: error },
-      )
-    }
-  }
-
   async unmount(name: string, containerId: string): Promise<void> {
     const volume = this.#volumes.get(name)
     if (volume === undefined) return
-    await this.#changes.run(name, () => {
-      if (!volume.users.delete(containerId)) return Promise.resolve()
-      if (volume.users.size === 0 && volume.options !== null && isMountPoint(this.#path(name)))
-        unmount(this.#path(name), MNT_DETACH)
-      this.#emit('unmount', name, { driver: 'local', container: containerId })
-      return Promise.resolve()
+    await this.#changes.run(name, async () => {
+      if (!volume.users.delete(containerId)) return
+      await this.#maybeRelease(volume)
+      this.#emit('unmount', name, { driver: driverOf(volume), container: containerId })
     })
+  }
+
+  async releaseUnused(): Promise<void> {
+    const held = [...this.#volumes.values()].filter((volume) => volume.external && volume.isStored && volume.users.size === 0 && isHeld(this.#ofPlugin(volume)))
+    await Promise.all(held.map(({ name }) => this.#changes.run(name, () => this.#maybeRelease(this.#volumes.get(name)))))
+  }
+
+  async #maybeRelease(volume: VolumeState | undefined): Promise<void> {
+    if (volume?.users.size !== 0) return
+    if (volume.external) await unmountByPlugin(this.#ofPlugin(volume))
+    else if (volume.options !== null && isMountPoint(this.#path(volume))) unmount(this.#path(volume), MNT_DETACH)
   }
 
   async copyUp(request: CopyUpRequest): Promise<void> {
     await this.#changes.run(request.volume, async () => {
-      this.#need(request.volume)
-      const path = this.#path(request.volume)
+      const path = this.#path(this.#need(request.volume))
       await copyUp({ rootfs: request.rootfs, destination: request.destination, target: request.place?.(path) ?? path })
     })
   }
@@ -370,8 +307,19 @@ export class Volumes implements VolumeService {
     for (const listener of this.#listeners) listener({ action, id, attributes })
   }
 
-  #path(name: string): string {
-    return join(this.#root, name, '_data')
+  #path(volume: VolumeRecord): string {
+    return join(this.#folders.folderOf(volume), '_data')
+  }
+
+  #pluginsFor(driver: string): VolumePlugins {
+    if (this.#plugins) return this.#plugins
+    throw notFound('no-such-volume-driver', `error looking up volume plugin ${driver}: plugin "${driver}" not found`)
+  }
+
+  #ofPlugin(volume: VolumeRecord): PluginVolume {
+    const driver = driverOf(volume)
+    const folder = this.#folders.folderOf(volume)
+    return { plugins: this.#pluginsFor(driver), logger: this.#logger, driver, name: volume.name, folder }
   }
 
   #need(name: string): VolumeState {
@@ -381,39 +329,11 @@ export class Volumes implements VolumeService {
   }
 }
 
-function checkName(name: string): void {
-  if (NAME.test(name) && name.length > 1 && name.length <= LONGEST_NAME) return
-  if (name.length === 1)
-    throw invalidArgument(
-      'bad-volume-name',
-      'volume name is too short, names should be at least two alphanumeric characters',
-    )
-  throw invalidArgument(
-    'bad-volume-name',
-    `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path`,
-  )
-}
-
-const REASONS: Readonly<Record<string, string>> = {
-  ENOENT: 'no such file or directory',
-  EACCES: 'permission denied',
-  EPERM: 'operation not permitted',
-  ENODEV: 'no such device',
-  EINVAL: 'invalid argument',
-  ECONNREFUSED: 'connection refused',
-  ETIMEDOUT: 'connection timed out',
-  ENOTBLK: 'block device required',
-  ENOTDIR: 'not a directory',
-}
-
-function reason(error: unknown): string {
-  return REASONS[systemErrorCode(error) ?? ''] ?? messageOf(error)
-}
-
-function readRecord(path: string): VolumeRecord | undefined {
-  try {
-    return JSON.parse(readFileSync(path, 'utf8')) as VolumeRecord
-  } catch {
-    return undefined
-  }
+/** Docker returns an existing volume. This fails if the request differs from it, because that would have no effect. */
+function requireSame(present: VolumeRecord, driver: string, options: VolumeRecord['options']): void {
+  const exists = `a volume named ${present.name} already exists with`
+  const extra = { hint: 'remove the volume first, or take another name' }
+  if (driver !== driverOf(present)) throw conflict('volume-driver-differs', `${exists} the "${driverOf(present)}" driver`, extra)
+  if (options && Object.keys({ ...present.options, ...options }).some((key) => present.options?.[key] !== options[key]))
+    throw conflict('volume-options-differ', `${exists} different options`, extra)
 }

@@ -55,7 +55,6 @@ describe('flags', () => {
     ['--bip=10.0.0.300/8', /--bip: .* is not an IPv4 CIDR/],
     ['--default-gateway=router', /is not an IPv4 address/],
     ['--default-network-opt=mtu', /is not driver=option=value/],
-    ['--authorization-plugin=x', /--authorization-plugin=x is not supported/],
     ['--storage-driver=btrfs', /overlay2 is the only storage driver/],
     ['--mtu=70000', /--mtu must be an integer from 0 to 65535/],
     ['--label=novalue', /a label is key=value/],

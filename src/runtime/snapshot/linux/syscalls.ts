@@ -17,6 +17,7 @@ export const MS_REMOUNT = 32
 export const MS_NOATIME = 1024
 export const MS_NODIRATIME = 2048
 export const MS_SLAVE = 1 << 19
+export const MS_SHARED = 1 << 20
 /** The flags for private, slave and shared propagation. */
 export const MS_PROPAGATION = 7 << 18
 export const MS_RELATIME = 1 << 21

@@ -1,0 +1,47 @@
+/**
+ * Reads JSON as Go does, because plugins are written against that: the case of field names does not matter, and a
+ * missing field or null is the empty value.
+ */
+import { invalidArgument } from '../base/errors.ts'
+
+/** @throws invalid-argument `bad-plugin-json`, which names the `path` of the value */
+export type Shape<T> = (value: unknown, path: string) => T
+
+function checked<T>(expected: string, empty: T, isValid: (value: unknown) => boolean): Shape<T> {
+  return (value, path) => {
+    if (value === undefined || value === null) return empty
+    if (!isValid(value)) throw invalidArgument('bad-plugin-json', `${path} must be ${expected}`)
+    return value as T
+  }
+}
+
+export const text = checked<string>('a string', '', (value) => typeof value === 'string')
+export const textOrNull = checked<string | null>('a string', null, (value) => typeof value === 'string')
+export const flag = checked<boolean>('true or false', false, (value) => typeof value === 'boolean')
+export const count = checked<number>('a number from 0 to 2³² - 1', 0, (value) => typeof value === 'number' && value >>> 0 === value)
+export const anyObject = checked<Readonly<Record<string, unknown>>>('an object', {}, (value) => typeof value === 'object' && !Array.isArray(value))
+const anyList = checked<readonly unknown[]>('a list', [], Array.isArray)
+
+export function list<T>(item: Shape<T>): Shape<readonly T[]> {
+  return (value, path) => anyList(value, path).map((each, at) => item(each, `${path}[${at}]`))
+}
+
+export function object<T>(fields: { readonly [K in keyof T]: Shape<T[K]> }): Shape<T> {
+  return (value, path) => {
+    const given = new Map(Object.entries(anyObject(value, path)).map(([name, each]) => [name.toLowerCase(), each]))
+    const shapes = Object.entries<Shape<unknown>>(fields)
+    return Object.fromEntries(shapes.map(([name, shape]) => [name, shape(given.get(name.toLowerCase()), `${path}.${name}`)])) as T
+  }
+}
+
+export const nothing = object({})
+
+export function parseJson<T>(json: string, shape: Shape<T>, path: string): T {
+  let value: unknown
+  try {
+    value = JSON.parse(json)
+  } catch {
+    throw invalidArgument('bad-plugin-json', `${path} must be JSON`)
+  }
+  return shape(value, path)
+}

@@ -1,0 +1,83 @@
+/**
+ * Mounts the volumes of plugins. A plugin mounts a volume once per node, and its folder is bound to the volume's `_data`.
+ * So containers never get a path that the plugin could replace by a link.
+ *
+ * The file `mount-id` exists from before `Mount` until after `Unmount`. After a crash, it shows that the plugin may
+ * still hold the volume, which can prevent its use on another node.
+ */
+import { closeSync, existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { removeDurably, writeDurably } from '../../base/durable-file.ts'
+import { failedPrecondition, hasCode, messageOf } from '../../base/errors.ts'
+import { newLocalId } from '../../base/ids.ts'
+import type { Logger } from '../../base/logger.ts'
+import { MNT_DETACH, mount, MS_BIND, MS_REC, MS_SLAVE, unmount } from '../snapshot/linux/syscalls.ts'
+import { isInMountTable } from '../snapshot/overlay-mount.ts'
+import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
+import type { VolumePlugins } from './contract.ts'
+
+export interface PluginVolume {
+  readonly plugins: VolumePlugins
+  readonly logger: Logger
+  readonly driver: string
+  readonly name: string
+  readonly folder: string
+}
+
+const idFileOf = ({ folder }: PluginVolume): string => join(folder, 'mount-id')
+
+/** Returns true if the plugin may have mounted the volume. */
+export const isHeld = (volume: PluginVolume): boolean => existsSync(idFileOf(volume))
+
+/** @throws failed-precondition `volume-mount-failed` */
+export async function mountByPlugin(volume: PluginVolume): Promise<void> {
+  const { plugins, driver, name, folder } = volume
+  const target = join(folder, '_data')
+  if (isInMountTable(target)) return
+  try {
+    await unmountByPlugin(volume)
+    const id = newLocalId()
+    await writeDurably(idFileOf(volume), id)
+    bind(await plugins.mount(driver, name, id), target)
+  } catch (error) {
+    if (hasCode(error, 'plugin-refused')) await removeDurably(idFileOf(volume))
+    throw failedPrecondition('volume-mount-failed', `error while mounting volume '${name}': ${messageOf(error)}`, { cause: error })
+  }
+}
+
+function bind({ root, path }: { readonly root: string; readonly path: string }, target: string): void {
+  const source = withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_PATH))
+  try {
+    mount(`/proc/self/fd/${source}`, target, '', MS_BIND | MS_REC, '')
+    mount('', target, '', MS_SLAVE | MS_REC, '')
+  } finally {
+    closeSync(source)
+  }
+}
+
+/** Does nothing unless the volume is held. Rejects if the plugin cannot be asked; the volume is then still held. */
+export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
+  if (!isHeld(volume)) return
+  const { plugins, logger, driver, name, folder } = volume
+  if (isInMountTable(join(folder, '_data'))) unmount(join(folder, '_data'), MNT_DETACH)
+  try {
+    await plugins.unmount(driver, name, readFileSync(idFileOf(volume), 'utf8'))
+  } catch (error) {
+    if (!hasCode(error, 'plugin-refused')) throw error
+    // After a reboot, most plugins no longer know the mount.
+    logger.warn({ volume: name, error: messageOf(error) }, 'a plugin refuses to unmount a volume')
+  }
+  await removeDurably(idFileOf(volume))
+}
+
+/** Succeeds if another node has removed the volume. With `force` it always does, so that a lost plugin can be forgotten. */
+export async function removeByPlugin(volume: PluginVolume, { force }: { readonly force: boolean }): Promise<void> {
+  const { plugins, logger, driver, name } = volume
+  try {
+    await unmountByPlugin(volume)
+    await plugins.remove(driver, name)
+  } catch (error) {
+    if (force) logger.warn({ volume: name, error: messageOf(error) }, 'a volume is forgotten, but its plugin may keep it')
+    else if (!hasCode(error, 'plugin-refused') || (await plugins.list(driver)).some((each) => each.name === name)) throw error
+  }
+}
