@@ -8,7 +8,7 @@ export type ConfiguredFormat =
   | 'psFormat'
   | 'imagesFormat'
   | 'networksFormat'
-  | 'volumesFormat'
+  | 'volumesFormat' | 'pluginsFormat'
   | 'statsFormat'
   | 'servicesFormat'
   | 'serviceInspectFormat'

@@ -14,6 +14,7 @@ const http: Loader = async () => (await import('./commands/http.ts')).default
 const image: Loader = async () => (await import('./commands/image.ts')).default
 const network: Loader = async () => (await import('./commands/network.ts')).default
 const secret: Loader = async () => (await import('./commands/secret.ts')).default
+const plugin: Loader = async () => (await import('./commands/plugin.ts')).default
 const volume: Loader = async () => (await import('./commands/volume.ts')).default
 const stack: Loader = async () => (await import('./commands/stack.ts')).default
 const service: Loader = async () => (await import('./commands/service.ts')).default
@@ -28,7 +29,7 @@ const completion: Loader = async () => (await import('./commands/completion.ts')
 const each = (names: readonly string[], loader: Loader): readonly (readonly [string, Loader])[] =>
   names.map((name) => [name, loader] as const)
 
-const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'system', 'volume'] as const
+const MANAGEMENT = ['builder', 'container', 'context', 'image', 'network', 'plugin', 'system', 'volume'] as const
 const SWARM = ['config', 'http', 'node', 'secret', 'service', 'stack', 'swarm'] as const
 const CONTAINER = [
   'attach',
@@ -82,6 +83,7 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ['config', secret],
   ['network', network],
   ['volume', volume],
+  ['plugin', plugin],
   ['context', context],
   ['inspect', inspect],
   ['completion', completion],
@@ -101,7 +103,6 @@ export const UNSERVED: ReadonlyMap<string, string> = new Map([
     "run docker-compose, with DOCKER_HOST set to the engine's socket; for services on a cluster there is essaim stack deploy",
   ],
   ['manifest', 'create manifest lists with skopeo or buildah; pulling multi-platform images works'],
-  ['plugin', 'there are no engine plugins: volumes, networks and log drivers are built in'],
   ['trust', 'there is no content trust; services are pinned to the digest of their image'],
 ])
 

@@ -71,6 +71,6 @@ export class NodePlugins {
   }
 
   #usersOf(name: string): readonly string[] {
-    return this.#options.volumes().list(new Map([['driver', [name]]])).map(({ Name }) => `volume ${Name}`)
+    return this.#options.volumes().storedWith(name).map((volume) => `volume ${volume}`)
   }
 }

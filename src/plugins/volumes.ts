@@ -26,7 +26,9 @@ export function volumePlugins(directory: PluginDirectory): VolumePlugins {
       ),
     list: async (driver) => await listVolumes(await find(driver)),
     get: async (driver, name) => await getVolume(await find(driver), name),
-    async create(driver, name, options) {
+    async provide(driver, name, options) {
+      const existing = await directory.patiently(async () => await getVolume(await find(driver), name))
+      if (existing) return existing
       await change(driver, 'Create', { Name: name, Opts: options }, nothing)
       return { name, driver, scope: await scopeOf(await find(driver)), status: {} }
     },

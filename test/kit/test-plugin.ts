@@ -1,7 +1,7 @@
 /** Small plugins: socket plugins that run in the test's process, and the folder of a managed one. */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { dirname, join } from 'node:path'
 import { json } from 'node:stream/consumers'
@@ -29,7 +29,7 @@ export async function servePlugin<Request>(socket: string, implemented: readonly
 export function writeManagedPlugin(folder: string, types: readonly string[], script: string, config: object = {}): void {
   const root = join(folder, 'rootfs')
   const libraries = execFileSync('ldd', ['/usr/bin/socat'], { encoding: 'utf8' }).match(/\/\S+/g) ?? []
-  for (const file of ['/bin/busybox', '/usr/bin/socat', ...libraries]) cpSync(file, join(root, file), { dereference: true })
+  for (const file of ['/bin/busybox', '/usr/bin/socat', ...libraries]) cpSync(realpathSync(file), join(root, file))
   for (const name of ['sh', 'head', 'sed', 'mkdir', 'rm', 'ln', 'mount', 'umount']) symlinkSync('busybox', join(root, 'bin', name))
   const serve = `#!/bin/sh
 read -r _ path _; method=\${path#/}

@@ -27,10 +27,10 @@ export function volumeRoutes({ volumes }: VolumeRouteDeps): readonly Route[] {
     { method: 'POST', path: '/volumes/prune', since: 25, handle: (ctx) => prune(ctx, volumes) },
     {
       method: 'GET',
-      path: '/volumes/{name}',
+      path: '/volumes/{name...}',
       handle: (ctx) => inspect(ctx, volumes),
     },
-    { method: 'DELETE', path: '/volumes/{name}', handle: (ctx) => remove(ctx, volumes) },
+    { method: 'DELETE', path: '/volumes/{name...}', handle: (ctx) => remove(ctx, volumes) },
   ]
 }
 

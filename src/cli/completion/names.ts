@@ -52,6 +52,7 @@ const LISTERS: Readonly<Record<Exclude<NameKind, 'context'>, readonly Lister[]>>
   image: [images],
   network: [networks],
   volume: [volumes],
+  plugin: [named('/plugins')],
   service: [services],
   node: [nodes],
   secret: [named('/secrets')],

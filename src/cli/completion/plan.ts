@@ -22,6 +22,7 @@ export type NameKind =
   | 'image'
   | 'network'
   | 'volume'
+  | 'plugin'
   | 'service'
   | 'node'
   | 'secret'
@@ -47,6 +48,7 @@ const KINDS: Readonly<Record<string, NameKind>> = {
   repository: 'image',
   network: 'network',
   volume: 'volume',
+  plugin: 'plugin',
   service: 'service',
   'service=replicas': 'service',
   node: 'node',

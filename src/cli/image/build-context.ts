@@ -129,14 +129,18 @@ function packed(folder: string, dockerfile: string, beside?: string): Readable {
     '-T',
     '-',
   ]
-  const tar = spawn('tar', [...own, ...(beside === undefined ? [] : ['-C', beside, dockerfile])], {
-    stdio: ['pipe', 'pipe', 'pipe'],
-  })
+  const names = namesOf(folder, rules, new Set(['.dockerignore', dockerfile]))
+  return tarArchive([...own, ...(beside === undefined ? [] : ['-C', beside, dockerfile])], names)
+}
+
+/** Runs tar and returns its output. The stream fails if tar does. */
+export function tarArchive(args: readonly string[], input: AsyncIterable<string> | readonly string[]): Readable {
+  const tar = spawn('tar', args, { stdio: ['pipe', 'pipe', 'pipe'] })
   const archive = new PassThrough()
   let complaint = ''
   tar.stderr.setEncoding('utf8').on('data', (text: string) => (complaint += text))
   tar.stdin.on('error', () => undefined)
-  Readable.from(namesOf(folder, rules, new Set(['.dockerignore', dockerfile])))
+  Readable.from(input)
     .on('error', (error) => archive.destroy(error))
     .pipe(tar.stdin)
   tar.stdout.pipe(archive, { end: false })

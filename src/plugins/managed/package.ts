@@ -5,9 +5,10 @@
  *     layer-<n>/   the unpacked layers; the plugin writes into the last one
  */
 import { lstatSync, mkdirSync } from 'node:fs'
-import { rename, rm } from 'node:fs/promises'
+import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Readable } from 'node:stream'
+import { pipeline, type Readable } from 'node:stream'
+import { createGzip } from 'node:zlib'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { OciDescriptor } from '../../engine-api/images.ts'
@@ -24,12 +25,11 @@ import { downloadBlob, registryBlob } from '../../runtime/registry/download.ts'
 import type { RegistryOptions } from '../../runtime/registry/index.ts'
 import { pushBlob, putManifest } from '../../runtime/registry/push.ts'
 import { pullError } from '../../runtime/registry/registry-error.ts'
-import { gzip } from '../../runtime/snapshot/compression.ts'
-import { folderTar } from '../../runtime/snapshot/index.ts'
+import { folderTar } from '../../runtime/snapshot/archive.ts'
 import { mount } from '../../runtime/snapshot/linux/syscalls.ts'
 import { isMountPoint } from '../../runtime/snapshot/overlay-mount.ts'
 import { unpackLayer } from '../../runtime/snapshot/unpack.ts'
-import { readTextInRoot } from '../../runtime/tree/index.ts'
+import { deleteTree, readTextInRoot } from '../../runtime/tree/index.ts'
 import { anyObject, parseJson } from '../shape.ts'
 import { readConfig, requireGranted } from './config.ts'
 
@@ -70,7 +70,7 @@ export async function createPackage(folder: string, archive: Readable): Promise<
     throw invalidArgument('bad-plugin-archive', 'a plugin needs the file config.json and the folder rootfs')
   const given = readConfig(json)
   await rename(join(upload, 'rootfs'), layerFolder(folder, 0))
-  await rm(upload, { recursive: true })
+  await deleteTree(upload)
   const content = new ContentStore(folder)
   await content.start()
   const layer = await packLayer(content, layerFolder(folder, 0))
@@ -83,7 +83,7 @@ export async function createPackage(folder: string, archive: Readable): Promise<
 async function packLayer(content: ContentStore, folder: string): Promise<OciDescriptor> {
   const ingest = await content.ingest()
   try {
-    for await (const chunk of gzip(folderTar(folder))) await ingest.write(chunk)
+    for await (const chunk of pipeline(folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>) await ingest.write(chunk)
     const { digest, size } = await ingest.finish()
     return { mediaType: MEDIA.dockerLayerGzip, digest, size }
   } catch (error) {
@@ -125,7 +125,7 @@ export class PackageTransfers {
       const { config, configBytes, manifestBytes, mediaType, layers } = await fetchDocuments(remote)
       requireGranted(config, granted)
       // A mirror may have failed halfway.
-      await rm(folder, { recursive: true })
+      await deleteTree(folder)
       const content = new ContentStore(folder)
       await content.start()
       context.progress({ status: `Pulling from ${reference.path}`, id: versionOf(reference) })
@@ -171,7 +171,7 @@ export class PackageTransfers {
     })
     mkdirSync(folder, { mode: 0o755 })
     // The blob is verified. Versions of Docker disagree on what the `diff_ids` of a plugin are digests of.
-    await unpackLayer({ archive: content.open(descriptor.digest), folder, diffId: undefined, signal })
+    await unpackLayer({ archive: content.open(descriptor.digest), folder, diffId: undefined, ...(signal && { signal }) })
     say('Complete')
   }
 }

@@ -91,9 +91,9 @@ export class ManagedPlugins implements EnabledPlugins {
 
   /** Returns the name that a plugin gets: its alias, or else its remote name without a digest. */
   nameFor(remote: string, alias: string): string {
-    const { digest, ...named } = parseReference(alias || remote)
-    if (alias !== '' && digest !== undefined) throw invalidArgument('bad-plugin-name', 'the name of a plugin cannot contain a digest')
-    return familiarString(withDefaultTag(named))
+    const named = parseReference(alias || remote)
+    if (alias !== '' && named.digest !== undefined) throw invalidArgument('bad-plugin-name', 'the name of a plugin cannot contain a digest')
+    return familiarString(withDefaultTag({ ...named, digest: undefined }))
   }
 
   async create(name: string, archive: Readable): Promise<void> {

@@ -8,7 +8,6 @@
  *     <data-root>/plugins/<id>/log
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably, writeDurably } from '../../base/durable-file.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
@@ -17,6 +16,7 @@ import type { Logger } from '../../base/logger.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mountPointsBelow } from '../../runtime/snapshot/index.ts'
 import { syncFilesystem } from '../../runtime/snapshot/linux/syscalls.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
 import type { Choices } from './config.ts'
 import type { Package } from './package.ts'
 
@@ -106,5 +106,5 @@ export async function removeFolder(folder: string): Promise<void> {
   for (const path of mountPointsBelow(real)) detachMount(path)
   const [left] = mountPointsBelow(real)
   if (left !== undefined) throw failedPrecondition('plugin-mount-left', `cannot delete ${folder}: ${left} is still mounted`)
-  await rm(real, { recursive: true, force: true })
+  await deleteTree(real)
 }

@@ -45,7 +45,8 @@ export interface VolumePlugins {
   resolve(driver: string): Promise<string>
   list(driver: string): Promise<readonly ExternalVolume[]>
   get(driver: string, name: string): Promise<ExternalVolume | undefined>
-  create(driver: string, name: string, options: Readonly<Record<string, string>>): Promise<ExternalVolume>
+  /** Creates a volume unless the plugin has it. */
+  provide(driver: string, name: string, options: Readonly<Record<string, string>>): Promise<ExternalVolume>
   remove(driver: string, name: string): Promise<unknown>
   /** Returns the folder with the data. No link in `path` may lead out of `root`. */
   mount(driver: string, name: string, mountId: string): Promise<{ readonly root: string; readonly path: string }>

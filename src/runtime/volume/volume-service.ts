@@ -79,7 +79,8 @@ export class Volumes implements VolumeService {
         planVolumeMount(options ?? {})
       }
       if (stored) requireSame(stored, driver, options)
-      const external = driver === 'local' ? undefined : await this.#provide(driver, name, stored?.options ?? options)
+      // The plugin is asked even about a stored volume, which another node may have removed.
+      const external = driver === 'local' ? undefined : await this.#pluginsFor(driver).provide(driver, name, stored?.options ?? options ?? {})
       if (!stored) {
         const record = { name, createdAt: this.#now(), labels, options, external }
         await this.#folders.make(record)
@@ -97,12 +98,6 @@ export class Volumes implements VolumeService {
     if (name && this.#volumes.get(name)?.isStored !== true) await this.discover(name)
     const known = this.#volumes.get(name ?? '')
     return known ? driverOf(known) : 'local'
-  }
-
-  /** Asks the plugin even about a stored volume, which another node may have removed. */
-  async #provide(driver: string, name: string, options: VolumeRecord['options']): Promise<ExternalVolume> {
-    const plugins = this.#pluginsFor(driver)
-    return (await plugins.get(driver, name)) ?? (await plugins.create(driver, name, options ?? {}))
   }
 
   async discover(name?: string): Promise<readonly string[]> {
@@ -169,6 +164,11 @@ export class Volumes implements VolumeService {
       .filter((volume) => (drivers.length === 0 || drivers.includes(driverOf(volume))) && labelsMatch(filters, volume.labels))
       .map((volume) => this.inspect(volume.name))
       .sort((a, b) => (a.Name < b.Name ? -1 : 1))
+  }
+
+  /** Returns the names of a driver's volumes that this node has created or used. */
+  storedWith(driver: string): readonly string[] {
+    return [...this.#volumes.values()].filter((volume) => volume.isStored && driverOf(volume) === driver).map(({ name }) => name)
   }
 
   ownData(): readonly string[] {

@@ -8,8 +8,8 @@ import { flagOf } from '../../../src/cli/flags/index.ts'
 import { helpOf, locate } from '../../../src/cli/flags/locate.ts'
 import { DOCKER, dockerIsMissing, run } from './command-line.ts'
 
-/** What needs plugins, content trust or a container's checkpoint, none of which the engine has. */
-const WITHOUT = new Set(['buildx', 'checkpoint', 'compose', 'manifest', 'plugin', 'trust', 'volume update'])
+/** What needs plugins of the client, content trust or a container's checkpoint, none of which the engine has. */
+const WITHOUT = new Set(['buildx', 'checkpoint', 'compose', 'manifest', 'trust', 'volume update'])
 /** Of volumes that a cluster storage plugin makes. */
 const CLUSTER_VOLUMES = [
   'availability',

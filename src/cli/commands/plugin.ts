@@ -1,0 +1,203 @@
+/** The commands `essaim plugin …`. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { canceled, failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import type { Plugin, PluginPrivilege } from '../../engine-api/plugins.ts'
+import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { confirmed } from '../confirm.ts'
+import { forEach } from '../each.ts'
+import { tarArchive } from '../image/build-context.ts'
+import { checkReference, taggedImage } from '../image/reference.ts'
+import { inspectObjects } from '../inspect.ts'
+import { renderListing, type Fields } from '../output/listing.ts'
+import { showProgress, type ProgressMessage } from '../output/progress.ts'
+import { registryAuthOf } from '../registry-auth.ts'
+import { parseFilters } from '../values.ts'
+import { LIST_OPTIONS } from './node.ts'
+
+const DESCRIPTION_WIDTH = 45
+const NO_TRUST = { flags: '--disable-content-trust [bool]', bool: true, help: 'Skip image verification', hidden: true } as const
+const GRANT_ALL = { flags: '--grant-all-permissions', help: 'Grant all permissions necessary to run the plugin' }
+
+const path = (name: string): string => `/plugins/${name.split('/').map(encodeURIComponent).join('/')}`
+const credentialsFor = (cli: Cli, remote: string): Record<string, string> => ({ 'X-Registry-Auth': registryAuthOf(cli.configDir, remote, 'anonymous') })
+
+function done(cli: Cli, line: string): number {
+  cli.stdout.write(`${line}\n`)
+  return 0
+}
+
+interface Download {
+  readonly route: string
+  readonly name: string
+  readonly remote: string
+  readonly grantAll: boolean
+  /** Something else that the user must confirm, in the same question. */
+  readonly warning?: string
+}
+
+/** Asks the user to grant the privileges of a plugin in a registry, and downloads it. */
+async function download(cli: Cli, { route, name, remote, grantAll, warning = '' }: Download): Promise<void> {
+  checkReference(remote)
+  const call = { query: { remote, name }, headers: credentialsFor(cli, remote), signal: cli.signal }
+  const privileges = (await cli.client().json<PluginPrivilege[] | null>('GET', '/plugins/privileges', call)) ?? []
+  // Control characters from the registry could erase lines of the question.
+  const lines = privileges.map(({ Name, Value }) => ` - ${Name}: [${Value.join(' ').replace(/\p{C}/gu, '?')}]\n`)
+  const request = `Plugin "${remote}" is requesting the following privileges:\n${lines.join('')}Do you grant the above permissions?`
+  const question = [warning, grantAll || lines.length === 0 ? '' : request].filter((part) => part !== '').join('\n')
+  if (question !== '' && !(await confirmed(cli, question))) throw canceled('plugin-not-granted', `permission denied while installing plugin ${remote}`)
+  await showProgress(cli.client().messages<ProgressMessage>('POST', route, { ...call, body: privileges }), cli.stdout, { quiet: false })
+}
+
+const install: CommandSpec = {
+  name: 'install',
+  arguments: '<remote> [key=value...]',
+  usage: 'PLUGIN [KEY=VALUE...]',
+  help: 'Install a plugin',
+  options: [
+    { flags: '--alias <string>', help: 'Local name for plugin' },
+    { flags: '--disable', help: 'Do not enable the plugin on install' },
+    NO_TRUST,
+    GRANT_ALL,
+  ],
+  async run(cli, [remote = '', ...settings], options) {
+    const name = (options['alias'] as string | undefined) ?? taggedImage(remote.replace(/@.*/, ''))
+    await download(cli, { route: '/plugins/pull', name, remote, grantAll: options['grantAllPermissions'] === true })
+    try {
+      if (settings.length > 0) await cli.client().json('POST', `${path(name)}/set`, { body: settings })
+    } catch (error) {
+      await cli.client().json('DELETE', path(name))
+      throw error
+    }
+    // A plugin that does not start stays installed, so that its log can be read.
+    if (options['disable'] !== true) await cli.client().json('POST', `${path(name)}/enable`, { query: { timeout: '0' } })
+    return done(cli, `Installed plugin ${remote}`)
+  },
+}
+
+const upgrade: CommandSpec = {
+  name: 'upgrade',
+  arguments: '<plugin> [remote]',
+  help: 'Upgrade an existing plugin',
+  options: [NO_TRUST, GRANT_ALL, { flags: '--skip-remote-check', help: 'Do not check if specified remote plugin matches existing plugin image' }],
+  async run(cli, [reference = '', given], options) {
+    const { Name: name, Enabled, PluginReference = name } = await cli.client().json<Plugin>('GET', `${path(reference)}/json`)
+    if (Enabled) throw failedPrecondition('plugin-enabled', 'the plugin must be disabled before upgrading')
+    const [old, remote] = [taggedImage(PluginReference), taggedImage(given ?? PluginReference)]
+    cli.stdout.write(`Upgrading plugin ${name} from ${old} to ${remote}\n`)
+    const warning = old === remote || options['skipRemoteCheck'] === true ? '' : 'Plugin images do not match, are you sure?'
+    await download(cli, { route: `${path(name)}/upgrade`, name, remote, warning, grantAll: options['grantAllPermissions'] === true })
+    return done(cli, `Upgraded plugin ${name} to ${given ?? PluginReference}`)
+  },
+}
+
+const create: CommandSpec = {
+  name: 'create',
+  arguments: '<name> <path>',
+  usage: 'PLUGIN PLUGIN-DATA-DIR',
+  help: 'Create a plugin from a folder with config.json and rootfs',
+  options: [{ flags: '--compress', help: 'Compress the context using gzip' }],
+  async run(cli, [name = '', folder = ''], options) {
+    checkReference(name)
+    const entries = ['config.json', 'rootfs']
+    const missing = entries.map((entry) => join(folder, entry)).find((file) => !existsSync(file))
+    if (missing !== undefined) throw invalidArgument('plugin-folder', `open ${missing}: no such file or directory`)
+    const stream = tarArchive([options['compress'] === true ? '-czf' : '-cf', '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries], [])
+    await cli.client().json('POST', '/plugins/create', { query: { name }, stream, contentType: 'application/x-tar' })
+    return done(cli, name)
+  },
+}
+
+const push: CommandSpec = {
+  name: 'push',
+  arguments: '<plugin>',
+  help: 'Push a plugin to a registry',
+  options: [NO_TRUST],
+  async run(cli, [name = '']) {
+    const call = { headers: credentialsFor(cli, name), signal: cli.signal }
+    await showProgress(cli.client().messages<ProgressMessage>('POST', `${path(name)}/push`, call), cli.stdout, { quiet: false })
+    return 0
+  },
+}
+
+const enable: CommandSpec = {
+  name: 'enable',
+  arguments: '<plugin>',
+  help: 'Enable a plugin',
+  options: [{ flags: '--timeout <int>', help: 'Time for the plugin to start (in seconds)', default: '30' }],
+  async run(cli, [name = ''], options) {
+    await cli.client().json('POST', `${path(name)}/enable`, { query: { timeout: String(options['timeout']) } })
+    return done(cli, name)
+  },
+}
+
+const disable: CommandSpec = {
+  name: 'disable',
+  arguments: '<plugin>',
+  help: 'Disable a plugin',
+  options: [{ flags: '-f, --force', help: 'Force the disable of an active plugin' }],
+  async run(cli, [name = ''], options) {
+    await cli.client().json('POST', `${path(name)}/disable`, { query: { force: options['force'] === true } })
+    return done(cli, name)
+  },
+}
+
+const set: CommandSpec = {
+  name: 'set',
+  arguments: '<plugin> <key=value...>',
+  help: 'Change settings for a plugin',
+  async run(cli, [name = '', ...settings]) {
+    await cli.client().json('POST', `${path(name)}/set`, { body: settings })
+    return 0
+  },
+}
+
+const ls: CommandSpec = {
+  name: 'ls',
+  aliases: ['list'],
+  help: 'List plugins',
+  configuredFormat: 'pluginsFormat',
+  options: [...LIST_OPTIONS, { flags: '--no-trunc', help: "Don't truncate output" }],
+  async run(cli, _args, options) {
+    const plugins = await cli.client().json<Plugin[]>('GET', '/plugins', { query: { filters: parseFilters(options['filter'] as string[] | undefined) } })
+    const whole = options['trunc'] === false
+    const idOf = ({ Id }: Plugin): string => (whole ? Id : Id.slice(0, 12))
+    const shortened = (text: string): string => (whole || text.length <= DESCRIPTION_WIDTH ? text : `${text.slice(0, DESCRIPTION_WIDTH - 1)}…`)
+    const fields: Fields<Plugin> = {
+      ID: ['ID', idOf],
+      Name: ['NAME', ({ Name }) => Name],
+      Description: ['DESCRIPTION', ({ Config }) => shortened(Config.Description.replace(/\p{C}/gu, ''))],
+      Enabled: ['ENABLED', ({ Enabled }) => Enabled],
+      PluginReference: ['IMAGE', ({ PluginReference = '' }) => PluginReference],
+    }
+    const rows = plugins.sort((left, right) => left.Name.localeCompare(right.Name, 'en', { numeric: true }))
+    const columns = '{{.ID}}\t{{.Name}}\t{{.Description}}\t{{.Enabled}}'
+    cli.stdout.write(renderListing(rows, { fields, columns, format: options['format'] as string | undefined, quiet: options['quiet'] === true ? idOf : undefined }))
+    return 0
+  },
+}
+
+const inspect: CommandSpec = {
+  name: 'inspect',
+  arguments: '<plugin...>',
+  help: 'Display detailed information on one or more plugins',
+  options: [{ flags: '-f, --format <string>', help: 'Format output using a custom template' }],
+  run: (cli, args, options) => inspectObjects(cli, args, { get: (name) => cli.client().json('GET', `${path(name)}/json`), format: options['format'] as string | undefined }),
+}
+
+const rm: CommandSpec = {
+  name: 'rm',
+  aliases: ['remove'],
+  arguments: '<plugin...>',
+  help: 'Remove one or more plugins',
+  options: [{ flags: '-f, --force', help: 'Force the removal of an active plugin' }],
+  run: (cli, args, options) =>
+    forEach(cli, args, async (name) => {
+      await cli.client().json('DELETE', path(name), { query: { force: options['force'] === true } })
+      done(cli, name)
+    }),
+}
+
+const plugin: GroupSpec = { name: 'plugin', help: 'Manage plugins', commands: [create, disable, enable, inspect, install, ls, push, rm, set, upgrade] }
+
+export default [plugin]

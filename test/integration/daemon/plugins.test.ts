@@ -1,0 +1,260 @@
+/** Volume and authorization plugins, as sockets and as managed plugins, driven by the stock client and by ours. */
+import assert from 'node:assert/strict'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { DOCKER, eventually, ROOT, runCommand, type CommandResult } from '../../kit/cluster.ts'
+import { Machine } from '../../kit/daemon-under-test.ts'
+import { commandsOf } from '../../kit/page.ts'
+import { servePlugin, writeManagedPlugin } from '../../kit/test-plugin.ts'
+
+const ESSAIM = join(ROOT, 'bin/essaim')
+const REGISTRY = '127.0.0.1:5000'
+const machine = new Machine('plug')
+const settingsFile = join(machine.folder, 'daemon.json')
+const daemon = machine.daemon(['--config-file', settingsFile])
+
+function attempt(line: string, client = DOCKER): Promise<CommandResult> {
+  const env = { DOCKER_HOST: `unix://${daemon.socket}`, DOCKER_CONFIG: '/nonexistent' }
+  return runCommand('sh', ['-c', `cd ${machine.folder}; ${client} ${line}`], { env, input: 'y\n' })
+}
+
+async function docker(line: string, client = DOCKER): Promise<string> {
+  const { status, stdout, stderr } = await attempt(line, client)
+  assert.equal(status, 0, `${line}: ${stderr}`)
+  return stdout.trim()
+}
+
+async function refuses(line: string, expected: RegExp): Promise<void> {
+  const { status, stderr } = await attempt(line)
+  assert.notEqual(status, 0, line)
+  assert.match(stderr, expected)
+}
+
+async function authorizeWith(...names: readonly string[]): Promise<void> {
+  const reloads = (): number => daemon.stderr.split('configuration reloaded').length
+  const known = reloads()
+  writeFileSync(settingsFile, JSON.stringify({ 'authorization-plugins': names }))
+  process.kill(daemon.pid, 'SIGHUP')
+  await eventually('the reload', async () => reloads() > known)
+}
+
+before(async () => {
+  writeFileSync(settingsFile, '{}')
+  const registry = { version: 0.1, log: { level: 'error', accesslog: { disabled: true } }, http: { addr: REGISTRY }, storage: { filesystem: { rootdirectory: join(machine.folder, 'registry') } } }
+  writeFileSync(join(machine.folder, 'registry.yml'), JSON.stringify(registry))
+  machine.spawn('sh', '-c', `exec docker-registry serve ${machine.folder}/registry.yml 2>/dev/null`)
+  await daemon.start()
+  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'true'])
+})
+after(() => machine.remove())
+
+describe('a volume plugin at a socket', () => {
+  const storage = join(machine.folder, 'storage')
+  const folderOf = (name: string): string => join(storage, encodeURIComponent(name))
+  const mounts = new Set<string>()
+  let plugin: AsyncDisposable
+  before(async () => {
+    mkdirSync(storage)
+    plugin = await servePlugin<{ Name: string; ID: string; Opts: { size?: string } }>('/run/docker/plugins/nas.sock', ['VolumeDriver'], {
+      'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
+      'VolumeDriver.Create': ({ Name, Opts }) => (Opts.size === 'huge' ? { Err: 'no room' } : void mkdirSync(folderOf(Name))),
+      'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
+      'VolumeDriver.List': () => ({ Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })) }),
+      'VolumeDriver.Remove': ({ Name }) => void rmSync(folderOf(Name), { recursive: true }),
+      'VolumeDriver.Unmount': ({ ID }) => void mounts.delete(ID),
+      'VolumeDriver.Mount': ({ Name, ID }) => {
+        mounts.add(ID)
+        return { Mountpoint: Name === 'pathless' ? '' : folderOf(Name) }
+      },
+    })
+  })
+  after(() => plugin[Symbol.asyncDispose]())
+
+  test('stores the data of containers, and is not pruned', async () => {
+    await docker('volume create -d nas --label a=b files')
+    await docker(`run --rm -v files:/data box:1 sh -c 'echo hello >/data/greeting'`)
+    await docker('volume prune --force --filter all=true')
+    assert.equal(readFileSync(join(storage, 'files/greeting'), 'utf8'), 'hello\n')
+    assert.equal(await docker(`volume inspect -f '{{.Driver}} {{.Scope}} {{.Labels.a}} {{.Status.files}}' files`), 'nas global b 1')
+    await refuses('volume create files', /already exists with the "nas" driver/)
+    await refuses('volume create -d nas -o size=huge big', /VolumeDriver.Create: no room/)
+    await refuses('volume create -d ../plugins/nas other', /not found/)
+    await refuses('run --rm --volume-driver nas -v pathless:/data box:1 true', /must be an absolute path/)
+    await docker('run --rm --volume-driver nas -v server/export:/data -v /anonymous box:1 true')
+    await docker('volume rm files pathless server/export')
+    assert.deepEqual([...mounts, ...readdirSync(storage)], [])
+  })
+
+  test('shows what other nodes have created and removed', async () => {
+    for (const name of ['used', 'unused']) mkdirSync(join(storage, name, 'content'), { recursive: true })
+    assert.equal(await docker('run --rm -v used:/data box:1 ls /data'), 'content')
+    assert.equal(await docker('volume ls -q'), 'unused\nused')
+    for (const name of ['used', 'unused']) rmSync(join(storage, name), { recursive: true })
+    await docker('volume rm used')
+    assert.equal(await docker('volume ls -q'), '')
+  })
+
+  test('is told to unmount what ended while the daemon was dead, and nothing else', async () => {
+    for (const name of ['ends', 'stays']) await docker(`run -d --name ${name} --volume-driver nas -v ${name}:/data box:1 sleep 999`)
+    const [ends = '', stays] = mounts
+    const pid = Number(await docker(`inspect -f '{{.State.Pid}}' ends`))
+    await daemon.end('SIGKILL')
+    process.kill(pid, 'SIGKILL')
+    await daemon.start()
+    await eventually('the unmount', async () => !mounts.has(ends))
+    await docker('run --rm -v stays:/data box:1 true')
+    assert.deepEqual([...mounts], [stays])
+    await docker('rm -f ends stays')
+    assert.deepEqual([...mounts], [])
+    await docker('volume rm ends stays')
+  })
+})
+
+describe('a managed volume plugin', () => {
+  const folder = join(machine.folder, 'scratch')
+  const script = `name=$(echo "$body" | sed 's/.*"Name":"\\([^"]*\\)".*/\\1/')
+case $method in
+  *.Create) if [ $name = escape ]; then ln -s /etc /data/$name; else mkdir /data/$name; fi ;;
+  *.Get) [ ! -e /data/$name ] || printf '{"Volume":{"Name":"%s"}}' $name ;;
+  *.Remove) rm -r /data/$name ;;
+  *.Unmount) umount /data/$name ;;
+  *.Mount) mount -t tmpfs scratch /data/$name && echo "$VERSION $SIZE" >/data/$name/about; printf '{"Mountpoint":"/data/%s"}' $name ;;
+esac`
+  const write = (version: string, more: object = {}): void => {
+    rmSync(folder, { recursive: true, force: true })
+    const env = [{ name: 'SIZE', settable: ['value'], value: 'none' }, { name: 'VERSION', value: version }]
+    const config = { description: 'Scratch space in memory, which is gone when its last container ends', env, propagatedMount: '/data', linux: { capabilities: ['CAP_SYS_ADMIN'] } }
+    writeManagedPlugin(folder, ['docker.volumedriver/1.0'], script, { ...config, ...more })
+  }
+  const page = commandsOf(join(ROOT, 'docs/plugins.md'))
+  const follow = async (heading: string, client = DOCKER, version = '1'): Promise<void> => {
+    for (const line of page.get(heading)!) {
+      await docker(line.replace(/^docker /, '').replace('registry.example.org', REGISTRY).replace('scratch:1', `scratch:${version}`).replace('busybox', 'box:1'), client)
+    }
+  }
+  const about = (): Promise<string> => docker('run --rm -v cache:/cache box:1 cat /cache/about')
+  const leftOver = (): string[] => readdirSync(join(daemon.folder, 'data/plugins'))
+
+  for (const client of [DOCKER, ESSAIM]) {
+    test(`is published, installed, used, upgraded and removed as the page says, by ${client}`, async () => {
+      for (const version of ['1', '2']) {
+        write(version)
+        await follow('Publish a plugin', client, version)
+      }
+      await follow('Install a plugin', client)
+      await follow('Use a volume plugin', client)
+      assert.equal(await about(), '1 64m')
+      assert.equal(await docker('plugin ls', ESSAIM), await docker('plugin ls'))
+      await follow('Change or upgrade a plugin', client)
+      assert.equal(await about(), '2 1g')
+      await follow('Remove a plugin', client)
+      assert.deepEqual(leftOver(), [])
+    })
+  }
+
+  test('is not installed without its privileges, from an image, or with a bad config', async () => {
+    const { status, text } = await daemon.call('POST', `/plugins/pull?remote=${REGISTRY}/scratch:1`, [{ Name: 'capabilities', Value: ['CAP_CHOWN'] }])
+    assert.deepEqual([status, /needs capabilities/.test(text)], [400, true])
+    await docker(`tag box:1 ${REGISTRY}/box && ${DOCKER} push ${REGISTRY}/box`)
+    await refuses(`plugin install ${REGISTRY}/box`, /did not find plugin config/)
+    write('3', { mounts: [{ type: 'overlay', source: 'harmless', destination: '/x', options: ['lowerdir=/etc:/root'] }] })
+    await refuses('plugin create bad scratch', /Type must be bind or tmpfs/)
+    assert.deepEqual(leftOver(), [])
+  })
+
+  test('stays disabled if it does not start', async () => {
+    write('3', { entrypoint: ['sh', '-c', 'echo no licence'] })
+    await docker('plugin create broken scratch')
+    const log = /has ended: see (.*)/.exec((await attempt('plugin enable broken')).stderr)![1]!
+    await eventually('the log', async () => readFileSync(log, 'utf8').includes('no licence'))
+    await refuses('plugin set broken VERSION=4', /"VERSION" is not settable: this plugin lets you set SIZE.value/)
+    await refuses('volume create -d broken', /found but disabled/)
+    await docker('plugin rm broken')
+  })
+
+  test('outlives the daemon, returns after a crash, and cannot hand out folders of the host', async () => {
+    await follow('Install a plugin')
+    await follow('Use a volume plugin')
+    await refuses('plugin disable scratch', /in use by volume cache/)
+    await refuses('plugin set scratch SIZE=1', /disable plugin before setting/)
+    const pidFile = join(daemon.folder, 'exec/plugins', await docker('plugin ls -q --no-trunc'), 'pid')
+    const pid = readFileSync(pidFile, 'utf8')
+    await daemon.end('SIGKILL')
+    await daemon.start()
+    assert.equal(await about(), '1 64m')
+    assert.equal(readFileSync(pidFile, 'utf8'), pid)
+    process.kill(Number(pid), 'SIGKILL')
+    await eventually('the plugin to end', async () => !existsSync(`/proc/${pid}`))
+    assert.equal(await about(), '1 64m')
+    await refuses('run --rm --volume-driver scratch -v escape:/x box:1 cat /x/passwd', /error while mounting volume 'escape'/)
+  })
+
+  test('decides where the tasks of a service can run', async () => {
+    await docker('plugin disable --force scratch')
+    await docker('swarm init --advertise-addr 127.0.0.1')
+    await docker('service create -d --no-resolve-image --name app --stop-signal KILL --mount src=task,dst=/data,volume-driver=scratch box:1 sleep 999')
+    const shows = (text: string): Promise<boolean> => eventually(text, async () => (await docker('service ps --no-trunc --format "{{.CurrentState}} {{.Error}}" app')).includes(text))
+    await shows('missing plugin scratch')
+    await docker('plugin enable scratch')
+    await shows('Running')
+    await docker('swarm leave --force')
+  })
+})
+
+describe('an authorization plugin', () => {
+  interface Question {
+    readonly RequestUri: string
+    readonly RequestHeaders: Record<string, string>
+    readonly RequestBody?: string
+    readonly ResponseBody?: string
+  }
+  const decoded = (body = ''): string => Buffer.from(body, 'base64').toString()
+
+  test('decides about requests and responses, sees every JSON body, and no credentials', async () => {
+    const questions: Question[] = []
+    await using _plugin = await servePlugin<Question>('/run/docker/plugins/policy/policy.sock', ['authz'], {
+      'AuthZPlugin.AuthZReq': (question) => {
+        questions.push(question)
+        if (question.RequestUri.endsWith('/networks')) throw new Error('out of order')
+        return { Allow: !decoded(question.RequestBody).includes('"Privileged":true'), Msg: 'no privileges' }
+      },
+      'AuthZPlugin.AuthZRes': ({ ResponseBody }) => ({ Allow: !decoded(ResponseBody).includes('classified'), Msg: 'not for you' }),
+    })
+    await authorizeWith('policy')
+    await docker('run -d --name watched box:1 sleep 999')
+    assert.equal(await docker('exec -i watched cat'), 'y')
+    await refuses('exec --privileged watched true', /denied by plugin policy/)
+    await docker('rename watched classified')
+    await refuses('ps', /authorization denied by plugin policy: not for you/)
+    await refuses('network ls', /plugin policy failed with error: AuthZPlugin.AuthZReq: out of order/)
+
+    const create = async (fields: string, type = 'application/json'): Promise<number> => {
+      const headers = { 'Content-Type': type, 'Transfer-Encoding': 'chunked' }
+      return (await daemon.call('POST', '/containers/create', `{"Image":"box:1","Cmd":["true"],"HostConfig":{${fields}}}`, { headers })).status
+    }
+    assert.equal(await create('"Privileged":false'), 201)
+    assert.equal(await create(`${' '.repeat(2 << 20)}"Privi\\u006ceged" : true`, 'Application/JSON; x'), 403)
+    assert.equal(await create('"Privileged":true,"privileged":false'), 400)
+    assert.equal(await create('"Privileged":true', 'text/plain'), 400)
+
+    const headers = { 'content-type': 'application/json', 'X-Registry-Auth': 'e30=' }
+    await daemon.call('POST', '/auth', { username: 'me', password: 'hush', serveraddress: REGISTRY }, { headers })
+    const { RequestUri, RequestBody, RequestHeaders } = questions.at(-1)!
+    assert.deepEqual([RequestUri, RequestBody, RequestHeaders['X-Registry-Auth'], RequestHeaders['Content-Type']], ['/auth', undefined, undefined, 'application/json'])
+    await authorizeWith()
+  })
+
+  test('may be managed; once disabled it is not asked, and the next start is refused', async () => {
+    await authorizeWith()
+    writeManagedPlugin(join(machine.folder, 'guard'), ['docker.authz/1.0'], `case $body in */volumes*) ;; *) echo '{"Allow":true}' ;; esac`)
+    await docker('plugin create guard guard')
+    await docker('plugin enable guard')
+    await authorizeWith('guard')
+    await refuses('volume ls', /denied by plugin guard/)
+    await docker('plugin disable guard')
+    await docker('volume ls')
+    await daemon.end()
+    assert.match((await daemon.refused()).stderr, /--authorization-plugin=guard: plugin guard:latest found but disabled/)
+  })
+})
