@@ -22,6 +22,7 @@ import {
 import _m0 from "protobufjs/minimal.js";
 import { LogLine, LogOptions } from "./dispatcher.ts";
 import {
+  CertificateState,
   Cluster,
   ClusterSpec,
   Config,
@@ -216,7 +217,20 @@ export interface UpdateHttpRequest {
   readonly httpPort?: number | undefined;
   readonly httpsPort?: number | undefined;
   readonly trustedProxies: UpdateHttpRequest_Ranges | undefined;
+  readonly acme: UpdateHttpRequest_Acme | undefined;
+}
+
+/** See AcmeSettings. */
+export interface UpdateHttpRequest_Acme {
   readonly email?: string | undefined;
+  readonly directoryUrl?: string | undefined;
+  readonly caPem?: string | undefined;
+  readonly eabKeyId?: string | undefined;
+  readonly eabSecret?: string | undefined;
+  readonly challenge?: string | undefined;
+  readonly dnsProvider?: string | undefined;
+  readonly dnsSecret?: string | undefined;
+  readonly dnsResolver?: string | undefined;
 }
 
 export interface UpdateHttpRequest_Ranges {
@@ -226,6 +240,7 @@ export interface UpdateHttpRequest_Ranges {
 export interface HttpState {
   readonly settings: HttpSettings | undefined;
   readonly warnings: readonly string[];
+  readonly certificates: readonly CertificateState[];
 }
 
 export interface WatchRequest {
@@ -1991,7 +2006,7 @@ export const AttachNetworkRequest = {
 };
 
 function createBaseUpdateHttpRequest(): UpdateHttpRequest {
-  return { enabled: false, httpPort: undefined, httpsPort: undefined, trustedProxies: undefined, email: undefined };
+  return { enabled: false, httpPort: undefined, httpsPort: undefined, trustedProxies: undefined, acme: undefined };
 }
 
 export const UpdateHttpRequest = {
@@ -2008,8 +2023,8 @@ export const UpdateHttpRequest = {
     if (message.trustedProxies !== undefined) {
       UpdateHttpRequest_Ranges.encode(message.trustedProxies, writer.uint32(34).fork()).ldelim();
     }
-    if (message.email !== undefined) {
-      writer.uint32(42).string(message.email);
+    if (message.acme !== undefined) {
+      UpdateHttpRequest_Acme.encode(message.acme, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -2054,7 +2069,7 @@ export const UpdateHttpRequest = {
             break;
           }
 
-          message.email = reader.string();
+          message.acme = UpdateHttpRequest_Acme.decode(reader, reader.uint32());
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -2076,7 +2091,152 @@ export const UpdateHttpRequest = {
     message.trustedProxies = (object.trustedProxies !== undefined && object.trustedProxies !== null)
       ? UpdateHttpRequest_Ranges.fromPartial(object.trustedProxies)
       : undefined;
+    message.acme = (object.acme !== undefined && object.acme !== null)
+      ? UpdateHttpRequest_Acme.fromPartial(object.acme)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseUpdateHttpRequest_Acme(): UpdateHttpRequest_Acme {
+  return {
+    email: undefined,
+    directoryUrl: undefined,
+    caPem: undefined,
+    eabKeyId: undefined,
+    eabSecret: undefined,
+    challenge: undefined,
+    dnsProvider: undefined,
+    dnsSecret: undefined,
+    dnsResolver: undefined,
+  };
+}
+
+export const UpdateHttpRequest_Acme = {
+  encode(message: UpdateHttpRequest_Acme, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.email !== undefined) {
+      writer.uint32(10).string(message.email);
+    }
+    if (message.directoryUrl !== undefined) {
+      writer.uint32(18).string(message.directoryUrl);
+    }
+    if (message.caPem !== undefined) {
+      writer.uint32(26).string(message.caPem);
+    }
+    if (message.eabKeyId !== undefined) {
+      writer.uint32(34).string(message.eabKeyId);
+    }
+    if (message.eabSecret !== undefined) {
+      writer.uint32(42).string(message.eabSecret);
+    }
+    if (message.challenge !== undefined) {
+      writer.uint32(50).string(message.challenge);
+    }
+    if (message.dnsProvider !== undefined) {
+      writer.uint32(58).string(message.dnsProvider);
+    }
+    if (message.dnsSecret !== undefined) {
+      writer.uint32(66).string(message.dnsSecret);
+    }
+    if (message.dnsResolver !== undefined) {
+      writer.uint32(74).string(message.dnsResolver);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateHttpRequest_Acme {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateHttpRequest_Acme() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.email = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.directoryUrl = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.caPem = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.eabKeyId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.eabSecret = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.challenge = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.dnsProvider = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.dnsSecret = reader.string();
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.dnsResolver = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateHttpRequest_Acme>): UpdateHttpRequest_Acme {
+    return UpdateHttpRequest_Acme.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateHttpRequest_Acme>): UpdateHttpRequest_Acme {
+    const message = createBaseUpdateHttpRequest_Acme() as any;
     message.email = object.email ?? undefined;
+    message.directoryUrl = object.directoryUrl ?? undefined;
+    message.caPem = object.caPem ?? undefined;
+    message.eabKeyId = object.eabKeyId ?? undefined;
+    message.eabSecret = object.eabSecret ?? undefined;
+    message.challenge = object.challenge ?? undefined;
+    message.dnsProvider = object.dnsProvider ?? undefined;
+    message.dnsSecret = object.dnsSecret ?? undefined;
+    message.dnsResolver = object.dnsResolver ?? undefined;
     return message;
   },
 };
@@ -2127,7 +2287,7 @@ export const UpdateHttpRequest_Ranges = {
 };
 
 function createBaseHttpState(): HttpState {
-  return { settings: undefined, warnings: [] };
+  return { settings: undefined, warnings: [], certificates: [] };
 }
 
 export const HttpState = {
@@ -2137,6 +2297,9 @@ export const HttpState = {
     }
     for (const v of message.warnings) {
       writer.uint32(18).string(v!);
+    }
+    for (const v of message.certificates) {
+      CertificateState.encode(v!, writer.uint32(26).fork()).ldelim();
     }
     return writer;
   },
@@ -2162,6 +2325,13 @@ export const HttpState = {
 
           message.warnings.push(reader.string());
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.certificates.push(CertificateState.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2180,6 +2350,7 @@ export const HttpState = {
       ? HttpSettings.fromPartial(object.settings)
       : undefined;
     message.warnings = object.warnings?.map((e) => e) || [];
+    message.certificates = object.certificates?.map((e) => CertificateState.fromPartial(e)) || [];
     return message;
   },
 };

@@ -19,7 +19,12 @@ export interface Authorization {
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
 /** Rejects unless the request is allowed. Then makes the exchange ask before it responds. */
-export async function authorize(authorization: Authorization, request: IncomingMessage, exchange: Exchange, route: string): Promise<void> {
+export async function authorize(
+  authorization: Authorization,
+  request: IncomingMessage,
+  exchange: Exchange,
+  route: string,
+): Promise<void> {
   // A login has a password in its request, and a token in its response.
   const shown = (body: string): string | undefined => (body === '' || route === '/auth' ? undefined : base64(body))
   const description = {
@@ -75,7 +80,8 @@ function refuseSimilarFields(key: string, value: unknown): unknown {
   for (const name of Object.keys(value)) {
     // Both conversions together also fold ſ and the Kelvin sign, as Go does.
     const folded = name.toUpperCase().toLowerCase()
-    if (seen.has(folded)) throw invalidArgument('ambiguous-json', `invalid JSON: the field ${name} occurs in two spellings`)
+    if (seen.has(folded))
+      throw invalidArgument('ambiguous-json', `invalid JSON: the field ${name} occurs in two spellings`)
     seen.add(folded)
   }
   return value

@@ -69,7 +69,9 @@ export class Exchange implements RouteContext {
   }
 
   get bodyStream(): Readable {
-    this.#bodyStream ??= this.#bytes ? new PassThrough().end(this.#bytes) : this.#watched(detachedBody(this.#input.request))
+    this.#bodyStream ??= this.#bytes
+      ? new PassThrough().end(this.#bytes)
+      : this.#watched(detachedBody(this.#input.request))
     return this.#bodyStream
   }
 

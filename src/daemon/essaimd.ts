@@ -158,7 +158,10 @@ function apiServerOf(parts: Parts): ApiServer {
     agent,
     acted: (action, seconds) => metrics.acted(action, seconds),
   })
-  return createApiServer({ routes, authorization: parts.plugins.authorization, logger: logger.child({ part: 'api' }) }, { version: version.product })
+  return createApiServer(
+    { routes, authorization: parts.plugins.authorization, logger: logger.child({ part: 'api' }) },
+    { version: version.product },
+  )
 }
 
 /** Publishes the events of the parts for `docker events`. Returns the functions that unsubscribe. */

@@ -148,7 +148,12 @@ function pluginsOf(parts: Parts): NodePlugins {
 }
 
 function volumesOf({ configuration: { dataRoot }, clock, logger, plugins }: Parts): Volumes {
-  return new Volumes({ dataRoot, clock, logger: logger.child({ part: 'volumes' }), plugins: volumePlugins(plugins.directory) })
+  return new Volumes({
+    dataRoot,
+    clock,
+    logger: logger.child({ part: 'volumes' }),
+    plugins: volumePlugins(plugins.directory),
+  })
 }
 
 function planeOf(parts: Parts): NetworkPlane {

@@ -71,6 +71,9 @@ export class NodePlugins {
   }
 
   #usersOf(name: string): readonly string[] {
-    return this.#options.volumes().storedWith(name).map((volume) => `volume ${volume}`)
+    return this.#options
+      .volumes()
+      .storedWith(name)
+      .map((volume) => `volume ${volume}`)
   }
 }

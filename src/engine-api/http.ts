@@ -6,6 +6,14 @@ export interface HttpEnableRequest {
   readonly HttpsPort?: number
   readonly TrustedProxies?: readonly string[]
   readonly Email?: string
+  readonly AcmeDirectory?: string
+  readonly AcmeCA?: string
+  readonly EabKeyID?: string
+  readonly EabSecret?: string
+  readonly Challenge?: string
+  readonly DnsProvider?: string
+  readonly DnsSecret?: string
+  readonly DnsResolver?: string
 }
 
 /** The traffic of a route during the last minute. */
@@ -45,11 +53,25 @@ export interface HttpRoute extends Omit<NodeRoute, 'Latencies'> {
   readonly P99Ms: number | null
 }
 
+/** The certificate that the nodes present for a name. Times are in RFC 3339. */
+export interface DomainCertificate {
+  readonly Domain: string
+  /** `valid`, `expired` or `self-signed`. */
+  readonly State: string
+  /** The authority's host, `secret NAME`, or ''. */
+  readonly Source: string
+  readonly Expires: string | null
+  /** Why the certificate is missing or not renewed, or ''. */
+  readonly Reason: string
+  readonly NextAttempt: string | null
+}
+
 /** The response of `GET /http`. */
 export interface HttpStatus extends Required<HttpEnableRequest> {
   readonly Enabled: boolean
   readonly Nodes: readonly { readonly ID: string; readonly Hostname: string; readonly Problem: string }[]
   readonly Routes: readonly HttpRoute[]
+  readonly Certificates: readonly DomainCertificate[]
   readonly Warnings: readonly string[]
 }
 

@@ -147,7 +147,7 @@ class ComposedManager implements Manager {
     this.#tagQueries = new TagQueries(clock)
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
-      ...createControlHandlers({ store, clock: store.clock, random, logBroker: this.#logBroker }),
+      ...createControlHandlers({ store, machineClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
       ...this.#tagQueries.verbs,
       ...createClusterVerbs({ store, random, clock, credentials }),
       ...createNodeVerbs({ store, clock: store.clock, raft: this.raft }),

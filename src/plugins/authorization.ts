@@ -21,15 +21,22 @@ export class PluginAuthorization {
   /** @throws failed-precondition `authorization-plugin-missing` */
   async start(): Promise<void> {
     for (const name of this.names()) {
-      await this.#directory.patiently(() => this.#directory.find('authz', name)).catch((error: unknown) => {
-        throw failedPrecondition('authorization-plugin-missing', `--authorization-plugin=${name}: ${messageOf(error)}`)
-      })
+      await this.#directory
+        .patiently(() => this.#directory.find('authz', name))
+        .catch((error: unknown) => {
+          throw failedPrecondition(
+            'authorization-plugin-missing',
+            `--authorization-plugin=${name}: ${messageOf(error)}`,
+          )
+        })
     }
   }
 
   /** Returns the plugins that are asked. */
   names(): readonly string[] {
-    return [...new Set(this.#configured())].filter((name) => !this.#disabled.has(name) && !this.#disabled.has(`${name}:latest`))
+    return [...new Set(this.#configured())].filter(
+      (name) => !this.#disabled.has(name) && !this.#disabled.has(`${name}:latest`),
+    )
   }
 
   /** Call this when a user has enabled a managed plugin, or is disabling it. */
@@ -41,9 +48,13 @@ export class PluginAuthorization {
   /** @throws permission-denied `authorization-denied`; failed-precondition `authorization-failed` */
   async check(phase: 'AuthZReq' | 'AuthZRes', body: object): Promise<void> {
     for (const name of this.names()) {
-      const { Allow, Msg } = await this.#directory.call('authz', name, { method: `AuthZPlugin.${phase}`, body, reply: VERDICT }).catch((error: unknown) => {
-        throw failedPrecondition('authorization-failed', `plugin ${name} failed with error: ${messageOf(error)}`, { facts: { status: 500 } })
-      })
+      const { Allow, Msg } = await this.#directory
+        .call('authz', name, { method: `AuthZPlugin.${phase}`, body, reply: VERDICT })
+        .catch((error: unknown) => {
+          throw failedPrecondition('authorization-failed', `plugin ${name} failed with error: ${messageOf(error)}`, {
+            facts: { status: 500 },
+          })
+        })
       if (!Allow) throw permissionDenied('authorization-denied', `authorization denied by plugin ${name}: ${Msg}`)
     }
   }

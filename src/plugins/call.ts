@@ -17,8 +17,7 @@ const AS_DOCKER = { status: 500 }
 
 export type PluginAddress =
   /** A unix socket. No link leads out of `root`. */
-  | { readonly root: string; readonly socket: string }
-  | { readonly url: URL; readonly tls: RequestOptions }
+  { readonly root: string; readonly socket: string } | { readonly url: URL; readonly tls: RequestOptions }
 
 export interface Call<T> {
   /** For example `VolumeDriver.Create`. */
@@ -57,7 +56,11 @@ function unlessFailed<T>(status: number, reply: Shape<T>): Shape<T> {
   }
 }
 
-async function post(address: PluginAddress, { method, body = {} }: Call<unknown>, signal: AbortSignal): Promise<{ status: number; json: string }> {
+async function post(
+  address: PluginAddress,
+  { method, body = {} }: Call<unknown>,
+  signal: AbortSignal,
+): Promise<{ status: number; json: string }> {
   const headers = { Accept: MEDIA_TYPE, 'Content-Type': MEDIA_TYPE }
   const options = { method: 'POST', path: `/${method}`, headers, agent: false, signal }
   if ('url' in address) {
@@ -75,7 +78,10 @@ async function post(address: PluginAddress, { method, body = {} }: Call<unknown>
 
 async function send(request: http.ClientRequest, body: object): Promise<{ status: number; json: string }> {
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request.on('response', resolve).on('error', reject).end(`${JSON.stringify(body)}\n`)
+    request
+      .on('response', resolve)
+      .on('error', reject)
+      .end(`${JSON.stringify(body)}\n`)
     request.on('close', () => reject(new Error('the plugin has closed the connection')))
   })
   return { status: response.statusCode ?? 0, json: (await readAtMost(response, MAX_REPLY_BYTES)).toString().trim() }

@@ -74,7 +74,9 @@ export class PluginDirectory {
 
   /** Returns the enabled managed plugins, and the socket plugins of the last scan. */
   all(capability: Capability): readonly ActivePlugin[] {
-    return [...this.#managed.allActive(), ...this.#socketPlugins].filter(({ capabilities }) => capabilities.includes(capability))
+    return [...this.#managed.allActive(), ...this.#socketPlugins].filter(({ capabilities }) =>
+      capabilities.includes(capability),
+    )
   }
 
   names(capability: Capability): readonly string[] {

@@ -18,8 +18,16 @@ function checked<T>(expected: string, empty: T, isValid: (value: unknown) => boo
 export const text = checked<string>('a string', '', (value) => typeof value === 'string')
 export const textOrNull = checked<string | null>('a string', null, (value) => typeof value === 'string')
 export const flag = checked<boolean>('true or false', false, (value) => typeof value === 'boolean')
-export const count = checked<number>('a number from 0 to 2³² - 1', 0, (value) => typeof value === 'number' && value >>> 0 === value)
-export const anyObject = checked<Readonly<Record<string, unknown>>>('an object', {}, (value) => typeof value === 'object' && !Array.isArray(value))
+export const count = checked<number>(
+  'a number from 0 to 2³² - 1',
+  0,
+  (value) => typeof value === 'number' && value >>> 0 === value,
+)
+export const anyObject = checked<Readonly<Record<string, unknown>>>(
+  'an object',
+  {},
+  (value) => typeof value === 'object' && !Array.isArray(value),
+)
 const anyList = checked<readonly unknown[]>('a list', [], Array.isArray)
 
 export function list<T>(item: Shape<T>): Shape<readonly T[]> {
@@ -30,7 +38,9 @@ export function object<T>(fields: { readonly [K in keyof T]: Shape<T[K]> }): Sha
   return (value, path) => {
     const given = new Map(Object.entries(anyObject(value, path)).map(([name, each]) => [name.toLowerCase(), each]))
     const shapes = Object.entries<Shape<unknown>>(fields)
-    return Object.fromEntries(shapes.map(([name, shape]) => [name, shape(given.get(name.toLowerCase()), `${path}.${name}`)])) as T
+    return Object.fromEntries(
+      shapes.map(([name, shape]) => [name, shape(given.get(name.toLowerCase()), `${path}.${name}`)]),
+    ) as T
   }
 }
 

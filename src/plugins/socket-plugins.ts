@@ -31,7 +31,9 @@ export function findPluginFile(name: string): PluginFile | undefined {
   const path = PLACES.flatMap(({ folder, endings }) =>
     endings.flatMap((ending) => [join(folder, name + ending), join(folder, name, name + ending)]),
   ).find(existsSync)
-  return path === undefined ? undefined : { path, version: `${path} ${statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0}` }
+  return path === undefined
+    ? undefined
+    : { path, version: `${path} ${statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0}` }
 }
 
 /** @throws invalid-argument `bad-plugin-address`, `bad-plugin-json` */
@@ -43,7 +45,12 @@ export function addressIn({ path }: PluginFile): PluginAddress {
   if (Addr.startsWith('unix://')) return { root: '/', socket: Addr.slice('unix://'.length) }
   const url = URL.parse(Addr.replace(/^tcp:/, 'http:'))
   if (url?.protocol !== 'http:' && url?.protocol !== 'https:')
-    throw invalidArgument('bad-plugin-address', `${path} must contain an address with unix://, tcp://, http:// or https://`)
-  const [ca, cert, key] = [TLSConfig.CAFile, TLSConfig.CertFile, TLSConfig.KeyFile].map((file) => (file === '' ? undefined : readFileSync(file)))
+    throw invalidArgument(
+      'bad-plugin-address',
+      `${path} must contain an address with unix://, tcp://, http:// or https://`,
+    )
+  const [ca, cert, key] = [TLSConfig.CAFile, TLSConfig.CertFile, TLSConfig.KeyFile].map((file) =>
+    file === '' ? undefined : readFileSync(file),
+  )
   return { url, tls: { ca, cert, key, rejectUnauthorized: !TLSConfig.InsecureSkipVerify } }
 }

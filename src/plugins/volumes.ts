@@ -14,7 +14,12 @@ const VOLUME = object({ Name: text, Status: anyObject })
 export function volumePlugins(directory: PluginDirectory): VolumePlugins {
   const find = (driver: string): Promise<ActivePlugin> => directory.find('volumedriver', driver)
   const change = <T>(driver: string, method: string, body: object, reply: Shape<T>): Promise<T> =>
-    directory.call('volumedriver', driver, { method: `VolumeDriver.${method}`, body, reply, timeoutMs: CHANGE_TIMEOUT_MS })
+    directory.call('volumedriver', driver, {
+      method: `VolumeDriver.${method}`,
+      body,
+      reply,
+      timeoutMs: CHANGE_TIMEOUT_MS,
+    })
   return {
     drivers: () => directory.scan().then(() => directory.names('volumedriver')),
     resolve: (driver) =>
@@ -36,7 +41,8 @@ export function volumePlugins(directory: PluginDirectory): VolumePlugins {
     async mount(driver, Name, ID) {
       const { Mountpoint } = await change(driver, 'Mount', { Name, ID }, object({ Mountpoint: text }))
       // An empty path would give the container the root of the host.
-      if (!Mountpoint.startsWith('/')) throw failedPrecondition('bad-mountpoint', 'VolumeDriver.Mount: Mountpoint must be an absolute path')
+      if (!Mountpoint.startsWith('/'))
+        throw failedPrecondition('bad-mountpoint', 'VolumeDriver.Mount: Mountpoint must be an absolute path')
       return (await find(driver)).locate(Mountpoint)
     },
     unmount: (driver, Name, ID) => change(driver, 'Unmount', { Name, ID }, nothing),
@@ -56,8 +62,14 @@ async function listVolumes(plugin: ActivePlugin): Promise<readonly ExternalVolum
 /** The protocol has no special error for a missing volume. */
 async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVolume | undefined> {
   try {
-    const { Volume } = await query(plugin, { method: 'VolumeDriver.Get', body: { Name: name }, reply: object({ Volume: VOLUME }) })
-    return Volume.Name === '' ? undefined : { name, driver: plugin.name, scope: await scopeOf(plugin), status: Volume.Status }
+    const { Volume } = await query(plugin, {
+      method: 'VolumeDriver.Get',
+      body: { Name: name },
+      reply: object({ Volume: VOLUME }),
+    })
+    return Volume.Name === ''
+      ? undefined
+      : { name, driver: plugin.name, scope: await scopeOf(plugin), status: Volume.Status }
   } catch (error) {
     if (hasCode(error, 'plugin-refused') || hasCode(error, 'plugin-method-unknown')) return undefined
     throw error

@@ -3,11 +3,18 @@
  * come from the proxies: a manager asks every node, through the routes of `nodeHttpRoutes`.
  */
 import { isIP } from 'node:net'
-import { NodeState, type Node } from '../../../proto/gen/objects.ts'
+import { AcmeSettings, NodeState, type CertificateState, type Node } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest } from '../../../proto/gen/control.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { Semaphore } from '../../base/lifecycle.ts'
-import type { AccessLogReply, HttpEnableRequest, HttpRoute, HttpStatus, NodeRoute } from '../../engine-api/http.ts'
+import type {
+  AccessLogReply,
+  DomainCertificate,
+  HttpEnableRequest,
+  HttpRoute,
+  HttpStatus,
+  NodeRoute,
+} from '../../engine-api/http.ts'
 import { percentile, type HttpProxy } from '../../http/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { bodyOf } from '../fields/index.ts'
@@ -57,7 +64,17 @@ async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<vo
     httpPort: body.HttpPort,
     httpsPort: body.HttpsPort,
     trustedProxies: body.TrustedProxies && { ranges: body.TrustedProxies },
-    email: body.Email,
+    acme: {
+      email: body.Email,
+      directoryUrl: body.AcmeDirectory,
+      caPem: body.AcmeCA,
+      eabKeyId: body.EabKeyID,
+      eabSecret: body.EabSecret,
+      challenge: body.Challenge,
+      dnsProvider: body.DnsProvider,
+      dnsSecret: body.DnsSecret,
+      dnsResolver: body.DnsResolver,
+    },
   }
   await control.updateHttp(request, ctx.signal)
   ctx.empty(200)
@@ -69,7 +86,8 @@ async function disable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<v
 }
 
 async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
-  const { settings, warnings } = await deps.control.getHttp({}, ctx.signal)
+  const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
+  const acme = settings?.acme ?? AcmeSettings.create()
   const { parseReport } = await import('./http-replies.ts')
   const answers = settings?.enabled === true ? await askNodes(ctx, deps, () => deps.proxy.report(), parseReport) : []
   const reports = answers.flatMap(({ value }) => value ?? [])
@@ -78,12 +96,33 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
     HttpPort: settings?.httpPort ?? 0,
     HttpsPort: settings?.httpsPort ?? 0,
     TrustedProxies: settings?.trustedProxies ?? [],
-    Email: settings?.acme?.email ?? '',
+    Email: acme.email,
+    AcmeDirectory: acme.directoryUrl,
+    AcmeCA: acme.caPem,
+    EabKeyID: acme.eabKeyId,
+    EabSecret: acme.eabSecret,
+    Challenge: acme.challenge,
+    DnsProvider: acme.dnsProvider,
+    DnsSecret: acme.dnsSecret,
+    DnsResolver: acme.dnsResolver,
+    Certificates: certificates.map(certificateOf),
     Nodes: answers.map(({ id, name, value, error }) => ({ ID: id, Hostname: name, Problem: value?.Problem ?? error })),
     Routes: mergeRoutes(reports.flatMap(({ Routes }) => Routes)),
     Warnings: [...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings)])],
   }
   ctx.json(200, reply)
+}
+
+function certificateOf({ domain, state, source, notAfterMs, reason, retryAtMs }: CertificateState): DomainCertificate {
+  const time = (ms: number): string | null => (ms === 0 ? null : new Date(ms).toISOString())
+  return {
+    Domain: domain,
+    State: state,
+    Source: source,
+    Expires: time(notAfterMs),
+    Reason: reason,
+    NextAttempt: time(retryAtMs),
+  }
 }
 
 /** Adds up the traffic of each route. A task counts as healthy only if it is so for every node. */

@@ -15,11 +15,15 @@ export function pluginRoutes(plugins: ManagedPlugins): readonly Route[] {
       checkFilterKeys(ctx.query.filters(), ['capability', 'enabled'])
       return plugins.list(ctx.query.filters())
     }),
-    reading('/plugins/privileges', (ctx) => plugins.privileges(remoteOf(ctx), { auth: registryAuth(ctx), signal: ctx.signal, progress: () => undefined })),
+    reading('/plugins/privileges', (ctx) =>
+      plugins.privileges(remoteOf(ctx), { auth: registryAuth(ctx), signal: ctx.signal, progress: () => undefined }),
+    ),
     reading('/plugins/{name...}/json', (ctx) => plugins.inspect(nameOf(ctx))),
     changing('POST', '/plugins/create', 204, (ctx) => plugins.create(ctx.query.text('name') ?? '', ctx.bodyStream)),
     changing('POST', '/plugins/{name...}/set', 204, async (ctx) => plugins.set(nameOf(ctx), await ctx.body())),
-    changing('POST', '/plugins/{name...}/enable', 200, (ctx) => plugins.enable(nameOf(ctx), timeoutMsOf(ctx), ctx.signal)),
+    changing('POST', '/plugins/{name...}/enable', 200, (ctx) =>
+      plugins.enable(nameOf(ctx), timeoutMsOf(ctx), ctx.signal),
+    ),
     changing('POST', '/plugins/{name...}/disable', 200, (ctx) => plugins.disable(nameOf(ctx), forceOf(ctx))),
     changing('DELETE', '/plugins/{name...}', 200, (ctx) => plugins.remove(nameOf(ctx), forceOf(ctx))),
     transferring('/plugins/pull', async (ctx, transfer) => {
@@ -28,7 +32,9 @@ export function pluginRoutes(plugins: ManagedPlugins): readonly Route[] {
       ctx.setHeader('Docker-Plugin-Name', name)
       await plugins.pull(name, remoteOf(ctx), granted, transfer)
     }),
-    transferring('/plugins/{name...}/upgrade', async (ctx, transfer) => plugins.upgrade(nameOf(ctx), remoteOf(ctx), await ctx.body(), transfer)),
+    transferring('/plugins/{name...}/upgrade', async (ctx, transfer) =>
+      plugins.upgrade(nameOf(ctx), remoteOf(ctx), await ctx.body(), transfer),
+    ),
     transferring('/plugins/{name...}/push', (ctx, transfer) => plugins.push(nameOf(ctx), transfer)),
   ]
 }

@@ -3,6 +3,7 @@ import { sleep, systemClock } from '../../base/clock.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../engine-api/http.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
+import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } from '../http-certificates.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderTable } from '../output/table.ts'
 
@@ -34,7 +35,7 @@ const enable: CommandSpec = {
   name: 'enable',
   help: 'Start the HTTP ingress on every node, or change its settings',
   options: [
-    { flags: '--email <string>', help: 'Contact address for the certificate authority' },
+    ...CERTIFICATE_OPTIONS,
     { flags: '--http-port <port>', help: 'Port for HTTP (default 80)' },
     { flags: '--https-port <port>', help: 'Port for HTTPS (default 443)' },
     {
@@ -45,7 +46,7 @@ const enable: CommandSpec = {
   ],
   async run(cli, _args, options) {
     const body = {
-      Email: options['email'],
+      ...certificateSettings(options),
       HttpPort: portOf('--http-port', options['httpPort']),
       HttpsPort: portOf('--https-port', options['httpsPort']),
       TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
@@ -90,6 +91,7 @@ function renderStatus(state: HttpStatus): string {
     ...(state.TrustedProxies.length === 0 ? [] : [`Trusted proxies: ${state.TrustedProxies.join(', ')}`]),
     `Nodes: ${state.Nodes.length - problems.length} of ${state.Nodes.length} ready`,
     `Routes: ${state.Routes.length}`,
+    ...certificateLines(state),
     ...(warnings.length === 0 ? [] : ['Warnings:', ...warnings.map((warning) => ` ${warning}`)]),
     '',
   ].join('\n')
@@ -126,7 +128,7 @@ const ls: CommandSpec = {
     const state = await readStatus(cli)
     if (!state.Enabled) throw failedPrecondition('http-disabled', 'the HTTP ingress is off: run "essaim http enable"')
     const format = options['format'] as string | undefined
-    const fields = ROUTE_FIELDS
+    const fields: Fields<HttpRoute> = { ...ROUTE_FIELDS, Certificate: ['CERTIFICATE', expiryIn(state)] }
     cli.stdout.write(renderListing(state.Routes, { fields, columns: allColumns(fields), format, quiet: undefined }))
     warn(cli, [...nodeProblems(state), ...state.Warnings])
     return 0

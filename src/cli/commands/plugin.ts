@@ -16,11 +16,18 @@ import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
 const DESCRIPTION_WIDTH = 45
-const NO_TRUST = { flags: '--disable-content-trust [bool]', bool: true, help: 'Skip image verification', hidden: true } as const
+const NO_TRUST = {
+  flags: '--disable-content-trust [bool]',
+  bool: true,
+  help: 'Skip image verification',
+  hidden: true,
+} as const
 const GRANT_ALL = { flags: '--grant-all-permissions', help: 'Grant all permissions necessary to run the plugin' }
 
 const path = (name: string): string => `/plugins/${name.split('/').map(encodeURIComponent).join('/')}`
-const credentialsFor = (cli: Cli, remote: string): Record<string, string> => ({ 'X-Registry-Auth': registryAuthOf(cli.configDir, remote, 'anonymous') })
+const credentialsFor = (cli: Cli, remote: string): Record<string, string> => ({
+  'X-Registry-Auth': registryAuthOf(cli.configDir, remote, 'anonymous'),
+})
 
 function done(cli: Cli, line: string): number {
   cli.stdout.write(`${line}\n`)
@@ -45,8 +52,11 @@ async function download(cli: Cli, { route, name, remote, grantAll, warning = '' 
   const lines = privileges.map(({ Name, Value }) => ` - ${Name}: [${Value.join(' ').replace(/\p{C}/gu, '?')}]\n`)
   const request = `Plugin "${remote}" is requesting the following privileges:\n${lines.join('')}Do you grant the above permissions?`
   const question = [warning, grantAll || lines.length === 0 ? '' : request].filter((part) => part !== '').join('\n')
-  if (question !== '' && !(await confirmed(cli, question))) throw canceled('plugin-not-granted', `permission denied while installing plugin ${remote}`)
-  await showProgress(cli.client().messages<ProgressMessage>('POST', route, { ...call, body: privileges }), cli.stdout, { quiet: false })
+  if (question !== '' && !(await confirmed(cli, question)))
+    throw canceled('plugin-not-granted', `permission denied while installing plugin ${remote}`)
+  await showProgress(cli.client().messages<ProgressMessage>('POST', route, { ...call, body: privileges }), cli.stdout, {
+    quiet: false,
+  })
 }
 
 const install: CommandSpec = {
@@ -70,7 +80,8 @@ const install: CommandSpec = {
       throw error
     }
     // A plugin that does not start stays installed, so that its log can be read.
-    if (options['disable'] !== true) await cli.client().json('POST', `${path(name)}/enable`, { query: { timeout: '0' } })
+    if (options['disable'] !== true)
+      await cli.client().json('POST', `${path(name)}/enable`, { query: { timeout: '0' } })
     return done(cli, `Installed plugin ${remote}`)
   },
 }
@@ -79,14 +90,29 @@ const upgrade: CommandSpec = {
   name: 'upgrade',
   arguments: '<plugin> [remote]',
   help: 'Upgrade an existing plugin',
-  options: [NO_TRUST, GRANT_ALL, { flags: '--skip-remote-check', help: 'Do not check if specified remote plugin matches existing plugin image' }],
+  options: [
+    NO_TRUST,
+    GRANT_ALL,
+    { flags: '--skip-remote-check', help: 'Do not check if specified remote plugin matches existing plugin image' },
+  ],
   async run(cli, [reference = '', given], options) {
-    const { Name: name, Enabled, PluginReference = name } = await cli.client().json<Plugin>('GET', `${path(reference)}/json`)
+    const {
+      Name: name,
+      Enabled,
+      PluginReference = name,
+    } = await cli.client().json<Plugin>('GET', `${path(reference)}/json`)
     if (Enabled) throw failedPrecondition('plugin-enabled', 'the plugin must be disabled before upgrading')
     const [old, remote] = [taggedImage(PluginReference), taggedImage(given ?? PluginReference)]
     cli.stdout.write(`Upgrading plugin ${name} from ${old} to ${remote}\n`)
-    const warning = old === remote || options['skipRemoteCheck'] === true ? '' : 'Plugin images do not match, are you sure?'
-    await download(cli, { route: `${path(name)}/upgrade`, name, remote, warning, grantAll: options['grantAllPermissions'] === true })
+    const warning =
+      old === remote || options['skipRemoteCheck'] === true ? '' : 'Plugin images do not match, are you sure?'
+    await download(cli, {
+      route: `${path(name)}/upgrade`,
+      name,
+      remote,
+      warning,
+      grantAll: options['grantAllPermissions'] === true,
+    })
     return done(cli, `Upgraded plugin ${name} to ${given ?? PluginReference}`)
   },
 }
@@ -102,7 +128,10 @@ const create: CommandSpec = {
     const entries = ['config.json', 'rootfs']
     const missing = entries.map((entry) => join(folder, entry)).find((file) => !existsSync(file))
     if (missing !== undefined) throw invalidArgument('plugin-folder', `open ${missing}: no such file or directory`)
-    const stream = tarArchive([options['compress'] === true ? '-czf' : '-cf', '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries], [])
+    const stream = tarArchive(
+      [options['compress'] === true ? '-czf' : '-cf', '-', '--numeric-owner', '--xattrs', '-C', folder, ...entries],
+      [],
+    )
     await cli.client().json('POST', '/plugins/create', { query: { name }, stream, contentType: 'application/x-tar' })
     return done(cli, name)
   },
@@ -115,7 +144,9 @@ const push: CommandSpec = {
   options: [NO_TRUST],
   async run(cli, [name = '']) {
     const call = { headers: credentialsFor(cli, name), signal: cli.signal }
-    await showProgress(cli.client().messages<ProgressMessage>('POST', `${path(name)}/push`, call), cli.stdout, { quiet: false })
+    await showProgress(cli.client().messages<ProgressMessage>('POST', `${path(name)}/push`, call), cli.stdout, {
+      quiet: false,
+    })
     return 0
   },
 }
@@ -159,10 +190,15 @@ const ls: CommandSpec = {
   configuredFormat: 'pluginsFormat',
   options: [...LIST_OPTIONS, { flags: '--no-trunc', help: "Don't truncate output" }],
   async run(cli, _args, options) {
-    const plugins = await cli.client().json<Plugin[]>('GET', '/plugins', { query: { filters: parseFilters(options['filter'] as string[] | undefined) } })
+    const plugins = await cli
+      .client()
+      .json<Plugin[]>('GET', '/plugins', {
+        query: { filters: parseFilters(options['filter'] as string[] | undefined) },
+      })
     const whole = options['trunc'] === false
     const idOf = ({ Id }: Plugin): string => (whole ? Id : Id.slice(0, 12))
-    const shortened = (text: string): string => (whole || text.length <= DESCRIPTION_WIDTH ? text : `${text.slice(0, DESCRIPTION_WIDTH - 1)}…`)
+    const shortened = (text: string): string =>
+      whole || text.length <= DESCRIPTION_WIDTH ? text : `${text.slice(0, DESCRIPTION_WIDTH - 1)}…`
     const fields: Fields<Plugin> = {
       ID: ['ID', idOf],
       Name: ['NAME', ({ Name }) => Name],
@@ -172,7 +208,14 @@ const ls: CommandSpec = {
     }
     const rows = plugins.sort((left, right) => left.Name.localeCompare(right.Name, 'en', { numeric: true }))
     const columns = '{{.ID}}\t{{.Name}}\t{{.Description}}\t{{.Enabled}}'
-    cli.stdout.write(renderListing(rows, { fields, columns, format: options['format'] as string | undefined, quiet: options['quiet'] === true ? idOf : undefined }))
+    cli.stdout.write(
+      renderListing(rows, {
+        fields,
+        columns,
+        format: options['format'] as string | undefined,
+        quiet: options['quiet'] === true ? idOf : undefined,
+      }),
+    )
     return 0
   },
 }
@@ -182,7 +225,11 @@ const inspect: CommandSpec = {
   arguments: '<plugin...>',
   help: 'Display detailed information on one or more plugins',
   options: [{ flags: '-f, --format <string>', help: 'Format output using a custom template' }],
-  run: (cli, args, options) => inspectObjects(cli, args, { get: (name) => cli.client().json('GET', `${path(name)}/json`), format: options['format'] as string | undefined }),
+  run: (cli, args, options) =>
+    inspectObjects(cli, args, {
+      get: (name) => cli.client().json('GET', `${path(name)}/json`),
+      format: options['format'] as string | undefined,
+    }),
 }
 
 const rm: CommandSpec = {
@@ -198,6 +245,10 @@ const rm: CommandSpec = {
     }),
 }
 
-const plugin: GroupSpec = { name: 'plugin', help: 'Manage plugins', commands: [create, disable, enable, inspect, install, ls, push, rm, set, upgrade] }
+const plugin: GroupSpec = {
+  name: 'plugin',
+  help: 'Manage plugins',
+  commands: [create, disable, enable, inspect, install, ls, push, rm, set, upgrade],
+}
 
 export default [plugin]

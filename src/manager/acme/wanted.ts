@@ -1,6 +1,7 @@
 /** Finds the names that routes serve with TLS, and where the certificate for each comes from. */
-import { NodeRole, type AcmeSettings, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { certificateRequests, parseRoutes } from '../../http/routes/index.ts'
+import { NodeRole, type AcmeSettings } from '../../../proto/gen/objects.ts'
+import { certificateRequests, sourceOfService } from '../../http/routes/index.ts'
+import { httpServices } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
 import { OwnCertificates, type OwnCertificate } from './own.ts'
@@ -38,7 +39,9 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
     const source: Source = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
     sources.set(domain, source.from === 'authority' ? restrict(source) : source)
   }
-  for (const { spec } of view.list('service')) for (const domain of spec ? domainsOf(spec) : []) add(domain)
+  for (const { declarations } of httpServices(view).map(sourceOfService)) {
+    for (const domain of certificateRequests(declarations).flat()) add(domain)
+  }
   const nodes = [...view.list('node')]
   for (const { description } of nodes.filter(({ role }) => role === NodeRole.MANAGER)) {
     for (const domain of description?.httpDomains ?? []) add(domain)
@@ -51,17 +54,6 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
   for (const domain of sources.keys())
     if (usesWildcard(view, sources, domain)) sources.set(domain, { from: 'wildcard' })
   return sources
-}
-
-/** Specs are immutable, so the labels of each are parsed once. */
-const parsed = new WeakMap<ServiceSpec, readonly string[]>()
-
-function domainsOf(spec: ServiceSpec): readonly string[] {
-  const { name = '', labels = {} } = spec.annotations ?? {}
-  const ports = spec.endpoint?.ports.map(({ targetPort }) => targetPort) ?? []
-  const domains = parsed.get(spec) ?? certificateRequests(parseRoutes(name, labels, ports)).flat()
-  parsed.set(spec, domains)
-  return domains
 }
 
 function orderFor(domain: string, settings: AcmeSettings | undefined): Source {

@@ -42,7 +42,11 @@ export async function webRequest(url: URL, { method, headers, json, caPem, signa
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       protocol.request(url, options, resolve).on('error', reject).end(JSON.stringify(json))
     })
-    return { status: response.statusCode ?? 0, headers: response.headers, text: (await readAtMost(response, MAX_REPLY_BYTES)).toString() }
+    return {
+      status: response.statusCode ?? 0,
+      headers: response.headers,
+      text: (await readAtMost(response, MAX_REPLY_BYTES)).toString(),
+    }
   } catch (error) {
     // The error for a host with several addresses has no message.
     const why = limit.aborted ? 'no reply in time' : messageOf(error) || String(systemErrorCode(error))

@@ -4,6 +4,7 @@ import { AcmeSettings, HttpSettings, type Service } from '../../../proto/gen/obj
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { isAddressRange, linkRoutes, sourceOfService, warningsOf } from '../../http/routes/index.ts'
+import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
 import { hasRoutes, httpServices, isOnHostNetwork, publisherOf, publishes } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
@@ -12,10 +13,11 @@ import { badField } from './refusals.ts'
 
 const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
 
-export function httpVerbs({ store }: ControlParts) {
+export function httpVerbs({ store, machineClock }: ControlParts) {
+  const state = (): HttpState => store.view((view) => stateOf(view, (machineClock ?? store.clock).wallMs()))
   return {
     async getHttp(): Promise<HttpState> {
-      return store.view(stateOf)
+      return state()
     },
 
     async updateHttp(request: UpdateHttpRequest): Promise<HttpState> {
@@ -26,9 +28,11 @@ export function httpVerbs({ store }: ControlParts) {
           throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
         }
         requireLevel(cluster.featureLevel, HTTP_LEVEL, 'the HTTP ingress is available')
-        view.update('cluster', { ...cluster, http: changed(cluster.http ?? DEFAULTS, request) })
+        const http = changed(cluster.http ?? DEFAULTS, request)
+        if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
+        view.update('cluster', { ...cluster, http })
       })
-      return store.view(stateOf)
+      return state()
     },
   }
 }
@@ -45,13 +49,13 @@ function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSetting
     throw badField('TrustedProxies', `TrustedProxies must be IP addresses or subnets, not ${JSON.stringify(invalid)}`)
   const acme = AcmeSettings.create({
     ...current.acme,
-    email: request.email ?? current.acme?.email ?? '',
+    ...Object.fromEntries(Object.entries(request.acme ?? {}).filter(([, value]) => value !== undefined)),
     revision: (current.acme?.revision ?? 0) + 1,
   })
   return { enabled, httpPort, httpsPort, trustedProxies, acme }
 }
 
-function stateOf(view: ReadView): HttpState {
+function stateOf(view: ReadView, dateMs: number): HttpState {
   const settings = view.cluster()?.http ?? DEFAULTS
   const taken = portsOf(view).flatMap((port) => {
     const name = publisherOf(view, port)?.spec?.annotations?.name
@@ -59,7 +63,11 @@ function stateOf(view: ReadView): HttpState {
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
   })
   const routed = [...view.list('service')].filter((service) => hasRoutes(service, view))
-  return { settings, warnings: [...taken, ...routed.flatMap((service) => networkWarnings(view, service))] }
+  return {
+    settings,
+    certificates: certificateStates(view, dateMs),
+    warnings: [...taken, ...routed.flatMap((service) => networkWarnings(view, service))],
+  }
 }
 
 function portsOf(view: ReadView): readonly number[] {

@@ -13,7 +13,11 @@ const CONFIG: Shape<PluginConfig> = object({
   Env: list(object({ ...SETTING, Value: textOrNull })),
   Interface: object({ Socket: text, Types: texts }),
   IpcHost: flag,
-  Linux: object({ AllowAllDevices: flag, Capabilities: texts, Devices: list(object({ ...SETTING, Path: textOrNull })) }),
+  Linux: object({
+    AllowAllDevices: flag,
+    Capabilities: texts,
+    Devices: list(object({ ...SETTING, Path: textOrNull })),
+  }),
   Mounts: list(object({ ...SETTING, Source: textOrNull, Destination: text, Type: text, Options: texts })),
   Network: object({ Type: text }),
   PidHost: flag,
@@ -40,13 +44,21 @@ export function capabilitiesOf(config: PluginConfig): readonly string[] {
 
 /** Returns what a user must grant before the plugin is installed. Clients print these names. */
 export function privilegesOf({ Network, IpcHost, PidHost, Mounts, Linux }: PluginConfig): readonly PluginPrivilege[] {
-  const privilege = (Name: string, Description: string, ...values: readonly (string | boolean | null)[]): PluginPrivilege => ({
+  const privilege = (
+    Name: string,
+    Description: string,
+    ...values: readonly (string | boolean | null)[]
+  ): PluginPrivilege => ({
     Name,
     Description,
     Value: values.filter((value) => value !== false && value !== null).map(String),
   })
   return [
-    privilege('network', 'permissions to access a network', !['', 'null', 'bridge'].includes(Network.Type) && Network.Type),
+    privilege(
+      'network',
+      'permissions to access a network',
+      !['', 'null', 'bridge'].includes(Network.Type) && Network.Type,
+    ),
     privilege('host ipc namespace', 'allow access to host ipc namespace', IpcHost),
     privilege('host pid namespace', 'allow access to host pid namespace', PidHost),
     ...Mounts.map(({ Source }) => privilege('mount', 'host path to mount', Source)),
@@ -102,7 +114,10 @@ export function settingsOf(config: PluginConfig, choices: Choices): PluginSettin
   const chosen = ({ Name, Settable }: PluginSetting, field: string): string | undefined =>
     Settable.includes(field) ? choices[`${Name}.${field}`] : undefined
   return {
-    Args: chosen(config.Args, 'value')?.split(' ').filter((word) => word !== '') ?? config.Args.Value,
+    Args:
+      chosen(config.Args, 'value')
+        ?.split(' ')
+        .filter((word) => word !== '') ?? config.Args.Value,
     Devices: config.Linux.Devices.map((device) => ({ ...device, Path: chosen(device, 'path') ?? device.Path })),
     Env: config.Env.flatMap((variable) => {
       const value = chosen(variable, 'value') ?? variable.Value

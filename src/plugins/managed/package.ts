@@ -52,7 +52,8 @@ export function rootOf(folder: string, { layers }: Package): string {
   if (lower.length === 0) return upper
   const [root, work] = [join(folder, 'root'), join(folder, 'work')]
   for (const path of [root, work]) mkdirSync(path, { recursive: true })
-  if (!isMountPoint(root)) mount('overlay', root, 'overlay', 0, `lowerdir=${lower.join(':')},upperdir=${upper},workdir=${work}`)
+  if (!isMountPoint(root))
+    mount('overlay', root, 'overlay', 0, `lowerdir=${lower.join(':')},upperdir=${upper},workdir=${work}`)
   return root
 }
 
@@ -77,13 +78,19 @@ export async function createPackage(folder: string, archive: Readable): Promise<
   const config = { ...given, rootfs: { type: 'layers', diff_ids: [layer.digest] } }
   const configBlob = await put(content, CONFIG_TYPE, Buffer.from(JSON.stringify(config)))
   const document = { schemaVersion: 2, mediaType: MEDIA.dockerManifest, config: configBlob, layers: [layer] }
-  return { config, configBlob, layers: [layer], manifest: await put(content, document.mediaType, Buffer.from(JSON.stringify(document))) }
+  return {
+    config,
+    configBlob,
+    layers: [layer],
+    manifest: await put(content, document.mediaType, Buffer.from(JSON.stringify(document))),
+  }
 }
 
 async function packLayer(content: ContentStore, folder: string): Promise<OciDescriptor> {
   const ingest = await content.ingest()
   try {
-    for await (const chunk of pipeline(folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>) await ingest.write(chunk)
+    for await (const chunk of pipeline(folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>)
+      await ingest.write(chunk)
     const { digest, size } = await ingest.finish()
     return { mediaType: MEDIA.dockerLayerGzip, digest, size }
   } catch (error) {
@@ -129,14 +136,20 @@ export class PackageTransfers {
       const content = new ContentStore(folder)
       await content.start()
       context.progress({ status: `Pulling from ${reference.path}`, id: versionOf(reference) })
-      for (const [index, layer] of layers.entries()) await this.#fetchLayer(remote, content, layer, layerFolder(folder, index))
+      for (const [index, layer] of layers.entries())
+        await this.#fetchLayer(remote, content, layer, layerFolder(folder, index))
       const manifest = await put(content, mediaType, manifestBytes)
       context.progress({ status: `Digest: ${manifest.digest}` })
       return { config, manifest, layers, configBlob: await put(content, CONFIG_TYPE, configBytes) }
     })
   }
 
-  async push(folder: string, { manifest, configBlob, layers }: Package, repository: ImageReference, context: TransferContext): Promise<void> {
+  async push(
+    folder: string,
+    { manifest, configBlob, layers }: Package,
+    repository: ImageReference,
+    context: TransferContext,
+  ): Promise<void> {
     const store = { content: new ContentStore(folder), clock: this.#options.clock }
     const tag = versionOf(repository)
     const upload = async (client: RegistryClient): Promise<void> => {
@@ -149,15 +162,30 @@ export class PackageTransfers {
     context.progress({ status: `${tag}: digest: ${manifest.digest} size: ${manifest.size}` })
   }
 
-  async #pulling<T>(reference: ImageReference, context: TransferContext, work: (remote: Remote) => Promise<T>): Promise<T> {
+  async #pulling<T>(
+    reference: ImageReference,
+    context: TransferContext,
+    work: (remote: Remote) => Promise<T>,
+  ): Promise<T> {
     try {
-      return await this.#connections.withClient(reference.domain, 'pull', context.auth, (client) => work({ client, reference, context }), context.signal)
+      return await this.#connections.withClient(
+        reference.domain,
+        'pull',
+        context.auth,
+        (client) => work({ client, reference, context }),
+        context.signal,
+      )
     } catch (error) {
       throw pullError(error, reference)
     }
   }
 
-  async #fetchLayer({ client, reference, context }: Remote, content: ContentStore, descriptor: OciDescriptor, folder: string): Promise<void> {
+  async #fetchLayer(
+    { client, reference, context }: Remote,
+    content: ContentStore,
+    descriptor: OciDescriptor,
+    folder: string,
+  ): Promise<void> {
     const { clock, registry } = this.#options
     const { signal, progress } = context
     const id = shortDigest(descriptor.digest)
@@ -171,7 +199,12 @@ export class PackageTransfers {
     })
     mkdirSync(folder, { mode: 0o755 })
     // The blob is verified. Versions of Docker disagree on what the `diff_ids` of a plugin are digests of.
-    await unpackLayer({ archive: content.open(descriptor.digest), folder, diffId: undefined, ...(signal && { signal }) })
+    await unpackLayer({
+      archive: content.open(descriptor.digest),
+      folder,
+      diffId: undefined,
+      ...(signal && { signal }),
+    })
     say('Complete')
   }
 }
@@ -189,8 +222,10 @@ async function fetchDocuments({ client, reference, context: { signal } }: Remote
     manifest = await client.manifest(reference.path, entry.digest, signal)
   }
   const { config, layers, mediaType } = readManifest(documentOf(manifest.content), manifest.mediaType)
-  if (config.mediaType !== CONFIG_TYPE) throw invalidArgument('not-a-plugin', `did not find plugin config for specified reference ${name}`)
-  if (layers.length === 0 || layers.length > MAX_LAYERS) throw invalidArgument('bad-manifest', `a plugin must have 1 to ${MAX_LAYERS} layers`)
+  if (config.mediaType !== CONFIG_TYPE)
+    throw invalidArgument('not-a-plugin', `did not find plugin config for specified reference ${name}`)
+  if (layers.length === 0 || layers.length > MAX_LAYERS)
+    throw invalidArgument('bad-manifest', `a plugin must have 1 to ${MAX_LAYERS} layers`)
   const configBytes = await client.document(reference.path, config.digest, config.size, signal)
   return { config: readConfig(configBytes.toString()), configBytes, manifestBytes: manifest.content, mediaType, layers }
 }

@@ -67,7 +67,10 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 
   allActive(): readonly ActivePlugin[] {
-    return this.#records.all().filter(({ enabled }) => enabled).map((record) => this.#processes.describe(record))
+    return this.#records
+      .all()
+      .filter(({ enabled }) => enabled)
+      .map((record) => this.#processes.describe(record))
   }
 
   /** Supported filters: capability, enabled. */
@@ -92,7 +95,8 @@ export class ManagedPlugins implements EnabledPlugins {
   /** Returns the name that a plugin gets: its alias, or else its remote name without a digest. */
   nameFor(remote: string, alias: string): string {
     const named = parseReference(alias || remote)
-    if (alias !== '' && named.digest !== undefined) throw invalidArgument('bad-plugin-name', 'the name of a plugin cannot contain a digest')
+    if (alias !== '' && named.digest !== undefined)
+      throw invalidArgument('bad-plugin-name', 'the name of a plugin cannot contain a digest')
     return familiarString(withDefaultTag({ ...named, digest: undefined }))
   }
 
@@ -102,14 +106,18 @@ export class ManagedPlugins implements EnabledPlugins {
 
   async pull(name: string, remote: string, granted: unknown, context: TransferContext): Promise<void> {
     const source = withDefaultTag(parseReference(remote))
-    await this.#install('pull', { name, remote: referenceKey(source) }, (folder) => this.#transfers.pull(folder, source, granted, context))
+    await this.#install('pull', { name, remote: referenceKey(source) }, (folder) =>
+      this.#transfers.pull(folder, source, granted, context),
+    )
   }
 
   upgrade(reference: string, remote: string, granted: unknown, context: TransferContext): Promise<void> {
     return this.#change(reference, async (record) => {
       if (record.enabled) throw conflict('plugin-enabled', 'plugin must be disabled before upgrading')
       const source = withDefaultTag(parseReference(remote))
-      await this.#records.putWithPackage({ ...record, remote: referenceKey(source) }, (folder) => this.#transfers.pull(folder, source, granted, context))
+      await this.#records.putWithPackage({ ...record, remote: referenceKey(source) }, (folder) =>
+        this.#transfers.pull(folder, source, granted, context),
+      )
       this.#options.onEvent('pull', record)
     })
   }
@@ -117,13 +125,19 @@ export class ManagedPlugins implements EnabledPlugins {
   /** Does not lock the plugin, which may have to be restarted during a long upload. */
   async push(reference: string, context: TransferContext): Promise<void> {
     const record = this.#need(reference)
-    await this.#transfers.push(this.#records.path(record.id, record.packageName), record, parseReference(record.name), context)
+    await this.#transfers.push(
+      this.#records.path(record.id, record.packageName),
+      record,
+      parseReference(record.name),
+      context,
+    )
     this.#options.onEvent('push', record)
   }
 
   set(reference: string, assignments: unknown): Promise<void> {
     return this.#change(reference, async (record) => {
-      if (record.enabled) throw conflict('plugin-enabled', 'cannot set on an active plugin, disable plugin before setting')
+      if (record.enabled)
+        throw conflict('plugin-enabled', 'cannot set on an active plugin, disable plugin before setting')
       await this.#records.put({ ...record, choices: { ...record.choices, ...readChoices(record.config, assignments) } })
     })
   }
@@ -159,7 +173,11 @@ export class ManagedPlugins implements EnabledPlugins {
     this.#loops.delete(id)
   }
 
-  #install(action: PluginAction, names: Pick<PluginRecord, 'name' | 'remote'>, fill: (folder: string) => Promise<Package>): Promise<void> {
+  #install(
+    action: PluginAction,
+    names: Pick<PluginRecord, 'name' | 'remote'>,
+    fill: (folder: string) => Promise<Package>,
+  ): Promise<void> {
     return this.#changes.run(names.name, async () => {
       if (this.#named(names.name)) throw conflict('plugin-exists', `plugin ${names.name} already exists`)
       const record = { ...names, id: newLocalId(), choices: {}, enabled: false }
@@ -204,7 +222,10 @@ export class ManagedPlugins implements EnabledPlugins {
   #requireUnused({ name }: PluginRecord): void {
     const [first, ...others] = this.#options.usersOf(name)
     if (first !== undefined)
-      throw conflict('plugin-in-use', `plugin ${name} is in use by ${first}${others.length > 0 ? ` and ${others.length} more` : ''}`)
+      throw conflict(
+        'plugin-in-use',
+        `plugin ${name} is in use by ${first}${others.length > 0 ? ` and ${others.length} more` : ''}`,
+      )
   }
 
   #named(reference: string): PluginRecord | undefined {

@@ -15,7 +15,13 @@ import { writeDurablySync } from '../../base/durable-file.ts'
 import { failedPrecondition } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { ContainerHost } from '../../engine/contract.ts'
-import { identify, isAlive, signalProcess, wouldDropSignal, type ProcessIdentity } from '../../runtime/container/index.ts'
+import {
+  identify,
+  isAlive,
+  signalProcess,
+  wouldDropSignal,
+  type ProcessIdentity,
+} from '../../runtime/container/index.ts'
 import { mount, MS_BIND, MS_REC, MS_SHARED } from '../../runtime/snapshot/linux/syscalls.ts'
 import { isInMountTable } from '../../runtime/snapshot/overlay-mount.ts'
 import { buildSpec } from '../../runtime/spec/index.ts'
@@ -63,11 +69,16 @@ export class PluginProcesses {
     await this.end(id)
     try {
       await this.#launch(record)
-      const listens = (): boolean => withRoot(this.#bundle(id, 'sockets'), (root) => statInRoot(root, config.Interface.Socket))?.isSocket() === true
+      const listens = (): boolean =>
+        withRoot(this.#bundle(id, 'sockets'), (root) => statInRoot(root, config.Interface.Socket))?.isSocket() === true
       await this.#until(() => listens() || !this.isRunning(id), timeoutMs, signal)
       if (listens() && this.isRunning(id)) return
-      const what = this.isRunning(id) ? `has not created /run/docker/plugins/${config.Interface.Socket} in time` : 'has ended'
-      throw failedPrecondition('plugin-not-started', `plugin ${name} ${what}: see ${this.#records.path(id, 'log')}`, { facts: { status: 500 } })
+      const what = this.isRunning(id)
+        ? `has not created /run/docker/plugins/${config.Interface.Socket} in time`
+        : 'has ended'
+      throw failedPrecondition('plugin-not-started', `plugin ${name} ${what}: see ${this.#records.path(id, 'log')}`, {
+        facts: { status: 500 },
+      })
     } catch (error) {
       await this.end(id, 0)
       throw error
@@ -120,7 +131,15 @@ export class PluginProcesses {
     if (config.PropagatedMount !== '') share(paths.propagated)
     const { spec } = buildSpec(specInputOf(config, settingsOf(config, choices), paths), features)
     const files = { bundle: this.#bundle(id), exitFolder: this.#bundle(id), logPath: this.#records.path(id, 'log') }
-    const { pid } = await runtime.create({ id, name, spec, ...files, terminal: false, stdin: false, leaveStdinOpen: false })
+    const { pid } = await runtime.create({
+      id,
+      name,
+      spec,
+      ...files,
+      terminal: false,
+      stdin: false,
+      leaveStdinOpen: false,
+    })
     const process = identify(pid)
     await runtime.start(id)
     if (process) writeDurablySync(this.#bundle(id, 'process.json'), JSON.stringify(process))

@@ -52,7 +52,10 @@ export class PluginRecords {
         if (existsSync(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
         await this.#tidy(id)
       } catch (error) {
-        logger.warn({ folder: this.path(id), error: messageOf(error) }, 'the folder of a plugin is damaged and left alone')
+        logger.warn(
+          { folder: this.path(id), error: messageOf(error) },
+          'the folder of a plugin is damaged and left alone',
+        )
       }
     }
   }
@@ -71,7 +74,10 @@ export class PluginRecords {
   }
 
   /** Stores a record with a new package, which `fill` writes into an empty folder. A failure changes nothing. */
-  async putWithPackage(record: Omit<PluginRecord, keyof Package | 'packageName'>, fill: (folder: string) => Promise<Package>): Promise<void> {
+  async putWithPackage(
+    record: Omit<PluginRecord, keyof Package | 'packageName'>,
+    fill: (folder: string) => Promise<Package>,
+  ): Promise<void> {
     const packageName = PACKAGE_PREFIX + shortId(newLocalId())
     const folder = this.path(record.id, packageName)
     mkdirSync(folder, { recursive: true, mode: 0o700 })
@@ -105,6 +111,7 @@ export async function removeFolder(folder: string): Promise<void> {
   const real = realpathSync(folder)
   for (const path of mountPointsBelow(real)) detachMount(path)
   const [left] = mountPointsBelow(real)
-  if (left !== undefined) throw failedPrecondition('plugin-mount-left', `cannot delete ${folder}: ${left} is still mounted`)
+  if (left !== undefined)
+    throw failedPrecondition('plugin-mount-left', `cannot delete ${folder}: ${left} is still mounted`)
   await deleteTree(real)
 }

@@ -35,7 +35,9 @@ export function specInputOf(config: PluginConfig, settings: PluginSettings, path
     apparmor: Linux.Capabilities.length > 0 ? 'unconfined' : undefined,
     namespaces: namespacesOf(config),
     mounts: { shmBytes: SHM_BYTES, mounts: [...ownMounts(config, paths), ...settings.Mounts.flatMap(grantedMount)] },
-    devices: devicePaths.flatMap((path) => grantedDevices({ PathOnHost: path, PathInContainer: path, CgroupPermissions: 'rwm' })),
+    devices: devicePaths.flatMap((path) =>
+      grantedDevices({ PathOnHost: path, PathInContainer: path, CgroupPermissions: 'rwm' }),
+    ),
     deviceRules: Linux.AllowAllDevices ? ['a *:* rwm'] : [],
     cgroupsPath: paths.cgroup,
   }
@@ -55,7 +57,12 @@ function namespacesOf({ Network, PidHost, IpcHost }: PluginConfig): readonly Oci
 }
 
 function ownMounts({ Network, PropagatedMount }: PluginConfig, paths: PluginPaths): readonly PlannedMount[] {
-  const folder = (source: string, destination: string): PlannedMount => ({ kind: 'bind', source, destination, readOnly: false })
+  const folder = (source: string, destination: string): PlannedMount => ({
+    kind: 'bind',
+    source,
+    destination,
+    readOnly: false,
+  })
   const nameFiles = Network.Type === 'host' ? ['/etc/hosts', '/etc/resolv.conf'].filter(existsSync) : []
   return [
     folder(paths.sockets, '/run/docker/plugins'),
@@ -65,14 +72,31 @@ function ownMounts({ Network, PropagatedMount }: PluginConfig, paths: PluginPath
 }
 
 /** An empty source marks an optional mount. */
-function grantedMount({ Name, Source: source, Destination: destination, Type, Options }: PluginMount): readonly PlannedMount[] {
+function grantedMount({
+  Name,
+  Source: source,
+  Destination: destination,
+  Type,
+  Options,
+}: PluginMount): readonly PlannedMount[] {
   const readOnly = Options.includes('ro')
   if (Type === 'tmpfs')
-    return [{ kind: 'tmpfs', source: '', destination, readOnly, options: Options.filter((option) => /^(size=\w+|mode=\d+|exec)$/.test(option)) }]
+    return [
+      {
+        kind: 'tmpfs',
+        source: '',
+        destination,
+        readOnly,
+        options: Options.filter((option) => /^(size=\w+|mode=\d+|exec)$/.test(option)),
+      },
+    ]
   if (source === '') return []
   if (source !== null && resolve(source) === DOCKER_STATE) mkdirSync(DOCKER_STATE, { recursive: true, mode: 0o700 })
   if (source?.startsWith('/') !== true || !existsSync(source))
-    throw invalidArgument('bad-plugin-setting', `${Name || destination}.source must be an existing absolute path, not "${source ?? ''}"`)
+    throw invalidArgument(
+      'bad-plugin-setting',
+      `${Name || destination}.source must be an existing absolute path, not "${source ?? ''}"`,
+    )
   const propagation = Options.find((option) => /^r?(shared|slave|private)$/.test(option)) ?? 'rprivate'
   const kind = statSync(source).isDirectory() ? 'bind' : 'file'
   return [{ kind, source, destination, readOnly, propagation, nonRecursive: !Options.includes('rbind') }]

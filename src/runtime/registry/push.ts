@@ -181,7 +181,11 @@ function uploadBody(request: PushTarget, blob: OciDescriptor, label: string | un
 }
 
 /** Returns another repository of the same registry that has the blob, as far as this node knows. */
-function mountCandidate(records: ImageStore['records'], repository: ImageReference, digest: string): string | undefined {
+function mountCandidate(
+  records: ImageStore['records'],
+  repository: ImageReference,
+  digest: string,
+): string | undefined {
   for (const { reference, imageId } of records.names()) {
     if (
       reference.digest === undefined ||

@@ -14,33 +14,31 @@ import {
 import { planVolumeMount, withServerAddress } from './mount-options.ts'
 
 /** @throws failed-precondition `volume-mount-failed` */
-  export async function mountDevice(options: Readonly<Record<string, string>>, path: string): Promise<void> {
-    const plan = planVolumeMount(options)
-    if (plan === undefined) return
-    let isMounted = false
-    try {
-      const data =
-        plan.serverName === undefined
-          ? plan.data
-          : withServerAddress(plan.data, (await lookup(plan.serverName)).address)
-      mount(plan.device, path, plan.type, plan.isBind ? plan.flags | MS_REC : plan.flags, plan.isBind ? '' : data)
-      isMounted = true
-      // Without this, unmounting the volume would also unmount the host's mounts inside it, because systemd makes
-      // mounts shared.
-      if (plan.isBind) mount('', path, '', MS_REC | (plan.flags & MS_PROPAGATION || MS_SLAVE), '')
-      // The flags of a bind mount need a second call.
-      if (plan.isBind && (plan.flags & ~(MS_BIND | MS_REC | MS_PROPAGATION)) !== 0)
-        mount('', path, '', plan.flags | MS_REMOUNT, '')
-    } catch (error) {
-      // Undo the mount. Otherwise the next container would use it, although it lacks some of the requested flags.
-      if (isMounted) unmount(path, MNT_DETACH)
-      throw failedPrecondition(
-        'volume-mount-failed',
-        `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: 0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
-        { cause: error },
-      )
-    }
+export async function mountDevice(options: Readonly<Record<string, string>>, path: string): Promise<void> {
+  const plan = planVolumeMount(options)
+  if (plan === undefined) return
+  let isMounted = false
+  try {
+    const data =
+      plan.serverName === undefined ? plan.data : withServerAddress(plan.data, (await lookup(plan.serverName)).address)
+    mount(plan.device, path, plan.type, plan.isBind ? plan.flags | MS_REC : plan.flags, plan.isBind ? '' : data)
+    isMounted = true
+    // Without this, unmounting the volume would also unmount the host's mounts inside it, because systemd makes
+    // mounts shared.
+    if (plan.isBind) mount('', path, '', MS_REC | (plan.flags & MS_PROPAGATION || MS_SLAVE), '')
+    // The flags of a bind mount need a second call.
+    if (plan.isBind && (plan.flags & ~(MS_BIND | MS_REC | MS_PROPAGATION)) !== 0)
+      mount('', path, '', plan.flags | MS_REMOUNT, '')
+  } catch (error) {
+    // Undo the mount. Otherwise the next container would use it, although it lacks some of the requested flags.
+    if (isMounted) unmount(path, MNT_DETACH)
+    throw failedPrecondition(
+      'volume-mount-failed',
+      `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: 0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
+      { cause: error },
+    )
   }
+}
 
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'no such file or directory',
@@ -57,4 +55,3 @@ const REASONS: Readonly<Record<string, string>> = {
 function reason(error: unknown): string {
   return REASONS[systemErrorCode(error) ?? ''] ?? messageOf(error)
 }
-

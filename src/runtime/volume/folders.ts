@@ -50,8 +50,7 @@ export class VolumeFolders {
       // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
       // may have restored it by hand. It becomes a volume when a volume with this name is created.
       else if (name.startsWith('.')) this.#deleteInBackground(folder)
-      else if (NAME.test(name))
-        this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
+      else if (NAME.test(name)) this.#logger.warn({ volume: name }, 'ignoring a volume folder without a record')
     }
   }
 
@@ -90,7 +89,6 @@ export class VolumeFolders {
     this.#background.add(deletion)
     void deletion.finally(() => this.#background.delete(deletion))
   }
-
 }
 
 /** @throws invalid-argument `bad-volume-name` */

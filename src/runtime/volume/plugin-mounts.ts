@@ -41,7 +41,9 @@ export async function mountByPlugin(volume: PluginVolume): Promise<void> {
     bind(await plugins.mount(driver, name, id), target)
   } catch (error) {
     if (hasCode(error, 'plugin-refused')) await removeDurably(idFileOf(volume))
-    throw failedPrecondition('volume-mount-failed', `error while mounting volume '${name}': ${messageOf(error)}`, { cause: error })
+    throw failedPrecondition('volume-mount-failed', `error while mounting volume '${name}': ${messageOf(error)}`, {
+      cause: error,
+    })
   }
 }
 
@@ -77,7 +79,9 @@ export async function removeByPlugin(volume: PluginVolume, { force }: { readonly
     await unmountByPlugin(volume)
     await plugins.remove(driver, name)
   } catch (error) {
-    if (force) logger.warn({ volume: name, error: messageOf(error) }, 'a volume is forgotten, but its plugin may keep it')
-    else if (!hasCode(error, 'plugin-refused') || (await plugins.list(driver)).some((each) => each.name === name)) throw error
+    if (force)
+      logger.warn({ volume: name, error: messageOf(error) }, 'a volume is forgotten, but its plugin may keep it')
+    else if (!hasCode(error, 'plugin-refused') || (await plugins.list(driver)).some((each) => each.name === name))
+      throw error
   }
 }

@@ -10,7 +10,14 @@ import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../snapshot/changes.ts'
 import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
 import { isMountPoint } from '../snapshot/overlay-mount.ts'
-import type { CopyUpRequest, ExternalVolume, VolumeEvent, VolumeFilters, VolumePlugins, VolumeService } from './contract.ts'
+import type {
+  CopyUpRequest,
+  ExternalVolume,
+  VolumeEvent,
+  VolumeFilters,
+  VolumePlugins,
+  VolumeService,
+} from './contract.ts'
 import { copyUp } from './copy-up.ts'
 import { mountDevice } from './device-mounts.ts'
 import { checkName, VolumeFolders, type VolumeRecord } from './folders.ts'
@@ -40,7 +47,12 @@ export interface VolumeOptions {
   readonly logger: Logger
 }
 
-const stateOf = (record: VolumeRecord, isStored: boolean): VolumeState => ({ ...record, isStored, referrers: new Set(), users: new Set() })
+const stateOf = (record: VolumeRecord, isStored: boolean): VolumeState => ({
+  ...record,
+  isStored,
+  referrers: new Set(),
+  users: new Set(),
+})
 const driverOf = ({ external }: VolumeRecord): string => external?.driver ?? 'local'
 
 export class Volumes implements VolumeService {
@@ -60,7 +72,8 @@ export class Volumes implements VolumeService {
   }
 
   async start(): Promise<void> {
-    for (const record of this.#folders.load()) if (!this.exists(record.name)) this.#volumes.set(record.name, stateOf(record, true))
+    for (const record of this.#folders.load())
+      if (!this.exists(record.name)) this.#volumes.set(record.name, stateOf(record, true))
   }
 
   stop(): Promise<void> {
@@ -80,7 +93,10 @@ export class Volumes implements VolumeService {
       }
       if (stored) requireSame(stored, driver, options)
       // The plugin is asked even about a stored volume, which another node may have removed.
-      const external = driver === 'local' ? undefined : await this.#pluginsFor(driver).provide(driver, name, stored?.options ?? options ?? {})
+      const external =
+        driver === 'local'
+          ? undefined
+          : await this.#pluginsFor(driver).provide(driver, name, stored?.options ?? options ?? {})
       if (!stored) {
         const record = { name, createdAt: this.#now(), labels, options, external }
         await this.#folders.make(record)
@@ -123,7 +139,9 @@ export class Volumes implements VolumeService {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
     for (const external of found.filter(({ name }) => name !== '')) {
       const { name, driver } = external
-      const known = this.#volumes.get(name) ?? stateOf({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
+      const known =
+        this.#volumes.get(name) ??
+        stateOf({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
       if (known.external?.driver === driver) this.#volumes.set(name, { ...known, external })
     }
   }
@@ -161,19 +179,25 @@ export class Volumes implements VolumeService {
     return [...this.#volumes.values()]
       .filter((volume) => dangling === undefined || dangling === (volume.referrers.size === 0))
       .filter((volume) => names.length === 0 || names.some((name) => volume.name.includes(name)))
-      .filter((volume) => (drivers.length === 0 || drivers.includes(driverOf(volume))) && labelsMatch(filters, volume.labels))
+      .filter(
+        (volume) => (drivers.length === 0 || drivers.includes(driverOf(volume))) && labelsMatch(filters, volume.labels),
+      )
       .map((volume) => this.inspect(volume.name))
       .sort((a, b) => (a.Name < b.Name ? -1 : 1))
   }
 
   /** Returns the names of a driver's volumes that this node has created or used. */
   storedWith(driver: string): readonly string[] {
-    return [...this.#volumes.values()].filter((volume) => volume.isStored && driverOf(volume) === driver).map(({ name }) => name)
+    return [...this.#volumes.values()]
+      .filter((volume) => volume.isStored && driverOf(volume) === driver)
+      .map(({ name }) => name)
   }
 
   ownData(): readonly string[] {
     return [...this.#volumes.values()]
-      .filter(({ options, labels, external }) => !external && options === null && !Object.hasOwn(labels, ANONYMOUS_LABEL))
+      .filter(
+        ({ options, labels, external }) => !external && options === null && !Object.hasOwn(labels, ANONYMOUS_LABEL),
+      )
       .map(({ name }) => name)
       .sort()
   }
@@ -281,8 +305,12 @@ export class Volumes implements VolumeService {
   }
 
   async releaseUnused(): Promise<void> {
-    const held = [...this.#volumes.values()].filter((volume) => volume.external && volume.isStored && volume.users.size === 0 && isHeld(this.#ofPlugin(volume)))
-    await Promise.all(held.map(({ name }) => this.#changes.run(name, () => this.#maybeRelease(this.#volumes.get(name)))))
+    const held = [...this.#volumes.values()].filter(
+      (volume) => volume.external && volume.isStored && volume.users.size === 0 && isHeld(this.#ofPlugin(volume)),
+    )
+    await Promise.all(
+      held.map(({ name }) => this.#changes.run(name, () => this.#maybeRelease(this.#volumes.get(name)))),
+    )
   }
 
   async #maybeRelease(volume: VolumeState | undefined): Promise<void> {
@@ -333,7 +361,8 @@ export class Volumes implements VolumeService {
 function requireSame(present: VolumeRecord, driver: string, options: VolumeRecord['options']): void {
   const exists = `a volume named ${present.name} already exists with`
   const extra = { hint: 'remove the volume first, or take another name' }
-  if (driver !== driverOf(present)) throw conflict('volume-driver-differs', `${exists} the "${driverOf(present)}" driver`, extra)
+  if (driver !== driverOf(present))
+    throw conflict('volume-driver-differs', `${exists} the "${driverOf(present)}" driver`, extra)
   if (options && Object.keys({ ...present.options, ...options }).some((key) => present.options?.[key] !== options[key]))
     throw conflict('volume-options-differ', `${exists} different options`, extra)
 }

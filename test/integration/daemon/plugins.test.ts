@@ -41,7 +41,12 @@ async function authorizeWith(...names: readonly string[]): Promise<void> {
 
 before(async () => {
   writeFileSync(settingsFile, '{}')
-  const registry = { version: 0.1, log: { level: 'error', accesslog: { disabled: true } }, http: { addr: REGISTRY }, storage: { filesystem: { rootdirectory: join(machine.folder, 'registry') } } }
+  const registry = {
+    version: 0.1,
+    log: { level: 'error', accesslog: { disabled: true } },
+    http: { addr: REGISTRY },
+    storage: { filesystem: { rootdirectory: join(machine.folder, 'registry') } },
+  }
   writeFileSync(join(machine.folder, 'registry.yml'), JSON.stringify(registry))
   machine.spawn('sh', '-c', `exec docker-registry serve ${machine.folder}/registry.yml 2>/dev/null`)
   await daemon.start()
@@ -56,18 +61,25 @@ describe('a volume plugin at a socket', () => {
   let plugin: AsyncDisposable
   before(async () => {
     mkdirSync(storage)
-    plugin = await servePlugin<{ Name: string; ID: string; Opts: { size?: string } }>('/run/docker/plugins/nas.sock', ['VolumeDriver'], {
-      'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
-      'VolumeDriver.Create': ({ Name, Opts }) => (Opts.size === 'huge' ? { Err: 'no room' } : void mkdirSync(folderOf(Name))),
-      'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
-      'VolumeDriver.List': () => ({ Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })) }),
-      'VolumeDriver.Remove': ({ Name }) => void rmSync(folderOf(Name), { recursive: true }),
-      'VolumeDriver.Unmount': ({ ID }) => void mounts.delete(ID),
-      'VolumeDriver.Mount': ({ Name, ID }) => {
-        mounts.add(ID)
-        return { Mountpoint: Name === 'pathless' ? '' : folderOf(Name) }
+    plugin = await servePlugin<{ Name: string; ID: string; Opts: { size?: string } }>(
+      '/run/docker/plugins/nas.sock',
+      ['VolumeDriver'],
+      {
+        'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
+        'VolumeDriver.Create': ({ Name, Opts }) =>
+          Opts.size === 'huge' ? { Err: 'no room' } : void mkdirSync(folderOf(Name)),
+        'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
+        'VolumeDriver.List': () => ({
+          Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })),
+        }),
+        'VolumeDriver.Remove': ({ Name }) => void rmSync(folderOf(Name), { recursive: true }),
+        'VolumeDriver.Unmount': ({ ID }) => void mounts.delete(ID),
+        'VolumeDriver.Mount': ({ Name, ID }) => {
+          mounts.add(ID)
+          return { Mountpoint: Name === 'pathless' ? '' : folderOf(Name) }
+        },
       },
-    })
+    )
   })
   after(() => plugin[Symbol.asyncDispose]())
 
@@ -76,7 +88,10 @@ describe('a volume plugin at a socket', () => {
     await docker(`run --rm -v files:/data box:1 sh -c 'echo hello >/data/greeting'`)
     await docker('volume prune --force --filter all=true')
     assert.equal(readFileSync(join(storage, 'files/greeting'), 'utf8'), 'hello\n')
-    assert.equal(await docker(`volume inspect -f '{{.Driver}} {{.Scope}} {{.Labels.a}} {{.Status.files}}' files`), 'nas global b 1')
+    assert.equal(
+      await docker(`volume inspect -f '{{.Driver}} {{.Scope}} {{.Labels.a}} {{.Status.files}}' files`),
+      'nas global b 1',
+    )
     await refuses('volume create files', /already exists with the "nas" driver/)
     await refuses('volume create -d nas -o size=huge big', /VolumeDriver.Create: no room/)
     await refuses('volume create -d ../plugins/nas other', /not found/)
@@ -96,7 +111,8 @@ describe('a volume plugin at a socket', () => {
   })
 
   test('is told to unmount what ended while the daemon was dead, and nothing else', async () => {
-    for (const name of ['ends', 'stays']) await docker(`run -d --name ${name} --volume-driver nas -v ${name}:/data box:1 sleep 999`)
+    for (const name of ['ends', 'stays'])
+      await docker(`run -d --name ${name} --volume-driver nas -v ${name}:/data box:1 sleep 999`)
     const [ends = '', stays] = mounts
     const pid = Number(await docker(`inspect -f '{{.State.Pid}}' ends`))
     await daemon.end('SIGKILL')
@@ -123,14 +139,29 @@ case $method in
 esac`
   const write = (version: string, more: object = {}): void => {
     rmSync(folder, { recursive: true, force: true })
-    const env = [{ name: 'SIZE', settable: ['value'], value: 'none' }, { name: 'VERSION', value: version }]
-    const config = { description: 'Scratch space in memory, which is gone when its last container ends', env, propagatedMount: '/data', linux: { capabilities: ['CAP_SYS_ADMIN'] } }
+    const env = [
+      { name: 'SIZE', settable: ['value'], value: 'none' },
+      { name: 'VERSION', value: version },
+    ]
+    const config = {
+      description: 'Scratch space in memory, which is gone when its last container ends',
+      env,
+      propagatedMount: '/data',
+      linux: { capabilities: ['CAP_SYS_ADMIN'] },
+    }
     writeManagedPlugin(folder, ['docker.volumedriver/1.0'], script, { ...config, ...more })
   }
   const page = commandsOf(join(ROOT, 'docs/plugins.md'))
   const follow = async (heading: string, client = DOCKER, version = '1'): Promise<void> => {
     for (const line of page.get(heading)!) {
-      await docker(line.replace(/^docker /, '').replace('registry.example.org', REGISTRY).replace('scratch:1', `scratch:${version}`).replace('busybox', 'box:1'), client)
+      await docker(
+        line
+          .replace(/^docker /, '')
+          .replace('registry.example.org', REGISTRY)
+          .replace('scratch:1', `scratch:${version}`)
+          .replace('busybox', 'box:1'),
+        client,
+      )
     }
   }
   const about = (): Promise<string> => docker('run --rm -v cache:/cache box:1 cat /cache/about')
@@ -154,11 +185,15 @@ esac`
   }
 
   test('is not installed without its privileges, from an image, or with a bad config', async () => {
-    const { status, text } = await daemon.call('POST', `/plugins/pull?remote=${REGISTRY}/scratch:1`, [{ Name: 'capabilities', Value: ['CAP_CHOWN'] }])
+    const { status, text } = await daemon.call('POST', `/plugins/pull?remote=${REGISTRY}/scratch:1`, [
+      { Name: 'capabilities', Value: ['CAP_CHOWN'] },
+    ])
     assert.deepEqual([status, /needs capabilities/.test(text)], [400, true])
     await docker(`tag box:1 ${REGISTRY}/box && ${DOCKER} push ${REGISTRY}/box`)
     await refuses(`plugin install ${REGISTRY}/box`, /did not find plugin config/)
-    write('3', { mounts: [{ type: 'overlay', source: 'harmless', destination: '/x', options: ['lowerdir=/etc:/root'] }] })
+    write('3', {
+      mounts: [{ type: 'overlay', source: 'harmless', destination: '/x', options: ['lowerdir=/etc:/root'] }],
+    })
     await refuses('plugin create bad scratch', /Type must be bind or tmpfs/)
     assert.deepEqual(leftOver(), [])
   })
@@ -187,14 +222,22 @@ esac`
     process.kill(Number(pid), 'SIGKILL')
     await eventually('the plugin to end', async () => !existsSync(`/proc/${pid}`))
     assert.equal(await about(), '1 64m')
-    await refuses('run --rm --volume-driver scratch -v escape:/x box:1 cat /x/passwd', /error while mounting volume 'escape'/)
+    await refuses(
+      'run --rm --volume-driver scratch -v escape:/x box:1 cat /x/passwd',
+      /error while mounting volume 'escape'/,
+    )
   })
 
   test('decides where the tasks of a service can run', async () => {
     await docker('plugin disable --force scratch')
     await docker('swarm init --advertise-addr 127.0.0.1')
-    await docker('service create -d --no-resolve-image --name app --stop-signal KILL --mount src=task,dst=/data,volume-driver=scratch box:1 sleep 999')
-    const shows = (text: string): Promise<boolean> => eventually(text, async () => (await docker('service ps --no-trunc --format "{{.CurrentState}} {{.Error}}" app')).includes(text))
+    await docker(
+      'service create -d --no-resolve-image --name app --stop-signal KILL --mount src=task,dst=/data,volume-driver=scratch box:1 sleep 999',
+    )
+    const shows = (text: string): Promise<boolean> =>
+      eventually(text, async () =>
+        (await docker('service ps --no-trunc --format "{{.CurrentState}} {{.Error}}" app')).includes(text),
+      )
     await shows('missing plugin scratch')
     await docker('plugin enable scratch')
     await shows('Running')
@@ -219,7 +262,10 @@ describe('an authorization plugin', () => {
         if (question.RequestUri.endsWith('/networks')) throw new Error('out of order')
         return { Allow: !decoded(question.RequestBody).includes('"Privileged":true'), Msg: 'no privileges' }
       },
-      'AuthZPlugin.AuthZRes': ({ ResponseBody }) => ({ Allow: !decoded(ResponseBody).includes('classified'), Msg: 'not for you' }),
+      'AuthZPlugin.AuthZRes': ({ ResponseBody }) => ({
+        Allow: !decoded(ResponseBody).includes('classified'),
+        Msg: 'not for you',
+      }),
     })
     await authorizeWith('policy')
     await docker('run -d --name watched box:1 sleep 999')
@@ -231,7 +277,11 @@ describe('an authorization plugin', () => {
 
     const create = async (fields: string, type = 'application/json'): Promise<number> => {
       const headers = { 'Content-Type': type, 'Transfer-Encoding': 'chunked' }
-      return (await daemon.call('POST', '/containers/create', `{"Image":"box:1","Cmd":["true"],"HostConfig":{${fields}}}`, { headers })).status
+      return (
+        await daemon.call('POST', '/containers/create', `{"Image":"box:1","Cmd":["true"],"HostConfig":{${fields}}}`, {
+          headers,
+        })
+      ).status
     }
     assert.equal(await create('"Privileged":false'), 201)
     assert.equal(await create(`${' '.repeat(2 << 20)}"Privi\\u006ceged" : true`, 'Application/JSON; x'), 403)
@@ -241,13 +291,20 @@ describe('an authorization plugin', () => {
     const headers = { 'content-type': 'application/json', 'X-Registry-Auth': 'e30=' }
     await daemon.call('POST', '/auth', { username: 'me', password: 'hush', serveraddress: REGISTRY }, { headers })
     const { RequestUri, RequestBody, RequestHeaders } = questions.at(-1)!
-    assert.deepEqual([RequestUri, RequestBody, RequestHeaders['X-Registry-Auth'], RequestHeaders['Content-Type']], ['/auth', undefined, undefined, 'application/json'])
+    assert.deepEqual(
+      [RequestUri, RequestBody, RequestHeaders['X-Registry-Auth'], RequestHeaders['Content-Type']],
+      ['/auth', undefined, undefined, 'application/json'],
+    )
     await authorizeWith()
   })
 
   test('may be managed; once disabled it is not asked, and the next start is refused', async () => {
     await authorizeWith()
-    writeManagedPlugin(join(machine.folder, 'guard'), ['docker.authz/1.0'], `case $body in */volumes*) ;; *) echo '{"Allow":true}' ;; esac`)
+    writeManagedPlugin(
+      join(machine.folder, 'guard'),
+      ['docker.authz/1.0'],
+      `case $body in */volumes*) ;; *) echo '{"Allow":true}' ;; esac`,
+    )
     await docker('plugin create guard guard')
     await docker('plugin enable guard')
     await authorizeWith('guard')
@@ -255,6 +312,9 @@ describe('an authorization plugin', () => {
     await docker('plugin disable guard')
     await docker('volume ls')
     await daemon.end()
-    assert.match((await daemon.refused()).stderr, /--authorization-plugin=guard: plugin guard:latest found but disabled/)
+    assert.match(
+      (await daemon.refused()).stderr,
+      /--authorization-plugin=guard: plugin guard:latest found but disabled/,
+    )
   })
 })

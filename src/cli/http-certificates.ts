@@ -1,0 +1,71 @@
+/** The options and the output of `essaim http` that concern certificates. */
+import { readFileSync } from 'node:fs'
+import { invalidArgument, messageOf } from '../base/errors.ts'
+import type { DomainCertificate, HttpRoute, HttpStatus } from '../engine-api/http.ts'
+import type { OptionValues } from './command.ts'
+
+export const CERTIFICATE_OPTIONS = [
+  { flags: '--acme-ca <file>', help: 'Private root of the TLS certificate of the authority or the DNS webhook' },
+  { flags: '--acme-directory <url>', help: "Directory of the certificate authority (default: Let's Encrypt)" },
+  { flags: '--challenge <string>', help: 'How names other than wildcards are proved ("http", "dns") (default "http")' },
+  { flags: '--dns-provider <string>', help: 'What sets TXT records: rfc2136://HOST, a webhook URL, or a command path' },
+  { flags: '--dns-resolver <ip>', help: 'DNS server to ask whether a TXT record is visible' },
+  { flags: '--dns-secret <secret>', help: 'Secret with the credentials for the DNS provider' },
+  { flags: '--eab-key-id <string>', help: 'Key id of the external account binding' },
+  { flags: '--eab-secret <secret>', help: 'Secret with the key of the external account binding' },
+  { flags: '--email <string>', help: 'Contact address for the certificate authority, whose terms you accept' },
+]
+
+/** Returns the fields of `POST /http/enable` for these options. */
+export function certificateSettings(options: OptionValues): object {
+  const caFile = options['acmeCa'] as string | undefined
+  return {
+    AcmeCA: caFile && readRoots(caFile),
+    AcmeDirectory: options['acmeDirectory'],
+    Challenge: options['challenge'],
+    DnsProvider: options['dnsProvider'],
+    DnsResolver: options['dnsResolver'],
+    DnsSecret: options['dnsSecret'],
+    EabKeyID: options['eabKeyId'],
+    EabSecret: options['eabSecret'],
+    Email: options['email'],
+  }
+}
+
+function readRoots(file: string): string {
+  try {
+    return readFileSync(file, 'utf8')
+  } catch (error) {
+    throw invalidArgument('bad-option', `invalid argument "${file}" for "--acme-ca": ${messageOf(error)}`)
+  }
+}
+
+/** Returns the lines of `essaim http status`. */
+export function certificateLines({ Certificates, AcmeDirectory, Email, DnsProvider }: HttpStatus): readonly string[] {
+  const authority = AcmeDirectory || (Email === '' ? 'none' : "Let's Encrypt")
+  const valid = Certificates.filter(({ State }) => State === 'valid')
+  return [
+    `Certificate authority: ${authority}${Email && ` (${Email})`}`,
+    ...(DnsProvider === '' ? [] : [`DNS provider: ${DnsProvider}`]),
+    `Certificates: ${valid.length} of ${Certificates.length} valid`,
+    ...Certificates.map((certificate) => {
+      const { Domain, Source, Reason, NextAttempt } = certificate
+      const next = NextAttempt === null ? '' : `; next attempt at ${NextAttempt.replace(/\.\d+/, '')}`
+      return ` ${Domain}: ${validityOf(certificate)}${Source && `, from ${Source}`}${Reason && `; ${Reason}`}${next}`
+    }),
+  ]
+}
+
+function validityOf({ State, Expires }: DomainCertificate): string {
+  return Expires === null ? State : `${State === 'valid' ? 'until' : State} ${Expires.replace(/T.*/, '')}`
+}
+
+/** Returns the column of `essaim http ls`. For a route with several names, it shows the certificate that ends first. */
+export function expiryIn({ Certificates }: HttpStatus): (route: HttpRoute) => string {
+  const byDomain = new Map(Certificates.map((certificate) => [certificate.Domain, certificate]))
+  return ({ Domains }) => {
+    const used = Domains.flatMap((domain) => byDomain.get(domain) ?? [])
+    const [first] = used.sort((left, right) => (left.Expires ?? '').localeCompare(right.Expires ?? ''))
+    return first ? validityOf(first) : '-'
+  }
+}
