@@ -190,11 +190,9 @@ const ls: CommandSpec = {
   configuredFormat: 'pluginsFormat',
   options: [...LIST_OPTIONS, { flags: '--no-trunc', help: "Don't truncate output" }],
   async run(cli, _args, options) {
-    const plugins = await cli
-      .client()
-      .json<Plugin[]>('GET', '/plugins', {
-        query: { filters: parseFilters(options['filter'] as string[] | undefined) },
-      })
+    const plugins = await cli.client().json<Plugin[]>('GET', '/plugins', {
+      query: { filters: parseFilters(options['filter'] as string[] | undefined) },
+    })
     const whole = options['trunc'] === false
     const idOf = ({ Id }: Plugin): string => (whole ? Id : Id.slice(0, 12))
     const shortened = (text: string): string =>

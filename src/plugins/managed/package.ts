@@ -89,7 +89,7 @@ export async function createPackage(folder: string, archive: Readable): Promise<
 async function packLayer(content: ContentStore, folder: string): Promise<OciDescriptor> {
   const ingest = await content.ingest()
   try {
-    for await (const chunk of pipeline(folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>)
+    for await (const chunk of pipeline(await folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>)
       await ingest.write(chunk)
     const { digest, size } = await ingest.finish()
     return { mediaType: MEDIA.dockerLayerGzip, digest, size }

@@ -100,7 +100,7 @@ export class OciRuntime {
 
   /** Returns the same runtime for a separate set of containers. */
   withStateIn(stateRoot: string): OciRuntime {
-    return new OciRuntime(this.#path, this.#conmon, stateRoot, this.#leaving)
+    return new OciRuntime(this.#path, this.#conmon, stateRoot, this.#leaving, this.#clock)
   }
 
   /** Prepares faster starts. Call it once before the first start; starts also work without it. */
