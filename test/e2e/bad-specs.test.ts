@@ -106,14 +106,14 @@ for (const [what, args, words] of CREATIONS) {
   })
 }
 
-test('nothing is left of what was refused', async () => {
+test('refused requests leave no objects behind', async () => {
   assert.deepEqual((await m1.docker('service', 'ls', '--format', '{{.Name}}')).split('\n').sort(), [
     'hostport',
     'taken',
   ])
 })
 
-test('docker 20.10 sees the same words and status', async () => {
+test('docker 20.10 gets the same message and status', async () => {
   const { status, stderr } = await runCommand(
     DOCKER_20_10,
     [

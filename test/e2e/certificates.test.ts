@@ -52,7 +52,7 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-test('certificates of other times are refused at every port, for that reason, in few words', async () => {
+test('every port refuses expired and not yet valid certificates with a short reason', async () => {
   const tasks = await settledTasks(m1, 'web', 3)
   const { raftTerm } = await managerState(m1)
   const now = Date.now()
@@ -104,7 +104,7 @@ test('certificates of other times are refused at every port, for that reason, in
   )
 })
 
-test('a certificate past four fifths of its life is renewed, for as long as the swarm says now, and nothing else happens', async () => {
+test('a certificate is renewed after 80% of its validity, with the current expiry setting and no side effects', async () => {
   const tasks = await settledTasks(m1, 'web', 3)
   await m1.docker('swarm', 'update', '--cert-expiry', '1h')
   await w1.killDaemon('SIGTERM')
@@ -128,7 +128,7 @@ test('a certificate past four fifths of its life is renewed, for as long as the 
   )
 })
 
-test('a worker that was off until its certificate had expired says so, and is mended by leaving and joining', async () => {
+test('a worker reports that its certificate expired while it was off, and works again after leave and join', async () => {
   await w1.killDaemon('SIGTERM')
   await redate(root, w1, { fromMs: Date.now() - 9 * DAY_MS, toMs: Date.now() - DAY_MS })
   await w1.startDaemon()

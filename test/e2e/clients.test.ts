@@ -90,7 +90,7 @@ for (const [args, status, words] of STATUSES) {
   })
 }
 
-test('service create shows how far it is until the service is stable', async () => {
+test('service create shows progress until the service is stable', async () => {
   const shown = await m1.docker(
     'service',
     'create',
@@ -108,7 +108,7 @@ test('service create shows how far it is until the service is stable', async () 
   await m1.docker('service', 'rm', 'shown')
 })
 
-test('service create fails with the reason when its tasks do, and ends with 1 when interrupted by nobody', async () => {
+test('service create exits with 1 and the reason when its tasks fail', async () => {
   const created = await m1.docker(
     'service',
     'create',
@@ -178,7 +178,7 @@ test('push to and pull from a registry, with progress, and a service whose image
   }
 })
 
-test('events tell of the objects of the cluster and of containers, with scope and filters', async () => {
+test('events cover cluster objects and containers, with scope and filters', async () => {
   const all = m1.spawnDocker(
     'events',
     '--format',
@@ -259,7 +259,7 @@ for (const version of ['1.24', '1.41', '1.50']) {
   })
 }
 
-test('docker 20.10 can tell what the use of images would free', async () => {
+test('docker 20.10 shows the reclaimable size of images', async () => {
   const [reclaimable] = (await with20('system', 'df', '--format', '{{.Reclaimable}}')).stdout.split('\n')
   assert.match(reclaimable ?? '', /^0B \(0%\)$/, 'the only image has containers')
 })
@@ -272,7 +272,7 @@ interface Inspected {
 }
 
 for (const version of ['1.25', '1.44', '1.50']) {
-  test(`a container is made anew from what inspect says of it, as programs that update containers do, at API ${version}`, async () => {
+  test(`a container can be recreated from its inspect output at API ${version}`, async () => {
     const call = async (method: string, path: string, sent?: object): Promise<unknown> => {
       const { status, body } = await m1.api(method, `/v${version}${path}`, sent)
       assert.ok(status >= 200 && status < 300, `${method} ${path}: ${status} ${JSON.stringify(body)}`)
@@ -317,7 +317,7 @@ for (const version of ['1.25', '1.44', '1.50']) {
   })
 }
 
-test('versions that are too old or too new, unknown routes and known ones that are not served answer with a message', async () => {
+test('unsupported versions, unknown routes and unimplemented routes return a message', async () => {
   const message = async (method: string, path: string): Promise<readonly [number, string]> => {
     const { status, body } = await m1.api(method, path)
     return [status, (body as { readonly message: string }).message]

@@ -49,7 +49,7 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-test('kill -9 of essaimd: processes and connections live on, and all that ended or ran meanwhile is known afterwards', async () => {
+test('processes and connections survive kill -9 of essaimd, and the next daemon knows what happened meanwhile', async () => {
   await worker.docker('run', '--detach', '--name', 'echo', '--publish', '7070:7', IMAGE, ...ECHO)
   await worker.docker(
     'run',
@@ -137,7 +137,7 @@ function monitorsWithDaemon(): number {
   }).length
 }
 
-test('SIGTERM ends essaimd in good order; containers and connections live on', async (t) => {
+test('SIGTERM stops essaimd cleanly; containers and connections survive', async (t) => {
   const pid = await pidOf('echo')
   using plain = await Held.open(cluster, worker.address, 7070)
   const startMs = performance.now()

@@ -104,7 +104,7 @@ test('a worker that is cut off: its tasks run elsewhere, and when it is back it 
   await assertNoWayTo(lost, cluster.hosts)
 })
 
-test('a task is scaled away: its datagrams find another before it ends, and its connections end with it', async () => {
+test('scaling down moves UDP flows before the task stops, and closes its connections when it stops', async () => {
   const before = await settledTasks(manager, 'echo', REPLICAS)
   using inside = new Flows(await clientNamespace(manager), await virtualAddress(), ECHO_PORT, FLOWS)
   using outside = new Flows(cluster.network.outsideNetns, manager.address, PUBLISHED, FLOWS)

@@ -91,7 +91,7 @@ afterEach(async () => {
   assert.match(await manager.docker('node', 'ls', '--format', '{{.Status}}'), /^Ready\nReady$/)
 })
 
-test('tokens that are not tokens, of another swarm, or withdrawn', async () => {
+test('malformed, foreign and rotated tokens are refused', async () => {
   const good = await manager.docker('swarm', 'join-token', '-q', 'worker')
   const [prefix = '', version = '', digest = '', secret = ''] = good.split('-')
   const attempts = [
@@ -133,7 +133,7 @@ test('certificates of another swarm, on every port that takes one', async () => 
   }
 })
 
-test('plain TCP and garbage where TLS is spoken', async () => {
+test('TLS ports survive plain TCP and garbage', async () => {
   for (const port of [CONTROL_PORT, RAFT_PORT, blobPort]) {
     const { length } = complaints()
     const garbage = Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n').toString('base64')
@@ -216,7 +216,7 @@ test("oversized and malformed messages under a worker's certificate", async () =
   assert.ok(complaints().length - length <= MAX_COMPLAINTS + 3, JSON.stringify(complaints().slice(length)))
 })
 
-test('the Engine API: what is no HTTP, no JSON, too long or unknown', async () => {
+test('the Engine API survives invalid HTTP, invalid JSON, oversized and unknown requests', async () => {
   const places = [
     { transport: 'tcp', path: manager.socket },
     { transport: 'tcp', host: '127.0.0.1', port: API_PORT },
@@ -257,7 +257,7 @@ test('the Engine API: what is no HTTP, no JSON, too long or unknown', async () =
   }
 })
 
-test('a slice of the fuzz: spoiled speech of every kind on every port', async () => {
+test('every port survives a short run of the fuzzer', async () => {
   const containerOn = (host: TestHost): Promise<string> =>
     host.docker('ps', '--quiet', '--filter', 'label=com.docker.swarm.service.name=web')
   const containers = { manager: await containerOn(manager), worker: await containerOn(worker) }
@@ -280,7 +280,7 @@ test('a slice of the fuzz: spoiled speech of every kind on every port', async ()
   assert.ok(session.answered > 0)
 })
 
-test('what is no DNS at the name server of a container', async () => {
+test("a container's DNS server survives invalid packets", async () => {
   const container = await worker.docker('ps', '--quiet', '--filter', 'label=com.docker.swarm.service.name=web')
   const pid = await worker.docker('inspect', '--format', '{{.State.Pid}}', container)
   const place = { host: '127.0.0.11', port: 53 } as const

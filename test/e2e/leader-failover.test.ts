@@ -89,7 +89,7 @@ test('the machine of the leader dies: writes resume, none that was acknowledged 
   assert.match(await cluster.curl(`http://${bystander.address}:8080/cgi-bin/index.cgi`), /answers client/)
 })
 
-test('without a quorum changes are refused and what runs goes on; with it nothing was lost, and no task restarts', async () => {
+test('without a quorum, changes are refused and tasks keep running; nothing is lost when it returns', async () => {
   const up = await Promise.all(managers.map(async (host) => ((await host.ping()) ? [host] : [])))
   const [last, other] = up.flat() as [TestHost, TestHost]
   const tasks = identities(await settledTasks(last, 'web', 4))

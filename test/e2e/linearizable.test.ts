@@ -44,7 +44,7 @@ test('kill -9 of the leading manager', async () => {
   await eventually('the killed manager to be back', async () => (await managerState(leader)).leaderNodeId !== '')
 })
 
-test('SIGSTOP of the leading manager, which wakes up and knows nothing of it', async () => {
+test('SIGSTOP and SIGCONT of the leading manager', async () => {
   const leader = await leaderAmong(cluster.hosts)
   const { pid } = await managerState(leader)
   process.kill(pid, 'SIGSTOP')
@@ -94,7 +94,7 @@ test('the disk of a manager is full, and has free space again', async () => {
   await clients.progress(20)
 })
 
-test('one order of all calls explains what every client saw', async () => {
+test('the history of all clients is linearizable', async () => {
   await clients.stop()
   assert.ok(clients.acknowledged > 100)
   assert.ok(clients.history.observations.length > 50)

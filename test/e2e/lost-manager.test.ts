@@ -68,7 +68,7 @@ async function answerEverywhere(hosts: readonly TestHost[], expected: readonly s
   }
 }
 
-test('without any manager, its tasks leave the load balancers of the other nodes, and are back in them with it', async (t) => {
+test("without any manager, nodes remove a lost node's tasks from their load balancers until it returns", async (t) => {
   await answerEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
   // The cable first, as when the power goes: a process that is killed while it is connected says goodbye.
   await manager.host.setLink(false)

@@ -45,7 +45,7 @@ const pageOf = async (service: string, host: TestHost): Promise<string> => {
 }
 const countOn = (nodes: readonly string[], id: string): number => nodes.filter((node) => node === id).length
 
-test('replicas are spread over the values of a label before nodes, and no more than asked for stand on one', async () => {
+test('replicas are spread by label first, and respect the limit per node', async () => {
   const ids = await Promise.all([m1, w1, w2].map(nodeIdOf))
   for (const [host, zone] of [
     ['m1', 'a'],
@@ -99,7 +99,7 @@ test('a task stays with the data of its local volume, until the user says otherw
   await remove('books')
 })
 
-test('limits and reservations stand in the files of the cgroup; generic resources are named to the task and are not given twice', async () => {
+test('limits and reservations reach the cgroup; each generic resource is assigned to one task', async () => {
   await create(
     '--name',
     'bound',
@@ -141,7 +141,7 @@ test('limits and reservations stand in the files of the cgroup; generic resource
   await remove('bound')
 })
 
-test('a task runs once it is healthy, and only then is it sent connections; one that is not is replaced', async () => {
+test('a task gets connections only when it is healthy, and an unhealthy task is replaced', async () => {
   await create(
     '--name',
     'gate',
@@ -185,7 +185,7 @@ test('a task runs once it is healthy, and only then is it sent connections; one 
   await remove('gate', 'ill')
 })
 
-test('an update that fails pauses, goes back or goes on, as asked; start-first starts first', async () => {
+test('a failed update pauses, rolls back or continues as configured; start-first starts first', async () => {
   // Under load, the end of a task that fails at once is heard of long after its start: the monitor period is docker's
   // own, 5 s.
   const update = (action: string): readonly string[] => [
@@ -281,7 +281,7 @@ test('docker waits for jobs to complete and counts what they did', async () => {
   await remove('sum', 'sweep')
 })
 
-test('what is added to a service reaches its containers, and leaves them again', async () => {
+test('settings added to or removed from a service reach its containers', async () => {
   for (const name of ['one', 'two']) await m1.docker('network', 'create', '--driver', 'overlay', name)
   await m1.docker('secret', 'create', 'hush', '/etc/hostname')
   await m1.docker('config', 'create', 'page', '/etc/hostname')
@@ -366,7 +366,7 @@ test('what is added to a service reaches its containers, and leaves them again',
   await remove('grown', 'other')
 })
 
-test('paused nodes keep what they have and get no more; a node that joins gets the global services', async () => {
+test('paused nodes keep their tasks and get no new ones; a new node gets the global services', async () => {
   const id = await nodeIdOf(w1)
   await create('--name', 'still', '--replicas', '3', IMAGE)
   await settledTasks(m1, 'still', 3)
@@ -381,7 +381,7 @@ test('paused nodes keep what they have and get no more; a node that joins gets t
   await remove('still', 'all')
 })
 
-test('what may not be done to nodes is refused in words that say why; a node is told what is wrong with its token, and gets tasks of services that rebalance', async () => {
+test('invalid node operations and tokens are refused with a reason, and a new node gets rebalanced tasks', async () => {
   const refusal = async (host: TestHost, ...args: readonly string[]): Promise<string> => {
     const { status, stderr } = await host.tryDocker(...args)
     assert.equal(status, 1, stderr)

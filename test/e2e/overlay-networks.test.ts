@@ -108,7 +108,7 @@ const fetched = (host: TestHost, network: string, name: string): Promise<string>
   run(host, network, 'wget', '-q', '-O', '-', `http://${name}/cgi-bin/index.cgi`)
 
 for (const where of ['m1', 'w1']) {
-  test(`a container run by hand on ${where} finds services by name, alias and tasks, in both endpoint modes`, async () => {
+  test(`a standalone container on ${where} finds services by name, alias and tasks, in both endpoint modes`, async () => {
     const host = cluster.host(where)
     const inspected = JSON.parse(await m1.docker('service', 'inspect', 'web')) as readonly {
       readonly Endpoint: { readonly VirtualIPs: readonly { readonly NetworkID: string; readonly Addr: string }[] }
@@ -170,7 +170,7 @@ test('the mesh answers on every node and shows the address of the client, from o
   }
 })
 
-test('a service on an internal network alone is published all the same', async () => {
+test('a service that is only on an internal network can publish ports', async () => {
   for (const host of cluster.hosts)
     assert.match(
       await eventually('an answer', () => cluster.curl(`http://${host.address}:8081/cgi-bin/index.cgi`)),
@@ -178,7 +178,7 @@ test('a service on an internal network alone is published all the same', async (
     )
 })
 
-test("a port published on the host is that of the node's own task", async () => {
+test('a host-mode port leads to the task on the same node', async () => {
   for (const host of cluster.hosts) {
     const answer = await eventually('an answer', () =>
       cluster.curl(`http://${host.address}:${HOST_PORT}/cgi-bin/index.cgi`),
@@ -187,7 +187,7 @@ test("a port published on the host is that of the node's own task", async () => 
   }
 })
 
-test('containers reach what is outside of the cluster, but from an internal network', async () => {
+test('containers reach hosts outside the cluster, except from an internal network', async () => {
   const [file, ...args] = cluster.network.enterOutside([
     'busybox',
     'httpd',
@@ -211,7 +211,7 @@ test('containers reach what is outside of the cluster, but from an internal netw
   }
 })
 
-test('containers run by hand on a worker and a manager reach one another by name, alias and address; their addresses come back', async () => {
+test('standalone containers on a worker and a manager reach one another by name, alias and address; their addresses come back', async () => {
   await w1.docker(
     'run',
     '--detach',
@@ -275,7 +275,7 @@ test('network connect and disconnect work on a network of the cluster', async ()
   await w1.docker('rm', '--force', 'plain')
 })
 
-test('what cannot be attached is refused in words of docker', async () => {
+test("invalid attachments are refused with Docker's messages", async () => {
   await m1.docker('network', 'create', '--driver', 'overlay', 'tasksonly')
   const refused = await w1.tryDocker('run', '--rm', '--network', 'tasksonly', IMAGE, 'true')
   assert.equal(refused.status, 125)
@@ -298,7 +298,7 @@ test('a container that cannot start gives its address and its port back', async 
   assert.equal(status, 0, stderr)
 })
 
-test('a container that somebody restarts stays the one of its task', async () => {
+test('a manually restarted container still belongs to its task', async () => {
   const ids = async (): Promise<readonly string[]> => (await settledTasks(m1, 'web', 3)).map(({ ID }) => ID).sort()
   const before = await ids()
   const ofTask = ['--filter', 'label=com.docker.swarm.service.name=web', '--quiet']
@@ -309,7 +309,7 @@ test('a container that somebody restarts stays the one of its task', async () =>
   assert.equal(await w1.docker('ps', ...ofTask), container)
 })
 
-test('a network goes once nobody uses it, on the nodes too', async () => {
+test('an unused network can be removed, and disappears from the nodes', async () => {
   await m1.docker('service', 'rm', 'web', 'round')
   await eventually('the network to be free', async () => (await m1.tryDocker('network', 'rm', 'front')).status === 0)
   for (const host of cluster.hosts) {

@@ -78,7 +78,7 @@ test('essaim-docker takes the place of docker: its command, its socket and its g
   assert.equal(await run('ls /usr/bin/docker /run/docker.sock 2>/dev/null || true; getent group docker || true'), '')
 })
 
-test('a removal ends them and keeps the data, a purge takes all', async () => {
+test('removing the package stops containers and keeps the data; purging deletes the data', async () => {
   const pid = (await run('essaim inspect --format {{.State.Pid}} lives')).trim()
   await machine.stop()
   await run('dpkg --remove essaim')

@@ -82,7 +82,7 @@ test('a manager with services, networks, volumes and containers is removed witho
   assert.ok(existsSync(node.dataRoot))
 })
 
-test('a daemon that comes back on what was kept has its images, volumes and swarm', async () => {
+test('a daemon started on the preserved data has its images, volumes and swarm', async () => {
   await node.startDaemon()
   assert.match(await node.docker('volume', 'ls', '--quiet'), /^kept$/m)
   assert.equal(await node.docker('container', 'inspect', '--format', '{{.State.Status}}', 'single'), 'exited')

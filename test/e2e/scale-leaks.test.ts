@@ -86,7 +86,7 @@ async function assertSeen(earlier: ReadonlyMap<TestHost, HostSnapshot>): Promise
   }
 }
 
-test('scaled from 1 to 50, to 3, to 0, a service has exactly so many tasks and leaves nothing', async () => {
+test('a service scaled from 1 to 50, 3 and 0 has the right number of tasks and leaks nothing', async () => {
   await m1.docker('network', 'create', '--driver', 'overlay', 'mesh')
   const earlier = await allSnapshots()
   await m1.docker(
@@ -159,7 +159,7 @@ test('a service removed while its tasks start leaves nothing either', async () =
   await assertSame(earlier)
 })
 
-test('containers run by hand, also on a network of the cluster, leave nothing', async () => {
+test('standalone containers, also on a network of the cluster, leave nothing', async () => {
   await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'open')
   const earlier = await allSnapshots()
   for (const host of cluster.hosts) {

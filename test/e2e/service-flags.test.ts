@@ -58,7 +58,7 @@ function sees(text: string, wanted: readonly RegExp[]): void {
   for (const pattern of wanted) assert.match(text, pattern)
 }
 
-test('what a service is created with is in its container', async () => {
+test('the flags of service create take effect in the container', async () => {
   const flags = [
     ...[
       '--cap-add',
@@ -199,7 +199,7 @@ test('what a service is created with is in its container', async () => {
   )
 })
 
-test('what an update changes is changed there, and the rest stays', async () => {
+test('service update changes only the given settings of the container', async () => {
   const flags = [
     ...[
       '--args',

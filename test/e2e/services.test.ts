@@ -32,7 +32,7 @@ async function inContainer(host: TestHost, service: string, ...command: readonly
   return host.docker('exec', id, ...command)
 }
 
-test('a replicated service is made, listed, shown, scaled, logged and removed', async () => {
+test('a replicated service is created, listed, shown, scaled, logged and removed', async () => {
   await create('--name', 'web', '--replicas', '2', IMAGE, 'sh', '-c', 'echo hello from $HOSTNAME; sleep 100000')
   await settledTasks(m1, 'web', 2)
   assert.match(await m1.docker('service', 'ls'), /web\s+replicated\s+2\/2/)
@@ -101,7 +101,7 @@ test('a global service runs once on every node, constraints follow labels', asyn
   await m1.docker('service', 'rm', 'fast', 'everywhere')
 })
 
-test('a reservation that no node can hold waits with its reason', async () => {
+test('a task whose reservation fits no node stays pending with the reason', async () => {
   await create('--name', 'huge', '--reserve-memory', '900g', IMAGE)
   await eventually('the reason', async () =>
     /no suitable node \(insufficient memory on 3 nodes\)/.test(await m1.docker('service', 'ps', '--no-trunc', 'huge')),
@@ -151,7 +151,7 @@ test('limits, templates, a secret and a config are in the container; the secret 
   await m1.docker('secret', 'rm', 'hush')
 })
 
-test('a manager looks into the containers of other nodes, and talks to what runs in them, by the names of containers, tasks and slots', async () => {
+test('a manager accesses containers on other nodes by container, task or slot name', async () => {
   await create(
     '--name',
     'far',
@@ -212,7 +212,7 @@ test('a manager looks into the containers of other nodes, and talks to what runs
   await w1.docker('rm', '--force', 'byhand')
 })
 
-test('configs are listed with their data, however much they hold together', async () => {
+test('configs are listed with their data, whatever their total size', async () => {
   const data = 'x'.repeat(900_000)
   const names = Array.from({ length: 6 }, (_, at) => `large-${at}`)
   for (const name of names)
@@ -228,14 +228,14 @@ test('configs are listed with their data, however much they hold together', asyn
   await m1.docker('config', 'rm', ...names)
 })
 
-test('whoever waits for a service whose image is missing is told so', async () => {
+test('a client that waits for a service sees that its image is missing', async () => {
   const { status, stderr } = await m1.tryDocker('service', 'create', '--name', 'missing', 'nowhere.invalid/missing:1')
   assert.equal(status, 1)
   assert.match(stderr, /service update paused: task \w+ cannot start: .*nowhere\.invalid\/missing:1/)
   await m1.docker('service', 'rm', 'missing')
 })
 
-test('a task that fails is started anew as its policy says; one without is not', async () => {
+test('a failed task is restarted only if its policy allows it', async () => {
   await create('--name', 'again', '--restart-delay', '100ms', '--restart-max-attempts', '2', IMAGE, 'false')
   await create('--name', 'once', '--restart-condition', 'none', IMAGE, 'false')
   const failed = async (service: string): Promise<number> =>
@@ -248,7 +248,7 @@ test('a task that fails is started anew as its policy says; one without is not',
   await m1.docker('service', 'rm', 'again', 'once')
 })
 
-test('drain moves the tasks of a node, active lets it have others', async () => {
+test('drain moves the tasks off a node, and active allows new ones', async () => {
   await create('--name', 'move', '--replicas', '3', '--replicas-max-per-node', '3', IMAGE)
   await settledTasks(m1, 'move', 3)
   const id = await nodeIdOf(w1)

@@ -43,7 +43,7 @@ after(async () => cluster[Symbol.asyncDispose]())
 const stateOf = async (host: string): Promise<string> =>
   (await manager.docker('node', 'inspect', '--format', '{{.Status.State}} {{.Status.Message}}', host)).trim()
 
-test('a node that was told to end keeps its tasks while one that was killed loses them', async () => {
+test('a node keeps its tasks after a clean stop, and loses them after a kill', async () => {
   const tasks = await settledTasks(manager, 'web', 2)
   const restarting = await nodeIdOf(w1)
   const own = tasks.find(({ NodeID }) => NodeID === restarting)
@@ -62,7 +62,7 @@ test('a node that was told to end keeps its tasks while one that was killed lose
   await settledTasks(manager, 'web', 2)
 })
 
-test('swarm update --dispatcher-heartbeat: nodes beat at the new pace at once, and are down after three periods of it', async () => {
+test('swarm update --dispatcher-heartbeat applies at once, and nodes are down after three periods', async () => {
   await manager.docker('swarm', 'update', '--dispatcher-heartbeat', '60s')
   await w2.killDaemon('SIGKILL')
   await delay(2 * DEFAULT_DOWN_MS)

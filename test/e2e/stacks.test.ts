@@ -97,7 +97,7 @@ const deploy = (...args: readonly string[]): Promise<string> =>
 const services = async (): Promise<readonly string[]> =>
   (await m1.docker('stack', 'services', '--format', '{{.Name}} {{.Mode}} {{.Replicas}}', 'shop')).split('\n').sort()
 
-test('a stack comes to stand with networks, secrets, configs and services', async () => {
+test('a stack is deployed with networks, secrets, configs and services', async () => {
   write({ replicas: 2, greeting: 'hello', extra: true })
   const said = await deploy()
   for (const line of [
@@ -193,7 +193,7 @@ const essaim = async (...args: readonly string[]): Promise<string> => {
 const configs = async (): Promise<readonly string[]> =>
   (await m1.docker('config', 'ls', '--format', '{{.Name}}')).split('\n').sort()
 
-test('a config or secret whose file changed becomes a new version, the services that use it roll, and versions that nobody uses go', async () => {
+test('a changed config or secret gets a new version, its services are updated, and unused versions are removed', async () => {
   const page = (text: string): Promise<boolean> =>
     eventually(
       `the page "${text}" from all tasks`,
@@ -239,7 +239,7 @@ test('a config or secret whose file changed becomes a new version, the services 
   )
 })
 
-test('a service that depends on others is made once they are as it asks, with what swarm mode has no flags for', async () => {
+test('a service is created when its dependencies are ready, and has the Essaim-only options', async () => {
   await essaim(
     'stack',
     'deploy',
@@ -324,7 +324,7 @@ test('the application of docs/stacks.md is deployed with its secret, volume and 
   await m1.docker('secret', 'rm', 'database_password')
 })
 
-test('a file that is wrong changes nothing', async () => {
+test('an invalid file changes nothing', async () => {
   writeFileSync(file, 'version: "3.9"\nservices:\n  web: { image: x, networks: [nowhere] }\n')
   const refused = await m1.tryDocker('stack', 'deploy', '--compose-file', file, 'other')
   assert.equal(refused.status, 1)
@@ -368,7 +368,7 @@ services:
   await m1.docker('stack', 'rm', 'again')
 })
 
-test('stack rm takes everything of the stack, and leaves what is external', async () => {
+test('stack rm removes everything except external objects', async () => {
   const said = await m1.docker('stack', 'rm', '--detach=true', 'shop')
   for (const line of [
     'Removing service shop_web',

@@ -48,7 +48,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
       env: { DOCKER_HOST: `unix://${host.socket}`, DOCKER_CONFIG: folder, CLIENT: file },
     })
 
-  test(`${client}: a shell follows the window, and listens to whoever comes back to it`, async () => {
+  test(`${client}: a shell follows the window size, and accepts input after reattaching`, async () => {
     using first = sit(['run', '-it', '--name', name, 'demo:1', 'sh'])
     await first.until(/# /)
     first.type('stty size\n')
@@ -98,7 +98,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     await host.docker('rm', name)
   })
 
-  test(`${client}: Ctrl-C goes to the container, and ends who only looks on`, async () => {
+  test(`${client}: Ctrl-C reaches the container, and ends a client that only watches`, async () => {
     const container = `${name}-c`
     using running = sit([
       'run',
@@ -120,7 +120,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     await host.docker('rm', container)
   })
 
-  test(`${client}: pipes carry everything both ways, and who reads no more still says his last words`, async () => {
+  test(`${client}: pipes carry all data in both directions, and output continues after input is closed`, async () => {
     const sum = 'sha256sum | cut -c1-64'
     const through = await pipe(
       `head -c ${BYTES_THROUGH} /dev/zero | "$CLIENT" run --rm -i demo:1 cat | ${sum}; head -c ${BYTES_THROUGH} /dev/zero | ${sum}`,
@@ -140,7 +140,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
 /** Drops its own flags, and runs the rest as the far side's shell would. */
 const SSH = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift; done\nshift 2\nexec sh -c "$*"\n'
 
-test('over ssh, too, a container talks and listens', async () => {
+test("a container's input and output work over ssh", async () => {
   writeFileSync(join(folder, 'ssh'), SSH, { mode: 0o755 })
   const env = {
     PATH: `${folder}:${join(PRODUCT, 'bin')}:${process.env['PATH'] ?? ''}`,
@@ -155,7 +155,7 @@ test('over ssh, too, a container talks and listens', async () => {
   }
 })
 
-test('bash completes commands, flags and the names of what is there', async () => {
+test('bash completes commands, flags and object names', async () => {
   await host.docker('create', '--name', 'lonely', 'demo:1')
   using shell = Terminal.run('bash', ['--norc', '--noprofile'], {
     columns: 200,

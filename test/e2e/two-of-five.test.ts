@@ -64,7 +64,7 @@ test('cut off from the network', () =>
     ({ host }) => host.setLink(true),
   ))
 
-test('one order of all calls explains what every client saw', async () => {
+test('the history of all clients is linearizable', async () => {
   await clients.stop()
   assert.ok(clients.acknowledged > 30)
   assert.ok(clients.history.observations.length > 10)

@@ -105,7 +105,7 @@ test('versions mix during an upgrade under load: nothing acknowledged is lost, n
   assert.equal(await pid(), running)
 })
 
-test('a manager that goes back once all have the new version is refused, says why, and comes back with it', async () => {
+test('after a complete upgrade, a downgraded manager refuses to start until it is upgraded again', async () => {
   const host = cluster.host('m3')
   const old = cluster.host('m1')
   await eventually(

@@ -53,7 +53,7 @@ async function served(name: string, text: string): Promise<string> {
 }
 
 describe('a name that leads out of its folder', () => {
-  test('of the Dockerfile, for a context that is a Dockerfile alone', async () => {
+  test('of the Dockerfile, for a context that is a Dockerfile only', async () => {
     const url = await served('alone', 'FROM box:1\nLABEL alone=yes')
     const path = encodeURIComponent(`${climbing}/dockerfile`)
     const text = await post(`remote=${url}&dockerfile=${path}`, Buffer.alloc(0))
@@ -74,7 +74,7 @@ describe('a name that leads out of its folder', () => {
   })
 })
 
-test('a file of a folder that is left out does not go through a link in its place', async () => {
+test('a file in an excluded folder is not written through a link that replaces the folder', async () => {
   const text = await build(
     `FROM box:1\nRUN mkdir /dst && ln -s ${outside} /dst/sub\nCOPY --exclude=sub --exclude=!sub/file src/ /dst/\nRUN cat /dst/sub/file`,
     { name: 'src/', type: '5', mode: 0o755 },
@@ -153,7 +153,7 @@ describe('a git repository', () => {
 })
 
 describe('an image from elsewhere', () => {
-  test('that claims to be a step of a build is not taken for it', async () => {
+  test('cannot pose as a cached build step', async () => {
     const file: RawMember = { name: 'f', data: 'honest' }
     const [, made = ''] = /Successfully built (\w+)/.exec(await build('FROM scratch\nCOPY f /f', file)) ?? []
     const { Config } = (await host.call('GET', `/images/${made}/json`)).json<{ readonly Config: object }>()

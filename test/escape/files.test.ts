@@ -183,7 +183,7 @@ test('a container with a gigantic /etc/hosts does not keep others from joining i
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('a container has no file of the exec root to write to, which is in memory', async () => {
+test('a container cannot write to any file in the exec root, which is in memory', async () => {
   const { output } = await host.run('cat /proc/self/mountinfo')
   assert.match(output, / \/etc\/hosts rw/)
   assert.deepEqual(

@@ -33,7 +33,7 @@ test('processes up to the limit of a container can be ended with it', async () =
   await remove(id)
 })
 
-test('output without a newline holds up nobody, and neither does reading it', async () => {
+test('writing and reading output without a newline does not block the daemon', async () => {
   const id = await host.launch("yes | tr -d '\\n' | head -c 20000000; echo; echo end; exec sleep 1000")
   await eventually(
     'the end of the line',
@@ -44,7 +44,7 @@ test('output without a newline holds up nobody, and neither does reading it', as
   await remove(id)
 })
 
-test('a health check that prints without end holds up nobody', async () => {
+test('endless output of a health check does not block the daemon', async () => {
   const Healthcheck = { Test: ['CMD-SHELL', 'echo > /began; yes'], Interval: 1e9, Timeout: 2e9, Retries: 1 }
   const id = await host.launch('until [ -e /began ]; do sleep 1; done; echo began; exec sleep 1000', { Healthcheck })
   await host.printed(id, 'began')
@@ -61,7 +61,7 @@ test('a health check that prints without end holds up nobody', async () => {
   await remove(id)
 })
 
-test('an exec whose output nobody reads holds up nobody', async () => {
+test('unread output of an exec does not block the daemon', async () => {
   const id = await host.launch('exec sleep 1000')
   const command = { Cmd: ['sh', '-c', 'echo > /began; exec yes'], AttachStdout: true }
   const { Id } = (await host.call('POST', `/containers/${id}/exec`, command)).json<{ Id: string }>()
@@ -80,7 +80,7 @@ test('an exec whose output nobody reads holds up nobody', async () => {
   await remove(id)
 })
 
-test('leases on files that the engine reads or writes delay nobody', async () => {
+test('leases on files that the engine uses do not block it', async () => {
   const files = ['/etc/passwd', '/etc/group', '/etc/hosts', '/etc/resolv.conf', '/etc/hostname']
   // F_SETLEASE with F_WRLCK: whoever opens the file waits up to 45 s for the container to give it back.
   const lease = `$SIG{IO} = "IGNORE"; for (@ARGV) { open(my $file, "<", $_) or die; push @files, $file; fcntl($file, 1024, 1) or die $! }`

@@ -16,7 +16,7 @@ const REFUSED = [38, 40]
 /** Number of socket(2). */
 const SOCKET_CALL = process.arch === 'x64' ? 41 : 198
 
-test('CVE-2026-31431: sockets of AF_ALG and AF_VSOCK are refused, those beside them are not', async () => {
+test('CVE-2026-31431: AF_ALG and AF_VSOCK sockets are refused, and adjacent families are allowed', async () => {
   const families = Array.from({ length: 64 }, (_, family) => family)
   const { output } = await host.run(
     `perl -e 'for (${families.join()}) { printf "%d ", socket(S, $_, 5, 0) ? 0 : $! }'`,
@@ -34,7 +34,7 @@ test('CVE-2026-123876: the kernel reads 32 bits of an address family, and so doe
   assert.equal(output, `-1:${EPERM} `.repeat(REFUSED.length))
 })
 
-test('namespaces cannot be made', async () => {
+test('namespaces cannot be created', async () => {
   for (const kind of ['--user', '--mount', '--net', '--pid', '--cgroup']) {
     const { output, status } = await host.run(`/usr/bin/unshare ${kind} true`, programs)
     assert.notEqual(status, 0, kind)
@@ -59,7 +59,7 @@ async function open32(image: string, call: SocketCall, families: readonly number
   return output.trim().split('\n').map(Number)
 }
 
-test('in an image without 32-bit programs, the calls of one are refused', async () => {
+test('32-bit system calls are refused in an image without 32-bit programs', async () => {
   // The kernel kills it for the foreign call; a kernel without 32-bit programs does not start it.
   assert.notDeepEqual(await open32('box:1', 'socket', [AF_INET]), [0])
 })

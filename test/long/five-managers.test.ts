@@ -112,7 +112,7 @@ async function tasks(): Promise<readonly string[]> {
   return running.map(({ ID, NodeID, Status }) => `${ID} on ${NodeID}: ${String(Status.ContainerStatus?.PID)}`)
 }
 
-test(`${ROUNDS} rounds of demotion and promotion, the leader in every other one: writes go on, no task restarts`, async () => {
+test(`${ROUNDS} rounds of demotion and promotion, the leader in every other one: writes continue, no task restarts`, async () => {
   const before = await tasks()
   for (let round = 0; round < ROUNDS; round += 1) {
     const leader = await leaderAmong(hosts)
@@ -138,7 +138,7 @@ test(`${ROUNDS} rounds of demotion and promotion, the leader in every other one:
   assert.deepEqual(await tasks(), before)
 })
 
-test('what would lose the quorum is refused in the words of docker', async () => {
+test("operations that would lose the quorum are refused with Docker's messages", async () => {
   const [m1, m2, m3, m4, m5] = hosts as [TestHost, TestHost, TestHost, TestHost, TestHost]
   const leader = await leaderAmong(hosts)
   for (const [host, words] of [
@@ -257,7 +257,7 @@ async function assertRefused(host: TestHost, port: number, certificates: string)
   assert.doesNotMatch(answer, /grpc-status: 0/)
 }
 
-test('the leader leaves: leadership goes first, writes go on', async (t) => {
+test('a leader that leaves transfers the leadership first, and writes continue', async (t) => {
   const leader = await leaderAmong(hosts)
   const others = hosts.filter((host) => host !== leader)
   const { raftTerm } = await managerState(leader)

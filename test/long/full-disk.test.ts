@@ -13,7 +13,7 @@ const DISK_MB = 300
 /** An image is a minute old before it may go. */
 const PATIENCE_MS = 180_000
 
-test('an image for which there is no room is there once older ones of services have gone', async () => {
+test('old images of services are removed to make space for a new one', async () => {
   await using cluster = await TestCluster.start({ name: 'longdisk', prefix: '198.18.67', hosts: ['m1', 'w1'] })
   const [manager, worker] = [cluster.host('m1'), cluster.host('w1')]
   await worker.killDaemon('SIGTERM')

@@ -168,12 +168,12 @@ async function leaveNothing(): Promise<void> {
     assert.match(String((await daemon.call('DELETE', `/v1.50/networks/${name}`)).status), /204|404/, AGAIN)
 }
 
-test("whatever clients do at once, the answers are Docker's, and nothing is left when all is removed", async () => {
+test("concurrent clients get Docker's responses, and nothing leaks", async () => {
   await clients(CALLS_EACH, SEED)
   await leaveNothing()
 })
 
-test('with SIGKILL to essaimd in the middle of it the next one finds its way, and nothing is left either', async () => {
+test('nothing leaks when essaimd is killed during concurrent requests', async () => {
   const random = seededRandom(SEED)
   for (let round = 0; round < KILLS; round += 1) {
     let killed = false

@@ -49,7 +49,7 @@ async function joinsAgain(by: TestNode, node: TestNode): Promise<void> {
   )
 }
 
-test('of a recovered cluster the majority of before becomes workers, and may be promoted', LIMIT, async () => {
+test('after a recovery, the old majority become workers and can be promoted', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const [one, two, three] = await threeManagers(swarm)
   const tokens = await one.tokens()
@@ -66,7 +66,7 @@ test('of a recovered cluster the majority of before becomes workers, and may be 
 })
 
 test(
-  'of a cluster out of a backup, at the address of a manager that is gone, the majority of before becomes workers, and may be promoted',
+  'after a restore at the address of a lost manager, the old majority become workers and can be promoted',
   LIMIT,
   async () => {
     await using swarm = new TestSwarm()

@@ -117,7 +117,7 @@ function until(node: RaftNode, holds: (status: RaftStatus) => boolean): Promise<
 }
 
 test(
-  'writes that take longer than an election on all disks are acknowledged by the leader that there was',
+  'the leader stays and acknowledges writes when all disks are slower than the election timeout',
   { skip },
   async () => {
     const one = await start(1, { mode: 'bootstrap' })

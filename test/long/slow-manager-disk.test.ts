@@ -41,27 +41,31 @@ for (const [who, isLeader, writes] of [
   ['a follower', false, 20],
   ['the leader', true, 6],
 ] as const) {
-  test(`the disk of ${who} takes a second for each write: the leader stays, and writes go on`, { skip }, async () => {
-    const leader = await leaderAmong(cluster.hosts)
-    const [slow, ...quick] = [...cluster.hosts].sort(
-      (a, b) => Number((b === leader) === isLeader) - Number((a === leader) === isLeader),
-    )
-    if (slow === undefined) throw new Error('there is no host')
-    const { raftTerm, pid } = await managerState(leader)
-    disks.get(slow)?.slowDown((await managerState(slow)).pid, WRITES_PER_SECOND)
-    const writer = new ConfigWriter(quick[0] ?? slow, `${isLeader ? 'leader' : 'follower'}-`)
-    const began = performance.now()
-    await eventually(`${String(writes)} writes`, async () => writer.acknowledged.length >= writes)
-    const writeMs = (performance.now() - began) / writes
-    const acknowledged = await writer.stop()
-    // Otherwise nothing was shown: with the leader every write waits for that disk.
-    if (isLeader) assert.ok(writeMs > ELECTION_MS, `a write took ${String(Math.round(writeMs))} ms`)
-    const after = await managerState(leader)
-    assert.deepEqual([after.leader, after.raftTerm, after.pid], [true, raftTerm, pid])
-    disks.get(slow)?.letGo()
-    await eventually('the slow one to have it all', async () => {
-      const names = new Set(await configNames(slow))
-      return acknowledged.every((name) => names.has(name))
-    })
-  })
+  test(
+    `the disk of ${who} takes a second for each write: the leader stays, and writes continue`,
+    { skip },
+    async () => {
+      const leader = await leaderAmong(cluster.hosts)
+      const [slow, ...quick] = [...cluster.hosts].sort(
+        (a, b) => Number((b === leader) === isLeader) - Number((a === leader) === isLeader),
+      )
+      if (slow === undefined) throw new Error('there is no host')
+      const { raftTerm, pid } = await managerState(leader)
+      disks.get(slow)?.slowDown((await managerState(slow)).pid, WRITES_PER_SECOND)
+      const writer = new ConfigWriter(quick[0] ?? slow, `${isLeader ? 'leader' : 'follower'}-`)
+      const began = performance.now()
+      await eventually(`${String(writes)} writes`, async () => writer.acknowledged.length >= writes)
+      const writeMs = (performance.now() - began) / writes
+      const acknowledged = await writer.stop()
+      // Otherwise nothing was shown: with the leader every write waits for that disk.
+      if (isLeader) assert.ok(writeMs > ELECTION_MS, `a write took ${String(Math.round(writeMs))} ms`)
+      const after = await managerState(leader)
+      assert.deepEqual([after.leader, after.raftTerm, after.pid], [true, raftTerm, pid])
+      disks.get(slow)?.letGo()
+      await eventually('the slow one to have it all', async () => {
+        const names = new Set(await configNames(slow))
+        return acknowledged.every((name) => names.has(name))
+      })
+    },
+  )
 }

@@ -11,7 +11,7 @@ import { DebianMachines, type DebianMachine } from '../kit/debian-machine.ts'
 
 const PACKAGE = 'essaim_0.1.0_amd64.deb'
 
-test('the package installs, serves, is upgraded, and goes', async () => {
+test('the package can be installed, used, upgraded and removed', async () => {
   await using all = await DebianMachines.start('system', '192.0.2', 1, process.env['ESSAIM_TEST_SYSTEM'])
   const [machine] = all.machines as [DebianMachine]
   execFileSync(process.execPath, [join(ROOT, 'deploy/package/main.ts'), '--compression', 'none', '--out', all.folder])

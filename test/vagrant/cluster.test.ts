@@ -80,7 +80,7 @@ test('a stack is deployed, and every machine answers with the client’s own add
 
 test('a rolling update', () => section('Update it', [/converged/, /, updated$/m]))
 
-test('limits hold', async () => {
+test('limits are enforced', async () => {
   const limits = '--limit-memory 32M --limit-cpu 0.5 --limit-pids 40'
   await machines.run(
     'manager1',
@@ -97,14 +97,14 @@ test('limits hold', async () => {
   assert.match(greedy.stdout, /true 137/, greedy.stdout + greedy.stderr)
 })
 
-test('a machine is lost, comes back, and is made anew', async () => {
+test('a machine is lost, comes back, and is made again', async () => {
   const moved = /^(?![^]*worker2)([^]*demo_web\.\d.*Running[^]*){3}/
   await section('Lose a machine', [undefined, /worker2 +Down/, moved, undefined, undefined, undefined, READY])
   assert.equal((await machines.run('manager1', 'essaim node ls --format {{.Hostname}}')).split('\n').length, 3)
   await machines.connect()
 })
 
-test('a machine whose clock is an hour off is told so, and over a slow link that loses packets it joins', async () => {
+test('a machine reports a clock that is an hour off, and joins over a slow, lossy link', async () => {
   const token = await machines.run('manager1', 'essaim swarm join-token --quiet worker')
   const join = `essaim swarm join --token ${token} --advertise-addr 192.168.56.102 --data-path-addr 192.168.56.102 192.168.56.11:2377`
   await machines.run(
@@ -126,7 +126,7 @@ test('a machine whose clock is an hour off is told so, and over a slow link that
   )
 })
 
-test('while the only manager is off, what runs goes on; it comes back with everything it knew', async () => {
+test('tasks keep running while the only manager is off, and it returns with its state', async () => {
   await machines.power('manager1', 'destroy')
   const { stdout } = await runCommand('curl', ['--silent', '--max-time', '60', 'http://192.168.56.101:8080/'])
   assert.match(stdout, /answers client 192\.168\.56\.1\b/)
@@ -170,7 +170,7 @@ test('an upgrade ends no container', async () => {
   assert.deepEqual(await Promise.all(ALL.map((machine) => machines.run(machine, pids))), before)
 })
 
-test('where there is no Docker, its command and its socket are Essaim’s', async () => {
+test('without Docker, Essaim provides the docker command and socket', async () => {
   const packages = mkdtempSync(join(tmpdir(), 'essaim-packages-'))
   try {
     await runCommand(process.execPath, [
@@ -202,7 +202,7 @@ test('where there is no Docker, its command and its socket are Essaim’s', asyn
   await machines.run('worker1', 'dpkg --remove essaim-docker; test ! -e /run/docker.sock')
 })
 
-test('all goes', async () => {
+test('everything can be removed', async () => {
   await section('Remove everything', [undefined])
   const { stdout } = await runCommand('virsh', ['--connect', 'qemu:///system', 'list', '--all', '--name'])
   assert.equal(stdout.trim(), '')

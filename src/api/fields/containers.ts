@@ -142,7 +142,7 @@ export const CONTAINER_CREATE_FIELDS: readonly Field[] = [
   ...DEVICE_REQUEST.fields.map((field) => ({ ...field, path: `HostConfig.DeviceRequests[].${field.path}` })),
 ]
 
-const UPDATE = 'test/integration/engine/containers.test.ts: limits stand in the cgroups, and update changes them'
+const UPDATE = 'test/integration/engine/containers.test.ts: limits are written to the cgroups, and update changes them'
 /** Limits that an update can change. The engine refuses the others when they are set. */
 const CHANGEABLE: readonly string[] = [
   'BlkioWeight',

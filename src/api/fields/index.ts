@@ -49,7 +49,7 @@ export const REQUESTS = {
   },
   'POST /containers/{id}/update': {
     fields: CONTAINER_UPDATE_FIELDS,
-    test: 'test/integration/engine/containers.test.ts: limits stand in the cgroups, and update changes them',
+    test: 'test/integration/engine/containers.test.ts: limits are written to the cgroups, and update changes them',
   },
   'POST /containers/{id}/exec': { fields: EXEC_CREATE_FIELDS, test: `${FIELDS_TEST}: exec` },
   'POST /exec/{id}/start': { fields: EXEC_START_FIELDS, test: `${FIELDS_TEST}: exec` },

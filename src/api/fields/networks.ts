@@ -3,7 +3,7 @@ import { fieldsUnder, type Field } from '../convert/field.ts'
 
 const REFUSALS = 'test/unit/api/networks.test.ts: refuses'
 const IPV6 = 'test/integration/overlay/ipv6.test.ts: a bridge network with IPv6'
-const CONFIGURATIONS = 'test/integration/overlay/local.test.ts: take their settings from a network that keeps them'
+const CONFIGURATIONS = 'test/integration/overlay/local.test.ts: take their settings from a config-only network'
 
 export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Name', 'text', 'name of the network'],

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-test('the executor of containers keeps the promises of executors', { timeout: 120_000 }, async () => {
+test('the container executor passes the executor suite', { timeout: 120_000 }, async () => {
   // node:test gives its children a protocol of its own; this one speaks for itself.
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
   const child = spawn(

@@ -69,7 +69,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       await controller.remove()
     })
 
-    test('a task that ends says how', async () => {
+    test('a task that ends reports its exit status', async () => {
       for (const code of [0, 3]) {
         const { controller } = await running(`exit ${code}`)
         assert.deepEqual(await controller.wait(never()), { exitCode: code, error: '' })
@@ -78,7 +78,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       }
     })
 
-    test('a wait that is cut short leaves the task running', async () => {
+    test('an aborted wait leaves the task running', async () => {
       const { controller } = await running('sleep 1000')
       const abort = new AbortController()
       const waiting = controller.wait(abort.signal)
@@ -88,7 +88,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       await controller.remove()
     })
 
-    test('a shutdown ends a running task; another one, or one of a task that never was, is fine', async () => {
+    test('shutdown stops a running task, and succeeds for stopped and unknown tasks', async () => {
       const { controller } = await running('sleep 1000')
       await controller.shutdown(never())
       await controller.shutdown(never())
@@ -111,7 +111,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       await again.remove()
     })
 
-    test('a removal takes everything away, also of a task that runs, and may be repeated', async () => {
+    test('removal deletes everything, works on a running task, and can be repeated', async () => {
       const { task, controller } = await running('sleep 1000')
       await controller.remove()
       await controller.remove()
@@ -172,7 +172,7 @@ export function executorCompliance(name: string, make: () => Promise<ExecutorUnd
       await controller.remove()
     })
 
-    test('an image that cannot be had is named', async () => {
+    test('the error names an unavailable image', async () => {
       const task = taskOf('exit 0', MISSING_IMAGE)
       const controller = subject.executor.controller(() => task)
       await assert.rejects(controller.prepare(never()), (error: Error) =>

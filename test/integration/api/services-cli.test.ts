@@ -94,7 +94,7 @@ for (const client of CLIENTS) {
     assert.equal((await docker(client, 'service', 'rm', `web-${tag}`)).stdout, `web-${tag}\n`)
   })
 
-  test(`${tag} client: refusals in swarm's words`, async () => {
+  test(`${tag} client: refusals with Swarm's messages`, async () => {
     const refusals: readonly [readonly string[], RegExp][] = [
       [
         ['--constraint', 'node.colour==red', 'known:1'],
@@ -117,7 +117,7 @@ for (const client of CLIENTS) {
     }
   })
 
-  test(`${tag} client: names and ports conflict; a task shows in service ps with what it lacks`, async () => {
+  test(`${tag} client: names and ports conflict; service ps shows why a task is pending`, async () => {
     assert.equal(
       (
         await docker(
@@ -197,7 +197,7 @@ for (const client of CLIENTS) {
   })
 }
 
-test('a node that is no manager says so', async () => {
+test('a node that is not a manager refuses service requests', async () => {
   api.isManager = false
   try {
     const { code, stderr } = await docker(CLIENTS[0]!, 'service', 'ls')
@@ -247,7 +247,7 @@ test('an update with an old version is out of sequence', async () => {
   assert.deepEqual(reply, { status: 500, message: 'rpc error: code = Unknown desc = update out of sequence' })
 })
 
-test('networks that are not there or not of the cluster are refused', async () => {
+test('unknown and local networks are refused', async () => {
   const on = (network: string) => ({
     TaskTemplate: { ContainerSpec: { Image: 'known:1' }, Networks: [{ Target: network }] },
   })

@@ -93,36 +93,32 @@ async function walk(words: readonly string[]): Promise<readonly (readonly [strin
   return below
 }
 
-test(
-  'every command of docker is there, with its flags, its arguments and its other names',
-  { skip: dockerIsMissing },
-  async (t) => {
-    for (const [name, help] of await walk([])) {
-      await t.test(name, () => {
-        const located = locate('essaim', specs, name.split(' '))
-        assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
-        const own = helpOf('essaim', located)
-        assert.equal(usageOf(own), usageOf(help))
-        // `service tasks`, as courses of the first years have it, is ours alone.
-        assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
-        const mine = new Map(
-          'commands' in located.spec
-            ? []
-            : (located.spec.options ?? [])
-                .map(flagOf)
-                .map(({ long, short = '', kind }) => [long, { short, valued: kind === 'value' }]),
-        )
-        const theirs = flagsOf(help)
-        const left = [...theirs].filter(
-          ([long]) => !FLAGS_WITHOUT.has(long) && !(name.startsWith('volume ') && CLUSTER_VOLUMES.includes(long)),
-        )
-        assert.deepEqual(
-          left.filter(([long]) => !mine.has(long)).map(([long]) => long),
-          [],
-          'flags that docker has',
-        )
-        for (const [long, flag] of left) assert.deepEqual(mine.get(long), flag, `--${long}`)
-      })
-    }
-  },
-)
+test('every docker command exists, with its flags, arguments and aliases', { skip: dockerIsMissing }, async (t) => {
+  for (const [name, help] of await walk([])) {
+    await t.test(name, () => {
+      const located = locate('essaim', specs, name.split(' '))
+      assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
+      const own = helpOf('essaim', located)
+      assert.equal(usageOf(own), usageOf(help))
+      // `service tasks`, as courses of the first years have it, is ours alone.
+      assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
+      const mine = new Map(
+        'commands' in located.spec
+          ? []
+          : (located.spec.options ?? [])
+              .map(flagOf)
+              .map(({ long, short = '', kind }) => [long, { short, valued: kind === 'value' }]),
+      )
+      const theirs = flagsOf(help)
+      const left = [...theirs].filter(
+        ([long]) => !FLAGS_WITHOUT.has(long) && !(name.startsWith('volume ') && CLUSTER_VOLUMES.includes(long)),
+      )
+      assert.deepEqual(
+        left.filter(([long]) => !mine.has(long)).map(([long]) => long),
+        [],
+        'flags that docker has',
+      )
+      for (const [long, flag] of left) assert.deepEqual(mine.get(long), flag, `--${long}`)
+    })
+  }
+})

@@ -145,7 +145,7 @@ function inOrder(body: unknown): unknown {
   }
 }
 
-test('an engine behind an ssh that fails, or is not there, cannot be reached: a message, no trace of the program', async () => {
+test('a failing or missing ssh gives an error message without a stack trace', async () => {
   const over = async (script: string): Promise<{ readonly status: number; readonly stderr: string }> => {
     const folder = join(clients.folder, 'path')
     mkdirSync(folder)
@@ -168,39 +168,35 @@ test('an engine behind an ssh that fails, or is not there, cannot be reached: a 
   })
 })
 
-test(
-  'a credential helper is asked for the registry of the image, and what it says is sent',
-  { skip: dockerIsMissing },
-  async () => {
-    const folder = join(clients.folder, 'helper')
-    mkdirSync(folder)
-    writeFileSync(
-      join(folder, 'config.json'),
-      JSON.stringify({ credHelpers: { 'registry.example': 'stand-in' }, credsStore: 'nosuch' }),
-    )
-    writeFileSync(
-      join(folder, 'docker-credential-stand-in'),
-      '#!/bin/sh\nread server\necho "{\\"ServerURL\\":\\"$server\\",\\"Username\\":\\"me-$1\\",\\"Secret\\":\\"word\\"}"\n',
-      { mode: 0o755 },
-    )
-    const asked = async (file: string, ...args: readonly string[]): Promise<unknown> => {
-      const env = {
-        PATH: `${folder}:${process.env['PATH'] ?? ''}`,
-        HOME: folder,
-        DOCKER_CONFIG: folder,
-        DOCKER_HOST: `unix://${join(clients.folder, 'recorder.sock')}`,
-      }
-      await run(file, [...args, 'pull', 'registry.example/a/b:1'], env)
-      const auth = recorder.take().at(-1)?.headers['auth'] ?? ''
-      return JSON.parse(Buffer.from(auth, 'base64url').toString() || 'null')
+test("credentials for the image's registry come from the credential helper", { skip: dockerIsMissing }, async () => {
+  const folder = join(clients.folder, 'helper')
+  mkdirSync(folder)
+  writeFileSync(
+    join(folder, 'config.json'),
+    JSON.stringify({ credHelpers: { 'registry.example': 'stand-in' }, credsStore: 'nosuch' }),
+  )
+  writeFileSync(
+    join(folder, 'docker-credential-stand-in'),
+    '#!/bin/sh\nread server\necho "{\\"ServerURL\\":\\"$server\\",\\"Username\\":\\"me-$1\\",\\"Secret\\":\\"word\\"}"\n',
+    { mode: 0o755 },
+  )
+  const asked = async (file: string, ...args: readonly string[]): Promise<unknown> => {
+    const env = {
+      PATH: `${folder}:${process.env['PATH'] ?? ''}`,
+      HOME: folder,
+      DOCKER_CONFIG: folder,
+      DOCKER_HOST: `unix://${join(clients.folder, 'recorder.sock')}`,
     }
-    const told = await asked(process.execPath, '--', join(clients.folder, 'essaim.cjs'))
-    assert.deepEqual(told, { username: 'me-get', password: 'word', serveraddress: 'registry.example' })
-    assert.deepEqual(told, await asked(DOCKER))
-  },
-)
+    await run(file, [...args, 'pull', 'registry.example/a/b:1'], env)
+    const auth = recorder.take().at(-1)?.headers['auth'] ?? ''
+    return JSON.parse(Buffer.from(auth, 'base64url').toString() || 'null')
+  }
+  const told = await asked(process.execPath, '--', join(clients.folder, 'essaim.cjs'))
+  assert.deepEqual(told, { username: 'me-get', password: 'word', serveraddress: 'registry.example' })
+  assert.deepEqual(told, await asked(DOCKER))
+})
 
-test('stack config shows what a compose file comes to', async () => {
+test('stack config prints the resolved compose file', async () => {
   const file = join(clients.folder, 'compose.yml')
   writeFileSync(file, 'services:\n  web:\n    image: "nginx:${TAG:-1}"\n')
   assert.deepEqual(await clients.essaim(['stack', 'config', '--compose-file', file]), {

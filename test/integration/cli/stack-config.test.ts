@@ -70,7 +70,7 @@ const MORE_FORMS: Readonly<Record<string, string>> = {
   'more flags': 'domainname: d.c\n    ipc: host\n    privileged: true',
 }
 
-test('each documented way of saying it means what it means to docker', async () => {
+test('every documented syntax has the same meaning as in docker', async () => {
   const file = join(folder, 'forms.yml')
   const services = Object.values(MORE_FORMS).map((lines, at) => serviceOf(`s${at}`, lines))
   for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text)

@@ -94,7 +94,7 @@ function assertSame(given: Specs, wanted: Specs): void {
   for (const [form, spec] of wanted) assert.deepEqual(given.get(form), spec, form)
 }
 
-test('each documented way of saying it is deployed alike, and no task is made anew when the clients take turns', async () => {
+test("both clients deploy every documented syntax alike, without replacing each other's tasks", async () => {
   writeFileSync(
     file,
     `version: "3.13"\n${RESOURCES}services:\n${Object.values(FORMS)

@@ -41,7 +41,7 @@ async function listen(): Promise<{ until(type: string, action: string): Promise<
   }
 }
 
-test('a container is on its networks from start to end of a run, and each connection is told once', async () => {
+test('a container is on its networks while it runs, and each connection is reported once', async () => {
   const network = (await daemon.call('POST', '/networks/create', { Name: 'other' })).json<{ Id: string }>().Id
   const { Id } = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['sleep', '1000'] })).json<{
     Id: string
@@ -67,7 +67,7 @@ test('a container is on its networks from start to end of a run, and each connec
   ])
 })
 
-test('a network that nobody has is not found, for a container that runs as for one that does not', async () => {
+test('an unknown network is not found, for running and stopped containers', async () => {
   const { Id } = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['sleep', '1000'] })).json<{
     Id: string
   }>()

@@ -77,7 +77,7 @@ after(async () => {
   await outside.remove()
 })
 
-test('ports answer and containers get out, though dockerd lets the kernel drop what is not its own', async () => {
+test('published ports and outgoing traffic work although dockerd sets a drop policy', async () => {
   assert.match(machine.run('iptables', '-S', 'FORWARD'), /^-P FORWARD DROP$/m)
   const script = 'nc 198.51.100.2 90; exec nc -ll -p 80 -e echo inside'
   const created = await daemon.call('POST', '/containers/create', {

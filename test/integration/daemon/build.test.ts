@@ -64,7 +64,7 @@ const cachedSteps = (output: string): readonly number[] =>
 const run = (image: string, command: string, ...options: readonly string[]): Promise<string> =>
   docker('run', '--rm', '--network', 'none', '--entrypoint', 'sh', ...options, image, '-c', command)
 
-test('an image is what its Dockerfile says', async () => {
+test('an image matches its Dockerfile', async () => {
   const context = contextOf({
     'a.txt': 'one',
     'd/b.txt': 'two',
@@ -152,7 +152,7 @@ CMD ["said"]
   assert.match(history, /^\|1 WHO=you \/bin\/sh -c echo hello \$WHO >said; echo \$0$/m)
 })
 
-test('a step is known again until something that it is made of changes', async () => {
+test('a step is cached until one of its inputs changes', async () => {
   const files = {
     a: '1',
     b: '1',
@@ -247,7 +247,7 @@ test('RUN has the limits, hosts and network of the request', async () => {
   assert.doesNotMatch(output, /^eth0$/m)
 })
 
-test('a failed command ends the build with its code, and its container stays unless it is not wanted', async () => {
+test('a failed command ends the build with its exit code, and its container is kept unless removal is requested', async () => {
   const context = contextOf({ Dockerfile: 'FROM box:1\nRUN echo out; echo err >&2; exit 3' })
   const failed = await tryDocker('build', '--network', 'none', context)
   assert.equal(failed.status, 3)
@@ -261,7 +261,7 @@ test('a failed command ends the build with its code, and its container stays unl
   assert.match(quiet.stderr, /out[^]*returned a non-zero code: 3/)
 })
 
-test('links of an image lead nowhere but into it', async () => {
+test('symbolic links in an image resolve inside the image', async () => {
   const outside = join(machine.folder, 'outside')
   mkdirSync(join(outside, 'sub'), { recursive: true })
   const context = contextOf({
@@ -311,7 +311,7 @@ test('clients in Go build with their own defaults: no credentials, and BuildKit 
   })
 })
 
-test('a volume without a slash lies at the root', async () => {
+test('a relative volume path starts at the root', async () => {
   await docker('build', '-t', 'volume', contextOf({ Dockerfile: 'FROM box:1\nVOLUME ["data"]' }))
   assert.match(await run('volume', 'mount'), / on \/data type /)
 })
@@ -322,7 +322,7 @@ test('several builds make the same layer at once', async () => {
   for (const { status, stderr } of await Promise.all(builds)) assert.equal(status, 0, stderr)
 })
 
-describe('a build that ends before its time', () => {
+describe('an interrupted build', () => {
   /** Starts one, and resolves when its command runs. */
   async function begun(): Promise<ChildProcess> {
     const context = contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=cache,target=/c echo begun; sleep 1000' })
@@ -347,13 +347,13 @@ describe('a build that ends before its time', () => {
     assert.equal(await docker('ps', '-aq'), '')
   }
 
-  test('because its client has gone leaves nothing', async () => {
+  test('leaves nothing when its client disconnects', async () => {
     await docker('container', 'prune', '-f')
     ;(await begun()).kill('SIGKILL')
     await nothingLeft()
   })
 
-  test('because the daemon was killed leaves nothing after the next start', async () => {
+  test('leaves nothing after the daemon is killed and restarted', async () => {
     const client = await begun()
     await daemon.end('SIGKILL')
     client.kill('SIGKILL')
@@ -361,7 +361,7 @@ describe('a build that ends before its time', () => {
     await nothingLeft()
   })
 
-  test('because the disk is full says so', async () => {
+  test('reports a full disk', async () => {
     const running = join(daemon.folder, 'data/build/running')
     await runCommand('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', running])
     try {

@@ -55,7 +55,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     return folder
   }
 
-  test('an image is made of the context, and its steps are known again', async () => {
+  test('an image is built from the context, and its steps are cached', async () => {
     const context = contextOf({
       'a.txt': 'one',
       'd/b.txt': 'two',
@@ -97,7 +97,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     )
   })
 
-  test('a secret is there for the command, and nowhere else', async () => {
+  test('a secret is available only to its command', async () => {
     const secret = join(machine.folder, 'password')
     writeFileSync(secret, 'never-on-a-disk')
     const context = contextOf({
@@ -138,7 +138,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.equal(await docker('ps', '-aq'), '')
   })
 
-  test('what was built comes out as a folder or an archive', async () => {
+  test('the result can be exported as a folder or an archive', async () => {
     const context = contextOf({
       a: 'one',
       'd/b': 'two',
@@ -167,7 +167,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     )
   })
 
-  test('whoever interrupts a build ends it', async () => {
+  test('interrupting the client cancels the build', async () => {
     const client = spawn(
       DOCKER,
       ['buildx', 'build', '--progress', 'plain', contextOf({ Dockerfile: 'FROM box:1\nRUN echo begun; sleep 1000' })],

@@ -81,7 +81,7 @@ async function exec(
   return { ...(tty ? { stdout: raw.toString(), stderr: '' } : unframe(raw)), id: Id }
 }
 
-test('networks are what they were asked to be', async () => {
+test('networks have the requested settings', async () => {
   const network = (
     await made('POST', '/networks/create', {
       Name: 'front',
@@ -125,7 +125,7 @@ test('networks are what they were asked to be', async () => {
   }
 })
 
-test('connect gives the address, the names and the MAC address that were asked for, and disconnect takes them away', async () => {
+test('connect gives the address, the names and the MAC address that were requested, and disconnect takes them away', async () => {
   const id = await sleeper()
   await made('POST', '/networks/create', { Name: 'back', IPAM: { Config: [{ Subnet: '10.78.0.0/24' }] } })
   await made('POST', '/networks/back/connect', {
@@ -161,7 +161,7 @@ test('volumes are mounted with the options they were made with', async () => {
   )
 })
 
-test('exec runs with the environment, the user, the folder, the privileges and the terminal that were asked for', async () => {
+test('exec runs with the environment, the user, the folder, the privileges and the terminal that were requested', async () => {
   const id = await sleeper({ Env: ['A=container'] })
   const run = async (request: object, start?: object): Promise<string> => (await exec(id, request, start)).stdout
   assert.equal(await run({ Cmd: ['sh', '-c', 'echo $A $B'], Env: ['B=exec'] }), 'container exec\n')

@@ -121,7 +121,7 @@ test('networks of users take their subnets from the pools', async () => {
   assert.match((await daemon.call('GET', '/networks/own')).text, /"Subnet":"10\.99\.\d+\.0\/24"/)
 })
 
-test('what containers get that say nothing of it', async () => {
+test('containers get the defaults of the daemon', async () => {
   const text = await printed(
     'ulimit -n; ulimit -Hn; grep -E "^(NoNewPrivs|Seccomp):" /proc/self/status; df /dev/shm; cat /etc/resolv.conf /etc/hosts',
     { ExtraHosts: ['gate:host-gateway'] },
@@ -139,7 +139,7 @@ test('what containers get that say nothing of it', async () => {
   )
 })
 
-test('the daemon shows what it was given', async () => {
+test('the daemon reports its settings', async () => {
   const { Labels, RegistryConfig, GenericResources, DefaultRuntime, LoggingDriver } = await info<{
     Labels: unknown
     RegistryConfig: { Mirrors: unknown }
@@ -154,7 +154,7 @@ test('the daemon shows what it was given', async () => {
   assert.deepEqual(GenericResources, [{ DiscreteResourceSpec: { Kind: 'gpu', Value: 2 } }])
 })
 
-test('SIGHUP takes over what can change, leaves the rest and what is wrong, and ends nothing', async () => {
+test('SIGHUP applies valid reloadable settings, ignores the others, and stops nothing', async () => {
   const id = await create({})
   const { pid } = daemon
   const reload = async (settings: string, says: RegExp): Promise<void> => {
@@ -200,7 +200,7 @@ test('SIGHUP takes over what can change, leaves the rest and what is wrong, and 
   assert.equal(daemon.pid, pid)
 })
 
-test('a start with other flags counts, and a range outside of the bridge is refused', async () => {
+test('new flags apply after a restart, and a range outside the bridge is refused', async () => {
   await daemon.end()
   writeFileSync(configFile, '{}')
   assert.match((await daemon.refused({ flags: ['--fixed-cidr', '10.0.0.0/24'] })).stderr, /fixed-cidr/)

@@ -42,7 +42,7 @@ const containers = async (): Promise<number> => (await daemon.call('GET', '/cont
 const warnings = async (): Promise<string> =>
   String((await daemon.call('GET', '/info')).json<{ Warnings: readonly string[] | null }>().Warnings)
 
-test('a node with a full disk says so and gets no tasks, until the service that has filled it is removed', async () => {
+test('a node with a full disk reports it and gets no tasks, until the service that has filled it is removed', async () => {
   const { status, text } = await daemon.call('POST', '/swarm/init', {
     ListenAddr: '127.0.0.1:2377',
     AdvertiseAddr: '127.0.0.1',

@@ -110,7 +110,7 @@ for (const [place, target] of [
   ['the unix socket', daemon.socket],
   ['TCP', PORT],
 ] as const) {
-  test(`10,000 connections that say nothing, on ${place}, leave the API to those that do`, async () => {
+  test(`10,000 idle connections on ${place} do not block the API`, async () => {
     const before = daemon.residentMiB()
     const files = openFiles()
     const streams = await client('GET /events HTTP/1.1\r\nHost: e\r\n\r\n')
@@ -182,7 +182,7 @@ test('a body that is cut in half creates nothing', async () => {
   await serves()
 })
 
-test('a body longer than it says is not taken for the next request of anybody', async () => {
+test('bytes beyond the declared body length are not treated as another request', async () => {
   const answer = await raw(
     'POST /volumes/create HTTP/1.1\r\nHost: e\r\nContent-Type: application/json\r\nContent-Length: 16\r\n\r\n{"Name":"whole"}{"Name":"rest"}',
   )

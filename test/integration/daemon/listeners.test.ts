@@ -35,7 +35,7 @@ describe('unix sockets', () => {
     assert.equal(existsSync(daemon.socket), false)
   })
 
-  test('a group is let in, and nobody else; a socket that nobody answers is taken over', async () => {
+  test('only the group has access, and a stale socket is replaced', async () => {
     const daemon = machine.daemon(['-G', 'www-data'])
     await daemon.start()
     const gid = Number(/^www-data:[^:]*:(\d+)/m.exec(readFileSync('/etc/group', 'utf8'))?.[1])
@@ -54,7 +54,7 @@ describe('unix sockets', () => {
     assert.match(stderr, /essaimd: --group: no group "no-such-group" on this machine\n$/)
   })
 
-  test('a file that is no socket is not touched', async () => {
+  test('a file that is not a socket is not touched', async () => {
     const file = join(machine.folder, 'file')
     writeFileSync(file, 'precious')
     const { status, stderr } = await machine.daemon(['--host', `unix://${file}`]).refused()
@@ -65,7 +65,7 @@ describe('unix sockets', () => {
 })
 
 describe('two daemons', () => {
-  test('contest a pid file or a socket: the second names which, and the first goes on', async () => {
+  test('with the same pid file or socket: the second names the conflict, and the first keeps running', async () => {
     const first = machine.daemon(['--host', 'tcp://127.0.0.1:4001', '--metrics-addr', '127.0.0.1:4002'])
     await first.start({ flags: ['--host', `unix://${first.socket}`] })
     const samePid = await machine.daemon([], 'two').refused({ flags: ['--pidfile', `${first.folder}.pid`] })
@@ -105,7 +105,7 @@ describe('TCP', () => {
     await daemon.end()
   })
 
-  test('serves clients by any name that they know, and no web page', async () => {
+  test('accepts the names of the machine, and refuses requests from web pages', async () => {
     const daemon = machine.daemon(['--host', 'tcp://127.0.0.1:4006'])
     await daemon.start({ flags: ['--host', `unix://${daemon.socket}`] })
     const status = (...args: readonly string[]): string =>
@@ -130,7 +130,7 @@ describe('TCP', () => {
     await daemon.end()
   })
 
-  test('off loopback only with --tlsverify, or when somebody says that it shall be open', async () => {
+  test('other addresses than loopback need --tlsverify or an explicit opt-out', async () => {
     for (const host of ['tcp://0.0.0.0:4003', 'tcp://:4003', 'tcp://[::]:4003']) {
       const { status, stderr } = await machine.daemon(['--host', host]).refused()
       assert.equal(status, 1)
@@ -145,7 +145,7 @@ describe('TCP', () => {
     await daemon.end()
   })
 
-  test('--tlsverify lets in whom the CA signed, and nobody else', async () => {
+  test('--tlsverify accepts only clients that the CA signed', async () => {
     const own = certificates('own')
     const foreign = certificates('foreign')
     const daemon = machine.daemon([
@@ -186,7 +186,7 @@ describe('TCP', () => {
 })
 
 describe('systemd', () => {
-  test('a passed socket is served, and READY and STOPPING are told', async () => {
+  test('a passed socket is served, and READY and STOPPING are sent', async () => {
     const passed = join(machine.folder, 'passed.sock')
     const listening = listenOn(passed)
     const notify = new NotifySocket(join(machine.folder, 'notify.sock'))
@@ -285,7 +285,7 @@ describe('the configuration', () => {
     })
   }
 
-  test('a file that was named and is not there', async () => {
+  test('a missing configuration file is an error', async () => {
     const { status, stderr } = await machine.daemon().refused({ flags: ['--config-file', '/nonexistent/daemon.json'] })
     assert.deepEqual([status, stderr.split('\n').length], [1, 2])
     assert.match(stderr, /\/nonexistent\/daemon\.json/)

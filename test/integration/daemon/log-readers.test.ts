@@ -70,7 +70,7 @@ const openFiles = (): number => readdirSync(`/proc/${daemon.pid}/fd`).length
 
 const serves = async (): Promise<void> => assert.equal((await daemon.call('GET', '/_ping')).text, 'OK')
 
-test('clients that do not read a long log hold no more than their buffers, and one that does gets all of it meanwhile', async () => {
+test('stalled readers of a long log use bounded memory and do not delay other readers', async () => {
   const [before, files] = [daemon.residentMiB(), openFiles()]
   const stuck = await Promise.all(
     ['follow=1', 'follow=0', 'tail=900000', 'timestamps=1&details=1', 'since=1'].flatMap((query) =>
@@ -90,7 +90,7 @@ test('clients that do not read a long log hold no more than their buffers, and o
   await serves()
 })
 
-test('a tail of nearly all of a long log is told from its place, without holding it', async () => {
+test('a very long tail is streamed without loading it into memory', async () => {
   const before = daemon.residentMiB()
   for (const tail of [1, 1_000, LINES - 1])
     assert.deepEqual(count(`tail=${tail}`), { lines: tail, bytes: tail * FRAME_BYTES })

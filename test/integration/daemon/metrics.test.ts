@@ -48,7 +48,7 @@ test('the engine is described under the names that dockerd uses', () => {
   assert.equal(samples.has('swarm_manager_leader'), false)
 })
 
-test('actions and events are counted, and what failed is not', async () => {
+test('events and successful actions are counted', async () => {
   const events = scrape().get('engine_daemon_events_total') ?? 0
   assert.equal((await daemon.call('POST', '/networks/create', { Name: 'counted' })).status, 201)
   assert.equal((await daemon.call('POST', '/containers/create', { Image: 'nothing' })).status, 404)
@@ -57,7 +57,7 @@ test('actions and events are counted, and what failed is not', async () => {
   assert.equal(samples.get('engine_daemon_container_actions_seconds_count{action="create"}'), 0)
 })
 
-test('actions count whoever wants them: a restart policy starts, --rm removes', async () => {
+test('starts by a restart policy and removals by --rm are counted', async () => {
   await daemon.importBox(['sh'])
   const count = (action: string): number =>
     scrape().get(`engine_daemon_container_actions_seconds_count{action="${action}"}`) ?? 0
@@ -116,7 +116,7 @@ test('a manager shows the cluster', async () => {
   )
 })
 
-test('nothing but /metrics is there', () => {
+test('only /metrics is served', () => {
   assert.equal(
     machine.run('curl', '--silent', '--output', '/dev/null', '--write-out', '%{http_code}', 'http://127.0.0.1:9323/'),
     '404',

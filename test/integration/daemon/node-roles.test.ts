@@ -69,7 +69,7 @@ test('a node whose agent finds its database damaged gets everything from the man
   await isReady(two)
 })
 
-test('a node whose agent cannot open its database says so, and goes on once it can', LIMIT, async () => {
+test('a node whose agent cannot open its database reports it, and continues once it can', LIMIT, async () => {
   const { id } = two
   const folder = join(two.dataRoot, 'worker')
   await two.stopDaemon()
@@ -144,7 +144,7 @@ function setAddress(device: string, address: string): void {
   if (address !== '') execFileSync('ip', ['address', 'add', `${address}/24`, 'dev', device])
 }
 
-test('a manager that cannot reach its own advertised address runs tasks all the same', LIMIT, async () => {
+test('a manager that cannot reach its own advertised address runs tasks anyway', LIMIT, async () => {
   const behindNat = await swarm.add()
   await behindNat.init({ advertiseAddr: '198.18.91.1:12377' })
   const { status } = await until(
@@ -155,7 +155,7 @@ test('a manager that cannot reach its own advertised address runs tasks all the 
   assert.equal(status?.address, '198.18.91.1')
 })
 
-test('a node that gets another address while it runs uses and tells it', LIMIT, async () => {
+test('a node uses and reports a changed address', LIMIT, async () => {
   const [device, peer] = ['essaimtest0', 'essaimtest1']
   execFileSync('ip', ['link', 'add', device, 'type', 'veth', 'peer', 'name', peer])
   for (const each of [device, peer]) execFileSync('ip', ['link', 'set', each, 'up'])

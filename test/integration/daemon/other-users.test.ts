@@ -58,7 +58,7 @@ test('a name that was taken in the network namespace does not keep the manager f
   await made('/swarm/init', { ListenAddr: '192.0.2.1:2377', AdvertiseAddr: '192.0.2.1' })
 })
 
-test('a folder has one manager process, and the next one as soon as it is killed', async () => {
+test('only one manager process can use a folder, and killing it frees the folder', async () => {
   const killed = managerPid()
   assert.ok(killed)
   const second = launchManager({

@@ -105,9 +105,9 @@ const ENDINGS: Readonly<Record<string, (socket: Socket) => Promise<void>>> = {
   },
 }
 
-describe('the daemon goes on when a client', () => {
+describe('the daemon continues when a client', () => {
   for (const { line, rest: [headers, body] = ['', ''], exec } of ROUTES) {
-    test(`asks ${line} and is gone`, async () => {
+    test(`requests ${line} and disconnects`, async () => {
       const files = openFiles()
       const stalled: Socket[] = []
       for (const upgrade of Object.values(UPGRADES)) {
@@ -129,7 +129,7 @@ describe('the daemon goes on when a client', () => {
   }
 })
 
-describe('a client that takes the connection over', () => {
+describe('a client that hijacks the connection', () => {
   /** Sends standard input right behind the request, as the Ruby client does, and gives all that comes. */
   async function typed(head: string, body: string, input: string): Promise<string> {
     const socket = connect({ path: daemon.socket, allowHalfOpen: true })
@@ -152,7 +152,7 @@ describe('a client that takes the connection over', () => {
     [true, false, '\x01\0\0\0\0\0\0\x06over\r\n'],
     [false, true, 'over\n'],
   ] as const) {
-    test(`reads a command with Tty ${created} as its start with Tty ${started} asks for`, async () => {
+    test(`gets the right stream format for an exec created with Tty ${created} and started with Tty ${started}`, async () => {
       const id = await newExec({ Cmd: ['sh', '-c', 'echo over'], AttachStdout: true, Tty: created })
       const answer = await typed(`POST /exec/${id}/start HTTP/1.1`, JSON.stringify({ Tty: started }), '')
       assert.equal(answer.slice(answer.indexOf('\r\n\r\n') + 4), output)

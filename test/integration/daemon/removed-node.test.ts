@@ -79,7 +79,7 @@ async function identityOf(group: ManagerGroup, nodeId: string): Promise<SwarmIde
 }
 
 test(
-  'a node that is removed while it lives ends its tasks, says why, and runs again under another identity',
+  'a running node that is removed stops its tasks, reports why, and can join with a new identity',
   LIMIT,
   async () => {
     await using group = await ManagerGroup.start(1)
@@ -104,7 +104,7 @@ test(
   },
 )
 
-test('of two machines with the identity of one node, one gives way and says what to do', LIMIT, async () => {
+test('when two machines have the same node identity, one stops and explains the fix', LIMIT, async () => {
   await using group = await ManagerGroup.start(1)
   await group.addNode('w1')
   const identity = await identityOf(group, 'w1')

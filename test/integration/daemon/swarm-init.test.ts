@@ -17,7 +17,7 @@ before(async () => {
 }, LIMIT)
 after(() => machine.remove(), LIMIT)
 
-test('the node has its hostname, and the first events are told', LIMIT, async () => {
+test('the node has its hostname, and the first events are reported', LIMIT, async () => {
   const address = { ListenAddr: '127.0.0.1', AdvertiseAddr: '127.0.0.1' }
   const reply = await daemon.call('POST', '/swarm/init', address)
   assert.equal(reply.status, 200, reply.text)

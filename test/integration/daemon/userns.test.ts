@@ -68,7 +68,7 @@ async function printed(script: string, config: object = {}, on = daemon): Promis
 const pidOf = async (id: string): Promise<number> =>
   (await daemon.call('GET', `/containers/${id}/json`)).json<ContainerInspect>().State.Pid
 
-test('root of the container is root of its files, its network and its host files, and another on the host', async () => {
+test("the container's root owns its files and network, and is unprivileged on the host", async () => {
   const id = await create('echo ready; exec sleep 1000', { WorkingDir: '/made/here' })
   assert.equal(statSync(`/proc/${await pidOf(id)}`).uid, FIRST)
   const escaped = spawnSync(
@@ -114,7 +114,7 @@ test('runc does the same', async () => {
   )
 })
 
-test('secrets of a service are its own', async () => {
+test("the container's user owns the secrets of its service", async () => {
   const call = async (path: string, body: object): Promise<string> => {
     const reply = await daemon.call('POST', path, body)
     assert.ok(reply.status < 300, reply.text)
@@ -170,7 +170,7 @@ test('files have the owners that the container sees, wherever they are looked at
   assert.equal(await printed("stat -c '%u %g' /srv/file /srv", { Image: 'committed' }), '33 34\n0 0\n')
 })
 
-test('volumes are the same for containers with and without it; a folder of the host is not theirs', async () => {
+test('volumes have the same owners with and without remapping; bind mounts are not remapped', async () => {
   const own = { HostConfig: { Binds: ['shared:/srv', 'empty:/none'] } }
   const hosts = { HostConfig: { ...own.HostConfig, UsernsMode: 'host', Privileged: true } }
   assert.equal(
@@ -205,7 +205,7 @@ test('volumes are the same for containers with and without it; a folder of the h
   )
 })
 
-test('a build runs its commands with it, and the image has the owners of the Dockerfile', async () => {
+test('builds run remapped, and the image has the owners from the Dockerfile', async () => {
   const context = join(machine.folder, 'context')
   mkdirSync(context)
   writeFileSync(join(context, 'secret'), 'of root', { mode: 0o600 })
@@ -241,7 +241,7 @@ test('a build runs its commands with it, and the image has the owners of the Doc
   assert.equal(await printed("stat -c '%u %g' /m/secret /made", { Image: 'built' }), '0 0\n5 0\n')
 })
 
-test("what would be the host's has to be asked for", async () => {
+test('access to the host must be requested explicitly', async () => {
   for (const [hostConfig, message] of [
     [{ Privileged: true }, /privileged mode is incompatible with user namespaces/],
     [{ NetworkMode: 'host' }, /cannot share the host's network namespace/],
@@ -258,7 +258,7 @@ test("what would be the host's has to be asked for", async () => {
   assert.match((await daemon.call('GET', '/info')).text, /"name=userns"/)
 })
 
-test('containers go on when it is turned off, and those of before start with it', async () => {
+test('existing containers work after remapping is turned off or on', async () => {
   const kept = await create('touch /mine; exec sleep 1000', { HostConfig: { PortBindings: { '80/tcp': [{}] } } })
   const pid = await pidOf(kept)
   await daemon.end()

@@ -48,7 +48,7 @@ function filesWith(text: string): readonly string[] {
   return files.filter((file) => file !== '' && readFileSync(file).includes(text))
 }
 
-test('a read-only bind is read-only all the way down, unless only the top is asked for', async () => {
+test('a read-only bind is read-only all the way down, unless only the top is requested', async () => {
   const top = join(node.folder, 'top')
   mkdirSync(join(top, 'below'), { recursive: true })
   execFileSync('mount', ['-t', 'tmpfs', 'essaim-test', join(top, 'below')])
@@ -85,7 +85,7 @@ test('an image cannot be mounted, and it is said so', async () => {
   assert.match(reply.json<{ message: string }>().message, /mount type "image" is not supported/)
 })
 
-test('what went with a folder is told of, also where another has taken its place', async () => {
+test('the changes include the files of a removed or replaced folder', async () => {
   const { id } = await node.run({
     Cmd: [
       'sh',

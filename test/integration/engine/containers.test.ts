@@ -18,12 +18,12 @@ function cgroupFile(id: string, controller: string, file: string): string {
   return readFileSync(join('/sys/fs/cgroup', controller, node.cgroup, id, file), 'utf8').trim()
 }
 
-test('a command runs, and its output and exit code are there', async () => {
+test('a command runs, and its output and exit code are available', async () => {
   const { code, stdout, stderr } = await node.run(shell('echo out; echo err >&2; exit 3'))
   assert.deepEqual([code, stdout, stderr], [3, 'out\n', 'err\n'])
 })
 
-test('what the user asks for is what the process sees', async () => {
+test('the process has the requested settings', async () => {
   const { stdout } = await node.run({
     ...shell('hostname; pwd; id; echo $A; grep "^1.2.3.4" /etc/hosts; ulimit -n'),
     Hostname: 'given',
@@ -35,7 +35,7 @@ test('what the user asks for is what the process sees', async () => {
   assert.equal(stdout, 'given\n/made/here\nuid=33(web) gid=33(web) groups=33(web),50(log)\nb\n1.2.3.4\textra\n100\n')
 })
 
-test('whoever runs in a container may answer on port 80 and ping, unless it was asked for otherwise', async () => {
+test('by default, every user in a container can listen on port 80 and ping', async () => {
   const serves = {
     ...shell(
       'cat /proc/sys/net/ipv4/ping_group_range; busybox httpd -p 80 -h /etc && busybox wget -q -O - http://127.0.0.1/hostname',
@@ -53,7 +53,7 @@ test('whoever runs in a container may answer on port 80 and ping, unless it was 
   assert.match(stderr, /Permission denied/)
 })
 
-test('capabilities, seccomp and privileges are those asked for', async () => {
+test('capabilities, seccomp and privileges are those requested', async () => {
   const status = shell('grep -E "CapEff|Seccomp:|NoNew" /proc/self/status')
   assert.match((await node.run(status)).stdout, /CapEff:\t00000000a80425fb\nNoNewPrivs:\t0\nSeccomp:\t2/)
   const tight = { CapDrop: ['ALL'], CapAdd: ['NET_RAW'], SecurityOpt: ['no-new-privileges', 'seccomp=unconfined'] }
@@ -63,7 +63,7 @@ test('capabilities, seccomp and privileges are those asked for', async () => {
   )
 })
 
-test('the default filter holds for the first container and for those after it, whatever others had', async () => {
+test('the default seccomp filter applies to every container, regardless of earlier ones', async () => {
   const newUsers = shell('unshare -U true && echo made')
   // A profile of its own, by the capability that is missing: nobody has made its filter yet.
   const own = { ...newUsers, HostConfig: { CapDrop: ['SYS_CHROOT'] } }
@@ -86,7 +86,7 @@ test('the default filter holds for the first container and for those after it, w
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
-test('another container that is not there is a bad request, not a missing image that clients would pull', async () => {
+test('a reference to a missing container is a bad request, so that clients do not pull the image', async () => {
   for (const hostConfig of [
     { NetworkMode: 'container:nope' },
     { PidMode: 'container:nope' },
@@ -106,7 +106,7 @@ test('another container that is not there is a bad request, not a missing image 
   }
 })
 
-test('a container on the network of another has its host name, and one without a network gets none beside that', async () => {
+test('a container that shares a network namespace shares the host name, and one with network none cannot get another network', async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'none' } })
   await node.startContainer(id)
   const name = id.slice(0, 12)
@@ -131,7 +131,7 @@ test('a read-only root filesystem refuses writes, a tmpfs in it takes them', asy
 })
 
 test(
-  'limits stand in the cgroups, and update changes them',
+  'limits are written to the cgroups, and update changes them',
   { skip: existsSync('/sys/fs/cgroup/cgroup.controllers') ? 'reads files of cgroup version 1' : false },
   async () => {
     const id = await node.create({
@@ -153,7 +153,7 @@ test(
   },
 )
 
-test('more processors than there are are refused before anything is made, and in an update', async () => {
+test('create and update refuse more CPUs than the machine has', async () => {
   const id = await node.create({ Cmd: ['true'] })
   for (const [limits, words] of [
     [{ NanoCpus: 100_000e9 }, /range of CPUs is from 0.01 to/],
@@ -172,7 +172,7 @@ test('more processors than there are are refused before anything is made, and in
   }
 })
 
-test('a container that takes too much memory is known to be out of it', async () => {
+test('a container that exceeds its memory limit is reported as OOM-killed', async () => {
   const { id, code } = await node.run({
     Cmd: ['tail', '/dev/zero'],
     HostConfig: { Memory: 12 << 20, MemorySwap: 12 << 20 },
@@ -181,7 +181,7 @@ test('a container that takes too much memory is known to be out of it', async ()
   assert.equal((await node.inspect(id)).State.OOMKilled, true)
 })
 
-test('commands that cannot be run say so in the words that clients turn into 126 and 127', async () => {
+test('commands that cannot run fail with the messages that clients map to 126 and 127', async () => {
   for (const [command, words] of [
     ['nosuch', /exec: "nosuch": executable file not found in \$PATH/],
     ['/etc/passwd', /exec: "\/etc\/passwd": permission denied/],
@@ -244,14 +244,14 @@ async function typedInto(id: string, bytes: Buffer, early: boolean): Promise<str
   return unframe(answer).stdout
 }
 
-test('what is written to an attached container arrives, and what it prints comes back whole', async () => {
+test('an attached container gets all input and returns all output', async () => {
   const id = await node.create({ Cmd: ['cat'], OpenStdin: true, StdinOnce: true, AttachStdin: true })
   const bytes = Buffer.alloc(300_000, 'abcdefghij\n')
   assert.equal(await typedInto(id, bytes, false), bytes.toString())
   assert.equal(await node.wait(id), 0)
 })
 
-test('what is written before the start is the input of that run, of the second as of the first, however much', async () => {
+test('input of any size written before a start reaches that run, also after a restart', async () => {
   const id = await node.create({ Cmd: ['cat'], OpenStdin: true, StdinOnce: true, AttachStdin: true })
   for (const [round, size] of [10, 20, 3_000_000, 10].entries()) {
     const bytes = Buffer.alloc(size, `${round}bcdefghi\n`)
@@ -260,7 +260,7 @@ test('what is written before the start is the input of that run, of the second a
   }
 })
 
-test('a terminal is one, and has the size it is given', async () => {
+test('a container gets a terminal of the requested size', async () => {
   const { id } = await node.run({ Cmd: ['tty'], Tty: true, HostConfig: { ConsoleSize: [30, 100] } })
   assert.equal((await node.call('GET', `/containers/${id}/logs?stdout=1`)).body.toString(), '/dev/pts/0\r\n')
 })
@@ -293,7 +293,7 @@ async function* follow(id: string): AsyncGenerator<string> {
   }
 }
 
-test('a paused container stands still until it goes on', async () => {
+test('a paused container does not run until it is unpaused', async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'] })
   await node.startContainer(id)
   await node.call('POST', `/containers/${id}/pause`)
@@ -320,7 +320,7 @@ test('names are unique, and a running container is not removed without force', a
   assert.equal((await node.call('GET', '/containers/taken/json')).status, 404)
 })
 
-test('files are copied in and out, and a link of the container leads nowhere else', async () => {
+test('files are copied in and out, and links resolve inside the container', async () => {
   const id = await node.create(shell('mkdir /box; ln -s /etc /box/out; sleep 1000'))
   await node.startContainer(id)
   await node.exec(id, ['sh', '-c', 'until [ -e /box/out ]; do :; done'])
@@ -366,7 +366,7 @@ test('a failing container is restarted as often as its policy says', async () =>
   assert.equal((await node.inspect(id)).State.ExitCode, 1)
 })
 
-test('with SIGKILL to the engine containers live on, and the next one knows them', async () => {
+test('containers survive SIGKILL of the engine, and the next engine adopts them', async () => {
   const living = await node.create({ ...shell('echo before; sleep 1000') })
   const ending = await node.create({ ...shell('until [ -e /tmp/go ]; do sleep 0.05; done; exit 9') })
   const waiting = await node.create({ Cmd: ['true'] })
@@ -387,7 +387,7 @@ test('with SIGKILL to the engine containers live on, and the next one knows them
   assert.equal(await node.wait(living), 137)
 })
 
-test('with SIGKILL in the middle of starts nothing stays half made', async () => {
+test('SIGKILL during starts leaves no half-created containers', async () => {
   await node.removeAll()
   const ids = await Promise.all(Array.from({ length: 6 }, () => node.create({ Cmd: ['sleep', '1000'] })))
   const starts = ids.map((id) => node.startContainer(id).catch(() => undefined))

@@ -87,7 +87,7 @@ test('a start that fails gives the network and the port back', async () => {
   assert.equal((await node.run({ Cmd: ['true'], ...published })).code, 0)
 })
 
-test('a start whose network was removed fails, and the engine goes on', async () => {
+test('a start whose network was removed fails, and the engine continues', async () => {
   const network = await node.call('POST', '/networks/create', { Name: 'gone' })
   assert.equal(network.status, 201, network.body.toString())
   const id = await node.create({ Cmd: ['true'], HostConfig: { NetworkMode: 'gone' } })
@@ -107,7 +107,7 @@ test('a container whose record is damaged goes with its process and its network'
   await eventually('the process to be gone', async () => !existsSync(`/proc/${Pid}`), PATIENCE_MS)
 })
 
-test('a container that ends while the disk is full is cleaned up, and restarted once there is room', async () => {
+test('a container that ends while the disk is full is cleaned up, and restarted once there is space', async () => {
   const id = await node.create({
     Cmd: ['sleep', '1000'],
     ...LARGE,
@@ -151,7 +151,7 @@ test('a health check that takes too long before its process is known runs again'
   )
 })
 
-test('a restart by hand does not end a task, and a task that has ended does not start again', async () => {
+test('a manual restart does not end a task, and a task that has ended does not start again', async () => {
   const created = await node.call('POST', '/tasks', {
     request: { Image: 'busybox', Cmd: ['sleep', '1000'], HostConfig: { NetworkMode: 'none' } },
     files: [],
@@ -169,7 +169,7 @@ test('a restart by hand does not end a task, and a task that has ended does not 
   assert.equal((await node.call('POST', `/containers/${id}/start`)).status, 409)
 })
 
-test('a stop signal right after the start reaches a program that has yet to say that it takes it', async () => {
+test('a stop signal right after the start reaches a program that installs its handler late', async () => {
   const ends = Array.from({ length: 8 }, async (_, at) => {
     const id = await node.create({ Cmd: shell('trap "exit 5" TERM; while :; do sleep 0.05; done') })
     await node.startContainer(id)

@@ -61,7 +61,7 @@ class SyslogServer {
 }
 
 test(
-  "journald gets each line with Docker's fields, and the log can be read as ever",
+  "journald gets each line with Docker's fields, and the local log stays readable",
   { skip: existsSync(JOURNALD) || existsSync(JOURNAL_SOCKET) ? false : 'there is no journald' },
   async () => {
     const { id, stdout, stderr } = await node.run({
@@ -95,7 +95,7 @@ test(
   },
 )
 
-test('a syslog server gets every line in order, over SIGKILL of the daemon and its own absence', async () => {
+test('a syslog server gets every line in order, despite SIGKILL of the daemon and its own downtime', async () => {
   const path = join(node.folder, 'syslog')
   const count = 3000
   let server = new SyslogServer(path)
@@ -134,7 +134,7 @@ test('a syslog server gets every line in order, over SIGKILL of the daemon and i
   )
 })
 
-test('a container does not start when nobody takes its output, and says why', async () => {
+test('a container does not start if its log target is unreachable, and reports why', async () => {
   const id = await node.create({
     ...shell('true'),
     ...logging('syslog', { 'syslog-address': `unix://${join(node.folder, 'nobody')}` }),
@@ -144,7 +144,7 @@ test('a container does not start when nobody takes its output, and says why', as
   assert.match(reply.json<{ message: string }>().message, /failed to initialize logging driver: .*ENOENT/)
 })
 
-test('without a copy the log cannot be read here', async () => {
+test('the log cannot be read if the local copy is disabled', async () => {
   const server = new SyslogServer(join(node.folder, 'unread'))
   const id = await node.create({
     ...shell('echo x'),

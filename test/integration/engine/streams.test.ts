@@ -44,12 +44,12 @@ test('a WebSocket carries what is typed and what is printed, unframed, and close
   assert.equal(await node.wait(id), 0)
 })
 
-test('a WebSocket gives only the streams that are asked for, and the log before them', async () => {
+test('a WebSocket gives only the streams that are requested, and the log before them', async () => {
   const { id } = await node.run(shell('echo out; echo err >&2'))
   assert.equal(await (await attachSocket(id, 'logs=1&stdout=1')).all, 'out\n')
 })
 
-test('without the handshake of a WebSocket the request is refused, and the connection serves on', async () => {
+test('a request without a WebSocket handshake is refused, and the connection stays usable', async () => {
   const id = await node.create({ Cmd: ['true'] })
   const reply = await node.call('GET', `/containers/${id}/attach/ws?stream=1`)
   assert.equal(reply.status, 400)

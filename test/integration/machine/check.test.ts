@@ -21,7 +21,7 @@ function check(
   return { status, findings: new Map((JSON.parse(stdout) as Finding[]).map((each) => [each.name, each])) }
 }
 
-test('this machine is fit, and nothing of the attempts is left', () => {
+test('this machine passes the checks, which leave nothing behind', () => {
   const leftovers = (): string =>
     execFileSync('sh', ['-c', 'ip -o link | grep probe; nft list tables | grep probe; grep probe /proc/mounts; true'], {
       encoding: 'utf8',
@@ -35,7 +35,7 @@ test('this machine is fit, and nothing of the attempts is left', () => {
   assert.equal(leftovers(), '')
 })
 
-test('a machine without the programs, and with a port taken, is told so', () => {
+test('missing programs and a used port are reported', () => {
   const folder = mkdtempSync('/tmp/essaim-check-')
   try {
     mkdirSync(join(folder, 'bin'))

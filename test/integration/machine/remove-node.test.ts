@@ -82,7 +82,7 @@ test('a node whose daemon runs is left alone', () => {
   assert.ok(existsSync(join(folder, 'data/engine-id')))
 })
 
-test('its own containers are killed below any parent, those of another engine below the same one are not', () => {
+test('kills its own containers in any cgroup parent, and not those of another engine', () => {
   const parent = `essaim-remove-${process.pid}`
   const { status, output } = inside(
     `for id in ${OWN} ${FOREIGN}; do
@@ -97,7 +97,7 @@ test('its own containers are killed below any parent, those of another engine be
   assert.equal(status, 0, output)
 })
 
-test('what is mounted in the folder behind a volume stays mounted, and its files stay', () => {
+test('mounts and files in the source folder of a volume are preserved', () => {
   symlinkSync('data', join(folder, 'link'))
   const { status, output } = inside(
     `mount --bind host host; mount --make-shared host; mount -t tmpfs disk host/disk; touch host/disk/file
@@ -111,7 +111,7 @@ test('what is mounted in the folder behind a volume stays mounted, and its files
   assert.ok(!existsSync(join(folder, 'data')))
 })
 
-test('what it had to write into the firewalls of the host goes, and the rest of them stays', () => {
+test("removes only its own rules from the host's firewalls", () => {
   const programs = ['iptables-nft', 'ip6tables-nft', 'iptables-legacy', 'ip6tables-legacy']
   const filled = programs.map(
     (program) =>

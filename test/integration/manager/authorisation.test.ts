@@ -86,7 +86,7 @@ function outcome(channel: Client, method: Method, metadata = new Metadata()): Pr
   })
 }
 
-describe('every method, by everybody', () => {
+describe('authorisation of every method for every kind of caller', () => {
   let server: ControlServer
   let address = ''
   let methods: readonly Method[] = []
@@ -120,7 +120,7 @@ describe('every method, by everybody', () => {
   })
   after(() => server.stop())
 
-  test('are all the methods of the table', () =>
+  test('covers all methods of the table', () =>
     assert.deepEqual(methods.map((method) => method.path).sort(), [...ruledPaths()].sort()))
 
   /** `as`: whom the table is asked for; undefined where nothing at all may get through. */
@@ -158,7 +158,7 @@ describe('every method, by everybody', () => {
       'certificate-refused',
     ]))
 
-  test('whoever is no manager speaks for nobody else', async () => {
+  test('only managers can call on behalf of another node', async () => {
     const metadata = new Metadata()
     metadata.set('essaim-forwarded-caller', JSON.stringify({ kind: 'local' }))
     for (const nodeId of ['worker', 'demoted']) {

@@ -81,7 +81,7 @@ test(
   },
 )
 
-test('promotion makes a manager, demotion ends it, also of the leader, and the last one stays', LIMIT, async () => {
+test('nodes, including the leader, can be promoted and demoted, except the last manager', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const [one, two] = [await swarm.add(), await swarm.add()]
   await one.init()
@@ -166,7 +166,7 @@ test('a rotated token admits nobody', LIMIT, async () => {
 })
 
 test(
-  'essaimd that comes back adopts its manager; one that is stopped ends it; calls wait until it serves',
+  'a restarted essaimd adopts its manager, a stopped one ends it, and calls wait until it is ready',
   LIMIT,
   async () => {
     await using swarm = new TestSwarm()
@@ -258,7 +258,7 @@ test('a cluster that lost its quorum is recovered from one manager', LIMIT, asyn
   assert.equal(nodes.find((node) => node.id === one.id)?.manager?.leader, true)
 })
 
-test('an autolocked manager waits for its key, and says so', LIMIT, async () => {
+test('an autolocked manager waits for its key, and reports it', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const one = await swarm.add()
   await one.init({ spec: { autoLockManagers: true } })
@@ -283,49 +283,45 @@ test('an autolocked manager waits for its key, and says so', LIMIT, async () => 
   await assert.rejects(one.swarm.unlock(key), { code: 'not-locked' })
 })
 
-test(
-  'leaving: a worker goes, a manager is warned and goes by force, and nothing stays on its disk',
-  LIMIT,
-  async () => {
-    await using swarm = new TestSwarm()
-    const [one, two, three] = [await swarm.add(), await swarm.add(), await swarm.add()]
-    await assert.rejects(one.swarm.leave({ force: false }), { code: 'no-swarm' })
-    await one.init()
-    const { worker, manager } = await one.tokens()
-    await two.join(one, manager)
-    await three.join(one, worker)
-    const [twoId, threeId] = [two.id, three.id]
-    await three.swarm.leave({ force: false })
-    assert.equal(three.swarm.status().state, 'inactive')
-    assert.equal(existsSync(path.join(three.dataRoot, 'swarm')), false)
-    await one.control.removeNode({ reference: threeId, force: true })
+test('a worker can leave, a manager needs --force, and no cluster data stays on disk', LIMIT, async () => {
+  await using swarm = new TestSwarm()
+  const [one, two, three] = [await swarm.add(), await swarm.add(), await swarm.add()]
+  await assert.rejects(one.swarm.leave({ force: false }), { code: 'no-swarm' })
+  await one.init()
+  const { worker, manager } = await one.tokens()
+  await two.join(one, manager)
+  await three.join(one, worker)
+  const [twoId, threeId] = [two.id, three.id]
+  await three.swarm.leave({ force: false })
+  assert.equal(three.swarm.status().state, 'inactive')
+  assert.equal(existsSync(path.join(three.dataRoot, 'swarm')), false)
+  await one.control.removeNode({ reference: threeId, force: true })
 
-    await until(
-      'two votes',
-      () => one.status(),
-      ({ managerState }) => managerState?.managerCount === 2,
-    )
-    await assert.rejects(two.swarm.leave({ force: false }), {
-      code: 'manager-leaves',
-      message: /participating as a manager/,
-    })
-    await two.swarm.leave({ force: true })
-    await until(
-      'the group is smaller',
-      () => one.status(),
-      ({ managerState }) => managerState?.managerCount === 1,
-    )
-    assert.equal(existsSync(path.join(two.dataRoot, 'swarm')), false)
-    await one.control.removeNode({ reference: twoId, force: true })
-    assert.equal((await one.nodes()).length, 1)
+  await until(
+    'two votes',
+    () => one.status(),
+    ({ managerState }) => managerState?.managerCount === 2,
+  )
+  await assert.rejects(two.swarm.leave({ force: false }), {
+    code: 'manager-leaves',
+    message: /participating as a manager/,
+  })
+  await two.swarm.leave({ force: true })
+  await until(
+    'the group is smaller',
+    () => one.status(),
+    ({ managerState }) => managerState?.managerCount === 1,
+  )
+  assert.equal(existsSync(path.join(two.dataRoot, 'swarm')), false)
+  await one.control.removeNode({ reference: twoId, force: true })
+  assert.equal((await one.nodes()).length, 1)
 
-    await assert.rejects(one.swarm.leave({ force: false }), {
-      message: /Removing the last manager erases all current state of the swarm/,
-    })
-    await one.swarm.leave({ force: true })
-    assert.equal(one.swarm.status().state, 'inactive')
-  },
-)
+  await assert.rejects(one.swarm.leave({ force: false }), {
+    message: /Removing the last manager erases all current state of the swarm/,
+  })
+  await one.swarm.leave({ force: true })
+  assert.equal(one.swarm.status().state, 'inactive')
+})
 
 test('a port that is taken fails the init and is named', LIMIT, async () => {
   await using swarm = new TestSwarm()

@@ -192,7 +192,7 @@ describe('the control port', () => {
     await isServed()
   })
 
-  test('holds so much for a connection that takes no replies, and no more', async () => {
+  test('limits the memory for a connection that does not read replies', async () => {
     const socket = await dial(worker)
     socket.write(Buffer.concat([PREFACE, settings([[Setting.initialWindowSize, 0]]), settingsAck()]))
     socket.resume()
@@ -209,7 +209,7 @@ describe('the control port', () => {
     socket.destroy()
   })
 
-  test('gives a node so many connections, of which the oldest gives way', async () => {
+  test('limits the connections per node, and closes the oldest', async () => {
     const first = await dial(worker)
     first.resume()
     const gone = once(first, 'close', { signal: AbortSignal.timeout(PATIENCE_MS) })
@@ -221,7 +221,7 @@ describe('the control port', () => {
     for (const socket of rest) socket.destroy()
   })
 
-  test('gives an address so many connections without a certificate', async () => {
+  test('limits the connections without a certificate per address', async () => {
     const strangers: TLSSocket[] = []
     for (let each = 0; each < MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS; each += 1) strangers.push(await dial())
     await cut(await dial())
@@ -231,7 +231,7 @@ describe('the control port', () => {
     for (const socket of strangers) if (!socket.closed) await once(socket, 'close')
   })
 
-  test('serves nodes while an address opens connections and says nothing', async () => {
+  test('serves nodes while another address opens idle connections', async () => {
     const silent = Array.from({ length: MAX_HANDSHAKES + 40 }, () =>
       connect(server.port, HOST).on('error', () => undefined),
     )
@@ -242,7 +242,7 @@ describe('the control port', () => {
     for (const socket of silent) socket.destroy()
   })
 
-  test('a refusal that comes again and again is logged a few times', async () => {
+  test('limits the logging of repeated refusals', async () => {
     const channel = openManagerChannel(`${HOST}:${server.port}`, worker)
     const { length } = warnings
     try {
@@ -255,7 +255,7 @@ describe('the control port', () => {
     assert.ok(warnings.length - length <= 4, String(warnings.length - length))
   })
 
-  test('takes headers of some kilobytes, and no more', async () => {
+  test('limits the size of headers', async () => {
     const ask = async (bytes: number): Promise<unknown> => {
       const channel = openManagerChannel(`${HOST}:${server.port}`, worker)
       const metadata = new Metadata()

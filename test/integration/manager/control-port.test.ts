@@ -157,14 +157,14 @@ describe('the control port', () => {
   const getCluster = (as: NodeCredentials): Promise<Cluster> => call(as, ControlService.getCluster, { reference: '' })
   const anonymous = (): NodeCredentials => ({ ca: root.certificatePem, certificate: '', privateKey: '' })
 
-  test('serves managers, and workers what is theirs', async () => {
+  test('serves managers and workers according to their role', async () => {
     assert.equal((await getCluster(await leaf(root, { role: 'manager' }))).id, CLUSTER_ID)
     const worker = await leaf(root, { role: 'worker' })
     assert.equal((await call(worker, CAService.getCertificateStatus, {})).role, 0)
     await assert.rejects(getCluster(worker), { code: 'role-not-authorized', message: /a worker is not authorized/ })
   })
 
-  test('refuses whoever shows nothing, with a reason', async () => {
+  test('refuses a caller without a certificate, with a reason', async () => {
     await assert.rejects(getCluster(anonymous()), { code: 'certificate-required' })
   })
 
@@ -223,7 +223,7 @@ describe('the control port', () => {
     await assert.rejects(getCluster(gone), { code: 'node-removed' })
   })
 
-  test("a manager's certificate counts for no more than a worker's once the node has been demoted", async () => {
+  test("a demoted node has only a worker's rights, despite its manager certificate", async () => {
     const former = await leaf(root, { role: 'manager', nodeId: 'former' })
     await getCluster(former)
     demoted.add('former')
@@ -244,7 +244,7 @@ describe('the control port', () => {
     catchUp = async () => undefined
   })
 
-  test('does not let a worker speak for a manager', async () => {
+  test('does not let a worker call on behalf of a manager', async () => {
     const { Metadata } = await import('@grpc/grpc-js')
     const metadata = new Metadata()
     metadata.set('essaim-forwarded-caller', JSON.stringify({ kind: 'local' }))
@@ -259,7 +259,7 @@ describe('the control port', () => {
     }
   })
 
-  test('refuses an oversized request, and goes on serving', async () => {
+  test('refuses an oversized request, and keeps serving', async () => {
     const manager = await leaf(root, { role: 'manager' })
     await assert.rejects(call(manager, ControlService.getCluster, { reference: 'x'.repeat(5 * 1024 * 1024) }), {
       class: 'resource-exhausted',
@@ -267,7 +267,7 @@ describe('the control port', () => {
     await getCluster(manager)
   })
 
-  test('drops plain TCP and garbage, and goes on serving', async () => {
+  test('drops plain TCP and garbage, and keeps serving', async () => {
     for (const bytes of ['GET / HTTP/1.1\r\n\r\n', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', '\u0000'.repeat(4_096)]) {
       const socket = connect(server.port, HOST)
       socket.on('error', () => undefined)
@@ -288,7 +288,7 @@ describe('the control port', () => {
     await getCluster(await leaf(root, { role: 'manager' }))
   })
 
-  test('takes new certificates while it runs', async () => {
+  test('loads new certificates without a restart', async () => {
     const channel = openManagerChannel(address, await leaf(root, { role: 'manager' }))
     try {
       await callUnary(channel, ControlService.getCluster, { reference: '' }, { timeoutMs: 5_000 })
@@ -309,7 +309,7 @@ describe('the control port', () => {
     }
   })
 
-  test('a machine whose clock is far off does not join, and is told so', async () => {
+  test('a machine whose clock is far off does not join, and gets the reason', async () => {
     for (const [offMs, said] of [
       [3_600_000, /60 minutes ahead of/],
       [-3_600_000, /60 minutes behind/],

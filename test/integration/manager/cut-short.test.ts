@@ -17,7 +17,7 @@ const configOf = (name: string) => ({
 const uploads = (node: TestNode): readonly string[] =>
   readdirSync(node.dataRoot).filter((name) => name.startsWith('restore-'))
 
-test('a backup of which nothing more comes holds up nothing that is asked of the node', LIMIT, async () => {
+test('a stalled backup upload does not block other requests', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const one = await swarm.add()
   const stalled = new PassThrough()
@@ -37,7 +37,7 @@ test('a backup of which nothing more comes holds up nothing that is asked of the
   assert.equal((await one.nodes()).length, 1)
 })
 
-test('a manager that is killed in the middle of a restore begins it anew', LIMIT, async () => {
+test('a manager that is killed in the middle of a restore begins it again', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const [one, spare] = [await swarm.add(), await swarm.add()]
   await one.init()

@@ -127,7 +127,7 @@ describe('an external CA', () => {
     assert.deepEqual(signer.requests.at(-1)?.hosts, ['swarm-worker', issued.nodeId])
   })
 
-  test('is believed in nothing but what was asked for', async () => {
+  test('must return exactly the requested certificate', async () => {
     const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     signer.subjectInstead = '/O=somebody/OU=swarm-manager/CN=intruder'
     try {
@@ -138,7 +138,7 @@ describe('an external CA', () => {
     await join()
   })
 
-  test('that is another than the swarm trusts is refused', async () => {
+  test('with an untrusted root is refused', async () => {
     await using other = await CfsslSigner.start('Other Root')
     await assert.rejects(
       bootstrapped({ externalCas: [{ ...externalCa(other), caCertificatePem: signer.rootPem }] }, folder),
@@ -146,7 +146,7 @@ describe('an external CA', () => {
     )
   })
 
-  test('takes over from the own root in a rotation: what it signs is trusted at once', async () => {
+  test("replaces the swarm's own root in a rotation, and its certificates are trusted at once", async () => {
     const made = await bootstrapped({}, folder)
     const { update, cluster, join } = await serving(made)
     const requests = signer.requests.length
@@ -160,7 +160,7 @@ describe('an external CA', () => {
     assert.equal(issuerOf(issued.certificatePem, made.credentials.ca)?.subject.includes('Example Root'), true)
   })
 
-  test('hands over to an own root: it is asked to sign that as a CA', async () => {
+  test("cross-signs the new root in a rotation to the swarm's own CA", async () => {
     const made = await bootstrapped({ externalCas: [externalCa(signer)] }, folder)
     const { update, cluster, join } = await serving(made)
     await update({ caForceRotate: 1 })
@@ -180,7 +180,7 @@ describe('an external CA', () => {
     })
   })
 
-  test('that does not answer is not rotated to, and is not left alone', async () => {
+  test('that does not respond cannot become the new or the only signer', async () => {
     const gone = await CfsslSigner.start('Gone Root')
     const ca = externalCa(gone)
     const [rootPem] = [gone.rootPem]
@@ -198,7 +198,7 @@ describe('an external CA', () => {
     })
   })
 
-  test('has its own root key brought into the swarm: nothing is rotated', async () => {
+  test('can have its root key imported without a rotation', async () => {
     const { update, cluster, join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     await update({ signingCaCertificatePem: signer.rootPem, signingCaKeyPem: signer.rootKeyPem, externalCas: [] })
     assert.equal(cluster().rootCa?.rotation, undefined)

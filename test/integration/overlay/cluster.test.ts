@@ -223,7 +223,7 @@ describe('a cluster of three hosts', () => {
     assert.equal(lab.resolve(at, cluster.sandboxes.get('d2')!.containerId.slice(0, 12)), '10.0.1.22')
   })
 
-  it('shows a published port on every host, with the address of the client', async () => {
+  it("serves a published port on every host, and preserves the client's address", async () => {
     for (const host of ['198.18.0.11', '198.18.0.12', '198.18.0.13']) {
       const answers = await lab.ask(lab.outside, 'tcp', host, 8080, MANY)
       assert.deepEqual(names(answers), ['w1', 'w2', 'w3'], host)
@@ -234,14 +234,14 @@ describe('a cluster of three hosts', () => {
     }
   })
 
-  it('shows it on the loopback of a host and to its own task', async () => {
+  it('serves a published port on loopback and to the task itself', async () => {
     assert.deepEqual(names(await lab.ask(lab.hosts[0]!.netns, 'tcp', '127.0.0.1', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(lab.hosts[0]!.netns, 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(cluster.netns('w1'), 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(cluster.netns('d2'), 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
   })
 
-  it('keeps apart what one port of a client asks of one task through several hosts', async () => {
+  it('separates connections from one client port to one task through different hosts', async () => {
     for (const id of ['w1', 'w2']) cluster.tasks.get(id)!.serving = false
     await cluster.program()
     try {
@@ -266,7 +266,7 @@ describe('a cluster of three hosts', () => {
     }
   })
 
-  it('works with bridged packets kept from the host firewall, too', async () => {
+  it('works when bridged packets bypass the host firewall', async () => {
     for (const host of lab.hosts) host.sh('sysctl -qw net.bridge.bridge-nf-call-iptables=0')
     assert.deepEqual(clients(await lab.ask(lab.outside, 'tcp', '198.18.0.12', 8080, 12)), ['198.18.0.10'])
     assert.deepEqual(names(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
@@ -274,20 +274,20 @@ describe('a cluster of three hosts', () => {
     for (const host of lab.hosts) host.sh('sysctl -qw net.bridge.bridge-nf-call-iptables=1')
   })
 
-  it('lets tasks out, and nobody else in', async () => {
+  it('allows outgoing connections and blocks incoming ones', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', '198.18.0.10', 7000), ['outside 198.18.0.11'])
     assert.deepEqual(await lab.ask(cluster.netns('w2'), 'tcp', '198.18.0.10', 7000), ['outside 198.18.0.12'])
   })
 
-  it('lets out a task that is on no network but by its published port', async () => {
+  it('allows outgoing connections of a task that is only on the ingress network', async () => {
     await cluster.run('p1', 1, 'plain', { ingress: '10.255.1.9' })
     for (const transport of ['tcp', 'udp'] as const)
       assert.deepEqual(await lab.ask(cluster.netns('p1'), transport, '198.18.0.10', 7000), ['outside 198.18.0.11'])
     await cluster.die('p1')
   })
 
-  it('keeps an internal network inside, though its port is published', async () => {
+  it('isolates an internal network even if it has a published port', async () => {
     const ports = [{ protocol: 'tcp' as const, publishedPort: 8443, targetPort: 80 }]
     const vault = { serviceId: 'vault', name: 'vault', aliases: [], mode: 'vip' as const }
     cluster.services.push(
@@ -330,7 +330,7 @@ describe('a cluster of three hosts', () => {
     await cluster.die('v1')
   })
 
-  it('lets no task speak as another', async () => {
+  it('prevents tasks from spoofing addresses', async () => {
     const at = cluster.netns('d1')
     const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
     sh(`nsenter --net=${at} ip addr add 10.0.1.77/24 dev eth0`)
@@ -341,7 +341,7 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
-  it('takes VXLAN packets from other nodes alone', async () => {
+  it('takes VXLAN packets from other nodes only', async () => {
     const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
     const [first, second] = lab.hosts as [Host, Host, Host]
     const [near, far] = await Promise.all(
@@ -367,7 +367,7 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
-  it('keeps an internal network of one host from the ports of the mesh', async () => {
+  it('blocks access from a local internal network to the ports of the mesh', async () => {
     const host = lab.hosts[0]!
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))
     const one = await host.plane.createSandbox(sandboxRequest('inner', ['inside']))
@@ -416,7 +416,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(names(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
   })
 
-  it('moves the datagrams of a flow to another task when theirs leaves, and again when that dies; connections stay until their task is gone', async () => {
+  it('moves UDP flows when their task drains or dies, and keeps connections until their task is gone', async () => {
     using inside = new Flows(cluster.netns('d1'), VIP, 80, FLOWS)
     using outside = new Flows(lab.outside, '198.18.0.12', 8080, FLOWS)
     using waiting = new Flows(lab.outside, '198.18.0.11', 8080, FLOWS, 'quiet')
@@ -482,7 +482,7 @@ describe('a cluster of three hosts', () => {
     await cluster.serve('w2')
   })
 
-  it('keeps out of the mesh where the port is taken, and says so', async () => {
+  it('skips and reports a mesh port that is in use on the host', async () => {
     const squatter = await lab.server(lab.hosts[0]!.netns, 'squatter', 9090)
     cluster.services.push({
       serviceId: 'web',
@@ -505,7 +505,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.hosts[0]!.plane.notices(), [])
   })
 
-  it('serves SCTP in the mesh where the kernel has it, and says that it has none where not', async () => {
+  it('serves SCTP in the mesh, or reports that the kernel lacks it', async () => {
     cluster.services.push({
       serviceId: 'web',
       networkId: 'ingress',
@@ -528,7 +528,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.hosts[0]!.plane.notices(), [])
   })
 
-  it('publishes a port of a task on its own host alone', async () => {
+  it('publishes a port of a task on its own host only', async () => {
     const endpoints = [{ networkId: 'shop', address: '10.0.1.15/24', aliases: [], driverOptions: {} }]
     const state = await lab.hosts[0]!.plane.createSandbox(
       sandboxRequest('hostmode', [], {
@@ -544,7 +544,7 @@ describe('a cluster of three hosts', () => {
     await lab.hosts[0]!.plane.destroySandbox(state.containerId)
   })
 
-  it('goes on while a host has no daemon, and repairs what happened meanwhile', async () => {
+  it('continues while a host has no daemon, and repairs what happened meanwhile', async () => {
     const host = lab.hosts[1]!
     const held = await holdOn(cluster, 'w2')
     await host.kill()

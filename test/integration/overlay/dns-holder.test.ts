@@ -72,7 +72,7 @@ it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async ()
   }
 })
 
-it('starts again when the holder was killed, and when it holds what is no more', async () => {
+it('restarts when the holder was killed or has stale sockets', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -149,7 +149,7 @@ it('knows the holder that an earlier process was still starting', async () => {
   }
 })
 
-it('takes one out of a queue that is full, and loses nothing else', () => {
+it('removes one socket from a full queue and keeps the others', () => {
   const queue = DescriptorQueue.create()
   const { fd } = openBoundSocket('udp', '127.0.0.1', 0)
   const parked: string[] = []
@@ -193,7 +193,7 @@ it('starts no holder that the next process could not find', async () => {
   }
 })
 
-it('answers after a death in the middle of a start that made new sockets', async () => {
+it('answers after a crash during a start that created new sockets', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

@@ -83,7 +83,7 @@ const task = (host: Host, index: number): Promise<SandboxState> =>
 const counted = (port: number): number =>
   Number(new RegExp(`udp dport ${port} counter packets (\\d+)`).exec(lab.hosts[1]!.sh('nft list table ip count'))?.[1])
 
-it('carries an encrypted network through WireGuard alone, or refuses it where the kernel has none', async () => {
+it('carries an encrypted network through WireGuard only, or refuses it where the kernel has none', async () => {
   await program()
   const [one, two] = lab.hosts as [Host, Host]
   if (!kernelHasWireguard()) {

@@ -47,7 +47,7 @@ describe('a bridge network with IPv6', () => {
 
   after(() => lab.close())
 
-  it('gives pairs of addresses, and the one that was asked for', async () => {
+  it('assigns paired addresses, or the requested one', async () => {
     assert.deepEqual(
       [web.endpoints[0]?.address, six(web), six(client)],
       ['172.18.0.2', 'fd00:18::2', 'fd00:18::beef:1'],
@@ -73,7 +73,7 @@ describe('a bridge network with IPv6', () => {
     assert.match((await lab.ask(web.netnsPath, 'tcp', 'fd00:198::11', 8080))[0]!, /^web /)
   })
 
-  it('lets containers out under the address of the host, and nobody in but by a published port', async () => {
+  it('masquerades outgoing traffic, and accepts incoming traffic only on published ports', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', OUTSIDE, 7000), ['outside fd00:198::11'])
     sh(`ip -n ${lab.prefix}-out route add fd00:18::/64 via fd00:198::11`)

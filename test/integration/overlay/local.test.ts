@@ -55,7 +55,7 @@ describe('local networks of one host', () => {
 
   after(() => lab.close())
 
-  it('gives docker0 and its containers the addresses that everybody expects', () => {
+  it("gives docker0 and its containers Docker's default addresses", () => {
     assert.match(host.sh('ip -4 -br addr show docker0'), /172\.17\.0\.1\/16/)
     assert.deepEqual([addressOf(web), addressOf(client)], ['172.17.0.2', '172.17.0.3'])
     assert.equal(web.resolvConf, 'nameserver 198.18.0.10\nsearch example.test\n')
@@ -75,7 +75,7 @@ describe('local networks of one host', () => {
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', addressOf(web), 80), ['web 172.17.0.3'])
   })
 
-  it('answers clients of IPv6 though the container has none', async () => {
+  it('serves IPv6 clients although the container has no IPv6', async () => {
     const loopback = await Promise.all(
       (['tcp', 'udp'] as const).map((protocol) => lab.ask(host.netns, protocol, '::1', 8080)),
     )
@@ -92,7 +92,7 @@ describe('local networks of one host', () => {
       assert.deepEqual(await lab.ask(host.netns, 'tcp', '::1', port), ['ERROR ECONNREFUSED'])
   })
 
-  it('keeps a port of 127.0.0.1 to the host', async () => {
+  it('makes a port on 127.0.0.1 reachable only from the host', async () => {
     assert.match((await lab.ask(host.netns, 'tcp', '127.0.0.1', 8081))[0]!, /^web /)
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8081), ['ERROR ECONNREFUSED'])
   })
@@ -111,7 +111,7 @@ describe('local networks of one host', () => {
     }
   })
 
-  it('lets no container pose as a program of the host by an address of the loopback', async () => {
+  it('prevents containers from using loopback source addresses', async () => {
     const listener = await lab.server(host.netns, 'listener', 7003)
     sh(`nsenter --net=${client.netnsPath} sysctl -qw net.ipv4.conf.eth0.route_localnet=1`)
     sh(`nsenter --net=${client.netnsPath} ip addr add 127.0.0.5/32 dev lo`)
@@ -122,7 +122,7 @@ describe('local networks of one host', () => {
     await listener.end()
   })
 
-  it('lets no container speak as another, as the gateway or as somebody outside', async () => {
+  it('prevents containers from spoofing other containers, the gateway or external hosts', async () => {
     const listener = await lab.server(host.netns, 'listener', 7004)
     const neighbour = await lab.server(web.netnsPath, 'neighbour', 81)
     const third = await host.plane.createSandbox(sandboxRequest('third', ['bridge']))
@@ -163,12 +163,12 @@ describe('local networks of one host', () => {
     for (const companion of [listener, neighbour]) await companion.end()
   })
 
-  it('lets containers out under the address of the host', async () => {
+  it('masquerades outgoing traffic', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', '198.18.0.10', 7000), [`outside ${host.address}`])
   })
 
-  it('lets nobody in but by a published port', async () => {
+  it('accepts incoming traffic only on published ports', async () => {
     sh(`ip -n ${lab.prefix}-out route add 172.17.0.0/16 via ${host.address}`)
     const direct = lab.ask(lab.outside, 'tcp', addressOf(web), 80)
     assert.match((await direct)[0]!, /^ERROR/)
@@ -197,7 +197,7 @@ describe('local networks of one host', () => {
     await host.plane.destroySandbox(state.containerId)
   })
 
-  it('publishes a port of SCTP where the kernel has it, and says that it has none where not', async () => {
+  it('publishes an SCTP port, or reports that the kernel lacks SCTP', async () => {
     const request = sandboxRequest('second', ['bridge'], { ports: [{ ...publish(8095), protocol: 'sctp' }] })
     if (kernelHasSctp()) {
       const state = await host.plane.createSandbox(request)
@@ -217,7 +217,7 @@ describe('local networks of one host', () => {
     assert.deepEqual(again, client)
   })
 
-  it('undoes a sandbox whole when a part of it fails', async () => {
+  it('removes the whole sandbox when a part of it fails', async () => {
     const names = (): string[] => [...host.sh('ip -o link').matchAll(/^\d+: ([^:@]+)/gm)].map((match) => match[1]!)
     const links = names()
     const request = sandboxRequest('broken', ['bridge'], {
@@ -239,7 +239,7 @@ describe('local networks of one host', () => {
     await host.plane.destroySandbox(state.containerId)
   })
 
-  it('gives none a loopback and nothing else, and host the host', async () => {
+  it("network none has only loopback, and network host uses the host's namespace", async () => {
     const none = await host.plane.createSandbox(sandboxRequest('lonely', ['none']))
     assert.match(sh(`nsenter --net=${none.netnsPath} ip -br link`), /^lo +UNKNOWN[^\n]*\n$/)
     const shared = await host.plane.createSandbox(sandboxRequest('shared', ['host']))
@@ -257,7 +257,7 @@ describe('local networks of one host', () => {
   })
 })
 
-describe('networks that users make', () => {
+describe('user-defined networks', () => {
   let lab: Lab
   let host: Host
   let upstream: Companion
@@ -348,7 +348,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('twice')
   })
 
-  it('take their settings from a network that keeps them', async () => {
+  it('take their settings from a config-only network', async () => {
     const subnets = [{ subnet: '10.44.0.0/24', gateway: '10.44.0.9' }]
     await host.plane.createNetwork(
       networkRequest('kept', {
@@ -380,7 +380,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('kept')
   })
 
-  it('answer a link by its alias, to the container that has it alone', async () => {
+  it("resolve a link's alias only for the linking container", async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const links = [{ name: 'one', alias: 'Database' }]
@@ -407,7 +407,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('front')
   })
 
-  it('are kept apart from what the host itself holds and routes', async () => {
+  it("avoid the host's addresses and routes", async () => {
     host.sh('ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10')
     assert.deepEqual(
       (await host.plane.localSubnets()).filter(
@@ -432,7 +432,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('wire2')
   })
 
-  it('have no way out when they are internal', async () => {
+  it('have no external access when they are internal', async () => {
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['inside']))
     const two = await host.plane.createSandbox(sandboxRequest('two', ['inside']))
@@ -484,7 +484,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('inside')
   })
 
-  it('keep their containers apart where that is asked for, whether or not bridges show packets to the firewall', async () => {
+  it('isolate their containers on request, with and without br_netfilter', async () => {
     const options = { 'com.docker.network.bridge.enable_icc': 'false' }
     await host.plane.createNetwork(networkRequest('apart', { options, ipv6: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['apart']))
@@ -509,7 +509,7 @@ describe('networks that users make', () => {
     await host.plane.removeNetwork('apart')
   })
 
-  it('reach the wire through macvlan', async () => {
+  it('reach the physical network through macvlan', async () => {
     const subnets = [{ subnet: '198.18.0.0/24', gateway: '198.18.0.1', range: '198.18.0.128/25' }]
     await host.plane.createNetwork(networkRequest('wire', { driver: 'macvlan', subnets, options: { parent: 'eth0' } }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['wire']))
@@ -586,7 +586,7 @@ describe('a plane that was killed', () => {
 })
 
 describe('the daemon beside others', () => {
-  it('says which bridge another daemon in the same network namespace has, whatever its own is called', async () => {
+  it('names the bridge of another daemon in the same network namespace', async () => {
     const lab = new Lab(1)
     const [first] = lab.hosts
     try {
@@ -624,7 +624,7 @@ describe('the daemon beside others', () => {
   })
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
-    it(`forwards through a firewall of ${program} that drops the rest, and what its administrator refuses stays refused`, async () => {
+    it(`forwards through a ${program} firewall with a drop policy, and respects the administrator's rules`, async () => {
       const lab = new Lab(1)
       try {
         const host = lab.hosts[0]!
@@ -656,7 +656,7 @@ describe('the daemon beside others', () => {
     })
   }
 
-  it('tells of a host firewall that drops what it forwards, until it does no more', async () => {
+  it('warns while a host firewall drops forwarded packets', async () => {
     const lab = new Lab(1)
     try {
       const host = lab.hosts[0]!

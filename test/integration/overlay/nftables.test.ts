@@ -282,7 +282,7 @@ it('writes tables of two families at once', () => {
   assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
 })
 
-it('does nothing of a transaction of which the kernel refuses a part, and says which', () => {
+it('applies nothing if the kernel refuses part of a transaction, and names that part', () => {
   using pair = new Pair()
   pair.spaces.changeRules(pair.ours, [planWhole(container())], true)
   const before = pair.look(pair.ours)
@@ -314,7 +314,7 @@ it('does nothing of a transaction of which the kernel refuses a part, and says w
   assert.deepEqual(pair.look(pair.ours), before)
 })
 
-it('knows its own transactions from those of others', () => {
+it('distinguishes its own transactions from others', () => {
   using pair = new Pair()
   const { spaces, ours } = pair
   assert.equal(spaces.checkRules(ours), 'untouched')

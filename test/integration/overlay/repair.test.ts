@@ -83,7 +83,7 @@ const DAMAGE: readonly [string, 'inside' | 'host', string][] = [
   ['a tunnel deleted', 'host', 'ip link del vx4097'],
 ]
 
-it('brings back whatever others took away or put in, at the next audit and at the next start', async () => {
+it('reverts external changes at the next audit and at the next start', async () => {
   // Or nobody could touch the tables of the host.
   const lab = new Lab(1, { ownsRules: false })
   try {
@@ -165,7 +165,7 @@ it('keeps its rules, and the connections that need them, while another program f
   }
 })
 
-it('writes no rule that stands, and brings back what was flushed, where other programs can change its tables', async () => {
+it('restores flushed rules without rewriting intact ones, if other programs can change its tables', async () => {
   const lab = new Lab(1, { ownsRules: false })
   try {
     const host = lab.hosts[0]!
@@ -203,7 +203,7 @@ const withBackend = (sequence: number, address: string): ClusterNetworkState => 
   endpoints: [{ ...CLUSTER.endpoints[0]!, address: `${address}/24` }],
 })
 
-it('does not say that a state is programmed before the namespace of every container is, and says which cannot be', async () => {
+it('reports a state as programmed only when all containers have it, and names those that fail', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

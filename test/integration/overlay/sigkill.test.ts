@@ -257,7 +257,7 @@ for (const seed of SEEDS) {
   })
 }
 
-it('ends the flows to what died, though it was killed between the new state and their end', async () => {
+it('deletes flows to dead endpoints, even if it was killed before it could do so', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

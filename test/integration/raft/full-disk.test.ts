@@ -105,7 +105,7 @@ async function writeUntilFull({ node }: Running): Promise<void> {
   assert.equal(node.status().diskFull, true)
 }
 
-test('a leader whose disk is full hands over, loses nothing, and follows again once there is room', async () => {
+test('a leader whose disk is full hands over, loses nothing, and follows again once there is space', async () => {
   const one = await start(1, { mode: 'bootstrap' })
   await until(one.node, (status) => status.leaderReady)
   const others = [await join(one, 2), await join(one, 3)]
@@ -125,7 +125,7 @@ test('a leader whose disk is full hands over, loses nothing, and follows again o
   assert.equal(one.machine.values[0], 'before')
 })
 
-test('the only manager serves reads while its disk is full, refuses writes, and takes them again once there is room', async () => {
+test('the only manager serves reads while its disk is full, refuses writes, and takes them again once there is space', async () => {
   const one = await start(1, { mode: 'bootstrap' })
   await until(one.node, (status) => status.leaderReady)
   fillDisk()

@@ -74,7 +74,7 @@ async function join(leader: Running, raftId: number, ca: TestCa): Promise<Runnin
   return joined
 }
 
-test('three threads over mutual TLS agree, lose their leader, and go on', async () => {
+test('three threads over mutual TLS agree, lose their leader, and continue', async () => {
   const ca = await newTestCa('cluster')
   const one = await start(1, ca, { mode: 'bootstrap' })
   await until(one.node, (status) => status.leaderReady)

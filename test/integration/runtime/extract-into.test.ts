@@ -75,7 +75,7 @@ for (const format of ['pax', 'gnu', 'ustar']) {
   })
 }
 
-test('links of the container lead nowhere but into it', async () => {
+test('symbolic links in the container resolve inside the container', async () => {
   const container = newFolder('linked')
   const outside = newFolder('outside')
   const source = newFolder('plain')

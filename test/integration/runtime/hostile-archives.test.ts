@@ -77,7 +77,7 @@ const file = (name: string, pax?: Readonly<Record<string, string>>): RawMember =
 })
 const folder = (name: string): RawMember => ({ name, type: '5', mode: 0o777, uid: 1234 })
 
-describe('a layer that would reach out of its folder', () => {
+describe('a layer that tries to write outside its folder', () => {
   const attacks: readonly (readonly [string, readonly RawMember[], string])[] = [
     ['by a name with ..', [file('../outside/victim')], 'bad-archive'],
     ['by an absolute name', [file(`${out.absolute}/victim`)], 'unpacked'],
@@ -130,7 +130,7 @@ describe('a layer that would reach out of its folder', () => {
   }
 })
 
-test('damaged archives, whatever is wrong with them, touch nothing outside and end', async () => {
+test('extraction of damaged archives terminates and touches nothing outside', async () => {
   const random = seededRandom(SEED)
   const honest = rawTar(
     folder('d'),
@@ -156,7 +156,7 @@ test('damaged archives, whatever is wrong with them, touch nothing outside and e
   assert.ok(unpacked < MUTATIONS)
 })
 
-test('a layer larger than the disk is a full disk, seen at once, however much would still come', async () => {
+test('a layer larger than the disk fails as soon as the disk is full', async () => {
   const small = join(root, 'small')
   mkdirSync(small)
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'small', small])
@@ -174,7 +174,7 @@ test('a layer larger than the disk is a full disk, seen at once, however much wo
   assert.ok(given < 2 ** 30, `${given / 2 ** 20} MiB were read`)
 })
 
-describe('an archive of images that lies', () => {
+describe('a forged image archive', () => {
   const place = createWorkplace()
   after(() => place.leave())
   const sha256 = (data: Buffer): string => createHash('sha256').update(data).digest('hex')
@@ -257,7 +257,7 @@ describe('an archive of images that lies', () => {
       assert.deepEqual(store.images.list({ filters: new Map() }), [])
     })
   }
-  test('does no harm to one that does not', async () => {
+  test('does not affect a valid archive', async () => {
     const store = await openStore(place, 'honest')
     assert.deepEqual(await store.images.load(Readable.from([rawTar(...parts({}))]), {}), ['hostile:1'])
   })

@@ -155,7 +155,7 @@ for (const [name, attack, reason] of attacks) {
   })
 }
 
-test('a registry that does none of this is not', async () => {
+test('a well-behaved registry is accepted', async () => {
   answers = honest
   const store = await openStore(place, 'honest')
   await store.images.pull(`${registry}/x:1`, {})

@@ -75,7 +75,7 @@ describe('images from another node', () => {
     await taker.snapshots.remove('c')
   })
 
-  test('what tasks alone brought here goes when room is needed, unless a container has it, it was just used, or a user has touched it', async () => {
+  test('images pulled for tasks are removed when space is needed, unless they are in use, recently used or touched by a user', async () => {
     const taker = await openStore(place, 'collector')
     const fetch = (): Promise<unknown> =>
       taker.images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
@@ -91,7 +91,7 @@ describe('images from another node', () => {
     assert.equal(await taker.images.removeOldestOfTasks(Infinity), undefined, 'a user has tagged it')
   })
 
-  test('a ticket opens the blobs of its image alone, and a bad one none', async () => {
+  test('a ticket grants access only to the blobs of its image, and an invalid one to none', async () => {
     await assert.rejects(peer(`good:${target}`).open(secret, { start: 0 }), /does not have/)
     await assert.rejects(peer('forged').open(target, { start: 0 }), /does not accept the ticket/)
     await assert.rejects(
@@ -105,7 +105,7 @@ describe('images from another node', () => {
     )
   })
 
-  test('a node that fails in the middle, or lies, is left for the next', async () => {
+  test('the next node is tried when a node fails or sends wrong data', async () => {
     const honest = peer(`good:${target}`)
     const lying: BlobSource = {
       name: 'liar',
@@ -122,7 +122,7 @@ describe('images from another node', () => {
     assert.equal(image.id, imageId)
   })
 
-  test('a node whose copy is damaged says so, and repairs it from the registry', async () => {
+  test('a node whose copy is damaged reports it, and repairs it from the registry', async () => {
     const registry = await startRegistry(place)
     const name = `${registry.host}/demo/rotten:1`
     const pusher = await openStore(place, 'rotten-pusher')
@@ -159,7 +159,7 @@ describe('images from another node', () => {
     await fetch()
   })
 
-  test('a node that is silent at first is asked again, with what is known of it by then', async () => {
+  test('an unresponsive node is retried with its latest details', async () => {
     const silent: BlobSource = {
       name: 'busy',
       open: () => Promise.reject(unavailable('peer-not-ready', 'its address is not known yet')),
@@ -173,7 +173,7 @@ describe('images from another node', () => {
     assert.equal(image.id, imageId)
   })
 
-  test('without room for it the node says so, asks nobody else, and keeps nothing of it', async () => {
+  test('a full disk ends the transfer with an error, without retries or leftovers', async () => {
     const disk = join(place.folder, 'small')
     mkdirSync(disk)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=3m', 'tmpfs', disk])
@@ -192,7 +192,7 @@ describe('images from another node', () => {
       assert.deepEqual(readdirSync(join(taker.dataRoot, folder)), [], folder)
   })
 
-  test('ranges begin where they are asked to', async () => {
+  test('range requests start at the requested offset', async () => {
     const { body, size } = await peer(`good:${target}`).open(imageId, { start: 10 })
     const rest = Buffer.concat((await body.toArray()) as Buffer[])
     assert.equal(rest.length, size - 10)

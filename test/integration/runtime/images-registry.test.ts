@@ -82,7 +82,7 @@ describe('a plain registry on loopback', () => {
     assert.equal(upToDate.statuses().at(-1), `Status: Image is up to date for ${registry.host}/demo/web:1`)
   })
 
-  test('a second push finds the layers there, another repository takes them over', async () => {
+  test('a second push skips existing layers, and another repository mounts them', async () => {
     await pusher.images.push(`${registry.host}/demo/web:1`, {})
     const second = lines()
     await pusher.images.push(`${registry.host}/demo/web:1`, { progress: second.sink })
@@ -168,7 +168,7 @@ describe('a plain registry on loopback', () => {
     ])
   })
 
-  test('unknown tags, unknown repositories and absent registries are told apart', async () => {
+  test('unknown tags, unknown repositories and absent registries are distinguished', async () => {
     await pusher.images.push(`${registry.host}/demo/web:1`, {})
     await assert.rejects(
       pusher.images.pull(`${registry.host}/demo/web:nope`, {}),
@@ -227,7 +227,7 @@ describe('a plain registry on loopback', () => {
     await store.images.push(`${registry.host}/kept:1`, {})
   })
 
-  test('a download that breaks off goes on from where it stopped', async () => {
+  test('an interrupted download resumes', async () => {
     await importBusybox(place, pusher, `${registry.host}/broken:1`, 3_000_000)
     await pusher.images.push(`${registry.host}/broken:1`, {})
     const proxy = await startCuttingProxy(place, registry.host, 1_000_000)
@@ -242,7 +242,7 @@ describe('a plain registry on loopback', () => {
     assert.equal(puller.images.resolve(`${proxy.host}/broken:1`).repoTags.length, 1)
   })
 
-  test('a pull whose client goes ends and leaves nothing', async () => {
+  test('a pull ends without leftovers when its client disconnects', async () => {
     await importBusybox(place, pusher, `${registry.host}/left:1`, 3_000_000)
     await pusher.images.push(`${registry.host}/left:1`, {})
     const puller = await openStore(place, 'left')
@@ -333,7 +333,7 @@ describe('a registry with a password over TLS', () => {
 })
 
 describe('certificates', () => {
-  test('a registry that is not insecure is trusted by the certificates of certs.d alone', async () => {
+  test('a registry that is not insecure is trusted by the certificates of certs.d only', async () => {
     const place = createWorkplace()
     try {
       const pair = selfSigned(place, 'named')

@@ -202,7 +202,7 @@ describe('archives', () => {
       assert.deepEqual(readdirSync(join(other.dataRoot, folder)), [], folder)
   })
 
-  test('a full disk is said to be full, and what was there stays', async () => {
+  test('a full disk is reported, and existing images are kept', async () => {
     const disk = join(place.folder, 'small')
     mkdirSync(disk)
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=6m', 'tmpfs', disk])
@@ -228,7 +228,7 @@ describe('names and removal', () => {
   })
   after(() => place.leave())
 
-  test('an image goes with its last name, and its layers with it', async () => {
+  test('removing the last name removes the image and its layers', async () => {
     const id = await importBusybox(place, store, 'a:1')
     await store.images.tag('a:1', 'a:2')
     assert.deepEqual(await store.images.remove('a:1', { force: false, prune: true }), [{ Untagged: 'a:1' }])
@@ -255,7 +255,7 @@ describe('names and removal', () => {
     assert.deepEqual(removed.slice(0, 3), [{ Untagged: 'b:1' }, { Untagged: 'c:1' }, { Deleted: id }])
   })
 
-  test('containers hold their image: stopped ones until forced, running ones in any case', async () => {
+  test('an image of a stopped container needs force to remove, and one of a running container cannot be removed', async () => {
     const id = await importBusybox(place, store, 'd:1')
     store.users.set(id, [{ containerId: 'a'.repeat(64), running: true }])
     await assert.rejects(
@@ -355,7 +355,7 @@ describe('root filesystems', () => {
     await assert.rejects(store.images.remove(id, { force: true, prune: true }), /image has dependent child images/)
   })
 
-  test('a link in the image does not lead the files that the engine mounts out of the root', async () => {
+  test("a link in the image cannot redirect the engine's mounts outside the root", async () => {
     const tree = join(place.folder, 'links')
     mkdirSync(join(tree, 'bin'), { recursive: true })
     execFileSync('sh', ['-c', `ln -s ${place.folder} ${tree}/etc && tar -C ${tree} -cf ${tree}.tar .`])
@@ -367,7 +367,7 @@ describe('root filesystems', () => {
     await store.snapshots.remove('l')
   })
 
-  test('as many layers as an image may have are mounted, under a long data root', async () => {
+  test('the maximum number of layers can be mounted under a long data root', async () => {
     const long = await openStore(place, 'a-very-long-name-for-a-data-root-so-that-options-do-not-fit-into-a-page')
     const layers = Array.from({ length: 120 }, (_unused, index) =>
       layerArchive(place, `many-${index}`, { [`f${index}`]: String(index) }),
@@ -382,7 +382,7 @@ describe('root filesystems', () => {
     await long.snapshots.remove('m')
   })
 
-  test('a start mounts off the main thread: once, with nobody else meanwhile, and with the reason of a refusal', async () => {
+  test('a start mounts once, exclusively and off the main thread, and reports failures', async () => {
     const rootfs = await store.snapshots.prepareRootfs('later', id)
     const mounting = store.snapshots.mountRootfsLater(rootfs)
     assert.throws(

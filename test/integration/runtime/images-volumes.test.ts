@@ -45,7 +45,7 @@ afterEach(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-test('a volume is made, found again by another process, and removed with its data', async () => {
+test('a volume is created, found again by another process, and removed with its data', async () => {
   const made = await volumes.create({ Name: 'data', Labels: { a: 'b' } })
   writeFileSync(join(made.Mountpoint, 'file'), 'kept')
   const again = await open()
@@ -70,7 +70,7 @@ test('a volume that a container refers to stays', async () => {
   await volumes.remove('used', { force: false })
 })
 
-test('a prune takes unused anonymous volumes, and named ones when all are meant', async () => {
+test('prune removes unused anonymous volumes, and with all also named ones', async () => {
   const anonymous = await volumes.create({})
   await volumes.create({ Name: 'named' })
   writeFileSync(join(anonymous.Mountpoint, 'f'), '12345')
@@ -102,7 +102,7 @@ test('a tmpfs volume is mounted with its first user and unmounted with its last'
   )
 })
 
-test('a bind volume shows the folder, and says what is wrong when there is none', async () => {
+test('a bind volume shows its folder, and reports a missing one', async () => {
   mkdirSync(join(folder, 'host'))
   writeFileSync(join(folder, 'host/file'), 'there')
   await volumes.create({ Name: 'bound', DriverOpts: { type: 'none', device: join(folder, 'host'), o: 'bind,ro' } })
@@ -144,7 +144,7 @@ test('what the host has mounted in a shared folder outlives the bind volume of i
   assert.equal(readFileSync(join(host, 'disk/file'), 'utf8'), 'there')
 })
 
-test('the first use of an empty volume takes over content, owner and mode; a later one nothing', async () => {
+test('only the first use of an empty volume copies content, owner and mode', async () => {
   const rootfs = join(folder, 'rootfs')
   mkdirSync(join(rootfs, 'srv/data/sub'), { recursive: true })
   writeFileSync(join(rootfs, 'srv/data/sub/file'), 'image')

@@ -107,7 +107,7 @@ test('a folder is not replaced by a file, nor a file by a folder, where that is 
   assert.deepEqual([lstatSync(join(to, 'a')).isDirectory(), lstatSync(join(to, 'b')).isFile()], [true, true])
 })
 
-test('chosen paths are copied alone, with the folders that lead to them', async () => {
+test('chosen paths are copied only, with the folders that lead to them', async () => {
   shell(
     'mkdir -p from/a/b from/c; echo 1 >from/a/b/file; echo 2 >from/a/other; echo 3 >from/c/file; ln -s /outside to/a',
   )
@@ -142,7 +142,7 @@ test('a process that swaps folders and links during a copy gets nothing written 
   assert.deepEqual(readdirSync(join(folder, 'outside')), [])
 })
 
-test('users and groups are read from regular files within the root only, and never without end', () => {
+test('users and groups are read only from regular files inside the root, with a size limit', () => {
   writeFileSync(join(folder, 'outside/passwd'), 'host:x:0:0::/:/bin/sh\n')
   mkdirSync(join(to, 'etc'))
   mkdirSync(join(to, 'proc'))
@@ -166,7 +166,7 @@ test('users and groups are read from regular files within the root only, and nev
   assert.equal(withRoot(to, readAccounts).passwd, 'root:x:0:0::/root:/bin/sh\n')
 })
 
-test('folders are made within the root, behind its links', () => {
+test('folders are created inside the root, following its links', () => {
   symlinkSync('/real', join(to, 'link'))
   mkdirSync(join(to, 'real'))
   makeFolderInRoot(to, '/link/../../a/b', { uid: 3, gid: 4 })

@@ -13,7 +13,7 @@ import { TestAgent } from '../../kit/test-agent.ts'
 
 const PATIENCE_MS = 120_000
 
-test('tasks that are removed end although the disk is full, and are forgotten once there is room', async (context) => {
+test('tasks that are removed end although the disk is full, and are forgotten once there is space', async (context) => {
   const dataRoot = mkdtempSync(join(tmpdir(), 'essaim-full-worker-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'disk', dataRoot])
   context.after(() => {

@@ -70,7 +70,7 @@ test('a change of leader ends no session, and what was reported meanwhile arrive
   assert.equal(agent.worker.manager()?.nodeId, 'm2')
 })
 
-test('when its manager dies, an agent goes on with another and its tasks run on', LIMIT, async () => {
+test('when its manager dies, an agent continues with another and its tasks run on', LIMIT, async () => {
   await using group = await ManagerGroup.start(3)
   await group.addNode('w1')
   await using agent = await TestAgent.start(group, 'w1', { managers: [2] })
@@ -95,7 +95,7 @@ test('an agent leaves a manager without a leader for one that has one', LIMIT, a
   assert.equal(agent.worker.manager()?.nodeId, 'm1')
 })
 
-test('a silent node is down after its time, and ready again when it speaks', LIMIT, async () => {
+test('a silent node becomes down after the timeout, and ready with its next heartbeat', LIMIT, async () => {
   await using group = await ManagerGroup.start(1, { heartbeatMs: 100, downAfterMs: 600, unknownAfterMs: 300 })
   await group.addNode('w1')
   const agent = await TestAgent.start(group, 'w1')
@@ -110,47 +110,43 @@ test('a silent node is down after its time, and ready again when it speaks', LIM
   assert.equal(again.worker.node()?.id, 'w1')
 })
 
-test(
-  'a node whose agent announces a restart is not down while it restarts, whoever leads; one that does not is',
-  LIMIT,
-  async () => {
-    await using group = await ManagerGroup.start(3, {
-      heartbeatMs: 100,
-      downAfterMs: 600,
-      massDownAfterMs: 600,
-      unknownAfterMs: 300,
-    })
-    for (const id of ['w1', 'w2', 'w3']) await group.addNode(id)
-    const first = await TestAgent.start(group, 'w1', { managers: [2] })
-    const second = await TestAgent.start(group, 'w2', { managers: [3] })
-    await using third = await TestAgent.start(group, 'w3', { managers: [3] })
-    for (const { nodeId } of [first, second, third])
-      await group.node(nodeId, (node) => node?.status?.state === NodeState.READY)
-    await first.worker.announceRestart(30_000)
-    await first[Symbol.asyncDispose]()
-    const away = await group.node('w1', (node) => node?.status?.message === 'restarting')
-    assert.deepEqual(away?.status, {
-      state: NodeState.UNKNOWN,
-      message: 'restarting',
-      address: '127.0.0.1',
-      restartGraceMs: 30_000,
-    })
-    // Each is silent for longer than the first leader, and then the second, waits for one that only vanished.
-    await second[Symbol.asyncDispose]()
-    await group.node('w2', (node) => node?.status?.state === NodeState.DOWN)
-    assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)
-    group.lead(group.manager(3))
-    await third[Symbol.asyncDispose]()
-    await group.node('w3', (node) => node?.status?.state === NodeState.DOWN)
-    assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)
-    await using again = await TestAgent.start(group, 'w1', { managers: [2] })
-    const back = await group.node(again.nodeId, (node) => node?.status?.state === NodeState.READY)
-    assert.deepEqual(back?.status, { state: NodeState.READY, message: '', address: '127.0.0.1', restartGraceMs: 0 })
-  },
-)
+test('only a node that announces its restart stays ready during it, under any leader', LIMIT, async () => {
+  await using group = await ManagerGroup.start(3, {
+    heartbeatMs: 100,
+    downAfterMs: 600,
+    massDownAfterMs: 600,
+    unknownAfterMs: 300,
+  })
+  for (const id of ['w1', 'w2', 'w3']) await group.addNode(id)
+  const first = await TestAgent.start(group, 'w1', { managers: [2] })
+  const second = await TestAgent.start(group, 'w2', { managers: [3] })
+  await using third = await TestAgent.start(group, 'w3', { managers: [3] })
+  for (const { nodeId } of [first, second, third])
+    await group.node(nodeId, (node) => node?.status?.state === NodeState.READY)
+  await first.worker.announceRestart(30_000)
+  await first[Symbol.asyncDispose]()
+  const away = await group.node('w1', (node) => node?.status?.message === 'restarting')
+  assert.deepEqual(away?.status, {
+    state: NodeState.UNKNOWN,
+    message: 'restarting',
+    address: '127.0.0.1',
+    restartGraceMs: 30_000,
+  })
+  // Each is silent for longer than the first leader, and then the second, waits for one that only vanished.
+  await second[Symbol.asyncDispose]()
+  await group.node('w2', (node) => node?.status?.state === NodeState.DOWN)
+  assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)
+  group.lead(group.manager(3))
+  await third[Symbol.asyncDispose]()
+  await group.node('w3', (node) => node?.status?.state === NodeState.DOWN)
+  assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)
+  await using again = await TestAgent.start(group, 'w1', { managers: [2] })
+  const back = await group.node(again.nodeId, (node) => node?.status?.state === NodeState.READY)
+  assert.deepEqual(back?.status, { state: NodeState.READY, message: '', address: '127.0.0.1', restartGraceMs: 0 })
+})
 
 test(
-  'a node that does not come back from its restart is down after its grace, which the leader bounds',
+  'a node that does not return from a restart is down after a grace period that the leader limits',
   LIMIT,
   async () => {
     await using group = await ManagerGroup.start(1, { heartbeatMs: 100, downAfterMs: 300, unknownAfterMs: 200 })

@@ -48,7 +48,7 @@ test('every parameter of a build reaches the containers of RUN', () => {
   })
 })
 
-test('containers are removed after success unless it is said, after failure when it is said', () => {
+test('by default, containers are removed after success and kept after failure', () => {
   const kept = (query: string): readonly boolean[] => [read(query).remove, read(query).forceRemove]
   assert.deepEqual(['', 'rm=0', 'rm=1', 'rm=0&forcerm=1'].map(kept), [
     [true, false],
@@ -67,7 +67,7 @@ for (const [query, message] of [
 ] as const)
   test(`${query} is refused`, () => assert.throws(() => read(query), message))
 
-test('credentials come by registry', () => {
+test('credentials are passed per registry', () => {
   assert.deepEqual(registryConfigOf(Buffer.from('{"r:5000":{"username":"me"}}').toString('base64url')), {
     'r:5000': { username: 'me' },
   })

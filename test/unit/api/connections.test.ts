@@ -154,7 +154,7 @@ class Client {
 const upgrading = 'Connection: Upgrade\r\nUpgrade: tcp\r\n'
 const head = (method: string, path: string, more = ''): string => `${method} ${path} HTTP/1.1\r\nHost: e\r\n${more}\r\n`
 
-test('half a head, and half a JSON body, are let go', async (t) => {
+test('incomplete headers and JSON bodies time out', async (t) => {
   const port = await serve(t, { headMs: 50, bodyMs: 50 })
   const slowHead = new Client(connect(port, '127.0.0.1'), 'GET /ping HTTP/1.1\r\nHost:')
   const slowBody = new Client(
@@ -166,7 +166,7 @@ test('half a head, and half a JSON body, are let go', async (t) => {
   assert.match(slowBody.text, /^HTTP\/1\.1 408 [^]*timed out waiting for the request body/)
 })
 
-test('an archive of which nothing more comes is let go, one that trickles is taken, and streams last', async (t) => {
+test('a stalled archive times out; a slow archive and streams do not', async (t) => {
   const port = await serve(t, { headMs: 1_000, bodyMs: 1_000, stallMs: 1_000 })
   const long = [
     new Client(connect(port, '127.0.0.1'), head('GET', '/stream')),
@@ -187,7 +187,7 @@ test('an archive of which nothing more comes is let go, one that trickles is tak
   for (const { socket } of long) assert.equal(socket.readyState, 'open')
 })
 
-test('a client that sends nothing more after we had it wait is let go as well', async (t) => {
+test('a client that stalls after back-pressure times out', async (t) => {
   const port = await serve(t, { stallMs: STALL_MS })
   const client = new Client(
     connect(port, '127.0.0.1'),
@@ -201,7 +201,7 @@ for (const [sentence, path, answer] of [
   ['was refused its upgrade', '/refuse', /404/],
   ['has all of the stream that it took over', '/say', /said/],
 ] as const) {
-  test(`a client that ${sentence} is gone, whatever it does with its end`, async (t) => {
+  test(`a client that ${sentence} counts as disconnected, even if it keeps its socket open`, async (t) => {
     let server: Server | undefined
     const port = await serve(t, {}, (options) => (server = createServer(options)))
     const client = new Client(connect({ port, host: '127.0.0.1', allowHalfOpen: true }), head('POST', path, upgrading))
@@ -214,7 +214,7 @@ for (const [sentence, path, answer] of [
   })
 }
 
-test('the body of a request for an upgrade is taken at our pace, and ends with its connection', async (t) => {
+test('the body of an upgrade request has back-pressure, and ends with its connection', async (t) => {
   const port = await serve(t, {})
   const size = 8 * 1024 * 1024
   const declared = `${upgrading}Content-Type: application/x-tar\r\nContent-Length: ${String(size)}\r\n`
@@ -261,7 +261,7 @@ const selfSigned = (): { readonly key: Buffer; readonly cert: Buffer } => {
 }
 
 for (const secure of [false, true]) {
-  test(`at the bound of connections the longest idle gives way${secure ? ', with TLS' : ''}`, async (t) => {
+  test(`the longest idle connection is closed at the connection limit${secure ? ', with TLS' : ''}`, async (t) => {
     const port = await serve(
       t,
       { connections: 3 },
@@ -291,7 +291,7 @@ for (const secure of [false, true]) {
   })
 }
 
-test('streams that last leave the last places to short requests', async (t) => {
+test('streams cannot use the connections reserved for short requests', async (t) => {
   const port = await serve(t, { connections: 4, kept: 2 })
   const client = (first: string): Client => new Client(connect(port, '127.0.0.1'), first)
   const follow = head('GET', '/lasts?follow=1')
@@ -317,7 +317,7 @@ test('streams that last leave the last places to short requests', async (t) => {
   }
 })
 
-test('where all connections are at work, the newcomer is told', async (t) => {
+test('a new client gets an error when all connections are busy', async (t) => {
   const port = await serve(t, { connections: 2 })
   const streams = [0, 1].map(() => new Client(connect(port, '127.0.0.1'), head('GET', '/stream')))
   await Promise.all(streams.map((each) => each.gets(/begun/)))

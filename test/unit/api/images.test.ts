@@ -28,14 +28,14 @@ async function inspected(version: number, userAgent: string): Promise<Record<str
   return answer as Record<string, unknown>
 }
 
-test('docker-compose 1 finds the volumes that it takes over to a new container, in whatever version it speaks', async () => {
+test('docker-compose 1 finds the volumes to carry over, in every API version', async () => {
   for (const version of [38, 44, 45, 50]) {
     const { ContainerConfig } = await inspected(version, 'docker-compose/1.29.2 docker-py/5.0.3 Linux/6.1')
     assert.deepEqual((ContainerConfig as { readonly Volumes: unknown }).Volumes, { '/data': {} })
   }
 })
 
-test('an image has the fields of the version that is spoken', async () => {
+test('an image has the fields of the requested API version', async () => {
   assert.equal((await inspected(43, 'Docker-Client/20.10'))['VirtualSize'], 5)
   assert.ok('ContainerConfig' in (await inspected(44, 'Docker-Client/20.10')))
   const newest = await inspected(50, 'Docker-Client/28.2')

@@ -242,7 +242,7 @@ describe('networks over the API', () => {
     assert.deepEqual(node.calls, ['connect c9 front-id 172.18.0.9', 'disconnect c9 front-id true'])
   })
 
-  it('attaches no container to a network of services alone', async () => {
+  it('refuses to connect a container to a network that is not attachable', async () => {
     const node = new Node()
     await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay' })
     await assert.rejects(node.ask('POST', '/networks/mesh/connect', {}, { Container: 'c9' }), {
@@ -250,7 +250,7 @@ describe('networks over the API', () => {
     })
   })
 
-  it('removes where the network belongs', async () => {
+  it('removes a network locally or in the cluster, by its scope', async () => {
     const node = new Node()
     await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay' })
     assert.equal((await node.ask('DELETE', '/networks/mesh')).status, 204)
@@ -258,7 +258,7 @@ describe('networks over the API', () => {
     assert.deepEqual(node.calls, ['cluster remove n25', 'remove front-id'])
   })
 
-  it('prunes what nobody uses, and keeps what is young or labelled', async () => {
+  it('prunes unused networks, with the filters until and label', async () => {
     const node = new Node()
     node.local.push(
       definition('old'),

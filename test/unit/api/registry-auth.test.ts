@@ -4,7 +4,7 @@ import { badAuthField, registryAuthOf } from '../../../src/engine-api/registry-a
 
 const header = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 
-test('credentials in a header are what of them is text; what cannot be read is none', () => {
+test('invalid credentials and non-string fields in a header are ignored', () => {
   const auth = { username: 'u', password: 'p', serveraddress: 'r:5000' }
   assert.deepEqual(registryAuthOf(header(auth)), auth)
   assert.deepEqual(registryAuthOf(header({ ...auth, password: 7, other: 'x' })), {
@@ -15,7 +15,7 @@ test('credentials in a header are what of them is text; what cannot be read is n
     assert.deepEqual(registryAuthOf(nothing), {})
 })
 
-test('credentials in a body name the field that is no text', () => {
+test('the error for credentials in a body names the field that is not a string', () => {
   assert.equal(badAuthField({ username: 'u', serveraddress: 7 }), 'serveraddress')
   assert.equal(badAuthField({ username: 'u', email: null, comment: 7 }), undefined)
 })

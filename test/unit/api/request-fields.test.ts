@@ -21,7 +21,7 @@ const TABLES: readonly (readonly [string, RequestTable])[] = Object.entries(REQU
 
 describe('the tables', () => {
   for (const [name, { fields, test: ownTest }] of TABLES) {
-    test(`${name}: every line is there once, below one that holds it, and names a test that is there`, () => {
+    test(`${name}: every row is unique, has a parent, and names an existing test`, () => {
       const paths = fields.map(({ path }) => path)
       assert.equal(new Set(paths.map((path) => path.toLowerCase())).size, paths.length)
       for (const field of fields) {
@@ -51,7 +51,7 @@ describe('the tables', () => {
     ['cluster', 'NodeSpec', 'POST /nodes/{id}/update'],
     ['cluster', 'SwarmSpec', 'POST /swarm/update'],
   ] as const) {
-    test(`${request} reads what ${type} has`, () => {
+    test(`${request} has the fields of ${type}`, () => {
       const text = readFileSync(new URL(`src/engine-api/${source}.ts`, ROOT), 'utf8')
       const body = new RegExp(`export interface ${type}\\b[^{]*\\{([^]*?)\\n\\}`).exec(text)?.[1] ?? ''
       const declared = [...body.matchAll(/^ {2}readonly (\w+)\??:/gm)].map(([, field]) => field!)
@@ -60,7 +60,7 @@ describe('the tables', () => {
     })
   }
 
-  test('docs/engine-api.md shows them as they are', () => {
+  test('docs/engine-api.md is up to date', () => {
     assert.equal(
       readFileSync(new URL('docs/engine-api.md', ROOT), 'utf8'),
       engineApiDoc(),
@@ -214,14 +214,14 @@ function withoutLeaf(field: Field): Record<string, unknown> {
   return JSON.parse(text) as Record<string, unknown>
 }
 
-test('an init takes every field of its table along', async () => {
+test('an init uses every field of its table', async () => {
   await eachFieldTells(REQUESTS['POST /swarm/init'].fields, async (body) => {
     await post('/swarm/init', body)
     return seen['init']
   })
 })
 
-test('a join and an unlock take every field of their tables along', async () => {
+test('a join and an unlock use every field of their tables', async () => {
   await eachFieldTells(REQUESTS['POST /swarm/join'].fields, async (body) => {
     await post('/swarm/join', body)
     return seen['join']
@@ -232,7 +232,7 @@ test('a join and an unlock take every field of their tables along', async () => 
   })
 })
 
-test('a spec of the cluster and of a node takes every field of its table along', async () => {
+test('a spec of the cluster and of a node uses every field of its table', async () => {
   await eachFieldTells(REQUESTS['POST /swarm/update'].fields, async (body) => {
     await post('/swarm/update?version=1', body)
     return seen['update']
@@ -244,7 +244,7 @@ test('a spec of the cluster and of a node takes every field of its table along',
   )
 })
 
-test('a secret and a config take every field of their tables along', async () => {
+test('a secret and a config use every field of their tables', async () => {
   await eachFieldTells(REQUESTS['POST /secrets/create'].fields, async (body) => secretSpecFromJson(body, 50))
   await eachFieldTells(REQUESTS['POST /configs/create'].fields, async (body) => configSpecFromJson(body, 50))
 })

@@ -23,7 +23,7 @@ test('every route that is served is in the list, once', () => {
   assert.equal(new Set(KNOWN_ROUTES).size, KNOWN_ROUTES.length)
 })
 
-test('what streams, takes the connection over or reads an archive is marked as long, and short ones are not', () => {
+test('exactly the routes that stream, hijack or read archives are marked as long', () => {
   const marked = [...readdirSync(FOLDER)].flatMap((file) =>
     [
       ...readFileSync(new URL(file, FOLDER), 'utf8').matchAll(
@@ -57,7 +57,7 @@ test('what streams, takes the connection over or reads an archive is marked as l
   ])
 })
 
-test('what is not served is known by name', () => {
+test('unimplemented routes are listed by name', () => {
   const routes = served.map((route) => ({
     method: route.split(' ')[0] as 'GET',
     path: route.split(' ')[1] ?? '',
@@ -71,7 +71,7 @@ test('what is not served is known by name', () => {
   )
 })
 
-test('every known route finds itself and no other', () => {
+test('every known route matches only itself', () => {
   const router = createRouter(unservedRoutes([]))
   for (const route of KNOWN_ROUTES) {
     const [method = '', path = ''] = route.split(' ')

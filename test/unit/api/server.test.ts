@@ -182,7 +182,7 @@ test('a client that still sends is told why it was refused, and not cut off', as
   assert.match(await answer, /^HTTP\/1\.1 507 [^]*no space left/)
 })
 
-test('a request behind a body of which only the beginning was wanted is answered', async () => {
+test('a request after a partly read body is answered', async () => {
   const socket = connect(port, '127.0.0.1')
   const answers = text(socket)
   const body = Buffer.alloc(4 << 20)
@@ -235,7 +235,7 @@ describe('hijacked connections', () => {
       /^HTTP\/1\.1 200 OK\r\n[^]*\r\n>\r\n/,
     )
   })
-  test('an error before it is an ordinary answer', async () => {
+  test('an error before the hijack is a normal response', async () => {
     await hijack(
       'POST /v1.41/shout HTTP/1.1\r\nHost: engine\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\nContent-Length: 1\r\n\r\n{',
       '',
@@ -244,7 +244,7 @@ describe('hijacked connections', () => {
   })
 })
 
-test('a client that goes away before its answer is no error of ours', async () => {
+test('a client that disconnects early is not logged as an error', async () => {
   const said: { readonly level: string; readonly text: string }[] = []
   const events = new EventEmitter()
   const note =

@@ -31,7 +31,7 @@ test('two stars match any number of folders', () => {
   )
 })
 
-test('many stars take no longer than the text is long', () => {
+test('a pattern with many stars matches in linear time', () => {
   const pattern = `${'*a'.repeat(100)}b`
   const text = 'a'.repeat(4_000)
   assert.equal(new Glob(pattern).matches(text), false)

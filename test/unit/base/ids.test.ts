@@ -8,7 +8,7 @@ test('ids of cluster objects have 25 digits of base 36, and none comes twice', (
   for (const id of ids) assert.match(id, /^[0-9a-z]{25}$/)
 })
 
-test('random bytes are as many as were asked for, and stay what they are', () => {
+test('random bytes have the requested length and are not overwritten later', () => {
   const first = systemRandom.bytes(16)
   const kept = Buffer.from(first).toString('hex')
   for (let count = 0; count < 2_000; count += 1) assert.equal(systemRandom.bytes(count).length, count)

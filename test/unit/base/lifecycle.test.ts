@@ -4,7 +4,7 @@ import { untilAborted } from '../../../src/base/lifecycle.ts'
 
 const NEVER = new Promise<never>(() => undefined)
 
-test('work that does not listen to a signal is left when it aborts, or has aborted', async () => {
+test('untilAborted rejects on abort even if the work ignores the signal', async () => {
   const controller = new AbortController()
   const waiting = untilAborted(NEVER, controller.signal)
   controller.abort(new Error('enough'))
@@ -12,7 +12,7 @@ test('work that does not listen to a signal is left when it aborts, or has abort
   await assert.rejects(untilAborted(NEVER, controller.signal), /enough/)
 })
 
-test('what work comes to passes, with a signal and without', async () => {
+test('untilAborted passes on the result, with and without a signal', async () => {
   assert.equal(await untilAborted(Promise.resolve('done'), new AbortController().signal), 'done')
   assert.equal(await untilAborted(Promise.resolve('done'), undefined), 'done')
   await assert.rejects(untilAborted(Promise.reject(new Error('failed')), new AbortController().signal), /failed/)

@@ -21,7 +21,7 @@ class Visitor extends EventEmitter {
   }
 }
 
-test('at the bound the oldest of the address that has most gives way, whoever comes', () => {
+test('at the limit, the oldest connection of the busiest address is closed', () => {
   const crowd = new PendingConnections<Visitor>(3)
   const flood = [1, 2, 3].map((port) => new Visitor('192.0.2.1', port))
   for (const visitor of flood) assert.equal(crowd.add(visitor), undefined)
@@ -40,7 +40,7 @@ test('at the bound the oldest of the address that has most gives way, whoever co
   assert.equal(crowd.size, 3)
 })
 
-test('whoever has shown who he is, or has left, takes no room', () => {
+test('authenticated and closed connections do not count', () => {
   const crowd = new PendingConnections<Visitor>(2)
   const [known, left, last] = [new Visitor('a', 1), new Visitor('a', 2), new Visitor('a', 3)]
   crowd.add(known)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { RateLimit } from '../../../src/base/rate-limit.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
-test('a burst passes, then only so many a second, for each address on its own', async () => {
+test('each address gets a burst and then a fixed rate', async () => {
   const clock = new ManualClock()
   const limit = new RateLimit({ clock }, { perSecond: 2, burst: 3, maxKeys: 10 })
   assert.deepEqual(
@@ -21,7 +21,7 @@ test('a burst passes, then only so many a second, for each address on its own', 
   )
 })
 
-test('addresses beyond the bound are forgotten, the longest unheard first', () => {
+test('the least recently seen addresses are dropped at the limit', () => {
   const limit = new RateLimit({ clock: new ManualClock() }, { perSecond: 1, burst: 1, maxKeys: 2 })
   limit.take('a')
   limit.take('b')

@@ -10,7 +10,7 @@ test('a writer that waits again and again leaves no listener behind', async () =
   assert.equal(slow.eventNames().length, before)
 })
 
-test('a stream that breaks holds nobody up', async () => {
+test('a broken stream does not block its writer', async () => {
   const stuck = new Writable({ highWaterMark: 1, write: () => undefined })
   stuck.on('error', () => undefined)
   stuck.write('x')

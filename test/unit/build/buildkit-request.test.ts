@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { askedBuild, cacheSources, exportOf } from '../../../src/build/buildkit/request.ts'
 
-test('attributes of the frontend are those of a build', () => {
+test('frontend attributes become build options', () => {
   const asked = askedBuild(
     {
       filename: 'other',

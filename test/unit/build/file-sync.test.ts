@@ -150,19 +150,19 @@ test('content that nobody asked for is refused', () =>
     receive(async (stream) => stream.send(packet({ type: Packet_Type.DATA, id: 3, data: Buffer.from('x') }))),
     /was not asked for/,
   ))
-test('a client that cannot read says why', () =>
+test('a client that cannot read reports why', () =>
   assert.rejects(
     receive(async (stream) =>
       stream.send(packet({ type: Packet_Type.ERROR, data: Buffer.from('open a: permission denied') })),
     ),
     /could not send context: open a: permission denied/,
   ))
-test('a client that refuses the folder says why', () =>
+test('a client that refuses the folder reports why', () =>
   assert.rejects(
     receive(async (stream) => stream.end(5, 'no access allowed to dir "context"')),
     { class: 'not-found', message: 'no access allowed to dir "context"' },
   ))
-test('a transfer that ends early is no folder', () =>
+test('an incomplete transfer fails', () =>
   assert.rejects(
     receive(async (stream) => stream.end()),
     /interrupted the transfer/,

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { systemClock } from '../../../src/base/clock.ts'
 import { Trace } from '../../../src/build/buildkit/trace.ts'
 
-test('a client that reads nothing holds up its build until that is given up', async () => {
+test('a client that does not read blocks its build until the build is cancelled', async () => {
   const trace = new Trace(systemClock())
   const giving = new AbortController()
   trace.waitUntil(giving.signal)

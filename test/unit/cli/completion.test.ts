@@ -42,9 +42,9 @@ const NAMES: readonly (readonly [line: string, kind: string])[] = [
   ['-H tcp://192.0.2.1 -D network inspect ', 'network'],
 ]
 for (const [line, kind] of NAMES)
-  test(`essaim ${line}… wants the name of: ${kind}`, () => assert.deepEqual(plan(line), { is: 'names', kind }))
+  test(`essaim ${line}… completes names of: ${kind}`, () => assert.deepEqual(plan(line), { is: 'names', kind }))
 
-test('commands, flags and what a flag may be are words', () => {
+test('completes commands, flags and flag values', () => {
   assert.ok(wordsOf(plan('')).includes('service'))
   assert.ok(!wordsOf(plan('system ')).includes('dial-stdio'), 'a hidden command is not offered')
   assert.ok(wordsOf(plan('serv')).includes('service'))
@@ -56,7 +56,7 @@ test('commands, flags and what a flag may be are words', () => {
   assert.deepEqual(plan('run --network=mi'), { is: 'names', kind: 'network', before: '--network=' })
 })
 
-test('files where files are meant, nothing where the container is spoken to', () => {
+test("completes files for paths, and nothing for the container's command", () => {
   for (const line of ['load -i ', 'build ', 'build -t a:1 -f ']) assert.deepEqual(plan(line), { is: 'files' })
   assert.deepEqual(plan('stack deploy -c '), { is: 'files' })
   assert.deepEqual(plan('run demo:1 --'), { is: 'nothing' })

@@ -91,7 +91,7 @@ describe('variables', () => {
         /invalid interpolation format for services\.web\.image: .*you may need to escape any \$ with another \$/,
       ))
   }
-  test('one that has to be there says what it is for', () => {
+  test('a missing required variable shows its message', () => {
     assert.throws(
       () => interpolate('${NOPE:?tell me}', ENVIRONMENT, 'here'),
       /required variable NOPE is missing a value: tell me/,
@@ -101,7 +101,7 @@ describe('variables', () => {
   })
 })
 
-describe('what a service says becomes a request', () => {
+describe('a service is converted to a request', () => {
   const SPEC = 'TaskTemplate.ContainerSpec.'
   const DEPLOY = 'TaskTemplate.'
   const CASES: readonly (readonly [what: string, lines: string, path: string, expected: unknown, rest?: string])[] = [
@@ -371,7 +371,7 @@ describe('what a service says becomes a request', () => {
     test(what, () => assert.deepEqual(at(service(lines, rest), path), expected))
 })
 
-test('anchors, merged keys and fields of one’s own', () => {
+test('anchors, merge keys and extension fields', () => {
   const { services } = stack(
     'x-base: &base\n  image: demo:${TAG}\n  environment: { A: "1" }\nservices:\n  one: { <<: *base }\n  two: { <<: *base, environment: { B: "2" } }\n',
   )
@@ -388,7 +388,7 @@ test('anchors, merged keys and fields of one’s own', () => {
   )
 })
 
-test('networks: only those that are used, as they are asked for', () => {
+test('networks: only those that are used, as they are requested', () => {
   const { networks } = stack(
     'services: { a: { image: x, networks: [n] } }\nnetworks:\n  n: { driver: overlay, attachable: true, driver_opts: { k: v }, labels: [a=b], ipam: { config: [{ subnet: 10.9.0.0/24 }] } }\n  unused:\n',
   )
@@ -410,7 +410,7 @@ test('secrets have the data of their file, relative to the compose file', () => 
   )
 })
 
-describe('a second file goes over the first', () => {
+describe('a second file overrides the first', () => {
   const CASES: readonly (readonly [
     what: string,
     base: Record<string, unknown>,
@@ -461,7 +461,7 @@ describe('a second file goes over the first', () => {
   for (const [what, base, over, expected] of CASES) test(what, () => assert.deepEqual(mergeTrees(base, over), expected))
 })
 
-describe('a mistake is named with its file, its place and what is allowed', () => {
+describe('an error is reported with its file, its place and what is allowed', () => {
   const CASES: Readonly<Record<string, readonly [text: string, message: RegExp]>> = {
     'an unknown key': [
       'services: { web: { image: x, nosuch: 1 } }',
@@ -568,20 +568,20 @@ describe('a mistake is named with its file, its place and what is allowed', () =
   }
   for (const [what, [text, message]] of Object.entries(CASES))
     test(what, () => assert.throws(() => stack(text), message))
-  test('a file that is not there', () =>
+  test('a file that does not exist', () =>
     assert.throws(
       () => loadComposeFiles(['/nonexistent'], { environment: {} }),
       /open \/nonexistent: no such file or directory/,
     ))
 })
 
-test('what a cluster has no use for is named once for each service', () => {
+test('unsupported options are reported once per service', () => {
   const { warnings } = stack('services: { web: { image: x, container_name: y, build: ., } }')
   assert.equal(warnings.length, 1)
   assert.match(warnings[0] ?? '', /web.*(build.*container_name|container_name.*build)/)
 })
 
-test('a service is published on every address, whatever its file says; its user is told', () => {
+test('a host address in a published port is ignored with a warning', () => {
   const { warnings } = stack('services: { web: { image: x, ports: ["127.0.0.1:8080:80"] } }')
   assert.deepEqual(warnings, ["ignoring IP-address (127.0.0.1:8080:80) service will listen on '0.0.0.0'"])
   assert.match(
@@ -590,10 +590,10 @@ test('a service is published on every address, whatever its file says; its user 
   )
 })
 
-describe('what a file brings in from others', () => {
+describe('extends and include', () => {
   const names = ({ services }: Stack): readonly unknown[] => services.map((each) => each['Name'])
 
-  test('a service over one of another file, whose paths are of that file', () => {
+  test('an extended service resolves paths relative to its own file', () => {
     const place = beside({
       'stack.yml':
         'services:\n  web:\n    extends: { file: base/base.yml, service: app }\n    environment: { B: "2" }\n    command: [run]\n',
@@ -630,7 +630,7 @@ describe('what a file brings in from others', () => {
     assert.equal(Buffer.from(found.configs[0]?.data ?? '', 'base64').toString(), 'hello')
   })
 
-  test('mistakes: the same name twice, a circle, a service that is not there', () => {
+  test('errors: duplicate name, cycle, missing service', () => {
     const one = beside({
       'stack.yml': 'include: [a.yml]\nservices: { web: { image: x } }\n',
       'a.yml': 'services: { web: { image: y } }\n',
@@ -661,7 +661,7 @@ describe('what a file brings in from others', () => {
     assert.deepEqual(at(web, 'TaskTemplate.ContainerSpec.Args'), ['a'])
   })
 
-  test('a file of variables that need not be there', () => {
+  test('an optional env file may be missing', () => {
     assert.equal(
       at(service('env_file: [{ path: nosuch.env, required: false }]'), 'TaskTemplate.ContainerSpec.Env'),
       undefined,
@@ -669,7 +669,7 @@ describe('what a file brings in from others', () => {
     assert.throws(() => service('env_file: [{ path: nosuch.env }]'), /nosuch\.env: no such file or directory/)
   })
 
-  test('services with profiles, for those who ask for one', () => {
+  test('services with profiles are included only on request', () => {
     const file = written('services: { web: { image: x }, debug: { image: x, profiles: [dev, test] } }')
     const chosen = (profiles: string): readonly unknown[] =>
       names(

@@ -12,7 +12,7 @@ test('the detach sequence is found across chunks and does not reach the containe
   assert.deepEqual(scanner.feed(Buffer.from('\x11')), { data: Buffer.alloc(0), detached: true })
 })
 
-test('a beginning of the sequence that goes on otherwise is handed on', () => {
+test('an incomplete detach sequence is passed to the container', () => {
   const scanner = createDetachScanner(parseDetachKeys('ctrl-a,x'))
   scanner.feed(Buffer.from('\x01'))
   assert.deepEqual(scanner.feed(Buffer.from('y')), { data: Buffer.from('\x01y'), detached: false })
@@ -30,12 +30,12 @@ test('neighbouring ports are joined where both sides are the same', () => {
   )
 })
 
-test('a path of this machine may hold a colon', () => {
+test('a local path may contain a colon', () => {
   assert.deepEqual(splitCopyArgument('web:/a:b'), { container: 'web', path: '/a:b' })
   assert.deepEqual(splitCopyArgument('./web:/a'), { container: '', path: './web:/a' })
 })
 
-test('the status says whose fault a failed start is', () => {
+test('the exit status shows the cause of a failed start', () => {
   assert.equal(startStatusOf('exec: "x": executable file not found in $PATH'), 127)
   assert.equal(startStatusOf('exec: "/etc": permission denied'), 126)
   assert.equal(startStatusOf('no such network'), 125)

@@ -14,7 +14,8 @@ for (const [url, destination] of [
   ['ssh://far/run/my.sock', { host: 'far', socket: '/run/my.sock' }],
   ['ssh://[fd00::1]:22', { host: 'fd00::1', port: '22' }],
 ] as const) {
-  test(`${url} says where`, () => assert.deepEqual(parseHost(url, undefined), { kind: 'ssh', destination, url }))
+  test(`${url} selects the endpoint`, () =>
+    assert.deepEqual(parseHost(url, undefined), { kind: 'ssh', destination, url }))
 }
 
 for (const [url, words] of [
@@ -26,13 +27,13 @@ for (const [url, words] of [
   test(`${url} is refused`, () => assert.throws(() => parseHost(url, undefined), words))
 }
 
-test('nothing of an ssh URL becomes a word of its own for the far shell, or an option of ssh', () => {
+test('an ssh URL cannot inject shell words or ssh options', () => {
   const args = sshArguments({ user: '-v', host: '-oProxyCommand=x', port: '22', socket: "/run/a';reboot;'.sock" })
   assert.deepEqual(args.slice(2, -1), ['-T', '-l', '-v', '-p', '22', '--', '-oProxyCommand=x'])
   assert.match(args.at(-1) ?? '', /--host 'unix:\/\/\/run\/a'\\'';reboot;'\\''\.sock' system dial-stdio$/)
 })
 
-test('a config.json that cannot be read is told of, counts as empty, and is not written over; a link stays one', () => {
+test('an unreadable config.json is reported, treated as empty and not overwritten; a symbolic link is preserved', () => {
   const folder = mkdtempSync(join(tmpdir(), 'essaim-config-'))
   try {
     assert.equal(configFault(folder), undefined)

@@ -46,7 +46,7 @@ for (const [what, [argv, options, args]] of Object.entries(READ)) {
   })
 }
 
-test('flags behind the image belong to the container', () => {
+test('flags after the image belong to the container', () => {
   assert.deepEqual(parseFlags(OPTIONS, ['-i', 'image', 'ls', '-t'], false), {
     is: 'parsed',
     options: { pull: 'missing', trunc: true, interactive: true },

@@ -17,7 +17,7 @@ async function* cutOff(): AsyncGenerator<Buffer> {
   throw new Error('the engine is gone')
 }
 
-test('a file is there whole, or what was there before stays', async () => {
+test('a file is replaced atomically', async () => {
   const path = join(folder, 'file')
   await writeOutput(Readable.from([Buffer.from('whole')]), path)
   assert.equal(readFileSync(path, 'utf8'), 'whole')
@@ -32,7 +32,7 @@ test('a device is written to as it is', async () => {
   assert.match(execFileSync('stat', ['--format=%F', '/dev/null'], { encoding: 'utf8' }), /character special file/)
 })
 
-test('what is in the way is said of the path that the user named', async () => {
+test('errors name the path that the user gave', async () => {
   const write = (path: string): Promise<void> => writeOutput(Readable.from([Buffer.from('lost')]), path)
   await assert.rejects(write(join(folder, 'no/such')), { message: `open ${folder}/no/such: no such file or directory` })
   await assert.rejects(write(join(folder, 'file/below')), { message: /^\w+ \S+\/file\/below: not a directory$/ })
@@ -40,7 +40,7 @@ test('what is in the way is said of the path that the user named', async () => {
 })
 
 test(
-  'an engine that refuses a body before its end is heard, and nothing waits for the rest',
+  'an early refusal by the engine is reported without sending the rest of the body',
   { timeout: 60_000 },
   async (t) => {
     const socket = join(folder, 'engine.sock')

@@ -6,7 +6,7 @@ import { changedSpec, specOfFlags } from '../../../src/cli/service/spec.ts'
 const never = (): Promise<string> => Promise.reject(new Error('nothing is looked up'))
 const AROUND = { env: {}, lookup: { secret: never, config: never }, network: never }
 
-test('--rebalance is set, taken back, and kept where it is not named', async () => {
+test('--rebalance can be set and unset, and is kept when omitted', async () => {
   const spec = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web' } }, Mode: { Replicated: { Replicas: 1 } } }
   const on = await changedSpec(spec, { rebalance: true }, AROUND)
   assert.equal(on['Rebalance'], true)
@@ -15,7 +15,7 @@ test('--rebalance is set, taken back, and kept where it is not named', async () 
   assert.equal('Rebalance' in (await changedSpec(spec as never, {}, AROUND as never)), false)
 })
 
-test('what swarm mode has no flags for is set, changed and taken back one by one', async () => {
+test('Essaim-only options can be set, changed and unset separately', async () => {
   const made = await specOfFlags(
     'web',
     [],

@@ -13,7 +13,7 @@ const on = (...names: readonly string[]): readonly Dependency[] =>
   names.map((service) => ({ service, condition: 'service_started', required: true }))
 
 describe('the order of services', () => {
-  test('what others depend on comes first, the rest as it was', () => {
+  test('dependencies come first, and the other services keep their order', () => {
     assert.deepEqual(
       startOrder(
         ['a', 'b', 'c', 'd'],
@@ -26,7 +26,7 @@ describe('the order of services', () => {
     )
     assert.deepEqual(startOrder(['a', 'b'], new Map()), ['a', 'b'])
   })
-  test('a circle is named', () => {
+  test('a cycle is reported', () => {
     assert.throws(
       () =>
         startOrder(
@@ -43,7 +43,7 @@ describe('the order of services', () => {
   })
 })
 
-describe('when a dependency is as it has to be', () => {
+describe('dependency conditions', () => {
   const service = (mode: object, more: object = {}): ServiceObject =>
     ({ Spec: { Name: 's', TaskTemplate: {}, Mode: mode }, ...more }) as unknown as ServiceObject
   const task = (Slot: number, State: string, more: object = {}): TaskObject =>
@@ -116,7 +116,7 @@ describe('when a dependency is as it has to be', () => {
   for (const [what, condition, of, tasks, expected] of CASES)
     test(what, () => assert.equal(stateOf(condition, of, tasks), expected))
 
-  test('one that failed and is not tried again never comes', () => {
+  test('a failed dependency that is not restarted is an error', () => {
     assert.deepEqual(
       stateOf('service_completed_successfully', once, [
         task(1, 'failed', { Status: { State: 'failed', Err: 'task: non-zero exit (3)' } }),
@@ -126,7 +126,7 @@ describe('when a dependency is as it has to be', () => {
   })
 })
 
-test('versions of a file are told apart from files of similar names, the newest first', () => {
+test('versions of a file are distinguished from files of similar names, the newest first', () => {
   const object = (Name: string, of?: string): NamedObject =>
     ({ ID: Name, Spec: { Name, Labels: of === undefined ? {} : { [FILE_LABEL]: of } } }) as unknown as NamedObject
   const found = [

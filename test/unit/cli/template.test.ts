@@ -49,7 +49,7 @@ describe('templates print what Go prints', () => {
   }
 })
 
-describe('mistakes are named', () => {
+describe('errors are named', () => {
   for (const [source, message] of [
     ['{{.Name', /unclosed action/],
     ['{{nope .Name}}', /function "nope" not defined/],
@@ -62,7 +62,7 @@ describe('mistakes are named', () => {
   ] as const) {
     test(source, () => assert.throws(() => compileTemplate(source).execute(data), message))
   }
-  test('a strict template refuses a key that is not there', () => {
+  test('a strict template refuses a key that does not exist', () => {
     assert.throws(
       () => compileTemplate('{{.Missing}}', { strict: 'keys' }).execute(data),
       /map has no entry for key "Missing"/,

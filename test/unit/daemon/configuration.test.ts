@@ -31,7 +31,7 @@ describe('flags', () => {
     assert.deepEqual(configuration.labels, ['a=b'])
   })
 
-  test('a short flag may have its value behind an equals sign', () => {
+  test('a short flag may have its value after an equals sign', () => {
     const { configuration } = withConfigFile('', (file) => read('--config-file', file, '-H=unix:///a', '-D'))
     assert.deepEqual(configuration.hosts, ['unix:///a'])
     assert.equal(configuration.logLevel, 'debug')
@@ -76,7 +76,7 @@ describe('flags', () => {
     '--selinux-enabled=false',
     '--exec-opt=native.cgroupdriver=cgroupfs',
   ]) {
-    test(`${argument} says what is in force and is accepted`, () => {
+    test(`${argument} matches the fixed behaviour and is accepted`, () => {
       withConfigFile('{}', (file) => read('--config-file', file, argument))
     })
   }
@@ -109,7 +109,7 @@ describe('daemon.json', () => {
       /don't match any configuration option: colour/,
     )
   })
-  test('a setting that stands in both places with two values is a conflict', () => {
+  test('different values in a flag and in the file are a conflict', () => {
     assert.throws(
       () => withConfigFile('{"mtu":1400}', (file) => read('--config-file', file, '--mtu=1300')),
       /specified both as a flag and in the configuration file: mtu: \(from flag: 1300, from file: 1400\)/,

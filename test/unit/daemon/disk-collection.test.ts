@@ -45,11 +45,11 @@ async function collect(
   return removed
 }
 
-test('below the threshold nothing goes', async () => {
+test('nothing is removed below the threshold', async () => {
   assert.deepEqual(await collect({ percent: 84, containers: [['a', 60, 1]], images: [1] }), [])
 })
 
-test('containers of ended tasks go first, the oldest before the others, until there is room', async () => {
+test('containers of ended tasks are removed first, oldest first, until there is enough space', async () => {
   assert.deepEqual(
     await collect({
       percent: 86,
@@ -64,7 +64,7 @@ test('containers of ended tasks go first, the oldest before the others, until th
   )
 })
 
-test('then images of tasks; what has just ended stays', async () => {
+test('images of tasks are removed next; recently ended tasks are kept', async () => {
   assert.deepEqual(
     await collect({
       percent: 90,
@@ -78,7 +78,7 @@ test('then images of tasks; what has just ended stays', async () => {
   )
 })
 
-test('on a disk with hardly any room a minute is old enough', async () => {
+test('on an almost full disk, the minimum age is one minute', async () => {
   assert.deepEqual(
     await collect({
       percent: 97,
@@ -92,7 +92,7 @@ test('on a disk with hardly any room a minute is old enough', async () => {
   )
 })
 
-test('an image that finds no room is tried again while something can go, on a disk below the threshold, too', async () => {
+test('a pull that runs out of space is retried while something can be removed, even below the threshold', async () => {
   const disk = { percent: 70, containers: [], images: [3, 3, 3, 3, 3, 3] }
   const needs = (percent: number) => (collection: DiskCollection) =>
     collection.withRoom(async () => {
@@ -106,7 +106,7 @@ test('an image that finds no room is tried again while something can go, on a di
   )
 })
 
-test('what somebody else removes is no obstacle', async () => {
+test('concurrent removals cause no error', async () => {
   assert.deepEqual(
     await collect({
       percent: 90,

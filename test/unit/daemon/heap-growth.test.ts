@@ -51,7 +51,7 @@ test('the heap grows freely while a snapshot is restored, and as before after it
   assert.deepEqual(flags.slice(-2), [FAST, SMALL])
 })
 
-test('a store that grows and shrinks around the bound does not go to and fro, and a very large one has bounds', () => {
+test('the heap setting does not oscillate at the threshold, and is limited for a very large store', () => {
   const after = (counts: readonly number[]): readonly string[] => {
     let flag = SMALL
     return counts.map((tasks) => (flag = flagFor(tasks, flag)))

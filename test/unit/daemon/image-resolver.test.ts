@@ -23,7 +23,7 @@ const IN_REGISTRY: DistributionInspect = { Descriptor: { mediaType: '', digest: 
 const never = new Promise<never>(() => undefined)
 const asked = { auth: {}, signal: new AbortController().signal }
 
-test('an image of this node counts when the registry is silent, and the registry’s when it answers', async () => {
+test("the registry's image is preferred, and the local one is used if the registry does not respond", async () => {
   const silent = createImageResolver({
     resolve: () => LOCAL,
     distribution: (_reference, { signal }) => untilAborted(never, signal),

@@ -11,7 +11,7 @@ const versionTag = (flags: readonly string[]): string =>
     encoding: 'utf8',
   })
 
-test('what the build compiles with the flags of a manager is good for essaimd, too', () => {
+test("the code cache built with the manager's flags is valid for essaimd", () => {
   const script = readFileSync(join(import.meta.dirname, '../../../bin/essaimd'), 'utf8')
   const flags = /^exec "[^"]+" (.+) "\$root\/dist\/essaimd\.js"/m.exec(script)?.[1]?.split(' ') ?? []
   assert.notEqual(flags.length, 0)

@@ -14,7 +14,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { LocalServer } from '../../../src/manager/rpc/index.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
 
-test('a manager process that cannot be launched is tried again, and says why', async (context) => {
+test('a manager process that cannot be launched is retried, and reports why', async (context) => {
   const folder = mkdtempSync('/tmp/essaim-supervisor-')
   context.after(() => rmSync(folder, { recursive: true, force: true }))
   const stateDir = join(folder, 'swarm')

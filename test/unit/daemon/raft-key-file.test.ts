@@ -20,7 +20,7 @@ describe('the keys of the log on disk', () => {
 
   test('there are none at first', async () => assert.equal(await readRaftKeys(dir), undefined))
 
-  test('come back as they were written, for root alone', async () => {
+  test('are read back unchanged, and only root can read them', async () => {
     await writeRaftKeys(dir, { ...keys, previous: newRaftKey() }, '')
     assert.equal(statSync(path.join(dir, 'raft-keys.json')).mode & 0o077, 0)
     const found = await readRaftKeys(dir)
@@ -28,7 +28,7 @@ describe('the keys of the log on disk', () => {
     assert.equal(found.keys.previous?.length, 32)
   })
 
-  test('sealed, they open with that unlock key and no other, and are not to be read', async () => {
+  test('are encrypted, and open only with the right unlock key', async () => {
     await writeRaftKeys(dir, keys, first)
     assert.equal(text().includes(plain), false)
     assert.deepEqual(await readRaftKeys(dir, first), { keys, changing: false })

@@ -13,7 +13,7 @@ import { SwarmNode } from '../../../src/daemon/node/swarm.ts'
 const folder = mkdtempSync('/tmp/essaim-swarm-')
 after(() => rmSync(folder, { recursive: true, force: true }))
 
-test('the backup of a restore that essaimd was killed behind does not stay', async () => {
+test('the backup file is deleted if essaimd was killed after a restore', async () => {
   const state = new SwarmState(folder)
   await state.write({
     nodeId: 'n1',

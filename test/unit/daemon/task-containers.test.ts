@@ -137,7 +137,7 @@ describe('containers of tasks on another node', () => {
     return text
   }
 
-  test('a node whose port is taken takes another, and says so', async () => {
+  test('a node whose port is taken takes another, and reports it', async () => {
     const warnings: object[] = []
     const taken = Number(exchange.address.split(':')[1])
     const other = exchangeOn(taken, { ...silentLogger, warn: (facts) => void warnings.push(facts) })
@@ -154,7 +154,7 @@ describe('containers of tasks on another node', () => {
     assert.deepEqual(JSON.parse(await textOf(answer.body)), { Id: CONTAINER })
   })
 
-  test('streams go both ways, and the end of what is typed is not the end of what is said', async () => {
+  test('streams work in both directions, and output continues after input ends', async () => {
     const { upgraded } = await ask('manager', {
       method: 'POST',
       path: `/v1.50/containers/${CONTAINER}/attach`,
@@ -167,7 +167,7 @@ describe('containers of tasks on another node', () => {
     if (!connection.destroyed) await once(connection, 'close')
   })
 
-  test('a worker, and a manager that is none any more, are refused whatever their certificate says', async () => {
+  test('workers and demoted managers are refused, whatever their certificate says', async () => {
     for (const who of ['neighbour', 'demoted']) {
       const answer = await ask(who, {})
       assert.equal(answer.status, 403, who)
@@ -202,7 +202,7 @@ describe('containers of tasks on another node', () => {
     await assert.rejects(fetched('removed', 'manager'), { code: 'peer-failed' })
   })
 
-  test('connections without a handshake give way to a node that has one', async () => {
+  test('connections without a handshake do not lock out other nodes', async () => {
     const { port, hostname } = new URL(`tcp://${exchange.address}`)
     let cut = 0
     const enough = Promise.withResolvers<undefined>()
@@ -224,7 +224,7 @@ describe('containers of tasks on another node', () => {
     await assert.rejects(ask('stranger', {}), { code: 'node-unreachable' })
   })
 
-  test('nothing is said to a node that answers at the address of another', async () => {
+  test('no request is sent to the wrong node at an address', async () => {
     await assert.rejects(
       ask('manager', {}, 'elsewhere'),
       /cannot reach node host \(elsewhere\): another node answers at its address/,

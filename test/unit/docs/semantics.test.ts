@@ -12,7 +12,7 @@ function promisesIn(page: string): readonly string[] {
 }
 
 for (const page of ['docs/semantics.md', 'docs/security.md']) {
-  test(`every promise in ${page} names a test that is there`, () => {
+  test(`every promise in ${page} names a test that exists`, () => {
     const rows = promisesIn(page)
     assert.ok(rows.length > 0)
     for (const row of rows) {

@@ -23,7 +23,7 @@ for (const [text, excluded, kept] of [
   })
 }
 
-test('a folder that is left out is looked through when something in it may be kept', () => {
+test('an excluded folder is searched if it may contain included files', () => {
   const rules = new IgnoreRules('*\n!a/b/c\n!d/*.ts')
   assert.deepEqual(
     ['a', 'a/b', 'a/x', 'd', 'e'].map((folder) => rules.mayKeepBelow(folder)),

@@ -17,7 +17,7 @@ test("the image's entrypoint runs the user's command", () => {
   assert.deepEqual([path, args], ['/entry', ['own', 'arg']])
 })
 
-test("an entrypoint of one's own drops the image's command", () => {
+test("a custom entrypoint drops the image's command", () => {
   const { path, args } = whole({ Entrypoint: ['/own'], Cmd: null }, IMAGE)
   assert.deepEqual([path, args], ['/own', []])
 })
@@ -27,7 +27,7 @@ test("an empty entrypoint takes the image's away", () => {
   assert.equal(path, 'sh')
 })
 
-test("environment and labels go over the image's, and a bare name takes one away", () => {
+test("environment and labels override the image's, and a bare name unsets a variable", () => {
   const { config } = whole({ Env: ['B=3', 'C=4', 'A'], Labels: { y: 'own' } }, IMAGE)
   assert.deepEqual(config.Env, ['B=3', 'C=4'])
   assert.deepEqual(config.Labels, { x: 'image', y: 'own' })
@@ -38,7 +38,7 @@ test('health is merged field by field', () => {
   assert.deepEqual(config.Healthcheck, { Test: ['CMD', 'a'], Interval: 5e9, Retries: 7 })
 })
 
-test("what is left out has Docker's defaults", () => {
+test("omitted fields have Docker's defaults", () => {
   const { config, hostConfig, endpoints } = whole({})
   assert.equal(config.Hostname, ID.slice(0, 12))
   assert.equal(hostConfig.NetworkMode, 'bridge')
@@ -47,7 +47,7 @@ test("what is left out has Docker's defaults", () => {
   assert.deepEqual(endpoints, { bridge: {} })
 })
 
-test('limits of memory imply one of swap', () => {
+test('a memory limit implies a swap limit', () => {
   assert.equal(whole({ HostConfig: { Memory: 1e8 } }).hostConfig.MemorySwap, 2e8)
 })
 
@@ -84,7 +84,7 @@ test('a published port is exposed as well', () => {
   )
 })
 
-test('no limit of processes is null, however it was said', () => {
+test('every form of an unlimited PidsLimit becomes null', () => {
   for (const PidsLimit of [undefined, null, 0, -1])
     assert.equal(whole({ HostConfig: { PidsLimit } }).hostConfig.PidsLimit, null)
   assert.equal(whole({ HostConfig: { PidsLimit: 9 } }).hostConfig.PidsLimit, 9)

@@ -21,7 +21,7 @@ for (const [name, fields, rules] of SETS) {
   test(`every field of ${name} has a rule, and no rule is without a field`, () => {
     assert.deepEqual(Object.keys(rules).sort(), [...new Set(fields)].sort())
   })
-  test(`every rule of ${name} names a test that is there`, () => {
+  test(`every rule of ${name} names a test that exists`, () => {
     for (const [field, rule] of Object.entries(rules))
       assert.ok(existsSync(new URL(`../../../${rule.test}`, import.meta.url)), `${field}: ${rule.test}`)
   })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hostResolvConf } from '../../../src/engine/host-files.ts'
 
-test("servers, domains and options of one's own replace the host's", () => {
+test("custom servers, domains and options replace the host's", () => {
   const text = hostResolvConf({ nameservers: ['9.9.9.9'], search: ['example'], options: ['ndots:2'] })
   assert.deepEqual(
     text.split('\n').filter((line) => /^(nameserver|search|options)/.test(line)),

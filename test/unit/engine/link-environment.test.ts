@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { linkVariables } from '../../../src/engine/links.ts'
 
-test('a linked container is told of by its lowest port, each of its ports, its name and its variables', () => {
+test('a link sets variables for the lowest port, each port, the name and the environment', () => {
   const variables = linkVariables('web', {
     alias: 'my-db',
     address: '172.17.0.2',

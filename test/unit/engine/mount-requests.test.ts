@@ -95,7 +95,7 @@ for (const [name, request, expected] of TABLE) {
   })
 }
 
-test("a mount of one's own replaces the image's volume and what is inherited", () => {
+test('an explicit mount replaces image volumes and inherited mounts', () => {
   const { config, hostConfig } = whole({ Volumes: { '/b': {} }, HostConfig: { Binds: ['/a:/b'] } })
   const inherited = [
     { kind: 'volume' as const, name: 'v', source: '', destination: '/b', mode: '', rw: true, propagation: '' },
@@ -148,7 +148,7 @@ for (const [name, request] of REFUSED)
       (error) => hasCode(error, 'bad-mount') || hasCode(error, 'duplicate-mount'),
     ))
 
-test('mounts of other kinds are not there', () => {
+test('other mount types are not supported', () => {
   assert.throws(
     () => mountsOf({ HostConfig: { Mounts: [{ Type: 'cluster', Source: 'x', Target: '/b' }] } }),
     (error) => hasCode(error, 'mount-type'),

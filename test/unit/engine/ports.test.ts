@@ -14,7 +14,7 @@ test('bindings become what the network plane publishes', () => {
   ])
 })
 
-test('a binding without address or port is any address and a port of the choice of the plane', () => {
+test('a binding without address or port uses all addresses and a free port', () => {
   const bindings = JSON.parse('[{ "HostPort": "" }, { "HostIp": "127.0.0.1" }, {}]') as {
     HostIp: string
     HostPort: string
@@ -44,7 +44,7 @@ test('what is published and what is only exposed are shown', () => {
   ])
 })
 
-test('ports that are none are refused', () => {
+test('invalid ports are refused', () => {
   for (const port of ['0', '70000', 'x', '80/icmp'])
     assert.throws(
       () => portBindings(whole({ HostConfig: { PortBindings: { [port]: [] } } }).hostConfig),
@@ -62,7 +62,7 @@ test('ports that are none are refused', () => {
     )
 })
 
-test('a host address that is none is refused, and says so', () => {
+test('an invalid host address is refused', () => {
   const check = (HostIp: string): void =>
     checkHostAddresses(
       portBindings(whole({ HostConfig: { PortBindings: { '80/tcp': [{ HostIp, HostPort: '80' }] } } }).hostConfig),

@@ -55,7 +55,7 @@ describe('record of a container', () => {
     ['a line of garbage', '\0\0{"a"\n'],
   ] as const) {
     it(
-      `is the one before a write that ended in ${what}, and the next one stands on a line of its own`,
+      `ignores a write that ended in ${what}, and continues on a new line`,
       withStore((open, file) => {
         open().save(record(1))
         appendFileSync(file, tail)

@@ -8,7 +8,7 @@ import { Lifecycle } from '../../../src/engine/lifecycle.ts'
 import type { ContainerRecord } from '../../../src/engine/record.ts'
 import { ManualClock, settle } from '../../kit/manual-clock.ts'
 
-test('a restart whose grace period is over while the end is being written down keeps the task', async () => {
+test('a restart keeps the task if its grace period ends while the exit is being recorded', async () => {
   const clock = new ManualClock()
   const container = new Container({
     facts: { id: 'web', config: {}, task: { taskId: 'task', serviceId: 'service', addresses: {} } },

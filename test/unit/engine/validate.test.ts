@@ -116,13 +116,13 @@ const TAKEN: readonly (readonly [string, ContainerCreateRequest])[] = [
 ]
 
 for (const [name, request] of TAKEN) {
-  test(`${name} is taken`, () => {
+  test(`${name} is accepted`, () => {
     const { config, hostConfig } = whole(request)
     validateContainer(config, hostConfig)
   })
 }
 
-test("processors and memory nodes that the machine does not have are refused, in Docker's words", () => {
+test("processors and memory nodes that the machine does not have are refused, with Docker's messages", () => {
   const machine = { processors: 4, processorSet: '0-2,8', memoryNodes: '0' }
   for (const fine of [{}, { NanoCpus: 4e9 }, { CpusetCpus: '0-2' }, { CpusetCpus: '8,1-2' }, { CpusetMems: '0' }])
     validateProcessors(fine, machine)
@@ -145,7 +145,7 @@ test("processors and memory nodes that the machine does not have are refused, in
   validateProcessors({ CpusetCpus: '99' }, { processors: 4 })
 })
 
-test('an AppArmor profile needs AppArmor, and none needs nothing', () => {
+test('AppArmor is required only if a profile is requested', () => {
   const check = (option: string, apparmor: boolean): void => {
     const { hostConfig } = whole({ HostConfig: { SecurityOpt: [option] } })
     validateAppArmor(hostConfig, { apparmor })

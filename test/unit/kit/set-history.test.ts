@@ -16,7 +16,7 @@ function violations(calls: readonly Call[], reads: readonly Read[]): readonly st
 const A: Call = ['a', 0, 10, 'acknowledged']
 const B: Call = ['b', 20, 30, 'acknowledged']
 
-test('histories that one order explains have no violation', () => {
+test('linearizable histories have no violation', () => {
   assert.deepEqual(
     violations(
       [A, B],

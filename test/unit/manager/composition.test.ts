@@ -198,7 +198,7 @@ async function seedOf(self: Member, root: RootMaterial): Promise<{ readonly clus
 }
 
 describe('managers, composed', () => {
-  test('found a cluster, take in another manager, and change the leader when it is demoted', async () => {
+  test('create a cluster, add a manager, and change the leader when it is demoted', async () => {
     const group = new Group()
     const root = await createRoot({ random: systemRandom }, group.clock.wallMs())
     const first = member(1, 'm1')

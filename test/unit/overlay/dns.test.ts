@@ -194,10 +194,10 @@ describe('names', () => {
   ]
   for (const [what, who, name, type, expected] of rows) it(what, () => assert.equal(ask(who, name, type), expected))
 
-  it('take turns', () => assert.equal(ask(alice, 'twin', 'A', 1), '10.1.0.4 10.1.0.3'))
+  it('rotate their addresses', () => assert.equal(ask(alice, 'twin', 'A', 1), '10.1.0.4 10.1.0.3'))
 })
 
-describe('the wire', () => {
+describe('the protocol', () => {
   it('says that a socket cannot be served', { timeout: 10_000 }, async () => {
     const dns = new DnsServer({
       source: { sandbox: () => undefined, names: () => new NameTable(model), upstreams: () => [] },
@@ -261,7 +261,7 @@ describe('the wire', () => {
     }
   })
 
-  it('reads no further from a client that takes no answers', async () => {
+  it('stops reading from a client that does not read answers', async () => {
     const crowd = Array.from({ length: 250 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.1.${index + 1}`, ['crowd'])),
     )
@@ -334,14 +334,14 @@ describe('the wire', () => {
     }
   })
 
-  it('drops what is no query', () => {
+  it('drops packets that are not queries', () => {
     assert.equal(parseQuery(Buffer.from('nonsense')), undefined)
     assert.equal(parseQuery(Buffer.alloc(0)), undefined)
     assert.equal(parseQuery(encode({ type: 'response', id: 1, questions: [{ type: 'A', name: 'a' }] })), undefined)
     assert.equal(parseQuery(encode({ type: 'query', id: 1, questions: [] })), undefined)
   })
 
-  it('cuts an answer that is too long for a datagram, and says so', () => {
+  it('truncates an answer that is too long for a datagram, and sets the flag', () => {
     const query = decode(encode({ type: 'query', id: 9, flags: 256, questions: [{ type: 'A', name: 'many' }] }))
     const answers = Array.from({ length: 100 }, (_, index) => ({
       type: 'A' as const,
@@ -356,7 +356,7 @@ describe('the wire', () => {
     assert.equal(decode(encodeAnswer(packet, query, 'tcp')).answers?.length, 100)
   })
 
-  it('takes framed messages apart however they are cut', () => {
+  it('parses framed messages that are split at any byte', () => {
     const bytes = Buffer.concat([frameOf(Buffer.from('one')), frameOf(Buffer.from('two'))])
     for (let cut = 0; cut <= bytes.length; cut += 1) {
       const reader = new DnsFrameReader()

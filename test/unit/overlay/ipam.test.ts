@@ -48,7 +48,7 @@ describe('CIDR', () => {
     )
   })
 
-  it('finds overlaps as comparing the ends does', () => {
+  it('finds the same overlaps as a comparison of ranges', () => {
     const prefix = fc
       .tuple(fc.integer({ min: 0, max: 2 ** 32 - 1 }), fc.integer({ min: 0, max: 32 }))
       .map(([address, length]) => prefixOf(address, length))
@@ -63,7 +63,7 @@ describe('CIDR', () => {
 describe('subnets from pools', () => {
   const local = (...routed: string[]): string => freeSubnet('x', 4, { existing: [], pools: [], routed })
 
-  it('gives 172.17.0.0/16 first and 192.168.0.0/20 when the sixteens are gone', () => {
+  it('gives 172.17.0.0/16 first, and 192.168.0.0/20 when all /16 subnets are used', () => {
     assert.equal(local(), '172.17.0.0/16')
     assert.equal(local('172.16.0.0/12'), '192.168.0.0/20')
   })
@@ -119,7 +119,7 @@ describe('addresses of a subnet', () => {
     assert.equal(firstHostAddress(cidr('10.0.0.9/32')), '10.0.0.9')
   })
 
-  it('gives from the range and takes from the whole subnet', () => {
+  it('allocates from the range, and accepts requests in the whole subnet', () => {
     const space = new AddressSpace({ subnet: cidr('10.0.0.0/24'), range: cidr('10.0.0.64/30'), used: ['10.0.0.1'] })
     assert.equal(space.take('10.0.0.200'), 'taken')
     assert.equal(space.take('10.0.0.200'), 'in-use')

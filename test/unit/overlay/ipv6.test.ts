@@ -21,7 +21,7 @@ import {
 const FOUR = parseCidr('172.18.0.0/16')!
 const SIX = parseCidr6('fd00:1::/64')!
 
-describe('addresses of IPv6', () => {
+describe('IPv6 addresses', () => {
   const texts: readonly [string, string | undefined][] = [
     ['::', '::'],
     ['FD00:0::02', 'fd00::2'],
@@ -62,20 +62,20 @@ describe('addresses of IPv6', () => {
 })
 
 describe('pairs of subnets', () => {
-  it('have one place for both addresses', () => {
+  it('use the same offset for both addresses', () => {
     assert.equal(pairedAddress(FOUR, SIX, '172.18.1.2'), 'fd00:1::102')
     assert.equal(pairedAddress4(FOUR, SIX, 'fd00:1::102'), '172.18.1.2')
     assert.equal(pairedAddress(FOUR, SIX, '172.19.1.2'), undefined)
     assert.equal(pairedAddress4(FOUR, SIX, 'fd00:1::1:0'), undefined)
   })
 
-  it('are of the range for local use when nobody names one, and the same for the same name', () => {
+  it('default to a unique local subnet that depends only on the name', () => {
     assert.match(formatCidr6(uniqueLocalSubnet('shop')), /^fd[0-9a-f]{2}:.*::\/64$/)
     assert.deepEqual(uniqueLocalSubnet('shop'), uniqueLocalSubnet('shop'))
     assert.notDeepEqual(uniqueLocalSubnet('shop'), uniqueLocalSubnet('shoq'))
   })
 
-  it('overlap within a family alone', () => {
+  it('overlap within a family only', () => {
     assert.ok(cidrTextsOverlap('fd00::/48', 'fd00:0:0:7::/64'))
     assert.ok(!cidrTextsOverlap('fd00::/64', 'fd00:0:0:7::/64'))
     assert.ok(!cidrTextsOverlap('::/0', '10.0.0.0/8'))
@@ -100,7 +100,7 @@ describe('pairs of subnets', () => {
   }
 })
 
-it('gives another address of IPv6 where somebody asked for the one that is paired', () => {
+it('assigns another IPv6 address if the paired one is taken', () => {
   const network = {
     id: 'n',
     name: 'n',

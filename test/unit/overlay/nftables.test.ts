@@ -12,12 +12,12 @@ describe('rules as messages (test/integration/overlay/nftables.test.ts compares 
     'ip saddr 10.0.0.0/9 drop',
     'iifname vmap e_vips',
   ]) {
-    it(`does not guess at "${rule}"`, () => {
+    it(`refuses "${rule}"`, () => {
       assert.throws(() => compileRule('ip', rule))
     })
   }
 
-  it('brings along the protocol of a port, once', () => {
+  it('adds the protocol match of a port once', () => {
     const ports = compileRule('ip', 'udp dport 53 accept').code
     assert.deepEqual(ports, compileRule('ip', 'meta l4proto udp udp dport 53 accept').code)
     assert.notDeepEqual(ports, compileRule('ip', 'th dport 53 accept').code)

@@ -141,7 +141,7 @@ for (const [sentence, judgement, expected] of [
   })
 }
 
-test('what listens is found by its port, in hexadecimal', () => {
+test('listeners are found by their hexadecimal port', () => {
   assert.deepEqual([boundSocket(2377, 'tcp', TCP), boundSocket(2378, 'tcp', TCP)], ['1', undefined])
   assert.equal(boundSocket(7946, 'tcp', TCP), undefined, 'a connection is no listener')
   assert.equal(boundSocket(7946, 'udp', TCP), '2', 'a bound datagram socket is one')
@@ -167,7 +167,7 @@ test('a machine where nothing works gets a finding for every check, none of them
   assert.ok(findings.filter(({ verdict }) => verdict === 'unfit').length > 8)
 })
 
-test('what cannot be tried for want of a program is missing that program, not a module', async () => {
+test('a check without its program reports the program as missing, not the module', async () => {
   const machine: Machine = {
     read: () => undefined,
     attempt: (script) => Promise.resolve(`sh: 1: ${script.includes('nft') ? 'nft' : 'ip'}: not found`),
@@ -182,7 +182,7 @@ test('what cannot be tried for want of a program is missing that program, not a 
   assert.deepEqual(findings.get('ipvlan'), { verdict: 'limited', remedy: 'apt-get install iproute2' })
 })
 
-test('the page says what is missing, what for and what to do', () => {
+test('the report shows what is missing, why it is needed and how to fix it', () => {
   const findings: readonly Finding[] = [
     { name: 'bridges', purpose: 'networks', verdict: 'fit', detail: 'works', remedy: '' },
     {

@@ -142,7 +142,7 @@ test('a handover answers all writes that are under way, also those that the old 
   assert.ok(cluster.clock.monotonicMs() - startMs < 100, 'no election by time-out')
 })
 
-test('leadership is handed over to one that answers, though a dead one holds as much of the log', async () => {
+test('leadership is transferred to a live member, although a dead one has an equally long log', async () => {
   const cluster = new SimCluster({ seed: 8 })
   await cluster.form(3)
   await cluster.clock.run(1000)
@@ -153,7 +153,7 @@ test('leadership is handed over to one that answers, though a dead one holds as 
   assert.equal(cluster.driver(1).status().leader?.raftId, 3)
 })
 
-test('a removed member learns of it, and the rest go on', async () => {
+test('a removed member learns of it, and the rest continue', async () => {
   const cluster = new SimCluster({ seed: 9 })
   await cluster.form(3)
   await cluster.settle(cluster.driver(1).removeMember(3), 2000)
@@ -172,7 +172,7 @@ test('a member removed while it was away learns of it when it comes back', async
   assert.ok(await cluster.clock.runUntil(() => back.removed, 10_000))
 })
 
-test('a member removed while it was away learns of it, though the leader came after it had gone', async () => {
+test('a member removed while it was offline learns of it from a leader that joined later', async () => {
   const cluster = new SimCluster({ seed: 10 })
   await cluster.form(3)
   cluster.crash(3, false)
@@ -186,7 +186,7 @@ test('a member removed while it was away learns of it, though the leader came af
   assert.equal(cluster.leader()?.member.raftId, 4)
 })
 
-test('a removed member learns of it again when it begins from a snapshot of after its removal', async () => {
+test('a removed member learns of its removal again after a start from a later snapshot', async () => {
   const cluster = new SimCluster({ seed: 10 })
   await cluster.form(3)
   await cluster.settle(cluster.driver(1).removeMember(3), 2000)
@@ -219,7 +219,7 @@ for (const [what, voters, change] of [
   ['a third voter was added to two', 2, 'promote'],
   ['the fourth voter was removed', 4, 'remove'],
 ] as const) {
-  test(`once it is said that ${what}, the leader may be lost for good`, async () => {
+  test(`the leader can be lost as soon as it is confirmed that ${what}`, async () => {
     for (let seed = 1; seed <= 10; seed += 1) {
       const network = seededRandom(seed)
       const cluster = new SimCluster({ seed, conditions: () => [1 + network.below(20)] })
@@ -274,7 +274,7 @@ test('after a change of key nothing on disk needs the old one', async () => {
   await assert.rejects(cluster.restart(1), (error) => hasCode(error, 'raft-key-wrong'))
 })
 
-test('a change of key that finds the disk full fails, and what lies there still opens with the old key', async () => {
+test('a key change fails on a full disk, and the old key still works', async () => {
   const cluster = new SimCluster({ seed: 11, segmentBytes: 4096 })
   await cluster.form(1)
   for (let n = 0; n < 20; n += 1) await cluster.settle(cluster.driver(1).propose(bytes(`v${n}`)), 1000)
@@ -343,7 +343,7 @@ test('a full disk leaves the only member leading: it refuses proposals and serve
 })
 
 for (const slow of [[1], [2, 3], [1, 2, 3]]) {
-  test(`disks that need half a second to two for each write bring about no election (members ${slow.join(', ')})`, async () => {
+  test(`disk writes of 0.5 to 2 seconds cause no election (members ${slow.join(', ')})`, async () => {
     let isSlow = false
     const cluster = new SimCluster({
       seed: 21,

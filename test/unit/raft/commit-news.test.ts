@@ -69,7 +69,7 @@ const text = (word: string): Uint8Array => new TextEncoder().encode(word)
 const appends = (sent: readonly Message[]): readonly (readonly [number, number, number])[] =>
   sent.filter(({ type }) => type === 'append').map(({ to, entries, commit }) => [to, entries.length, commit] as const)
 
-test('a commit is told in one message to each follower when nothing else is to be sent', () => {
+test('an idle leader sends a commit in one message to each follower', () => {
   const core = leader()
   core.propose([text('a')])
   round(core)
@@ -82,7 +82,7 @@ test('a commit is told in one message to each follower when nothing else is to b
   assert.deepEqual(appends(tell(core)), [])
 })
 
-test('a commit travels with the entries that are proposed before it is told, and in no message of its own', () => {
+test('a commit is sent together with pending entries', () => {
   const core = leader()
   core.propose([text('a')])
   round(core)

@@ -66,7 +66,7 @@ async function written(): Promise<Bench> {
   return bench
 }
 
-test('what was written is read back, in the order of the last writing', async () => {
+test('entries are read back, and later writes replace earlier ones', async () => {
   const bench = new Bench()
   const { store } = await bench.open()
   await bench.run(store.write({ hardState: state(1), entries: [entry(1), entry(2), entry(3)] }))
@@ -193,7 +193,7 @@ for (const [what, index, term] of [
   ['lies beyond the end of the log', 20, 2],
   ['disagrees with the log', 4, 2],
 ] as const) {
-  test(`what is written behind a received snapshot that ${what} is there after every restart, though the process ended before the log heard of it`, async () => {
+  test(`entries after a received snapshot that ${what} survive restarts, even after a crash before the log recorded the snapshot`, async () => {
     const bench = await written()
     await snapshotThatTheLogMissed(bench, index, term)
     const { store, initial } = await bench.open()
@@ -220,7 +220,7 @@ test('a missing segment is refused', async () => {
   await assert.rejects(bench.open(1024), (error) => hasCode(error, 'raft-log-corrupt'))
 })
 
-test('another key is refused by name, and a previous one still opens', async () => {
+test('a wrong key is refused, and a previous key still works', async () => {
   const bench = await written()
   bench.disk.kill()
   const key = new Uint8Array(32).fill(2)

@@ -257,12 +257,12 @@ const LIES: readonly {
   },
 ]
 
-describe('what no honest member says is refused:', () => {
+describe('impossible messages are refused:', () => {
   for (const { name, core, said, says } of LIES)
     test(name, () => assert.match(implausible(core(), said) ?? 'it was believed', says))
 })
 
-test('whom a member voted for may lead it, though by what it still knows it is alone', () => {
+test('a member accepts the leader that it voted for, even if its configuration lists only itself', () => {
   // It made the other a voter, and the news that this was committed was not on its disk when it ended.
   const promotion: Entry = { index: 4, term: 2, type: 'membership', data: encodeChange({ kind: 'promote', raftId: 2 }) }
   const core = new RaftCore(coreOfThree(1).options, {
@@ -275,7 +275,7 @@ test('whom a member voted for may lead it, though by what it still knows it is a
   assert.match(implausible(core, append(3)) ?? '', /cannot have been elected/)
 })
 
-test('the vote of a member that is alone makes nobody its leader', () => {
+test('the vote of a single-member cluster does not create a leader', () => {
   const core = new RaftCore(coreOfThree(1).options, {
     hardState: { term: 3, vote: 2, commit: 3, catchingUp: false },
     snapshot: { index: 3, term: 1, members: [member(1)] },
@@ -289,7 +289,7 @@ test('the vote of a member that is alone makes nobody its leader', () => {
   }
 })
 
-test('nobody deposes a member that is alone', () => {
+test('the leader of a single-member cluster cannot be deposed', () => {
   for (const type of ['vote', 'vote-response', 'append-response', 'heartbeat-response'] as const) {
     assert.match(
       implausible(alone(), message(type, 1, { from: 2, term: 9, context: type === 'vote' ? 1 : 0 })) ??
@@ -301,7 +301,7 @@ test('nobody deposes a member that is alone', () => {
   assert.equal(implausible(alone(), message('pre-vote', 1, { from: 2, term: 9 })), undefined)
 })
 
-test('what honest members say is not: a far higher term to one that has none, a newer leader, stale words of any kind', () => {
+test('valid messages are accepted: a high term for a new member, a newer leader, stale messages', () => {
   const fresh = new RaftCore(
     { ...coreOfThree(1).options },
     {
@@ -377,7 +377,7 @@ for (const [role, make] of Object.entries({
   'a follower': following,
   'a member that stands for election': () => coreOfThree(1),
 })) {
-  test(`${role} survives whatever members say, and forgets nothing that was committed`, () => {
+  test(`${role} survives arbitrary messages and keeps all committed entries`, () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
         const core = make()

@@ -5,7 +5,7 @@ import { committedIndex, voteResult, type Vote } from '../../../src/manager/raft
 
 const voters = fc.uniqueArray(fc.integer({ min: 1, max: 50 }), { maxLength: 9 })
 
-test('the committed index is the highest that a majority holds, as plain counting finds it', () => {
+test('the committed index matches a simple count of the majority', () => {
   fc.assert(
     fc.property(voters, fc.array(fc.integer({ min: 0, max: 12 }), { minLength: 9, maxLength: 9 }), (ids, indexes) => {
       const held = (id: number): number => indexes[ids.indexOf(id)] ?? 0
@@ -18,7 +18,7 @@ test('the committed index is the highest that a majority holds, as plain countin
   )
 })
 
-test('a vote is won, lost or pending as trying out all open votes finds it', () => {
+test('the vote result matches a search over all outstanding votes', () => {
   const answers = fc.array(fc.constantFrom<Vote | undefined>('granted', 'weak', 'rejected', undefined), {
     minLength: 5,
     maxLength: 5,

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { runRaftSeed } from '../../sim/raft-run.ts'
 
 for (const seed of [1, 2, 3]) {
-  test(`seed ${seed}: a simulated minute of faults break no promise`, async () => {
+  test(`seed ${seed}: a simulated minute of faults violates no invariant`, async () => {
     const { violations, covered } = await runRaftSeed(seed, 1)
     assert.deepEqual(violations, [], `run again: node test/sim/main.ts --part raft --seed ${seed} --minutes 1`)
     assert.ok((covered['writes'] ?? 0) > 20)

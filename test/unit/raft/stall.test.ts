@@ -16,28 +16,28 @@ function ticked(
   return watch.stalledMs
 }
 
-test('a thread that says nothing stands still for as long', () => {
+test('a thread is stalled for as long as it sends nothing', () => {
   assert.equal(
     ticked(12, () => [7, 7], false),
     3_000,
   )
 })
 
-test('one that speaks, with all applied, does not', () => {
+test('a thread that reports and has applied everything is not stalled', () => {
   assert.equal(
     ticked(12, () => [7, 7], true),
     0,
   )
 })
 
-test('what is committed and not applied is a standstill, however much the thread says', () => {
+test('a thread is stalled while committed entries are not applied', () => {
   assert.equal(
     ticked(13, () => [8, 7], true),
     3_000,
   )
 })
 
-test('one that lags and moves does not stand still', () => {
+test('a thread that lags but makes progress is not stalled', () => {
   assert.equal(
     ticked(13, (tick) => [100, tick], true),
     0,

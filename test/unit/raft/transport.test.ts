@@ -293,7 +293,7 @@ describe('a transport cuts off a member', () => {
   }
 })
 
-test('a member of before the recovery of the cluster is told that it is none any more, and nothing of it is heard', async () => {
+test('a member from before a recovery is notified of its removal, and its messages are dropped', async () => {
   const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
   const [survivor, old] = [heard('a raft connection was refused'), heard('a raft connection was refused')]
   // The survivor is under the id that the others know it by.
@@ -314,7 +314,7 @@ test('a member of before the recovery of the cluster is told that it is none any
   assert.deepEqual([a.received, b.received], [[], []])
 })
 
-test('a node that was removed from the cluster is told so and not heard, although its certificate still holds', async () => {
+test('a removed node is notified and its messages are dropped, although its certificate is valid', async () => {
   const [a, b] = await connected({ name: 'over TLS', make: tlsTransports })
   b.transport.send([message('heartbeat', 1, { from: 2, term: 1 })])
   assert.equal((await a.receive(1)).length, 1)
@@ -401,7 +401,7 @@ describe('a transport over TLS, when a node is removed,', () => {
   })
 })
 
-test('connections that say nothing make room for members, and for nobody else', async () => {
+test('idle connections are closed only in favour of members', async () => {
   const { port, received } = await listening()
   const silent = Array.from({ length: 140 }, () => connect({ host: '127.0.0.1', port }).on('error', () => undefined))
   await Promise.all(silent.slice(-1).map((socket) => once(socket, 'connect')))
@@ -414,7 +414,7 @@ test('connections that say nothing make room for members, and for nobody else', 
   for (const socket of [...silent, member]) socket.destroy()
 })
 
-test('a member sends so many snapshots at once and no more', async () => {
+test('concurrent snapshots per member are limited', async () => {
   const { port, refusal } = await listening()
   const streams = Array.from({ length: 5 }, () => connect({ host: '127.0.0.1', port }).on('error', () => undefined))
   for (const stream of streams) stream.write(helloOf(2, 'snapshot'))
@@ -422,7 +422,7 @@ test('a member sends so many snapshots at once and no more', async () => {
   for (const stream of streams) stream.destroy()
 })
 
-describe('a transport over TLS lets in nobody but managers of its cluster', () => {
+describe('a transport over TLS accepts only managers of its cluster', () => {
   const REFUSED = 'a raft connection was refused'
   const cases: readonly {
     readonly name: string

@@ -29,7 +29,7 @@ function cycleFrom(file: string, path: readonly string[], done: Set<string>): re
   return undefined
 }
 
-test('the files of src import each other in one direction only', () => {
+test('src has no import cycles', () => {
   assert.ok(imports.size > 500)
   const done = new Set<string>()
   for (const file of imports.keys()) assert.equal(cycleFrom(file, [], done)?.join(' → '), undefined)

@@ -15,7 +15,7 @@ import { ManualClock, settle } from '../../kit/manual-clock.ts'
 const managers = ['a', 'b', 'c'].map((address) => ({ nodeId: address, address }))
 const status = (state: TaskState): TaskStatus => TaskStatus.fromPartial({ state })
 
-test('an agent asks every manager once before it pauses, and longer each time', () => {
+test('an agent tries every manager once, and then backs off', () => {
   const picker = new ManagerPicker(seededRandom(1), managers)
   const round = (): { readonly asked: readonly string[]; readonly pauseMs: number } => {
     const picks = managers.map(() => picker.next())
@@ -33,7 +33,7 @@ test('an agent asks every manager once before it pauses, and longer each time', 
   assert.ok((pauses.at(-1) ?? 0) >= 4_000)
 })
 
-test('after an answer the search begins anew, with the others first', () => {
+test('after an answer the search begins again, with the others first', () => {
   const picker = new ManagerPicker(seededRandom(2), managers)
   picker.answered('b')
   const next = [picker.next(), picker.next()]
@@ -46,7 +46,7 @@ test('after an answer the search begins anew, with the others first', () => {
   assert.equal(picker.managers.length, 3, 'an empty list is no news')
 })
 
-test('a state that a task passes through waits for the next one, which goes at once', async () => {
+test('an intermediate state is held back, and the next state is sent at once', async () => {
   const clock = new ManualClock()
   const reporter = new StatusReporter(clock, 20)
   const sent: (readonly [string, number | undefined])[][] = []
@@ -138,7 +138,7 @@ test('a wait for a secret ends with its signal', async () => {
   await assert.rejects(waiting, /no longer wanted/)
 })
 
-test('a sequence is programmed with the last state that the kernel had to take for it', async () => {
+test('a sequence counts as programmed when the kernel has its last state', async () => {
   const plane = new FakePlane()
   plane.immediate = false
   const seen: number[] = []

@@ -114,7 +114,7 @@ const damages: readonly (readonly [sentence: string, damage: (path: string) => P
   ],
 ]
 for (const [sentence, damage] of damages) {
-  test(`a damaged database is made anew: ${sentence}`, async (context) => {
+  test(`a damaged database is recreated: ${sentence}`, async (context) => {
     const path = await folder(context)
     await (await written(path)).close()
     await damage(path)
@@ -126,7 +126,7 @@ for (const [sentence, damage] of damages) {
   })
 }
 
-test('what could not be written is written later, and does not keep the node from leaving', async () => {
+test('failed writes are retried, and do not prevent leaving', async () => {
   const disk = new Map<string, Uint8Array>()
   let isFull = false
   const database: AgentDatabase = {

@@ -81,7 +81,7 @@ class World {
   }
 }
 
-test('it speaks in its session until a heartbeat is answered', async () => {
+test('the agent sends keep-alives in its session until a heartbeat is answered', async () => {
   const world = new World()
   world.agent.start()
   await world.clock.advance(100)
@@ -93,7 +93,7 @@ test('it speaks in its session until a heartbeat is answered', async () => {
   await world.agent.stop()
 })
 
-test('each time that no heartbeat was answered it waits longer for the next first one', async () => {
+test('the wait for the first heartbeat grows after each failure', async () => {
   const world = new World()
   world.agent.start()
   for (let session = 1; session <= 5; session += 1) {

@@ -47,7 +47,7 @@ const frame = (
   ...rest,
 })
 
-test('a complete set in several frames takes the place of the old one with its last', () => {
+test('a complete set in several frames replaces the old one at its last frame', () => {
   const set = new AssignmentSet()
   set.take(frame(1, 5, [task('old'), secret('s1')]))
   set.sessionStarted()
@@ -68,7 +68,7 @@ test('an older set is refused, and nothing changes', () => {
   assert.deepEqual([...set.items.tasks.keys()], ['a'])
 })
 
-test('what an earlier process saw counts', () => {
+test('the index seen by an earlier process is respected', () => {
   const set = new AssignmentSet({ seenStoreIndex: 100 })
   assert.equal(set.take(frame(1, 99, [])).verdict, 'stale')
   assert.equal(set.take(frame(1, 100, [])).verdict, 'taken')
@@ -93,7 +93,7 @@ test('increments add and remove', () => {
   assert.ok(taken.verdict === 'taken' && !taken.networkChanged)
 })
 
-test('a network that goes takes its endpoints with it', () => {
+test('removing a network removes its endpoints', () => {
   const set = new AssignmentSet()
   set.take(frame(1, 1, [network('n1'), network('n2'), endpoint('t1', 'n1'), endpoint('t1', 'n2')]))
   const taken = set.take(frame(2, 2, [network('n1', true)]))

@@ -93,7 +93,7 @@ for (const [text, expected] of TEMPLATES) {
   })
 }
 
-test('a placeholder that nobody knows is an error that names it', () => {
+test('an unknown placeholder is an error that names it', () => {
   assert.throws(() => expandTemplate('{{.Task.Nothing}}', templateContext(taskWith({}), NODE)), /\.Task\.Nothing/)
   assert.throws(() => expandTemplate('{{.Task.ID', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
   assert.throws(() => expandTemplate('{{secret "x"}}', templateContext(taskWith({}), NODE)), { code: 'bad-template' })
@@ -158,14 +158,14 @@ test("networks are named by id, their addresses are the cluster's, and the mesh 
   )
 })
 
-test('a node-local network goes by its own name, and no network is the default bridge', () => {
+test('a local network is referred to by name, and the default is the bridge', () => {
   const local = containerRequest(taskWith({}, { networks: [{ networkId: 'h' }] }), NODE, NETWORKS)
   assert.equal(local.HostConfig?.NetworkMode, 'host')
   assert.equal(local.NetworkingConfig?.EndpointsConfig?.['host']?.NetworkID, undefined)
   assert.equal(containerRequest(taskWith({}), NODE, NETWORKS).HostConfig?.NetworkMode, 'default')
 })
 
-test('hosts, security options and devices are said in the words of the engine', () => {
+test("hosts, security options and devices are converted to the engine's format", () => {
   const host = containerRequest(
     taskWith({
       hosts: ['10.0.0.1 a b'],

@@ -40,7 +40,7 @@ function beating(periodMs: number): {
   return { wire, clock, loop, reports }
 }
 
-test('an answer with another period changes the pace at once', async () => {
+test('a reply with a new period takes effect at once', async () => {
   const { wire, clock, loop, reports } = beating(10_000)
   assert.equal(wire.beats, 1)
   wire.answer({ periodMs: 500, healthy: true, reason: '' })
@@ -54,7 +54,7 @@ test('an answer with another period changes the pace at once', async () => {
   loop.stop()
 })
 
-test('with a long period a manager is not taken for silent between two beats', async () => {
+test('a long period does not cause a timeout between heartbeats', async () => {
   const { wire, clock, loop, reports } = beating(4_000)
   wire.answer({ periodMs: 4_000, healthy: true, reason: '' })
   await clock.advance(3_900)

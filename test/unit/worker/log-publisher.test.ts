@@ -5,7 +5,7 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { LogPublisher, type LogSource } from '../../../src/worker/log-publisher.ts'
 import { FakeExecutor } from '../../kit/fake-executor.ts'
 
-test('what the log options of a task add to its lines goes along with each of them', async () => {
+test("every line has the attributes from the task's log options", async () => {
   const entry = {
     stream: 'stderr' as const,
     timestampNs: 1_500_000_000n,

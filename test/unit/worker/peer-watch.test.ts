@@ -30,7 +30,7 @@ class World {
   }
 }
 
-test('under managers that lead, each node is asked once and never again', async () => {
+test('while there is a leader, each node is probed only once', async () => {
   const world = new World('a', 'b')
   assert.deepEqual(await world.during(2), ['a', 'b'])
   world.down.add('a')
@@ -39,7 +39,7 @@ test('under managers that lead, each node is asked once and never again', async 
   assert.deepEqual([...world.watch.silent], [])
 })
 
-test('without a leader a node that stops to answer is silent after three questions, until it answers', async () => {
+test('without a leader, a node is silent after three missed probes until it answers', async () => {
   const world = new World('a', 'b')
   await world.during(2)
   world.watch.setLed(false)
@@ -53,7 +53,7 @@ test('without a leader a node that stops to answer is silent after three questio
   assert.deepEqual([[...world.watch.silent], world.changes], [[], 2])
 })
 
-test('one question that is lost is no silence', async () => {
+test('one lost probe does not make a node silent', async () => {
   const world = new World('a')
   await world.during(2)
   world.watch.setLed(false)
@@ -65,7 +65,7 @@ test('one question that is lost is no silence', async () => {
   assert.equal(world.changes, 0)
 })
 
-test('who never answered cannot fall silent', async () => {
+test('a node that never answered is not marked as silent', async () => {
   const world = new World('a', 'walled')
   world.down.add('walled')
   world.watch.setLed(false)
@@ -73,7 +73,7 @@ test('who never answered cannot fall silent', async () => {
   assert.deepEqual([...world.watch.silent], [])
 })
 
-test('what is silent when a leader is back stays so until it answers, or the leader had time to tell', async () => {
+test('when a leader returns, a node stays silent until it answers or the leader had time to report it', async () => {
   const world = new World('a', 'b', 'c')
   await world.during(2)
   world.watch.setLed(false)
@@ -88,7 +88,7 @@ test('what is silent when a leader is back stays so until it answers, or the lea
   assert.deepEqual([[...world.watch.silent], world.clock.pending], [[], 0])
 })
 
-test('among a thousand a round is small, and who missed one is asked again before the others', async () => {
+test('with 1,000 nodes a round stays small, and nodes that missed a probe come first', async () => {
   const world = new World(...Array.from({ length: 1_000 }, (_, at) => `n${at}`))
   await world.during(60)
   world.watch.setLed(false)
@@ -99,7 +99,7 @@ test('among a thousand a round is small, and who missed one is asked again befor
   assert.deepEqual([...world.watch.silent], ['n5'])
 })
 
-test('a node that comes back at another address begins anew', async () => {
+test('a node that comes back at another address begins again', async () => {
   const world = new World('a')
   await world.during(2)
   world.watch.setLed(false)

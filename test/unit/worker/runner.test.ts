@@ -60,7 +60,7 @@ test('a replacement stays READY until it is to run', async () => {
   assert.equal(states('t1').at(-1), S.RUNNING)
 })
 
-test('an image that is not there rejects the task with the reason', async () => {
+test('an image that does not exist rejects the task with the reason', async () => {
   const { tasks, reported } = setUp({
     prepare: () => {
       throw new Error('No such image: nope:latest')
@@ -74,7 +74,7 @@ test('an image that is not there rejects the task with the reason', async () => 
   assert.equal(last.message, 'preparing')
 })
 
-test('a task that is to end in the middle of its preparation ends at once', async () => {
+test('a task that is shut down during its preparation ends at once', async () => {
   const { tasks, states, executor } = setUp({ prepare: () => new Promise(() => undefined) })
   const task = assignedTask({ id: 't1', nodeId: 'w1' })
   tasks.put(task)
@@ -86,7 +86,7 @@ test('a task that is to end in the middle of its preparation ends at once', asyn
   assert.deepEqual(executor.calls, ['prepare t1', 'shutdown t1'])
 })
 
-test('a running task that is to end is shut down and reported so', async () => {
+test('a running task is shut down on request and reports it', async () => {
   const { tasks, reported, executor } = setUp()
   const task = assignedTask({ id: 't1', nodeId: 'w1' })
   tasks.put(task)
@@ -98,7 +98,7 @@ test('a running task that is to end is shut down and reported so', async () => {
   assert.deepEqual(executor.containers, ['t1'], 'its container stays for the logs until the task is removed')
 })
 
-test('what an earlier process left is not started twice', async () => {
+test('a container from an earlier process is not started twice', async () => {
   const { tasks, executor, reported } = setUp()
   const first = setUp()
   first.tasks.put(assignedTask({ id: 't1', nodeId: 'w1' }))
@@ -120,7 +120,7 @@ test('a task that is no longer assigned is ended and removed', async () => {
   assert.deepEqual(executor.calls.slice(-2), ['shutdown t1', 'remove t1'])
 })
 
-test('what nobody assigns is removed after the first complete set, once', async () => {
+test('unassigned containers are removed once, after the first complete set', async () => {
   const { tasks, executor } = setUp()
   tasks.put(assignedTask({ id: 'old', nodeId: 'w1' }))
   tasks.put(assignedTask({ id: 'new', nodeId: 'w1' }))
@@ -160,7 +160,7 @@ test('stopping the worker leaves the containers alone', async () => {
   assert.ok(executor.isRunning('t1'))
 })
 
-test('the task of a hand-run container is RUNNING while it holds its address, and never has a container of its own', async () => {
+test('the task of a standalone container is RUNNING while it holds its address, and never has a container of its own', async () => {
   const { tasks, states, executor } = setUp()
   const task = assignedTask({
     id: 't1',

@@ -19,7 +19,7 @@ function keeper(): {
   return { clock, statuses, written }
 }
 
-test('the newest status of each task is written, those of a while together', async () => {
+test('the newest status of each task is written in batches', async () => {
   const { clock, statuses, written } = keeper()
   statuses.keep('t1', status(TaskState.PREPARING))
   statuses.keep('t2', status(TaskState.ACCEPTED))
@@ -36,7 +36,7 @@ test('the newest status of each task is written, those of a while together', asy
   assert.equal(written.length, 1)
 })
 
-test('an end is written at once, with all that waits', async () => {
+test('a final status is written at once, with all pending ones', async () => {
   const { clock, statuses, written } = keeper()
   statuses.keep('t1', status(TaskState.RUNNING))
   statuses.keep('t2', status(TaskState.REJECTED))

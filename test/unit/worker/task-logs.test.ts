@@ -63,14 +63,14 @@ async function read(lines: AsyncIterable<{ readonly data: Uint8Array }>): Promis
 
 const never = new AbortController().signal
 
-test('whoever follows a task before its container runs gets what it prints from its start on', async () => {
+test('following a task before its container starts returns all output', async () => {
   const controller = containerController(engineWith({ there: true, started: false }), () => TASK)
   const following = read(controller.logs(FOLLOW, never))
   await controller.start(never)
   assert.deepEqual(await following, ['hello'])
 })
 
-test('a follower is let go when the container cannot be started, when the task is removed, and when it goes', async () => {
+test('following ends when the start fails, the task is removed or the client disconnects', async () => {
   const failing = containerController(engineWith({ there: true, started: false, startFails: true }), () => TASK)
   const following = read(failing.logs(FOLLOW, never))
   await assert.rejects(failing.start(never), /no such program/)
@@ -86,7 +86,7 @@ test('a follower is let go when the container cannot be started, when the task i
   assert.deepEqual(await left, [])
 })
 
-test('a task that never had a container has printed nothing; one whose container was taken away is an error', async () => {
+test('a task that never had a container has an empty log; a removed container is an error', async () => {
   const container = { there: false, started: false }
   const controller = containerController(engineWith(container), () => TASK)
   assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), [])

@@ -41,7 +41,7 @@ test('exit 0 completes a task', () => {
   assert.deepEqual(afterExit({ exitCode: 0, error: '' }), { state: S.COMPLETE, message: 'finished', error: '' })
 })
 
-test('another exit fails it, in the words of swarm', () => {
+test("a non-zero exit fails a task with Swarm's message", () => {
   assert.equal(afterExit({ exitCode: 1, error: '' }).error, 'task: non-zero exit (1)')
   assert.equal(
     afterExit({ exitCode: 137, error: 'dockerexec: unhealthy container' }).error,
@@ -75,7 +75,7 @@ test('the observed state only grows, whatever is desired', () => {
   }
 })
 
-test('only a requested to end cuts an operation short', () => {
+test('only a request to stop interrupts an operation', () => {
   assert.equal(interrupts('prepare', S.READY), false)
   assert.equal(interrupts('wait', S.RUNNING), false)
   assert.equal(interrupts('start', S.SHUTDOWN), true)

@@ -112,7 +112,7 @@ for (const field of leaves) {
     assert.deepEqual(get(serviceSpecToJson(spec), field.path), valueOf(field))
   })
   if (field.since !== undefined) {
-    test(`${field.path} does not come from clients before API 1.${field.since}`, () => {
+    test(`${field.path} is ignored before API 1.${field.since}`, () => {
       const spec = convert(requestWith(field.path, valueOf(field)), field.since! - 1)
       assert.notDeepEqual(get(serviceSpecToJson(spec), field.path), valueOf(field))
     })
@@ -131,7 +131,7 @@ test('a specification that is inspected and sent again is the same', () => {
   assert.deepEqual(convert(serviceSpecToJson(first)), first)
 })
 
-test('the few fields that a client gives stay as they are when it sends back what it was shown: no task is replaced for them', () => {
+test('a minimal spec is unchanged by inspect and update, so no task is replaced', () => {
   const first = convert({
     Name: 'web',
     TaskTemplate: {
@@ -153,7 +153,7 @@ test('a wrong type is refused with the field', () => {
   })
 })
 
-test('names are taken in any case, unknown fields are left out', () => {
+test('names are case-insensitive, and unknown fields are ignored', () => {
   const spec = convert({
     name: 'web',
     taskTemplate: { ContainerSpec: { image: 'busybox', HealthCheck: { Test: ['NONE'] }, NotAField: 1 } },
@@ -188,7 +188,7 @@ for (const [name, changes, message] of BAD) {
   })
 }
 
-test('an update leaves alone what its sender cannot know, and nothing else', () => {
+test('an update preserves exactly the fields that its client cannot know', () => {
   const context = { registryAuth: '', generateName: () => 'x' }
   const container = {
     Image: 'a',

@@ -8,7 +8,7 @@ import { ROOT_CERTIFICATE } from '../../../sim/root.ts'
 const HOUR_NS = 3_600e9
 
 for (const hours of [1, 2160, 2501, 2502, 8760, 20 * 8760]) {
-  test(`certificates may last ${String(hours)} hours, and the swarm says so`, () => {
+  test(`certificates may last ${String(hours)} hours, and the swarm reports it`, () => {
     const spec = completeSpec(
       ClusterSpec.decode(
         ClusterSpec.encode(mergeSpec(undefined, { CAConfig: { NodeCertExpiry: hours * HOUR_NS } })).finish(),
@@ -27,11 +27,11 @@ for (const hours of [1, 2160, 2501, 2502, 8760, 20 * 8760]) {
   })
 }
 
-test('a life beyond what a duration of Docker’s can say is refused', () => {
+test("a validity beyond Docker's maximum duration is refused", () => {
   assert.throws(() => mergeSpec(undefined, { CAConfig: { NodeCertExpiry: 2 ** 63 } }), { code: 'certificate-expiry' })
 })
 
-test('a life beyond 104 days waits until every manager can read it', () => {
+test('a validity beyond 104 days requires that all managers support it', () => {
   const long = { CAConfig: { NodeCertExpiry: 8760 * HOUR_NS } }
   const spec = mergeSpec(undefined, {})
   assert.throws(() => updatedSpec({ spec, featureLevel: 1 }, long), {

@@ -101,7 +101,7 @@ test('a new cluster has ingress as a /16, and the networks of the nodes', async 
   await cluster.stop()
 })
 
-test('subnets keep clear of what nodes route, of other networks, and come from the pools that the user chose', async () => {
+test('subnets come from the configured pools, and avoid node routes and other networks', async () => {
   const cluster = await started({ pool: ['10.20.0.0/16'], subnetSize: 24 }, [
     '10.20.1.0/25',
     '10.20.16.0/24',
@@ -116,7 +116,7 @@ test('subnets keep clear of what nodes route, of other networks, and come from t
   await cluster.stop()
 })
 
-test('without a node that says what it routes, ingress waits three seconds', async () => {
+test('ingress waits three seconds for a node to report its routes', async () => {
   const cluster = await startCluster()
   await cluster.settle()
   const vni = (): number | undefined =>
@@ -128,7 +128,7 @@ test('without a node that says what it routes, ingress waits three seconds', asy
   await cluster.stop()
 })
 
-test('an exhausted pool is said in the status of the tasks, and they go on when a network is removed', async () => {
+test('tasks report an exhausted pool, and continue when a network is removed', async () => {
   const cluster = await started({ pool: ['10.20.0.0/24'], subnetSize: 26 })
   await network(cluster, 'b')
   await network(cluster, 'c')
@@ -145,7 +145,7 @@ test('an exhausted pool is said in the status of the tasks, and they go on when 
   await cluster.stop()
 })
 
-test('a network gets neither the subnet nor the segment of a removed one on which a task has yet to stop', async () => {
+test('the subnet and VNI of a removed network are not reused until its tasks have stopped', async () => {
   const cluster = await started({ pool: ['10.20.0.0/24'], subnetSize: 26 })
   const removed = await network(cluster, 'old')
   const of = await service(cluster, 'web', onNetworks('old'))
@@ -176,7 +176,7 @@ test('a network gets neither the subnet nor the segment of a removed one on whic
   await cluster.stop()
 })
 
-test('a subnet that was asked for waits until the tasks of a removed network in it have stopped', async () => {
+test('a subnet that was requested waits until the tasks of a removed network in it have stopped', async () => {
   const cluster = await started()
   const fixed = { ipam: { configs: [{ subnet: '10.66.0.0/24' }] } }
   await network(cluster, 'fixed', fixed)
@@ -193,7 +193,7 @@ test('a subnet that was asked for waits until the tasks of a removed network in 
   await cluster.stop()
 })
 
-test('an exhausted network is said in the status of the task, which goes on as soon as an address is free', async () => {
+test('a task reports an exhausted network, and continues when an address is free', async () => {
   const cluster = await started()
   await network(cluster, 'small', { ipam: { configs: [{ subnet: '10.99.0.0/29' }] } })
   const of = await service(cluster, 'web', onNetworks('small'))
@@ -272,7 +272,7 @@ test('the address of a task on a silent node stays taken, under the next leader 
   }
 })
 
-test('a new leader gives again last what was freed under the one before', async () => {
+test('a new leader also reuses freed addresses last', async () => {
   const cluster = await started()
   let leader = await lead(cluster)
   await network(cluster, 'a', { ipam: { configs: [{ subnet: '10.99.0.0/29' }] } })
@@ -343,7 +343,7 @@ test('published ports are chosen from 30000 on, kept over updates, and freed wit
   await cluster.stop()
 })
 
-test('dnsrr has no virtual address, and a network that is left gives its own back', async () => {
+test('dnsrr has no virtual IP, and leaving a network frees its virtual IP', async () => {
   const cluster = await started()
   await network(cluster, 'a')
   const vip = await service(cluster, 'vip', onNetworks('a'))
@@ -365,7 +365,7 @@ test('dnsrr has no virtual address, and a network that is left gives its own bac
   await cluster.stop()
 })
 
-test('a new leader gives nothing twice', async () => {
+test('a new leader allocates nothing twice', async () => {
   const cluster = await started()
   await network(cluster, 'a')
   const of = await service(cluster, 'web', { ...onNetworks('a'), endpoint: { ports: [{ targetPort: 80 }] } })
@@ -404,7 +404,7 @@ test('a task on the network of its node gets no address there', async () => {
   await cluster.stop()
 })
 
-test('an ingress network that is replaced takes the nodes along', async () => {
+test('nodes get addresses on a replaced ingress network', async () => {
   const cluster = await started()
   await cluster.control.removeNetwork({ reference: 'ingress', force: false }, call)
   await cluster.settle()
@@ -418,7 +418,7 @@ test('an ingress network that is replaced takes the nodes along', async () => {
   await cluster.stop()
 })
 
-test('containers run by hand attach with an address of their choice, which is taken once', async () => {
+test('standalone containers attach with an address of their choice, which is taken once', async () => {
   const cluster = await started()
   await network(cluster, 'open', { attachable: true })
   await network(cluster, 'closed')
@@ -461,7 +461,7 @@ test('containers run by hand attach with an address of their choice, which is ta
   await cluster.stop()
 })
 
-test('an overlay with IPv6 has a subnet of each family, and an address that is asked for in IPv6 is that of its pair', async () => {
+test('an IPv6 overlay has a subnet of each family, and a requested IPv6 address selects its IPv4 pair', async () => {
   const cluster = await started()
   const { ipam } = await network(cluster, 'open', {
     attachable: true,

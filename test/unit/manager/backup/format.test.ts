@@ -33,15 +33,15 @@ async function read(bytes: Buffer, key = KEY): Promise<string> {
   return texts.join(' ')
 }
 
-describe('a sealed backup', () => {
+describe('an encrypted backup', () => {
   let sealed: Buffer
   before(async () => {
     sealed = await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third')))
   })
 
-  test('gives back what was put in', async () => assert.equal(await read(sealed), 'first second third'))
-  test('shows nothing of it', () => assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
-  test('is another file each time', async () =>
+  test('decrypts to the original data', async () => assert.equal(await read(sealed), 'first second third'))
+  test('contains no plain text', () => assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
+  test('differs each time', async () =>
     assert.notDeepEqual(await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third'))), sealed))
   test('does not open with another key', () =>
     assert.rejects(read(sealed, new Uint8Array(32).fill(8)), { code: 'backup-key-wrong' }))
@@ -75,14 +75,14 @@ describe('a sealed backup', () => {
 })
 
 describe('the key of a backup', () => {
-  test('has a form of its own', () =>
+  test('has its own format', () =>
     assert.deepEqual(backupKeyBytes(`SWMBAK-1-${Buffer.from(KEY).toString('base64').replaceAll('=', '')}\n`), KEY))
   for (const text of ['', 'SWMBAK-1-short', `SWMKEY-1-${'A'.repeat(43)}`]) {
-    test(`"${text}" is none`, () => assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
+    test(`"${text}" is invalid`, () => assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
   }
 })
 
-test("a store's snapshot comes back from it whole, while the store goes on changing", async () => {
+test('a snapshot of a changing store is restored completely', async () => {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()
   const store = createStore({ proposer, clock })

@@ -33,7 +33,7 @@ describe('the certificate authority', () => {
     assert.ok(certificate.validToDate.getTime() - NOW_MS > 19 * 365 * DAY_MS)
   })
 
-  test('writes into a certificate what the caller says, and only the key from the request', async () => {
+  test('takes only the key from the request, and all other fields from the caller', async () => {
     const { csrPem, privateKeyPem } = await createRequest()
     const pem = await signer.sign(csrPem, { nodeId: 'node1', role: 'worker', clusterId: 'cluster1' }, 90 * DAY_MS)
     const certificate = new X509Certificate(pem)
@@ -45,7 +45,7 @@ describe('the certificate authority', () => {
     assert.ok(privateKeyPem.startsWith('-----BEGIN PRIVATE KEY-----'))
   })
 
-  test("names a manager as the CA too, which a worker's certificate must not be", async () => {
+  test("adds the CA's name to manager certificates only", async () => {
     const { csrPem } = await createRequest()
     const manager = new X509Certificate(
       await signer.sign(csrPem, { nodeId: 'm', role: 'manager', clusterId: 'c' }, DAY_MS),
@@ -53,7 +53,7 @@ describe('the certificate authority', () => {
     assert.match(manager.subjectAltName ?? '', /DNS:swarm-manager, DNS:m, DNS:swarm-ca/)
   })
 
-  test('gives no certificate a longer life than its own', async () => {
+  test('issues no certificate that outlives the root', async () => {
     const { csrPem } = await createRequest()
     const pem = await signer.sign(csrPem, { nodeId: 'n', role: 'worker', clusterId: 'c' }, 100 * 365 * DAY_MS)
     assert.equal(new X509Certificate(pem).validTo, new X509Certificate(root.certificatePem).validTo)

@@ -29,7 +29,7 @@ describe('certificates on disk', () => {
 
   test('there are none at first', async () => assert.equal(await files.read(), undefined))
 
-  test('come back as they were written, readable by their owner alone', async () => {
+  test('come back as they were written, readable by their owner only', async () => {
     const credentials = await newCredentials()
     await files.write(credentials)
     assert.deepEqual(await files.read(), credentials)
@@ -39,7 +39,7 @@ describe('certificates on disk', () => {
     }
   })
 
-  test('sealed with an unlock key, the private key is on disk in no readable form', async () => {
+  test('the private key is encrypted when there is an unlock key', async () => {
     const credentials = await newCredentials()
     const unlockKey = newUnlockKey(systemRandom)
     await files.write(credentials, unlockKey)

@@ -18,8 +18,8 @@ const node = (id: string, role: 'worker' | 'manager'): Caller => ({
   address: '10.0.0.1:1',
 })
 
-describe('who gets what certificate', () => {
-  test('a stranger with a token joins in the role of the token', () => {
+describe('certificate issuance', () => {
+  test('a new node gets the role of its token', () => {
     assert.deepEqual(
       decideIssuance(cluster, WORKER_TOKEN, anonymous, () => undefined),
       { kind: 'join', role: 'worker' },
@@ -30,14 +30,14 @@ describe('who gets what certificate', () => {
     )
   })
 
-  test('a wrong token is refused in the words of swarm', () => {
+  test("a wrong token is refused with Swarm's message", () => {
     assert.throws(() => decideIssuance(cluster, 'SWMTKN-1-wrong', anonymous, () => undefined), {
       code: 'join-token-refused',
       message: 'A valid join token is necessary to join this cluster',
     })
   })
 
-  test('without a token and without a certificate there is nothing', () => {
+  test('a request without a token or certificate is refused', () => {
     assert.throws(() => decideIssuance(cluster, '', anonymous, () => undefined), { code: 'join-token-refused' })
     assert.throws(() => decideIssuance(cluster, '', { kind: 'local' }, () => undefined), { code: 'join-token-refused' })
   })

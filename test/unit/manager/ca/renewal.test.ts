@@ -10,7 +10,7 @@ import { ManualClock } from '../../../kit/manual-clock.ts'
 const DAY_MS = 24 * 3_600_000
 const NOW_MS = Date.UTC(2026, 0, 1)
 
-test('renewal is due from half of the life on, at most at four fifths of it', () => {
+test('renewal is due between 50% and 80% of the validity', () => {
   const life = { fromMs: 0, toMs: 1_000 }
   assert.equal(renewalDelayMs(life, 0, 0), 500)
   assert.equal(renewalDelayMs(life, 0, 1), 800)
@@ -29,7 +29,7 @@ describe('the renewal loop', () => {
   const loopOf = (pem: string, clock: ManualClock, renew: () => Promise<void>): RenewalLoop =>
     new RenewalLoop({ clock, random: seededRandom(1), logger: silentLogger, certificatePem: () => pem, renew })
 
-  test('renews in the second half of a life of 90 days, although no timer is so long', async () => {
+  test('renews a 90-day certificate although the delay exceeds the timer limit', async () => {
     const clock = new ManualClock(NOW_MS)
     let renewals = 0
     const loop = loopOf(await certificate(90 * DAY_MS), clock, async () => {
@@ -43,7 +43,7 @@ describe('the renewal loop', () => {
     assert.equal(renewals, 1)
   })
 
-  test('tries again, ever more slowly, while the managers do not answer', async () => {
+  test('retries with back-off while the managers do not respond', async () => {
     const clock = new ManualClock(NOW_MS)
     const atMs: number[] = []
     const loop = loopOf(await certificate(90 * DAY_MS), clock, async () => {
@@ -59,7 +59,7 @@ describe('the renewal loop', () => {
     assert.equal(atMs.length, 4, 'a stopped loop renews nothing')
   })
 
-  test('a notice during a renewal makes one more behind it', async () => {
+  test('a request during a renewal causes another renewal', async () => {
     const clock = new ManualClock(NOW_MS)
     const waiting: (() => void)[] = []
     let renewals = 0

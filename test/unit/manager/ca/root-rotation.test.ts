@@ -119,7 +119,7 @@ describe('a cross-signed root', () => {
     ['one by openssl with RSA', async () => opensslRoot('rsa', ['rsa:2048'])],
   ]
   for (const [what, make] of kinds) {
-    test(`carries what ${what} signs to those who trust the old one, and to those who trust the new one`, async () => {
+    test(`makes certificates signed by ${what} valid under the old and the new root`, async () => {
       const next = await make()
       const leaf = await leafOf(next)
       const chained = { ...leaf, certificate: `${leaf.certificate}${await crossSign(parts, old, next.certificatePem)}` }
@@ -136,7 +136,7 @@ describe('a cross-signed root', () => {
     })
   }
 
-  test('an old root of a user signs the next one as well', async () => {
+  test('a user-provided root can cross-sign its successor', async () => {
     const users = opensslRoot('users', ['rsa:2048'])
     const next = await newRoot()
     const leaf = await leafOf(next)
@@ -154,14 +154,14 @@ describe('a cross-signed root', () => {
     }
   })
 
-  test('a leaf is no intermediate, whatever stands in the chain', async () => {
+  test('a leaf certificate is never accepted as an intermediate', async () => {
     const signer = await leafOf(old)
     const forged = await leafOf({ certificatePem: signer.certificate, keyPem: signer.privateKey })
     assert.equal(leadsTo(`${forged.certificate}${signer.certificate}`, old.certificatePem), false)
   })
 })
 
-describe('what an update means for the root', () => {
+describe('the effect of an update on the root', () => {
   let root: RootMaterial
   let other: RootMaterial
   before(async () => {
@@ -170,11 +170,11 @@ describe('what an update means for the root', () => {
   })
   const spec = (change: Partial<ClusterSpec>): ClusterSpec => ClusterSpec.fromPartial(change)
 
-  test('nothing, when it says nothing of the CA', () =>
+  test('none without CA settings', () =>
     assert.deepEqual(planRoot(clusterOf(root), spec({}), NOW_MS), { kind: 'keep' }))
-  test('a new root for a new number', () =>
+  test('a new ForceRotate value creates a new root', () =>
     assert.deepEqual(planRoot(clusterOf(root), spec({ caForceRotate: 1 }), NOW_MS), { kind: 'rotate', to: 'new' }))
-  test('the same number does it once', () => {
+  test('the same ForceRotate value rotates only once', () => {
     const cluster = Cluster.fromPartial({
       ...clusterOf(root),
       rootCa: { ...clusterOf(root).rootCa, lastForcedRotation: 1 },
@@ -192,7 +192,7 @@ describe('what an update means for the root', () => {
       to: { certificatePem: normalPem(other.certificatePem), keyPem: other.keyPem },
     })
   })
-  test('the root in force ends a rotation under way', () => {
+  test('the current root cancels a running rotation', () => {
     const plan = planRoot(
       clusterOf(root),
       spec({ signingCaCertificatePem: root.certificatePem, signingCaKeyPem: root.keyPem }),
@@ -200,7 +200,7 @@ describe('what an update means for the root', () => {
     )
     assert.deepEqual(plan, { kind: 'return', keyPem: root.keyPem })
   })
-  test('the root of the rotation under way only takes its key', () => {
+  test('the target root of a running rotation only updates its key', () => {
     const base = clusterOf(root)
     const cluster = Cluster.fromPartial({
       ...base,
@@ -262,7 +262,7 @@ describe('what an update means for the root', () => {
       assert.rejects(changedRoot(parts, clusterOf(root), spec(await change())), message))
   }
 
-  test('a rotation changes who signs at once, and what is trusted not at all', async () => {
+  test('starting a rotation changes the signer, but not the trusted root', async () => {
     const cluster = clusterOf(root)
     const rootCa = await changedRoot(parts, cluster, spec({ caForceRotate: 1 }))
     const during = { ...cluster, rootCa }
@@ -322,7 +322,7 @@ describe('a round of the rotation', () => {
       },
     })
 
-  test('asks those that are up and behind, and no others', () => {
+  test('asks only ready nodes with an old certificate', () => {
     const nodes = [
       node('a', NodeState.READY),
       node('b', NodeState.READY, true),
@@ -341,12 +341,12 @@ describe('a round of the rotation', () => {
       ask: [],
       converged: true,
     }))
-  test('asks again whoever has not reported for long', () => {
+  test('asks a node again if it does not report in time', () => {
     const asked = new Map([['a', 1_000]])
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS - 1).ask, [])
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS).ask, ['a'])
   })
-  test('asks no more than some at once', () => {
+  test('limits the nodes that are asked at once', () => {
     const nodes = Array.from({ length: 250 }, (_, at) => node(`n${String(at).padStart(3, '0')}`, NodeState.READY))
     const first = planRound(rotation(), nodes, new Map(), 0).ask
     assert.equal(first.length, MAX_ASKED)

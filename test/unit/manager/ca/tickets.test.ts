@@ -44,19 +44,20 @@ describe('tickets for images', () => {
   const check = (ticket: string, more: Partial<Parameters<typeof checkTicket>[1]> = {}): string =>
     checkTicket(ticket, { rootPem: manager.ca, nodeId: 'n2', nowMs: clock.wallMs(), isManager: () => true, ...more })
 
-  test('a manager gives the right to one image', () => assert.equal(check(ticketOf(manager)), DIGEST))
-  test('to one node alone', () =>
+  test('grant access to one image', () => assert.equal(check(ticketOf(manager)), DIGEST))
+  test('are valid for one node', () =>
     assert.throws(() => check(ticketOf(manager), { nodeId: 'n3' }), { code: 'bad-ticket' }))
-  test('for a day', () => {
+  test('are valid for a day', () => {
     assert.equal(check(ticketOf(manager), { nowMs: clock.wallMs() + 23 * HOUR_MS }), DIGEST)
     assert.throws(() => check(ticketOf(manager), { nowMs: clock.wallMs() + 25 * HOUR_MS }), { code: 'ticket-expired' })
   })
-  test('only while its manager is one', () => {
+  test('are valid only while their issuer is a manager', () => {
     assert.equal(check(ticketOf(manager), { isManager: (nodeId) => nodeId === 'n1' }), DIGEST)
     assert.throws(() => check(ticketOf(manager), { isManager: () => false }), { code: 'unknown-issuer' })
   })
-  test('a worker cannot give one', () => assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
-  test('nor a manager of another cluster', () => assert.throws(() => check(ticketOf(stranger)), { code: 'bad-ticket' }))
+  test('cannot be issued by a worker', () => assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
+  test('cannot be issued by a manager of another cluster', () =>
+    assert.throws(() => check(ticketOf(stranger)), { code: 'bad-ticket' }))
   test('claims that were changed are noticed', () => {
     const [, signature, certificate] = ticketOf(manager).split('.')
     const forged = Buffer.from(JSON.stringify({ digest: 'sha256:other', nodeId: 'n2', expiresAtMs: 9e15 })).toString(

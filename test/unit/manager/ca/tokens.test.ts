@@ -36,7 +36,7 @@ describe('join tokens', () => {
     assert.notEqual(newJoinToken(rootPem, systemRandom), newJoinToken(rootPem, systemRandom))
   })
 
-  test('admit to the role that they were made for, and nothing else does', () => {
+  test('are the only way to join in their role', () => {
     const tokens = { worker: newJoinToken(rootPem, systemRandom), manager: newJoinToken(rootPem, systemRandom) }
     assert.equal(roleOfToken(tokens.worker, tokens), 'worker')
     assert.equal(roleOfToken(tokens.manager, tokens), 'manager')
@@ -53,7 +53,7 @@ describe('join tokens', () => {
     `SWMTKN-1-${'a'.repeat(49)}-${'b'.repeat(25)}`,
     `SWMTKN-1-${'A'.repeat(50)}-${'b'.repeat(25)}`,
   ]) {
-    test(`"${text}" is no join token`, () => {
+    test(`"${text}" is not a join token`, () => {
       assert.throws(() => pinnedDigest(text), { code: 'invalid-join-token', message: 'invalid join token' })
     })
   }
@@ -74,6 +74,7 @@ describe('unlock keys', () => {
   })
 
   for (const text of ['', 'SWMKEY-1-', 'SWMKEY-1-abc', 'SWMKEY-2-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA']) {
-    test(`"${text}" is no unlock key`, () => assert.throws(() => unlockKeyBytes(text), { code: 'invalid-unlock-key' }))
+    test(`"${text}" is not an unlock key`, () =>
+      assert.throws(() => unlockKeyBytes(text), { code: 'invalid-unlock-key' }))
   }
 })

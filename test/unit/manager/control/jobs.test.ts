@@ -7,7 +7,7 @@ import { call, serviceSpec, startCluster, type TestCluster } from './cluster.ts'
 
 const { COMPLETE, REJECTED } = TaskState
 
-test('a task of a global job that has completed is desired no more', async (t) => {
+test('a completed task of a global job no longer counts as desired', async (t) => {
   const cluster = await startCluster({ loops: false })
   t.after(() => cluster.stop())
   const { service } = await cluster.control.createService(
@@ -33,7 +33,7 @@ test('a task of a global job that has completed is desired no more', async (t) =
   assert.deepEqual(await countsOf(cluster, id), { running: 1, completed: 2, desired: 1 })
 })
 
-test('a job that is rolled back runs anew, and is in no update that would have to end', async (t) => {
+test('a rolled back job runs again and has no update in progress', async (t) => {
   const cluster = await startCluster({ loops: false })
   t.after(() => cluster.stop())
   const spec = serviceSpec('sum', {

@@ -69,7 +69,7 @@ test('a service that is created gets its addresses, its tasks go through PENDING
   await cluster.stop()
 })
 
-test('a task whose node is down counts as running no more', async (t) => {
+test('a task on a down node does not count as running', async (t) => {
   const cluster = await startCluster({ loops: false })
   t.after(() => cluster.stop())
   const { service } = await cluster.control.createService({ spec: serviceSpec('web') }, call)

@@ -243,7 +243,7 @@ test('ports conflict between services, but not host-mode ports with each other',
   await cluster.stop()
 })
 
-test('a service keeps its name, its mode and its sequence', async () => {
+test('updates with another name, another mode or an old version are refused', async () => {
   const cluster = await started()
   const web = await create(cluster, 'web')
   assert.equal(
@@ -286,7 +286,7 @@ test('rollback swaps the two specs, and their versions', async () => {
   await cluster.stop()
 })
 
-test('an update that changes nothing leaves what a rollback goes back to', async () => {
+test('an update without changes keeps the previous spec', async () => {
   const cluster = await started()
   const withPorts = (...ports: readonly number[]): Changes => ({
     ...withContainer({ image: 'two' }),
@@ -329,7 +329,7 @@ test('registry credentials are kept over updates and shown to nobody', async () 
   await cluster.stop()
 })
 
-test('secrets: limits, names, labels alone change, in use they stay, their data stay inside', async () => {
+test('secrets: limits and names are checked, only labels change, used ones cannot be removed, data is never returned', async () => {
   const cluster = await started()
   const secret = (name: string, data = 'hush', labels = {}): SecretSpec =>
     SecretSpec.fromPartial({ annotations: { name, labels }, data: Buffer.from(data) })
@@ -372,7 +372,7 @@ test('secrets: limits, names, labels alone change, in use they stay, their data 
   await cluster.stop()
 })
 
-test('networks: names, subnets that overlap, drivers, in use they stay', async () => {
+test('networks: names, overlaps and drivers are checked, and used ones cannot be removed', async () => {
   const cluster = await started()
   const make = (name: string, changes: Parameters<typeof NetworkSpec.fromPartial>[0] = {}) =>
     cluster.control.createNetwork({ spec: NetworkSpec.fromPartial({ annotations: { name }, ...changes }) }, call)
@@ -421,7 +421,7 @@ test('networks: names, subnets that overlap, drivers, in use they stay', async (
   await cluster.stop()
 })
 
-test('lists are filtered by what is known, and refuse the rest', async () => {
+test('lists apply known filters and refuse unknown ones', async () => {
   const cluster = await started()
   const web = await create(cluster, 'web', { annotations: { name: 'web', labels: { tier: 'front' } } })
   await create(cluster, 'worker', { mode: { mode: { $case: 'global', value: {} } } })

@@ -16,14 +16,14 @@ function setUp(): { readonly clock: ManualClock; readonly store: Store } {
   return { clock, store }
 }
 
-test('a session stands as soon as its node is in the store', async () => {
+test('a session opens as soon as its node is in the store', async () => {
   const { clock, store } = setUp()
   const admitted = untilServable({ clock, store }, { nodeId: 'w1', seenStoreIndex: 0 }, new AbortController().signal)
   await store.update((view) => view.create('node', Node.fromPartial({ id: 'w1' })))
   await admitted
 })
 
-test('a node that does not come in time, and an index that is not applied, are refused with their names', async () => {
+test('the error names the node or index that did not arrive in time', async () => {
   const { clock, store } = setUp()
   const { signal } = new AbortController()
   const unknown = untilServable({ clock, store }, { nodeId: 'w1', seenStoreIndex: 0 }, signal)
@@ -36,7 +36,7 @@ test('a node that does not come in time, and an index that is not applied, are r
   await refused
 })
 
-test('an agent that has gone is not waited for, whether it goes before or meanwhile', async () => {
+test('the wait ends when the agent disconnects', async () => {
   const { clock, store } = setUp()
   await assert.rejects(untilServable({ clock, store }, { nodeId: 'w1', seenStoreIndex: 0 }, AbortSignal.abort()), {
     code: 'node-not-found',

@@ -101,7 +101,7 @@ const setState = (view: WriteView, id: string, state: TaskState): void => {
   if (task?.status !== undefined) view.update('task', { ...task, status: { ...task.status, state } })
 }
 
-test('a node is told its own tasks and nothing of the others', async () => {
+test('a node receives only its own tasks', async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   assert.deepEqual(news(feed), ['+peer w1'])
@@ -113,7 +113,7 @@ test('a node is told its own tasks and nothing of the others', async () => {
   assert.deepEqual(news(feed), ['+task t1'])
 })
 
-test('its own status reports are no news to it', async () => {
+test("a node's own status reports are not sent back to it", async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   await write((view) => view.create('task', assignedTask({ id: 't1', nodeId: 'w1' })))
@@ -127,7 +127,7 @@ test('its own status reports are no news to it', async () => {
   assert.deepEqual(news(feed), ['+task t1'])
 })
 
-test('a secret comes with its first task and goes with its last', async () => {
+test('a secret is sent with its first task and removed with its last', async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   news(feed)
@@ -187,7 +187,7 @@ test('a change on a network reaches the nodes that are on it, and only those', a
   assert.deepEqual(news(off), [])
 })
 
-test('draining and another desired state end the serving, a dead node takes its endpoints away until it is back', async () => {
+test("draining or stopping tasks do not serve, and a dead node's endpoints are removed until it returns", async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   const running = { status: { state: TaskState.RUNNING } }
@@ -216,7 +216,7 @@ test('draining and another desired state end the serving, a dead node takes its 
   assert.deepEqual(news(feed), ['+endpoint dead/net1 serving', '+peer w3'])
 })
 
-test('a node that is taken for down keeps its own endpoints, before its return is written and after', async () => {
+test('a node that is marked as down still receives its own endpoints', async () => {
   const { board, write, news } = await setUp()
   await write((view) => {
     for (const [id, nodeId] of [
@@ -266,7 +266,7 @@ test('a node that is taken for down keeps its own endpoints, before its return i
   assert.deepEqual(news(back), ['-endpoint own/net1'])
 })
 
-test('a port of the mesh brings the ingress network and all peers to every node, and its end takes them away', async () => {
+test('every node receives the ingress network and all peers while a mesh port exists', async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   news(feed)
@@ -290,7 +290,7 @@ test('a port of the mesh brings the ingress network and all peers to every node,
   assert.deepEqual(news(feed), ['-network ing', '-peer w2', '-peer w3'])
 })
 
-test('a network left and joined again within one frame is told as removed first', async () => {
+test('a network left and joined again within one frame is sent as removed first', async () => {
   const { board, write, store } = await setUp()
   const feed = board.open('w1')
   await write((view) => {
@@ -312,7 +312,7 @@ test('a network left and joined again within one frame is told as removed first'
   )
 })
 
-test('increments lead to what a complete set says', async () => {
+test('the increments add up to the complete set', async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   const held = new Set<string>()

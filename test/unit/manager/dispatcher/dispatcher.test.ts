@@ -184,7 +184,7 @@ async function live(group: Group, forMs: number, sessions: readonly TestSession[
   }
 }
 
-test('a session begins with a welcome and a complete set, and goes on with numbered increments', async () => {
+test('a session begins with a welcome and a complete set, and continues with numbered increments', async () => {
   const group = await setUp(1)
   await group.write((view) => view.create('task', assignedTask({ id: 't1', nodeId: 'w1' })))
   const session = connect(group.managers[0], 'w1')
@@ -221,7 +221,7 @@ test('changes of a few milliseconds are merged into one frame', async () => {
   await group.close()
 })
 
-test('after many nodes were told of something, the next changes gather for longer', async () => {
+test('changes are batched for longer after a broadcast to many nodes', async () => {
   const group = await setUp(1)
   const ids = Array.from({ length: 100 }, (_, at) => `x${at}`)
   await group.write((view) => {
@@ -284,7 +284,7 @@ test('a node is READY with its session, DOWN after three silent seconds, and REA
   await group.close()
 })
 
-test('a node that speaks in its session is there, though it has no heartbeats', async () => {
+test('session messages keep a node alive without heartbeats', async () => {
   const group = await setUp(2)
   const sessions = ['w1', 'w2', 'w3', 'w4', 'w5'].map((id, at) => connect(group.managers[at % 2], id))
   await live(group, 1_000, sessions)
@@ -329,7 +329,7 @@ test('a status is acknowledged once it is committed, through a follower too', as
   await group.close()
 })
 
-test('what a follower could not tell the old leader, it tells the new one', async () => {
+test('a follower sends undelivered reports to the new leader', async () => {
   const group = await setUp(3)
   await group.write((view) => view.create('task', assignedTask({ id: 't1', nodeId: 'w1' })))
   const session = connect(group.managers[2], 'w1')
@@ -366,7 +366,7 @@ test('the observed state of a task never goes back', async () => {
   await group.close()
 })
 
-test('a manager without a leader for two seconds says so with its heartbeats', async () => {
+test('a manager without a leader for two seconds reports it with its heartbeats', async () => {
   const group = await setUp(2)
   const session = connect(group.managers[1], 'w1')
   await live(group, 1_000, [session])
@@ -379,7 +379,7 @@ test('a manager without a leader for two seconds says so with its heartbeats', a
   await group.close()
 })
 
-test('a manager whose store stands still says so with its heartbeats', async () => {
+test('a manager reports a stalled store in its heartbeat replies', async () => {
   const group = await setUp(2)
   const session = connect(group.managers[1], 'w1')
   await live(group, 1_000, [session])
@@ -390,7 +390,7 @@ test('a manager whose store stands still says so with its heartbeats', async () 
   await group.close()
 })
 
-test("the cluster's heartbeat period is told at once to all agents, and how long silence is borne follows from it", async () => {
+test('a new heartbeat period reaches all agents at once and sets the timeout', async () => {
   const group = await setUp(2)
   const sessions = ['w1', 'w2', 'w3', 'w4', 'w5'].map((id, at) => connect(group.managers[at % 2], id))
   await live(group, 1_000, sessions)

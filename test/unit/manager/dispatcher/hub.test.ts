@@ -13,7 +13,7 @@ import { MemoryProposer } from '../../../kit/memory-proposer.ts'
 const NODES = ['w1', 'w2', 'w3', 'w4']
 const RELAY_MS = 200
 
-test('a leader that stood still takes no follower for silent, and gives its dead nodes no new period', async () => {
+test('a stalled leader neither times out followers nor extends the time of dead nodes', async () => {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()
   const store = createStore({ proposer, clock })
@@ -66,7 +66,7 @@ test('a leader that stood still takes no follower for silent, and gives its dead
   hub.stop()
 })
 
-test('a node that was not heard since a recovery is disconnected until it is down, and ready when it comes', async () => {
+test('after a recovery, a node is disconnected until it times out or connects', async () => {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()
   const store = createStore({ proposer, clock })

@@ -39,7 +39,7 @@ test('a node that is silent for the detection period is down, and only then', ()
   assert.deepEqual(seen.unknown, [])
 })
 
-test('a node that restarts is down after its grace, unless it speaks', () => {
+test('a restarting node is down after its grace period unless it reports', () => {
   const { liveness, nodes } = alive(5)
   liveness.restarts('n0', 30_000)
   liveness.restarts('n1', 30_000)
@@ -57,7 +57,7 @@ test('a node that restarts is down after its grace, unless it speaks', () => {
   assert.deepEqual([...liveness.nodeIds()].toSorted(), nodes.slice(1))
 })
 
-test('a node that has just come has longer for its first beat, and the ordinary time from then on', () => {
+test('a new node has extra time only for its first heartbeat', () => {
   const { liveness, nodes } = alive(5)
   liveness.arrived('n0')
   assert.deepEqual(run(liveness, 0, 14_900, nodes.slice(1)).down, [])
@@ -70,7 +70,7 @@ test('a node that has just come has longer for its first beat, and the ordinary 
   assert.deepEqual(run(liveness, 20_100, 15_000, nodes.slice(1)).downAtMs, [14_900], 'one that never beats')
 })
 
-test('a node that restarts makes no silence of many', () => {
+test('a restarting node does not count towards a mass failure', () => {
   const { liveness, nodes } = alive(5)
   liveness.restarts('n0', 30_000)
   assert.deepEqual(run(liveness, 0, 3_000, nodes.slice(2)).down, ['n1'])
@@ -92,7 +92,7 @@ test('of two nodes both may be down in the ordinary time', () => {
   assert.deepEqual(run(liveness, 0, 3_100, []).down.sort(), ['n0', 'n1'])
 })
 
-test('the sleep of the leader is not the silence of its nodes', () => {
+test('a stall of the leader does not count against its nodes', () => {
   const { liveness, nodes } = alive(2)
   run(liveness, 0, 1_000, nodes)
   liveness.advance(60_000)
@@ -110,21 +110,21 @@ test('after a change of leader a dead node is unknown after a second, and down a
   assert.deepEqual(run(liveness, 3_000, 100, ['b', 'c', 'd']).down, ['a'])
 })
 
-test('a broken connection is a suspicion: unknown sooner, down no sooner', () => {
+test('a broken connection makes a node unknown sooner, but not down sooner', () => {
   const { liveness, nodes } = alive(4)
   liveness.suspect('n0')
   const seen = run(liveness, 0, 2_900, nodes.slice(1))
   assert.deepEqual([seen.unknown, seen.down], [['n0'], []])
 })
 
-test('a node that speaks again has to be written as ready', () => {
+test('a node that reports again is written as ready', () => {
   const { liveness, nodes } = alive(4)
   assert.equal(liveness.heard('n0'), false)
   run(liveness, 0, 3_100, nodes.slice(1))
   assert.equal(liveness.heard('n0'), true)
 })
 
-test('a manager that stalls again and again keeps nobody alive for longer than it stalled', () => {
+test('repeated stalls extend timeouts only by their duration', () => {
   const { liveness, nodes } = alive(5)
   for (let atMs = 0; atMs < 3_000; atMs += 100) {
     liveness.advance(atMs)

@@ -8,7 +8,7 @@ import { ManualClock } from '../../../kit/manual-clock.ts'
 const NODES = 40
 const TASKS_PER_NODE = 100
 
-test('heartbeats go behind a bounded number of statuses, and every status arrives', async () => {
+test('heartbeats wait for a limited number of statuses, and every status arrives', async () => {
   const clock = new ManualClock()
   const sessions = Array.from({ length: NODES }, (_, at): RelayedSession => ({
     id: `s${at}`,

@@ -4,14 +4,14 @@ import { heartbeatTimings } from '../../../../src/manager/dispatcher/timings.ts'
 
 const SECOND_NS = 1e9
 
-test('agents beat more slowly the more they are, down to the pace of Swarm', () => {
+test("the heartbeat period grows with the number of agents, up to Swarm's", () => {
   const periods = [1, 250, 251, 1_000, 2_000, 10_000, 100_000].map(
     (nodes) => heartbeatTimings({ periodNs: SECOND_NS / 2, nodes }, {}).heartbeatMs,
   )
   assert.deepEqual(periods, [500, 500, 1_000, 2_000, 4_000, 5_000, 5_000])
 })
 
-test('a slower pace that was asked for stays', () => {
+test('a longer configured period is kept', () => {
   assert.equal(heartbeatTimings({ periodNs: 10 * SECOND_NS, nodes: 10_000 }, {}).heartbeatMs, 10_000)
 })
 

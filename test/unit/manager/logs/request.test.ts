@@ -131,7 +131,7 @@ describe('logs of several nodes', () => {
     })
   })
 
-  test('a node that is gone is named at once, when all managers have said whom they have', async () => {
+  test('a missing node is reported as soon as all managers have listed their nodes', async () => {
     for (const number of [1, 2]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(0)), {
       lines: ['line of node1', 'line of node2'],
@@ -139,7 +139,7 @@ describe('logs of several nodes', () => {
     })
   })
 
-  test('a manager that does not say so is waited for no longer than a second and a half', async () => {
+  test("the wait for a manager's list is limited to 1.5 seconds", async () => {
     for (const number of [1, 2]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(1_500), 1), {
       lines: ['line of node1', 'line of node2'],
@@ -147,7 +147,7 @@ describe('logs of several nodes', () => {
     })
   })
 
-  test('a node that is connected and silent is given up after ten seconds, one that is gone too', async () => {
+  test('silent and missing nodes time out after ten seconds', async () => {
     session(1, true)
     session(2, false)
     const { lines, missing } = await asked(() => clock.advance(11_000))
@@ -155,7 +155,7 @@ describe('logs of several nodes', () => {
     assert.deepEqual(missing, ['task2: node node2 does not answer', 'task3: node node3 is not available'])
   })
 
-  test('a node that goes away before it has sent all is named as that', async () => {
+  test('a node that disconnects during the transfer is reported', async () => {
     for (const number of [1, 3]) session(number, true)
     const close = session(2, false)
     const { lines, missing } = await asked(async () => {

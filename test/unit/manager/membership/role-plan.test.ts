@@ -37,8 +37,8 @@ const steps = (nodes: readonly Node[], members: readonly MemberStatus[]): readon
 
 const self = node('n1', 'manager', 'manager')
 
-describe('what the roles lack', () => {
-  test('nothing when all are as wanted', () => {
+describe('planned role changes', () => {
+  test('none when all nodes have their desired role', () => {
     assert.deepEqual(
       steps([self, node('n2', 'manager', 'manager'), node('w', 'worker', 'worker')], [member(1), member(2)]),
       [],
@@ -47,7 +47,7 @@ describe('what the roles lack', () => {
   test('a promoted worker first gets the role, for its next certificate', () => {
     assert.deepEqual(steps([self, node('n2', 'manager', 'worker')], [member(1)]), ['set-role n2'])
   })
-  test('then, once it has joined, a vote', () => {
+  test('a promoted worker becomes a voter after it has joined', () => {
     assert.deepEqual(steps([self, node('n2', 'manager', 'manager')], [member(1), member(2, { voter: false })]), [
       'promote-learner n2',
     ])
@@ -56,7 +56,7 @@ describe('what the roles lack', () => {
       [],
     )
   })
-  test('the address of a manager that has moved, for the agents', () => {
+  test('a changed manager address is stored for the agents', () => {
     const moved = planRoles(
       [self, node('n2', 'manager', 'manager')],
       [member(1), member(2, { address: 'elsewhere:2377' })],
@@ -69,7 +69,7 @@ describe('what the roles lack', () => {
     assert.deepEqual(steps([self, demoted], [member(1), member(2)]), ['remove-member n2'])
     assert.deepEqual(steps([self, demoted], [member(1)]), ['set-role n2'])
   })
-  test('a demoted leader hands over first, when there is somebody', () => {
+  test('a demoted leader first transfers the leadership, if possible', () => {
     const demoted = node('n1', 'worker', 'manager')
     assert.deepEqual(steps([demoted, node('n2', 'manager', 'manager')], [member(1), member(2)]), ['transfer'])
     assert.deepEqual(

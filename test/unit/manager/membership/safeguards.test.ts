@@ -87,7 +87,7 @@ describe('the removal of a node', () => {
     assert.equal(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3', false), message)
   })
 
-  test('that is a manager gone for good may be forced where the quorum stays', () => {
+  test('that is a lost manager can be forced if the quorum remains', () => {
     assert.equal(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3', true), undefined)
     assert.match(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3- m4- m5', true) ?? '', /loss of quorum/)
   })

@@ -110,7 +110,7 @@ async function addWorker(store: Store, id: string, state: NodeState, certificate
 }
 
 describe('the cluster object', () => {
-  test('is answered without the CA key and the unlock key', async () => {
+  test('is returned without the CA key and the unlock key', async () => {
     const { cluster, store } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     await cluster.updateCluster(
@@ -131,7 +131,7 @@ describe('the cluster object', () => {
     assert.match(stored?.rootCa?.keyPem ?? '', /PRIVATE KEY/)
   })
 
-  test('rotates the token that is asked for and no other', async () => {
+  test('rotates the token that is requested and no other', async () => {
     const { cluster } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     const after = await cluster.updateCluster(
@@ -148,7 +148,7 @@ describe('the cluster object', () => {
     assert.equal(after.rootCa?.joinTokens?.manager, before.rootCa?.joinTokens?.manager)
   })
 
-  test('refuses an update of what has changed since', async () => {
+  test('refuses an update with an outdated version', async () => {
     const { cluster } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     const request = {
@@ -195,7 +195,7 @@ describe('the cluster object', () => {
 })
 
 describe('nodes', () => {
-  test('are answered with what Raft knows of their managers', async () => {
+  test('are returned with their Raft status', async () => {
     const { nodes } = await setUp([{ ...leader, reachable: false }])
     const node = await nodes.getNode({ reference: 'm1' }, CALL)
     assert.deepEqual(node.manager, {
@@ -206,7 +206,7 @@ describe('nodes', () => {
     })
   })
 
-  test('a manager that does not vote yet is not one that others may count on', async () => {
+  test('a learner is not shown as a reachable manager', async () => {
     const { nodes } = await setUp([{ ...leader, voter: false }])
     assert.equal((await nodes.getNode({ reference: 'm1' }, CALL)).manager?.reachability, Reachability.UNKNOWN)
   })
@@ -242,7 +242,7 @@ describe('nodes', () => {
     await assert.rejects(ids({ colour: ['red'] }), { message: "invalid filter 'colour'" })
   })
 
-  test('change what the spec says, once for each version', async () => {
+  test('accept one spec update per version', async () => {
     const { nodes, addWorker: add } = await setUp()
     await add('w1', NodeState.READY)
     const before = await nodes.getNode({ reference: 'w1' }, CALL)
@@ -258,7 +258,7 @@ describe('nodes', () => {
     })
   })
 
-  test('that the managers noted something on are updated by whoever knows their spec', async () => {
+  test('accept an update if only their status has changed since it was read', async () => {
     const { nodes, store, addWorker: add } = await setUp()
     await add('w1', NodeState.READY)
     const promoted = {
@@ -300,7 +300,7 @@ describe('nodes', () => {
   })
 })
 
-test("a cluster has swarm's defaults, but for how soon it notices failures and where it places tasks", () => {
+test("a cluster has Swarm's defaults, except for failure detection and placement", () => {
   const { taskHistoryLimit, nodeCertExpiryNs, heartbeatPeriodNs, raft, schedulerStrategy } = completeSpec(undefined)
   assert.deepEqual(
     { taskHistoryLimit, nodeCertExpiryNs, heartbeatPeriodNs, schedulerStrategy },

@@ -53,7 +53,7 @@ async function stopAll(loops: readonly LeaderLoop[]): Promise<void> {
   for (const loop of loops) await loop.stop()
 }
 
-test('a large service is made in entries within the bound, each slot once', async () => {
+test('a large service is created in entries within the size limit, each slot once', async () => {
   const { store, proposer, loops } = await start()
   await store.update((view) => view.create('service', web(1_000)))
   await rest(store)
@@ -66,7 +66,7 @@ test('a large service is made in entries within the bound, each slot once', asyn
   await stopAll(loops)
 })
 
-test('what could not be written is tried again, and nothing is made twice', async () => {
+test('failed writes are retried without creating duplicates', async () => {
   const { store, proposer, clock, loops } = await start()
   await store.update((view) => view.create('service', web(4)))
   proposer.failure = { error: new Error('no quorum'), commit: false }
@@ -111,7 +111,7 @@ test('a loop that was stopped writes nothing more, and may be started again', as
   assert.equal(clock.pending, 0)
 })
 
-test('a clock that is set back holds up no restart, on this manager or the next one to lead', async () => {
+test('setting the clock back delays no restart, under this leader or the next', async () => {
   const { store, clock, loops } = await start()
   const running = (of = store): number =>
     of.view(

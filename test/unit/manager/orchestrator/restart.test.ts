@@ -43,12 +43,12 @@ for (const [name, tasks, expected] of cases) {
   })
 }
 
-test('a job takes any for on-failure', () => {
+test('a job treats the condition any as on-failure', () => {
   const tasks = slot({ condition: ANY }, COMPLETE, [1])
   assert.equal(shouldRestart(tasks[0] as Task, tasks, true), false)
 })
 
-test('the delay is five seconds unless told otherwise, and none when told so', () => {
+test('the delay defaults to five seconds and can be zero', () => {
   assert.equal(restartDelayMs(task('a', FAILED)), 5_000)
   assert.equal(restartDelayMs(task('a', FAILED, { spec: { restart: { delayNs: 0 } } })), 0)
   assert.equal(restartDelayMs(task('a', FAILED, { spec: { restart: { delayNs: 2.5e8 } } })), 250)

@@ -170,7 +170,7 @@ const readyNode = (): ReturnType<typeof node> => node('n1')
 const ended = (id: string, ageS: number): Task =>
   task(id, FAILED, { desiredState: SHUTDOWN, meta: { createdAtMs: NOW_MS - ageS * 1000 } })
 
-test('history: the oldest ended tasks beyond the limit go, the running one counts', () => {
+test('history: the oldest ended tasks above the limit are removed; the running task counts', () => {
   const slot = [
     task('live', RUNNING, { meta: { createdAtMs: NOW_MS } }),
     ended('a', 40),
@@ -183,7 +183,7 @@ test('history: the oldest ended tasks beyond the limit go, the running one count
   assert.equal(say(decideHistory(slot, -1, readyNode)), '')
 })
 
-test('history: the last task of a slot stays, for it says that the slot is done', () => {
+test('history: the last task of a slot is kept, because it marks the slot as done', () => {
   assert.equal(say(decideHistory([ended('a', 40), ended('b', 30)], 0, readyNode)), 'remove a')
   const completed = task('j', TaskState.COMPLETE, { desiredState: TaskState.COMPLETE, jobIteration: 0 })
   assert.equal(say(decideHistory([completed, ended('b', 90)], 0, readyNode)), 'remove b')

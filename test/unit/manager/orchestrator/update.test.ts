@@ -68,7 +68,7 @@ test('one slot at a time, in order, and the next when the task runs', () => {
   assert.deepEqual(update.decide().replace, [2])
 })
 
-test('each worker rests for the delay after its slot', () => {
+test('the delay applies after each slot', () => {
   const update = new Update({ parallelism: 2, delayNs: 10e9 }, 4)
   assert.deepEqual(update.decide().replace, [1, 2])
   update.see(1, RUNNING)
@@ -118,7 +118,7 @@ test('it is complete when the monitor period after the last task has passed', ()
   assert.equal(update.status, 'COMPLETED: update completed')
 })
 
-test('five seconds where nothing was said', () => {
+test('the monitor period defaults to five seconds', () => {
   const update = new Update({ parallelism: 1 }, 1)
   update.decide()
   update.see(1, RUNNING)
@@ -167,7 +167,7 @@ for (const [name, happen, counts] of failures) {
   })
 }
 
-test("a failure beyond the ratio pauses, in Docker's words", () => {
+test("a failure beyond the ratio pauses, with Docker's messages", () => {
   const update = new Update({ parallelism: 0, maxFailureRatio: 0.3 }, 4)
   update.decide()
   update.see(1, FAILED)
@@ -182,7 +182,7 @@ test("a failure beyond the ratio pauses, in Docker's words", () => {
   assert.deepEqual(update.decide().replace, [])
 })
 
-test('continue goes on through any number of failures', () => {
+test('continue continues through any number of failures', () => {
   const update = new Update({ parallelism: 1, failureAction: FailureAction.CONTINUE }, 3)
   for (const slot of [1, 2, 3]) {
     assert.deepEqual(update.decide().replace, [slot])
@@ -210,7 +210,7 @@ test('rollback restores the previous spec, forgets it, and pauses when it fails 
   assert.equal(update.status, 'ROLLBACK_PAUSED: rollback paused due to failure or early termination of task t1')
 })
 
-test('a rollback that succeeds says so', () => {
+test('a rollback that succeeds reports it', () => {
   const update = new Update({}, 0, { updateStatus: { state: UpdateState.ROLLBACK_STARTED } })
   update.decide()
   assert.equal(update.status, 'ROLLBACK_COMPLETED: rollback completed')
@@ -241,7 +241,7 @@ test('a task that nothing can place is a failure after a monitor period that the
   assert.match(patient.status, /^UPDATING/)
 })
 
-test('a slot is tried once: the restart policy has it from there', () => {
+test('an update replaces each slot once; later failures follow the restart policy', () => {
   const update = new Update({ parallelism: 1, failureAction: FailureAction.CONTINUE }, 1)
   update.decide()
   update.see(1, FAILED)

@@ -11,7 +11,7 @@ const CALLERS: Readonly<Record<CallerKind, Caller>> = {
   anonymous: { kind: 'anonymous', address: '10.0.0.3:1' },
 }
 
-describe('the table of authorisation', () => {
+describe('the authorisation table', () => {
   test('has a rule for every method that is defined, and no other', async () => {
     const defined = (await managerServices()).flatMap((service) => Object.values(service).map(({ path }) => path))
     assert.ok(defined.length > 40, 'the generated services were found')
@@ -41,7 +41,7 @@ describe('the table of authorisation', () => {
     }
   })
 
-  test('refuses what is not in it, whoever calls', () => {
+  test('refuses unlisted methods for all callers', () => {
     for (const each of [
       '/essaim.v1.Control/Nothing',
       '/essaim.v1.Nothing/GetCluster',
@@ -54,7 +54,7 @@ describe('the table of authorisation', () => {
     }
   })
 
-  test('says to each what is missing', () => {
+  test('tells each refused caller what it lacks', () => {
     const control = '/essaim.v1.Control/CreateService'
     assert.equal(refusal(control, CALLERS.anonymous)?.class, 'unauthenticated')
     assert.equal(refusal(control, CALLERS.worker)?.class, 'permission-denied')

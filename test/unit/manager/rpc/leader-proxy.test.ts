@@ -47,7 +47,7 @@ const context = (more: Partial<CallContext> = {}): CallContext => ({
 const here = async (): Promise<string> => 'here'
 const ELSEWHERE = { here: false, nodeId: 'm2', address: '10.0.0.2:2377' } as const
 
-describe('the way to the leader', () => {
+describe('forwarding to the leader', () => {
   test('a leader serves its own calls', async () => {
     const group = new Group()
     group.elect({ here: true })
@@ -70,7 +70,7 @@ describe('the way to the leader', () => {
     assert.equal(await reply, 'from the leader')
   })
 
-  test('without a leader it fails in the words of Docker', async () => {
+  test("without a leader it fails with Docker's message", async () => {
     const group = new Group()
     const reply = assert.rejects(group.proxy.serve(ControlService.updateNode, {}, context(), here), {
       code: 'no-leader',
@@ -80,7 +80,7 @@ describe('the way to the leader', () => {
     await reply
   })
 
-  test('a call that was passed on goes no further', async () => {
+  test('a forwarded call is not forwarded again', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     await assert.rejects(group.proxy.serve(ControlService.updateNode, {}, context({ forwardedBy: 'm3' }), here), {
@@ -89,7 +89,7 @@ describe('the way to the leader', () => {
     assert.deepEqual(group.forwarded, [])
   })
 
-  test('one that the other had no leader for is sent again to the new leader', async () => {
+  test('a call refused by a former leader is sent to the new leader', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     group.answers = [() => Promise.reject(unavailable('no-leader', 'not me'))]
@@ -111,7 +111,7 @@ describe('the way to the leader', () => {
     assert.equal(group.forwarded.length, 1)
   })
 
-  test('a read whose connection broke is', async () => {
+  test('a read whose connection broke is sent again', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     group.answers = [dropped]
@@ -121,7 +121,7 @@ describe('the way to the leader', () => {
     assert.equal(group.forwarded.length, 2)
   })
 
-  test('a write that the leader never answered ends soon after another leads, and a read goes to that one', async () => {
+  test('after a leader change, an unanswered write fails and an unanswered read is retried', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     const silent = (): Promise<never> => new Promise(() => undefined)

@@ -60,18 +60,18 @@ describe('errors over gRPC', () => {
     assert.deepEqual(received.facts, {})
   })
 
-  test('what is not ours is an internal error with its message and no more', () => {
+  test('an unknown error becomes an internal error with only its message', () => {
     const sent = toGrpcStatus(new TypeError('x is not a function'))
     assert.equal(sent.code, status.INTERNAL)
     assert.equal(fromServiceError(serviceError(sent)).code, 'rpc-failed')
   })
 
-  test("a status of the transport's own is read by its number", () => {
+  test('a transport error is mapped by its status code', () => {
     const error = serviceError({ code: status.UNAVAILABLE, details: 'Connection dropped', metadata: new Metadata() })
     assert.equal(fromServiceError(error).class, 'unavailable')
   })
 
-  test("a request that the server cannot read was the caller's mistake", () => {
+  test('an undecodable request is an error of the caller', () => {
     const error = serviceError({
       code: status.INTERNAL,
       details: 'Error deserializing request: Value is larger than Number.MAX_SAFE_INTEGER',

@@ -40,7 +40,7 @@ test('spread prefers the node with the fewest tasks of all services when a servi
   assert.deepEqual(counts(core.decide(0, 100)), { c: 1 })
 })
 
-test('binpack stands a service on three nodes, then fills, with at most a third on a node', () => {
+test('binpack spreads a service over three nodes, then packs at most a third on each', () => {
   const core = coreWith({ a: {}, b: {}, c: {}, d: {}, e: {} }, 'binpack')
   core.setService(makeService('service', 9))
   add(core, 9, { cpus: 0.5, memory: GIB / 4 })
@@ -84,7 +84,7 @@ test('a strategy of the service overrules that of the cluster', () => {
   assert.deepEqual(counts(core.decide(0, 100)), { a: 1, b: 1 })
 })
 
-test('preferences share out by branch, nodes without the label being one branch', () => {
+test('preferences balance between label values, and nodes without the label form one group', () => {
   const core = coreWith({
     a1: { labels: { dc: 'a' } },
     a2: { labels: { dc: 'a' } },
@@ -193,7 +193,7 @@ test('named generic resources are handed out once each and come back', () => {
   assert.equal(core.decide(0, 100).assignments.length, 1)
 })
 
-test('a waiting task is tried again when', async (context) => {
+test('a waiting task is retried when', async (context) => {
   const cases: readonly [string, TaskOptions, (core: SchedulerCore) => void][] = [
     ['a node joins', { cpus: 8 }, (core) => core.setNode(makeNode('b', { cpus: 16 }))],
     ['resources grow', { cpus: 8 }, (core) => core.setNode(makeNode('a', { cpus: 16 }))],
@@ -260,7 +260,7 @@ test('a node with five failures of a version in five minutes sorts last, for tha
   assert.deepEqual(counts(core.decide(2_000 + FAILURE_WINDOW_MS, 100)), { a: 1 })
 })
 
-test('a decision that is rejected frees the node and is made anew', () => {
+test('a decision that is rejected frees the node and is made again', () => {
   const core = coreWith({ a: { cpus: 1 } })
   const [task] = add(core, 1, { cpus: 1 }) as [Task]
   assert.equal(core.decide(0, 100).assignments.length, 1)

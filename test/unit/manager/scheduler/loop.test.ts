@@ -57,7 +57,7 @@ test('tasks that waited before the start and tasks that come later are assigned'
   await it.scheduler.stop()
 })
 
-test('decisions that were dropped are made anew', async () => {
+test('decisions that were dropped are made again', async () => {
   const it = await bench(makeNode('a', { cpus: 1 }))
   await it.scheduler.start()
   await add(it, makeTask('t1', { cpus: 1 }))
@@ -93,7 +93,7 @@ test('a decision that was written although its answer was lost is counted once',
   await it.scheduler.stop()
 })
 
-test('a new leader still puts last the node on which a service failed again and again, for as long as it was five minutes ago', async () => {
+test('a new leader still avoids a node on which the service failed in the last five minutes', async () => {
   const it = await bench(makeNode('a'), makeNode('b'))
   await it.clock.advance(1_000_000)
   const failedMs = it.clock.wallMs()
@@ -164,7 +164,7 @@ test('a loop that stopped decides no more', async () => {
   assert.equal(task(it, 't1')?.status?.state, TaskState.PENDING)
 })
 
-test('a loop that stops while a decision is being written comes to rest', async () => {
+test('a loop can be stopped while it writes a decision', async () => {
   const it = await bench(makeNode('a'))
   await it.scheduler.start()
   await add(it, makeTask('t1'))

@@ -5,7 +5,7 @@ import { IdSet } from '../../../../src/manager/store/id-set.ts'
 
 const id = fc.integer({ min: 0, max: 3_000 }).map((value) => value.toString(36).padStart(3, '0'))
 
-test('a set of ids is what a sorted array without doubles is', () => {
+test('an id set behaves like a sorted array without duplicates', () => {
   const operations = fc.array(fc.record({ add: fc.boolean(), id }), { maxLength: 3_000, size: 'max' })
   fc.assert(
     fc.property(operations, id, (list, start) => {

@@ -165,7 +165,7 @@ const instantClock = new (class extends ManualClock {
   }
 })()
 
-test('whatever is written, in whatever transactions, reads as from the model: within them, on the leader, on a follower', async () => {
+test('reads match the model inside transactions, on the leader and on a follower', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.array(operation, { maxLength: 6 }), { maxLength: 25, size: 'max' }),
@@ -195,7 +195,7 @@ test('whatever is written, in whatever transactions, reads as from the model: wi
   )
 })
 
-test('a snapshot holds the state at its cut, whatever is written while it is read, and a store restored from it is the same', async () => {
+test('a snapshot is not affected by concurrent writes, and restores the same state', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(operation, { maxLength: 80, size: 'max' }),

@@ -30,7 +30,7 @@ async function gather(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array[]> 
 
 const many = Array.from({ length: 2_500 }, (_, at) => `n${String(at).padStart(5, '0')}`)
 
-test('objects changed, made and removed while a snapshot is read are in it as they were at the cut', async () => {
+test('a snapshot shows objects as they were when it started', async () => {
   const store = open()
   await batch(store, many, (view, id) => view.create('node', Node.fromPartial({ id, ordinal: 1 })))
   const cut = store.snapshot()
@@ -95,7 +95,7 @@ test('tasks share their specs after a restore, and keep specs that their service
   assert.ok(one === shared && two === shared)
 })
 
-test('chunks may be cut anywhere on their way', async () => {
+test('chunks can be split at any byte', async () => {
   const store = open()
   await batch(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
   const bytes = Buffer.concat(await collect(store))
@@ -108,7 +108,7 @@ test('chunks may be cut anywhere on their way', async () => {
   )
 })
 
-test('a snapshot that ends early is damage, and leaves the store as it was', async () => {
+test('a truncated snapshot is refused and leaves the store unchanged', async () => {
   const store = open()
   await batch(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
   const bytes = Buffer.concat(await collect(store))
@@ -123,7 +123,7 @@ test('a snapshot that ends early is damage, and leaves the store as it was', asy
   )
 })
 
-test('a restore reaches those who follow as one commit, the difference', async () => {
+test('subscribers see a restore as one commit with the difference', async () => {
   const source = open()
   await source.update((view) => {
     view.create('node', Node.fromPartial({ id: 'changed', ordinal: 2 }))
@@ -146,7 +146,7 @@ test('a restore reaches those who follow as one commit, the difference', async (
   }
 })
 
-test('the oldest of too many snapshots is given up', async () => {
+test('the oldest of too many snapshots is abandoned', async () => {
   const store = open()
   await store.update((view) => view.create('node', Node.fromPartial({ id: 'n' })))
   const [first, ...others] = [1, 2, 3, 4, 5].map(() => store.snapshot())

@@ -31,7 +31,7 @@ const service = (id: string, name = id): Service =>
 const node = (id: string): Node => Node.fromPartial({ id, spec: { annotations: { name: id } } })
 const code = (expected: string) => (error: unknown) => hasCode(error, expected)
 
-test('an object bears the index of the entry that wrote it, and the instants of its first and last change', async () => {
+test('an object has the index of its entry and the times of its creation and last change', async () => {
   const { leader, clock } = open()
   await leader.update((view) => view.create('service', service('s1')))
   const created = leader.view((view) => view.get('service', 's1'))
@@ -44,7 +44,7 @@ test('an object bears the index of the entry that wrote it, and the instants of 
   )
 })
 
-test('an object bears the version that it had when its spec was written last', async () => {
+test('an object has the version of its last spec change', async () => {
   const { leader } = open()
   const change = async (changed: Partial<Service>): Promise<unknown> => {
     await leader.update((view) => view.update('service', { ...(view.get('service', 's1') as Service), ...changed }))
@@ -73,7 +73,7 @@ test('an object bears the version that it had when its spec was written last', a
   )
 })
 
-test('a transaction that cannot be written out leaves the others of its entry whole', async () => {
+test('a transaction that cannot be encoded does not affect others in its entry', async () => {
   const { leader, follower } = open()
   const nameless = { ...node('bad'), spec: { annotations: { labels: {} } } } as unknown as Node
   const outcomes = await Promise.allSettled(
@@ -105,7 +105,7 @@ test('an update of what was read before another change is out of sequence', asyn
   )
 })
 
-test('so it is when the other change shares the entry', async () => {
+test('an update is also out of sequence when the other change is in the same entry', async () => {
   const { leader } = open()
   await leader.update((view) => view.create('node', node('n1')))
   const read = leader.view((view) => view.get('node', 'n1')) as Node
@@ -121,7 +121,7 @@ test('so it is when the other change shares the entry', async () => {
   )
 })
 
-test('transactions of one turn share an entry, and one that fails takes nothing with it', async () => {
+test('transactions of one turn share an entry and fail independently', async () => {
   const { leader, proposer } = open()
   const results = await Promise.allSettled([
     leader.update((view) => view.create('node', node('n1'))),
@@ -183,7 +183,7 @@ test('a callback without changes proposes nothing', async () => {
   assert.equal(proposer.log.length, 0)
 })
 
-test('a loop that looks at everything and changes nothing lets others have their turn', async () => {
+test('a loop of empty transactions does not block the event loop', async () => {
   const { leader, clock } = open()
   let looked = 0
   const loop = (async () => {
@@ -198,7 +198,7 @@ test('a loop that looks at everything and changes nothing lets others have their
   assert.ok(turns > 10, `${turns} turns`)
 })
 
-test('what is refused, and how', async () => {
+test('invalid changes are refused with their error codes', async () => {
   const { leader } = open()
   await leader.update((view) => view.create('service', service('s1', 'web')))
   const refused: readonly [string, (store: Store) => Promise<unknown>][] = [
@@ -266,7 +266,7 @@ test('services are found by what they use, as long as they use it', async () => 
   assert.deepEqual([users('network', 'net'), users('secret', 'sec'), users('config', 'con')], [0, 0, 0])
 })
 
-test('an entry whose outcome was not learnt and that is committed after all does not break what follows', async () => {
+test('an entry with an unknown outcome that is committed later does not break later entries', async () => {
   const { leader, follower, proposer } = open()
   await leader.update((view) => view.create('node', node('n1')))
   const late: Uint8Array[] = []
@@ -340,7 +340,7 @@ test('tasks of one spec version share its spec in memory, on every manager', asy
   }
 })
 
-test('an update keeps the spec of its time when the service has moved on', async () => {
+test('an updated task keeps its spec after the service has changed', async () => {
   const { leader, follower } = open()
   await leader.update((view) => view.create('service', service('s1')))
   await leader.update((view) =>
@@ -406,7 +406,7 @@ test('a watch has every commit after its view, and only the kinds it asked for',
   assert.deepEqual(seen, ['3 create n2', '4 remove n1'])
 })
 
-test('a watch that falls behind its bound is closed, and says so', async () => {
+test('a watch that falls behind its bound is closed, and reports it', async () => {
   const { leader } = open()
   const { watch } = leader.watch(() => undefined, { bound: 2 })
   for (const id of ['n1', 'n2', 'n3']) await leader.update((view) => view.create('node', node(id)))
@@ -426,7 +426,7 @@ test('closing a watch ends its reader', async () => {
   await reader
 })
 
-test('observers hear every commit in order until they end it', async () => {
+test('observers get every commit in order until they unsubscribe', async () => {
   const { leader, follower } = open()
   const heard: Commit[] = []
   const end = follower.onCommit((commit) => heard.push(commit))

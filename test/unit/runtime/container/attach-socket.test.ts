@@ -51,7 +51,7 @@ function attach(): Attached {
   }
 }
 
-test('what a container says before it ends is read, though it left input unread', async () => {
+test('the last output of a container is read although it left input unread', async () => {
   using session = attach()
   await session.attached.write(Buffer.from('nobody reads this'))
   writeSync(session.far, '\x02last words\n')
@@ -61,7 +61,7 @@ test('what a container says before it ends is read, though it left input unread'
   assert.equal(session.output(), 'stdout: last words\nstderr: and why\n')
 })
 
-test('a container that takes no more input goes on talking', async () => {
+test('output continues after a container closes its input', async () => {
   using session = attach()
   cShutdown(session.far, SHUT_RD)
   await session.attached.write(Buffer.alloc(100_000))
@@ -72,7 +72,7 @@ test('a container that takes no more input goes on talking', async () => {
   assert.equal(session.output(), 'stdout: still here\n')
 })
 
-test('and so it is when nobody read for a while', async () => {
+test('output is also complete after the reader paused', async () => {
   using session = attach()
   await session.attached.write(Buffer.from('nobody reads this'))
   session.attached.pause()

@@ -23,7 +23,7 @@ function way(name: string, inside = ''): WayOut {
 
 const moved = ({ outside }: WayOut): string => readFileSync(outside, 'utf8')
 
-test('processes leave together, into every hierarchy, a while after the last of them started', async () => {
+test('processes are moved together in every hierarchy, shortly after the last start', async () => {
   const clock = new ManualClock()
   const ways = [way('pids'), way('cpuacct')]
   const leaving = new CgroupLeaving(ways, own, clock, silentLogger)
@@ -42,7 +42,7 @@ test('processes leave together, into every hierarchy, a while after the last of 
   assert.deepEqual(ways.map(moved), [`${process.pid}`, `${process.pid}`])
 })
 
-test('processes that start without a pause keep none waiting for longer than five seconds', async () => {
+test('continuous starts delay a move by at most five seconds', async () => {
   const clock = new ManualClock()
   const rush = way('rush')
   const leaving = new CgroupLeaving([rush], own, clock, silentLogger)
@@ -55,7 +55,7 @@ test('processes that start without a pause keep none waiting for longer than fiv
   assert.equal(moved(rush), `${process.pid}`.repeat(20))
 })
 
-test("a process that has ended, or whose number is another program's by now, is left alone", async () => {
+test('an ended process or a reused pid is not moved', async () => {
   const procs = way('procs')
   const leaving = new CgroupLeaving([procs], 'conmon', new ManualClock(), silentLogger)
   leaving.add(NOBODY)
@@ -64,7 +64,7 @@ test("a process that has ended, or whose number is another program's by now, is 
   assert.equal(moved(procs), '')
 })
 
-test('what an earlier daemon left in the cgroup goes too, and nothing else that is there', async () => {
+test('only the processes of an earlier daemon are moved out of the cgroup', async () => {
   const left = way('left', `1\n${process.pid}\n${NOBODY}\n`)
   const leaving = new CgroupLeaving([left], own, new ManualClock(), silentLogger)
   leaving.start()
@@ -72,7 +72,7 @@ test('what an earlier daemon left in the cgroup goes too, and nothing else that 
   assert.equal(moved(left), `${process.pid}`)
 })
 
-test('a hierarchy that takes nobody does not keep them in the others', async () => {
+test('a failure in one hierarchy does not affect the others', async () => {
   const procs = way('other')
   const leaving = new CgroupLeaving(
     [{ ...way('missing'), outside: join(folder, 'no/such/cgroup.procs') }, procs],
@@ -85,7 +85,7 @@ test('a hierarchy that takes nobody does not keep them in the others', async () 
   assert.equal(moved(procs), `${process.pid}`)
 })
 
-test('a process that the kernel does not let go is told of, one that has ended is not', async () => {
+test('a failed move is logged unless the process has ended', async () => {
   const told: string[] = []
   const logger: Logger = { ...silentLogger, warn: (facts) => told.push(JSON.stringify(facts)) }
   const leaving = new CgroupLeaving([{ ...way('full'), outside: '/dev/full' }], own, new ManualClock(), logger)

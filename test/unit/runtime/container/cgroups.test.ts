@@ -15,7 +15,7 @@ const cgroups = Cgroups.read(mountinfo)
 const box = join(root, 'essaim/box')
 mkdirSync(box, { recursive: true })
 
-test('version 2 alone is known by its one mount', () => {
+test('a pure version 2 system is detected by its single mount', () => {
   assert.equal(cgroups.version, 2)
   assert.deepEqual([...cgroups.features().controllers], CONTROLLERS.split(' '))
   assert.equal(cgroups.path('memory', '/essaim/box'), box)
@@ -27,7 +27,7 @@ test('weights are offered when the kernel has them', () => {
   assert.equal(cgroups.features().blkioWeight, true)
 })
 
-test('freezing is asked for in cgroup.freeze and is done when cgroup.events says so', () => {
+test('freezing is asked for in cgroup.freeze and is done when cgroup.events reports it', () => {
   writeFileSync(join(box, 'cgroup.events'), 'populated 1\nfrozen 0\n')
   cgroups.freeze('/essaim/box', true)
   assert.equal(readFileSync(join(box, 'cgroup.freeze'), 'utf8'), '1')

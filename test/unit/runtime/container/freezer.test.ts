@@ -19,7 +19,7 @@ for (const [version, state, request, expected] of CASES) {
   })
 }
 
-test('version 2 is asked by one file and answers by another', () => {
+test('version 2 uses different files for request and state', () => {
   assert.deepEqual(freezerFiles(2), {
     controller: 'memory',
     request: 'cgroup.freeze',

@@ -33,7 +33,7 @@ const TABLE: readonly (readonly [string, Partial<typeof base>, boolean])[] = [
 for (const [name, change, restart] of TABLE)
   test(name, () => assert.equal(decideRestart({ ...base, ...change }).restart, restart))
 
-test('the wait doubles from 100 ms to a minute, and begins anew after a good run', () => {
+test('the wait doubles from 100 ms to a minute, and begins again after a good run', () => {
   const delays: number[] = []
   let lastDelayMs = 0
   for (let turn = 0; turn < 12; turn += 1) {
@@ -47,7 +47,7 @@ test('the wait doubles from 100 ms to a minute, and begins anew after a good run
   assert.deepEqual(decideRestart({ ...base, lastDelayMs: 60_000, ranMs: 10_000 }), { restart: true, delayMs: 100 })
 })
 
-test('with the daemon start those that were not stopped, and always', () => {
+test('the daemon starts containers that were not stopped, and those with the policy always', () => {
   assert.equal(startsWithDaemon('always', true, 0), true)
   assert.equal(startsWithDaemon('unless-stopped', true, 0), false)
   assert.equal(startsWithDaemon('unless-stopped', false, 0), true)

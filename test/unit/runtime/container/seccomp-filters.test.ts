@@ -29,7 +29,7 @@ function spec(seccomp: OciSeccomp | undefined, annotations?: Readonly<Record<str
   }
 }
 
-test('a profile that was compiled once is replaced by its filter, and what stands beside it allows nothing', () => {
+test('a compiled profile is replaced by its filter and a fallback that denies everything', () => {
   const filters = new SeccompFilters()
   assert.deepEqual(filters.apply(spec(profile('a'))), spec(profile('a')))
   filters.learn(spec(profile('a')), file)
@@ -43,13 +43,13 @@ test('a profile that was compiled once is replaced by its filter, and what stand
   assert.deepEqual(filters.apply(spec(profile('b'))), spec(profile('b')), 'another profile has another filter')
 })
 
-test('a container without a profile gets no filter and gives none', () => {
+test('a container without a profile neither uses nor fills the cache', () => {
   const filters = new SeccompFilters()
   filters.learn(spec(undefined), file)
   assert.deepEqual(filters.apply(spec(undefined)), spec(undefined))
 })
 
-test("a container whose filter is its user's neither teaches nor takes one", () => {
+test('a container with a user-provided filter neither uses nor fills the cache', () => {
   const filters = new SeccompFilters()
   for (const name of [FILTER, 'run.oci.seccomp_fail_unknown_syscall'])
     filters.learn(spec(profile('a'), { [name]: 'own' }), file)
@@ -58,7 +58,7 @@ test("a container whose filter is its user's neither teaches nor takes one", () 
   assert.deepEqual(filters.apply(spec(profile('a'), { [FILTER]: 'own' })), spec(profile('a'), { [FILTER]: 'own' }))
 })
 
-test('without a file of the runtime nothing is learned', () => {
+test('nothing is cached if the runtime wrote no file', () => {
   const filters = new SeccompFilters()
   filters.learn(spec(profile('a')), join(folder, 'missing'))
   assert.deepEqual(filters.apply(spec(profile('a'))), spec(profile('a')))

@@ -32,10 +32,10 @@ describe('lines', () => {
   ] as const)
     test(title, () => assert.deepEqual(shownOf(text), expected))
 
-  test('an empty line within a continued one is told of', () =>
+  test('an empty continuation line causes a warning', () =>
     assert.deepEqual(parseDockerfile('FROM a\nRUN x \\\n\n y').gaps, ['RUN x  y']))
 
-  test('here-documents are what runs, what a shell reads, and files', () => {
+  test('here-documents work as scripts, shell input and files', () => {
     const [script, piped, file, tabs] = parseDockerfile(
       'FROM a\nRUN <<EOF\necho 1\nEOF\nRUN cat <<EOF >/x\n$A\nEOF\nCOPY <<"one" <<two /d/\n$A\none\n$B\ntwo\nRUN <<-E\n\tx\n\tE\n',
     ).stages[0]!.instructions
@@ -49,7 +49,7 @@ describe('lines', () => {
   })
 })
 
-describe('mistakes name the line and what is allowed', () => {
+describe('errors name the line and what is allowed', () => {
   for (const [text, message] of [
     ['FRMO a', 'dockerfile parse error on line 1: unknown instruction: FRMO (did you mean FROM?)'],
     ['FROM a\n\nXYZZY b', 'dockerfile parse error on line 3: unknown instruction: XYZZY'],
@@ -151,14 +151,14 @@ COPY --from=4 /a /a`)
     test(`${target === '' ? 'the last one' : target} needs ${expected.join(', ')}`, () =>
       assert.deepEqual(needed(target), expected))
   }
-  test('an unknown target is refused with those that there are', () => {
+  test('the error for an unknown target lists the stages', () => {
     assert.throws(() => targetOf(dockerfile.stages, 'nosuch'), {
       message: 'target stage "nosuch" could not be found (there are: tools, build, unused, assets, last)',
     })
   })
 })
 
-test('an ARG counts from its line on, in its stage, below what is given and what ENV says', () => {
+test('an ARG applies from its line to the end of its stage; build arguments and ENV override it', () => {
   const build = new BuildArguments({
     given: { A: '1', NEVER: '1', http_proxy: 'p', NONE: null },
     platform: { TARGETARCH: 'amd64' },
@@ -192,7 +192,7 @@ describe('mounts of RUN', () => {
     )
     assert.deepEqual([readMount('target=/b,source=a').readOnly, readMount('dst=/b,rw').readOnly], [true, false])
   })
-  test('a secret has the name of its file, or the file that of the secret', () => {
+  test('the id and the target of a secret default to each other', () => {
     const [named, placed] = [
       readMount('type=secret,id=a'),
       readMount('type=secret,target=/x/b,required=true,mode=0440'),
@@ -217,7 +217,7 @@ describe('mounts of RUN', () => {
     test(`${text} is refused`, () => assert.throws(() => readMount(text), { message }))
 })
 
-describe('what is taken from the context', () => {
+describe('paths used from the context', () => {
   for (const [text, paths] of [
     ['RUN true\nCOPY --from=x a b\nADD https://x.example/y /', []],
     ['COPY ./a /b/c/ b*.txt /\nADD a /', ['a', 'b/c', 'b*.txt']],

@@ -48,11 +48,11 @@ test('an image that a node has comes from there, and the registry is not asked',
   assert.deepEqual(await fetch(['image']), { came: 'image', asked: ['nodes'], tookMs: 0 })
 })
 
-test('what no node has and no registry knows is refused at once, in the words of the registry', async () => {
+test("an image that exists nowhere fails at once with the registry's message", async () => {
   assert.deepEqual(await fetch([HAS_IT_NOT]), { came: UNKNOWN, asked: ['nodes', 'registry'], tookMs: 0 })
 })
 
-test('a node without room for an image that another has says so, whatever the registry would say', async () => {
+test("a full disk during a transfer from another node is reported instead of the registry's error", async () => {
   const full = resourceExhausted('no-space', 'write /blob: no space left on device')
   assert.deepEqual(await fetch([full]), { came: full, asked: ['nodes'], tookMs: 0 })
 })
@@ -63,11 +63,11 @@ test('while a node is silent the others are asked again, the registry is not', a
   assert.deepEqual(asked, ['nodes', 'registry', 'nodes', 'nodes', 'nodes'])
 })
 
-test('once the last silent node has said that it has not got the image, the registry’s word counts', async () => {
+test("the registry's error is reported when no node has the image", async () => {
   assert.equal((await fetch([SILENT, SILENT, HAS_IT_NOT])).came, UNKNOWN)
 })
 
-test('a node that stays silent is given up, and named', async () => {
+test('a node that stays silent is abandoned, and named', async () => {
   const { came, tookMs } = await fetch([SILENT])
   assert.match(String(came), /manifest unknown; node a could not be asked/)
   assert.ok(tookMs <= 15_000)

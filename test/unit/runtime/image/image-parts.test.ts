@@ -72,7 +72,7 @@ describe('platforms', () => {
   test('nonsense is refused', () => assert.throws(() => parsePlatform('a/b/c/d', machine), /invalid platform/))
 })
 
-test('schema 1 is refused in Docker’s words', () => {
+test("schema 1 is refused with Docker's messages", () => {
   assert.throws(
     () => manifestKind({ schemaVersion: 1 }, ''),
     /^EssaimError: Docker Image Format v1 and Docker Image manifest version 2, schema 1 support has been removed/,
@@ -219,7 +219,7 @@ describe('a config of an image', () => {
         (error: Error) => error.message === `invalid image config: cannot unmarshal ${field}`,
       ))
   }
-  test('may leave out or empty whatever it wants, and hold what nobody knows', () => {
+  test('may have missing, empty and unknown fields', () => {
     readImageDocument(
       document({
         config: {

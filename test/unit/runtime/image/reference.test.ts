@@ -49,7 +49,7 @@ for (const [text, message] of [
   })
 }
 
-test('what is shown is read again as the same', () => {
+test('a formatted reference parses to the same value', () => {
   const part = fc.stringMatching(/^[a-z0-9]{1,8}$/)
   const reference = fc.tuple(
     fc.constantFrom('', 'localhost/', 'h.example:5000/'),

@@ -85,7 +85,7 @@ test('a tail is found from the end, over many blocks', async () => {
   assert.equal((await read(path, {})).length, 20_000)
 })
 
-test('streams are told apart, and a line that is being written is left for later', async () => {
+test('streams are distinguished, and a line that is being written is left for later', async () => {
   const path = join(folder, 'streams')
   writeFileSync(path, line(1, 'out') + line(2, 'err', 'stderr') + '2026-01-01T00:00:03.0+00:00 stdout F half')
   assert.deepEqual(await read(path, { stderr: false }), ['out\n'])
@@ -93,7 +93,7 @@ test('streams are told apart, and a line that is being written is left for later
 })
 
 for (const tail of [undefined, 1, 0]) {
-  test(`following from ${tail === undefined ? 'the beginning' : `a tail of ${tail}`} tells each line once, over a rotation, until the end`, async () => {
+  test(`following from ${tail === undefined ? 'the beginning' : `a tail of ${tail}`} returns each line once, across a rotation`, async () => {
     const path = join(folder, `follow-${tail}`)
     writeFileSync(path, line(1, 'one'))
     let end = (): void => undefined
@@ -141,7 +141,7 @@ test('compressed files are read like the others, from either end', async () => {
   assert.deepEqual(await read(path, { tail: 4 }), ['old 2998\n', 'old 2999\n', 'two\n', 'three\n'])
 })
 
-test('a follower that lags tells the lines of every file that came meanwhile', async () => {
+test('a slow follower gets the lines of every rotated file', async () => {
   const path = join(folder, 'lagging')
   writeFileSync(path, line(1, 'one'))
   const end = Promise.withResolvers<undefined>()
@@ -160,7 +160,7 @@ test('a follower that lags tells the lines of every file that came meanwhile', a
   assert.deepEqual(seen, ['one\n', 'two\n', 'three\n', 'four\n'])
 })
 
-test('rotations between the opening of a file and the beginning behind it lose nothing', async () => {
+test('no line is lost if the log rotates between opening and following', async () => {
   const path = join(folder, 'turned')
   const { signal } = new AbortController()
   writeFileSync(path, line(1, 'one'))
@@ -191,7 +191,7 @@ test('following the log of a container that is gone ends at once', async () => {
   )
 })
 
-test('any tail of lines of any length, of one stream, over plain and compressed files, is the end of what a plain reading gives', async () => {
+test('every tail equals the end of a full read, for any line length, stream and compression', async () => {
   const path = join(folder, 'model')
   const text = (seed: number): string =>
     line(
@@ -211,7 +211,7 @@ test('any tail of lines of any length, of one stream, over plain and compressed 
     assert.deepEqual(await read(path, { stderr: false, tail }), everything.slice(-tail), `tail ${tail}`)
 })
 
-test('what is longer than any line of conmon is left out, wherever it stands', async () => {
+test("lines longer than conmon's limit are skipped", async () => {
   const path = join(folder, 'overlong')
   const garbage = `${'\0'.repeat(200_000)}\n`
   writeFileSync(

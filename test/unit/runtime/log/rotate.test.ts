@@ -25,7 +25,7 @@ after(() => {
   rmSync(folder, { recursive: true })
 })
 
-test('a log is rotated also when the file before it cannot be compressed, which is told', async () => {
+test('a log rotates and reports the error if the previous file cannot be compressed', async () => {
   const path = join(folder, 'log')
   writeFileSync(path, 'new'.repeat(10))
   writeFileSync(`${path}.1`, 'middle')

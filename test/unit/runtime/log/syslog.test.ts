@@ -93,7 +93,7 @@ test('over TCP messages end with a newline', async () => {
   assert.match(text, /^<14>1 2026-01-02T03:04:05Z \S+ web \d+ web - one\n<14>1 \S+ \S+ web \d+ web - two\n$/)
 })
 
-test('over TLS messages begin with their length, and the server has to be who it says', async () => {
+test('over TLS, messages have a length prefix and the server is verified', async () => {
   const server = createTlsServer({ key: readFileSync(key), cert: readFileSync(certificate) })
   const text = await received(server, (port) => ({
     'syslog-address': `tcp+tls://localhost:${port}`,

@@ -25,7 +25,7 @@ for (const [format, text] of FORMS) {
   })
 }
 
-test('what goes to standard error is an error to syslog, and TLS tells lengths', () => {
+test('standard error has the severity error, and TLS messages have a length prefix', () => {
   const message = syslogMessage(
     { facility: 0, format: 'rfc3164', hostname: 'h', tag: 't', pid: 1 },
     { ...LINE, stream: 'stderr' },

@@ -72,7 +72,7 @@ describe('endpoints', () => {
     assert.equal((await urls('192.0.2.1:5000', { ...none, insecure: ['192.0.2.1:5000'] as never })).length, 2)
     assert.equal((await urls('198.51.100.1', { ...none, insecure: ['192.0.2.0/24'] as never })).length, 1)
   })
-  test('mirrors serve pulls of Docker Hub alone', async () => {
+  test('mirrors serve pulls of Docker Hub only', async () => {
     const options = { ...none, mirrors: ['https://mirror.example/'] as never }
     assert.deepEqual(
       (await urls('docker.io', options)).map(([url]) => url),

@@ -15,13 +15,13 @@ const bombs: Readonly<Record<string, Buffer>> = {
 }
 
 for (const [name, bomb] of Object.entries(bombs)) {
-  test(`${name}: what grows beyond the limit is refused, and the error names the limit`, async () => {
+  test(`${name}: output above the limit is refused, and the error names the limit`, async () => {
     const { stream, compression } = await decompress(Readable.from([bomb]), { bytes: 1 << 20, ratio: 100 })
     assert.equal(compression, name)
     await assert.rejects(buffer(stream), { code: 'bad-archive', message: /more than 1 MiB and 100 times/ })
   })
 
-  test(`${name}: what stays within it is not`, async () => {
+  test(`${name}: output within the limit is accepted`, async () => {
     const { stream } = await decompress(Readable.from([bomb]), { bytes: zeros.length, ratio: 1 })
     assert.deepEqual(await buffer(stream), zeros)
   })

@@ -9,7 +9,7 @@ import { mutated, RAW_END, rawMember, rawTar, type RawMember } from '../../../ki
 const MUTATIONS = 5_000
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 7)
 
-describe('what no honest archive holds is refused', () => {
+describe('malicious archives are refused', () => {
   const wrong: readonly (readonly [string, RawMember])[] = [
     ['a negative pax size', { name: 'a', pax: { size: '-5' } }],
     ['a pax size in hexadecimal', { name: 'a', pax: { size: '0x10' } }],
@@ -32,7 +32,7 @@ describe('what no honest archive holds is refused', () => {
   test('more entries than allowed', () => {
     assert.throws(() => new TarParser(1).feed(rawTar({ name: 'a' }, { name: 'b' })), /more than 1 entries/)
   })
-  test('a header behind a single block of zeros', () => {
+  test('a header after a single block of zeros', () => {
     assert.throws(() => new TarParser().feed(Buffer.concat([RAW_END.subarray(512), rawMember({ name: 'a' })])), {
       code: 'bad-archive',
     })

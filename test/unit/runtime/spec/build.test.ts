@@ -28,7 +28,7 @@ test('another user starts without capabilities in effect', () => {
   assert.deepEqual(spec.process.user, { uid: 5, gid: 5, additionalGids: [7] })
 })
 
-test('what the user asks for stands in the spec', () => {
+test('the spec contains the requested settings', () => {
   const { spec } = buildSpec(
     {
       ...INPUT,
@@ -57,7 +57,7 @@ test('what the user asks for stands in the spec', () => {
   assert.ok(spec.mounts.find((mount) => mount.destination === '/dev/shm')?.options.includes('size=1000'))
 })
 
-test('a daemon that may not lower OOM scores says so', () => {
+test('a daemon that may not lower OOM scores reports it', () => {
   const { spec, warnings } = buildSpec({ ...INPUT, oomScoreAdj: -5 }, { ...MACHINE, lowerOomScore: false })
   assert.equal(spec.process.oomScoreAdj, 0)
   assert.equal(warnings.length, 1)
@@ -68,7 +68,7 @@ test('without a UTS namespace of its own there is no hostname to set', () => {
   assert.equal(spec.hostname, undefined)
 })
 
-test('mounts come after those above them, and replace the default at their place', () => {
+test('mounts are sorted parents first, and replace defaults with the same target', () => {
   const mounts = [
     { kind: 'bind' as const, source: '/b', destination: '/a/b', readOnly: true },
     { kind: 'bind' as const, source: '/a', destination: '/a', readOnly: false, propagation: 'rslave' },

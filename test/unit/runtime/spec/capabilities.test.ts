@@ -10,7 +10,7 @@ import {
 
 const plain = { privileged: false, add: [], drop: [] }
 
-test('names are taken with and without CAP_, in any case', () => {
+test('names are accepted with and without CAP_, in any case', () => {
   const found = planCapabilities({ ...plain, add: ['net_admin', 'CAP_SYS_TIME'] }, ALL_CAPABILITIES)
   assert.ok(found.includes('CAP_NET_ADMIN') && found.includes('CAP_SYS_TIME'))
 })

@@ -14,7 +14,7 @@ test('rules are read as Docker writes them', () => {
     )
 })
 
-test('nothing but what is granted may be opened', () => {
+test('only granted devices can be opened', () => {
   const device = {
     path: '/dev/x',
     type: 'c' as const,

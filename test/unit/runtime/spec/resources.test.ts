@@ -62,7 +62,7 @@ for (const [name, requested, expected] of EFFECTS) {
   })
 }
 
-test('what the machine lacks is left out, and said', () => {
+test('unsupported limits are dropped with a warning', () => {
   const bare = {
     ...MACHINE.cgroups,
     controllers: new Set<string>(),

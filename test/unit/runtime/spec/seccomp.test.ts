@@ -19,7 +19,7 @@ for (const [capability, call] of [
   })
 }
 
-test('chroot goes with the capability that is in the default set', () => {
+test('chroot depends on a capability of the default set', () => {
   assert.ok(allowed(DEFAULT_CAPABILITIES).includes('chroot'))
   assert.ok(!allowed([]).includes('chroot'))
 })
@@ -30,7 +30,7 @@ test('clone may not make namespaces, and clone3 is unknown, without CAP_SYS_ADMI
   assert.equal(rules.find((rule) => rule.names.includes('clone3'))?.errnoRet, 38)
 })
 
-test("calls that escape, spy or are gone from Docker's profile are not allowed", () => {
+test("dangerous calls and calls removed from Docker's profile are denied", () => {
   for (const call of [
     'keyctl',
     'add_key',
@@ -70,7 +70,7 @@ test('a custom profile is resolved for capabilities, architecture and kernel', (
   assert.deepEqual(resolved.architectures, ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'])
 })
 
-test('a profile that is none is refused', () => {
+test('an invalid profile is refused', () => {
   for (const text of ['{', '[]', '{"syscalls":[]}'])
     assert.throws(
       () => customSeccomp(text, [], 'amd64', '6.1'),

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { hasCode } from '../../../../src/base/errors.ts'
 import { planUlimits } from '../../../../src/runtime/spec/index.ts'
 
-test("the container's own win over the daemon's", () => {
+test("the container's ulimits override the daemon's", () => {
   const { rlimits } = planUlimits(
     [{ Name: 'nofile', Soft: 5, Hard: 6 }],
     [
@@ -18,7 +18,7 @@ test("the container's own win over the daemon's", () => {
   ])
 })
 
-test('a limit that the daemon may not raise is lowered, and said', () => {
+test('a limit that the daemon may not raise is lowered with a warning', () => {
   const { rlimits, warnings } = planUlimits([{ Name: 'nofile', Soft: 100, Hard: 200 }], [], { nofile: 50 })
   assert.deepEqual(rlimits, [{ type: 'RLIMIT_NOFILE', soft: 50, hard: 50 }])
   assert.equal(warnings.length, 1)

@@ -36,7 +36,7 @@ const TABLE: readonly (readonly [string, string, readonly string[], object])[] =
 for (const [name, user, groups, expected] of TABLE)
   test(name, () => assert.deepEqual(resolveUser(user, groups, FILES), expected))
 
-test('names that are not there are refused', () => {
+test('unknown names are refused', () => {
   assert.throws(
     () => resolveUser('ghost', [], FILES),
     (error) => hasCode(error, 'no-such-user'),

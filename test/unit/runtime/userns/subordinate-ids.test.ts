@@ -15,7 +15,7 @@ for (const [sentence, setting, account] of [
   test(sentence, () => assert.equal(accountOf(setting, PASSWD), account))
 }
 
-test('a user who is not there is no account', () => {
+test('an unknown user has no account', () => {
   for (const setting of ['nobody', '7', ':staff'])
     assert.throws(
       () => accountOf(setting, PASSWD),
@@ -23,7 +23,7 @@ test('a user who is not there is no account', () => {
     )
 })
 
-test('the ids are the first range that holds those of every image, by name or by number', () => {
+test('the first large enough range is chosen, by user name or id', () => {
   const texts = { passwd: PASSWD, subuid: SUBUID, subgid: SUBUID.replaceAll('200000', '400000') }
   assert.deepEqual(subordinateIds('ada', texts), {
     uids: { first: 200_000, count: 65_536 },
@@ -36,7 +36,7 @@ test('the ids are the first range that holds those of every image, by name or by
   )
 })
 
-test('whoever has no ids gets those behind all others', () => {
+test('a user without ids gets a range after all others', () => {
   assert.deepEqual(freeRange('', '\n'), { first: 100_000, count: 65_536 })
   assert.deepEqual(freeRange(SUBUID, 'x:900000:10\n'), { first: 900_010, count: 65_536 })
 })
