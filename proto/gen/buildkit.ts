@@ -29,7 +29,7 @@ export interface Timestamp {
 }
 
 export interface SolveRequest {
-  /** Chosen by the client: other calls name the build by it. */
+  /** Id of the build, chosen by the client. */
   readonly ref: string;
   /** A build in BuildKit's low-level form. */
   readonly definition: Buffer;

@@ -11,9 +11,12 @@ export const protobufPackage = "moby.filesync.v1";
 
 export interface Packet {
   readonly type: Packet_Type;
-  /** A `Stat` of fsutil, read in src/build/buildkit/file-sync.ts: its times in nanoseconds are beyond what a number holds exactly. */
+  /**
+   * A `Stat` of fsutil. src/build/buildkit/file-sync.ts decodes it, because its times in nanoseconds need more than 53
+   * bits.
+   */
   readonly stat: Buffer;
-  /** Of a file: how many were announced before it. */
+  /** Position of the file among those announced, from 0. */
   readonly id: number;
   readonly data: Buffer;
 }

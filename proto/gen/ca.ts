@@ -25,20 +25,20 @@ import { NodeAvailability, NodeRole } from "./objects.ts";
 export const protobufPackage = "essaim.v1";
 
 /**
- * How a node gets its certificate and keeps it. The first two calls need no certificate of the caller; both are limited in
- * rate per address, and pinned by the digest in the join token on the caller's side.
+ * Issues and renews node certificates. The first two calls need no client certificate, and are rate-limited per
+ * address. The caller verifies the root with the digest in its join token.
  */
 
 export interface RootCaCertificate {
   readonly rootCaPem: string;
-  /** The manager's wall clock; 0 from one that does not tell. A node whose own is far off does not join. */
+  /** The manager's wall clock; 0 from older versions. A node does not join if its own clock differs too much. */
   readonly timeMs: number;
 }
 
 export interface IssueCertificateRequest {
   readonly csrPem: string;
   readonly token: string;
-  /** Of a node that joins. */
+  /** Only used when the node joins. */
   readonly availability: NodeAvailability;
 }
 
@@ -58,7 +58,7 @@ export interface CertificateStatus {
   readonly managers:
     | ManagerList
     | undefined;
-  /** Of the group of the manager that answers: see Hello in raft.proto. */
+  /** When this manager's Raft group was last recovered. See Hello in raft.proto. */
   readonly recoveredAtMs: number;
 }
 

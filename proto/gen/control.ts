@@ -44,8 +44,8 @@ import {
 export const protobufPackage = "essaim.v1";
 
 /**
- * The verbs of a cluster's users. Role of the caller: manager (the Engine API of a manager node, over its manager's local
- * socket, or another manager that passes the call on to the leader).
+ * The calls that read and change the cluster. Role of the caller: manager. Calls come from the Engine API over the
+ * local socket, or from a follower that forwards them to the leader.
  */
 
 export interface Empty {
@@ -104,7 +104,7 @@ export interface ServiceReply {
 
 export interface ServiceList {
   readonly services: readonly Service[];
-  /** Of each service, by id: running, desired and completed tasks. */
+  /** Numbers of running, desired and completed tasks, by service id. */
   readonly counts: { [key: string]: ServiceList_TaskCounts };
 }
 
@@ -158,10 +158,10 @@ export interface TagAnswer {
 }
 
 export interface TaskList {
-  /** Without their specs, of which thousands of tasks may have the same. */
+  /** The specs are omitted here, because thousands of tasks can share one. */
   readonly tasks: readonly Task[];
   readonly specs: readonly TaskSpec[];
-  /** For each of `tasks` the place of its spec in `specs`. */
+  /** For each task, the index of its spec in `specs`. */
   readonly specOf: readonly number[];
 }
 
@@ -259,7 +259,7 @@ export interface WatchEvent {
   readonly previous:
     | StoreAction
     | undefined;
-  /** First event of every watch: it stands, and nothing is missed from here. */
+  /** True in the first event of a watch. No later change is missed. */
   readonly established: boolean;
 }
 
@@ -271,7 +271,7 @@ export interface LogsRequest {
 
 export interface LogsReply {
   readonly lines: readonly LogLine[];
-  /** Tasks whose logs cannot be had, and why: a partial answer says so. */
+  /** Tasks whose logs are not available, with the reason. */
   readonly missing: readonly LogsReply_MissingLog[];
 }
 
@@ -3480,7 +3480,7 @@ export const ControlClient = makeGenericClientConstructor(ControlService, "essai
 };
 
 /**
- * For containers run by hand on an attachable network: a task that holds the address, on the node that asks.
+ * Allocates addresses for standalone containers on attachable networks. A task on the caller's node holds each address.
  * Role of the caller: worker or manager.
  */
 export type NetworkAttachmentsService = typeof NetworkAttachmentsService;
@@ -3494,7 +3494,7 @@ export const NetworkAttachmentsService = {
     responseSerialize: (value: Task) => Buffer.from(Task.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Task.decode(value),
   },
-  /** The id of such a task of the caller's own node. */
+  /** Takes the id of an attachment task on the caller's node. */
   detach: {
     path: "/essaim.v1.NetworkAttachments/Detach",
     requestStream: false,
@@ -3508,7 +3508,7 @@ export const NetworkAttachmentsService = {
 
 export interface NetworkAttachmentsServer extends UntypedServiceImplementation {
   attach: handleUnaryCall<AttachNetworkRequest, Task>;
-  /** The id of such a task of the caller's own node. */
+  /** Takes the id of an attachment task on the caller's node. */
   detach: handleUnaryCall<GetRequest, Empty>;
 }
 
@@ -3528,7 +3528,7 @@ export interface NetworkAttachmentsClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Task) => void,
   ): ClientUnaryCall;
-  /** The id of such a task of the caller's own node. */
+  /** Takes the id of an attachment task on the caller's node. */
   detach(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
   detach(
     request: GetRequest,

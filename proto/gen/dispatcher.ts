@@ -33,7 +33,7 @@ import { MeasuredServices, RelayUsage, UsageReport } from "./usage.ts";
 
 export const protobufPackage = "essaim.v1";
 
-/** Between an agent and the manager that it has its session with, and between that manager and the leader. */
+/** The protocols between an agent and its manager, and between that manager and the leader. */
 
 export interface AgentFrame {
   readonly frame?:
@@ -48,7 +48,10 @@ export interface AgentFrame {
 }
 
 export interface RestartNotice {
-  /** The node counts as alive for so long; the leader bounds it. The manager ends the session once that is committed. */
+  /**
+   * How long the node still counts as alive; the leader limits it. The manager closes the session when this is
+   * committed.
+   */
   readonly graceMs: number;
 }
 
@@ -56,7 +59,7 @@ export interface AgentHello {
   readonly description:
     | NodeDescription
     | undefined;
-  /** Highest store index of any assignment frame that the agent ever took: an older set is of no use to it. */
+  /** Highest store index that the agent has received. It refuses older assignments. */
   readonly seenStoreIndex: number;
   readonly featureLevel: number;
   /** Session that the agent had before, so that statuses can be matched; "" for none. */
@@ -78,7 +81,7 @@ export interface ProgrammedAck {
 }
 
 export interface HeartbeatRequest {
-  /** "": a question alone, whether this manager knows of a leader. */
+  /** With "", the agent only asks whether this manager has a leader. */
   readonly sessionId: string;
   /** Longest stall of the agent's main loop since the last heartbeat. */
   readonly stallMs: number;
@@ -138,7 +141,7 @@ export interface CertificateNotice {
 export interface Assignments {
   readonly complete: boolean;
   readonly sequence: number;
-  /** Store index the frame was cut at. An agent refuses a frame that is older than one it took. */
+  /** Store index at which the frame was read. An agent refuses a frame that is older than an earlier one. */
   readonly storeIndex: number;
   readonly changes: readonly AssignmentChange[];
   /** A complete set may take several frames; true on the last. */
@@ -146,7 +149,7 @@ export interface Assignments {
 }
 
 export interface AssignmentChange {
-  /** A removal carries the ids alone. That of a network takes its services and endpoints with it. */
+  /** A removal contains only ids. Removing a network also removes its services and endpoints. */
   readonly removed: boolean;
   readonly item?:
     | { readonly $case: "task"; readonly value: Task }
@@ -212,7 +215,7 @@ export interface HttpChallenge {
 
 /** The right to fetch an image from other nodes, for a node with a task that uses it. */
 export interface ImageTicket {
-  /** What the task's image is pinned to. */
+  /** Digest of the task's image. */
   readonly digest: string;
   readonly ticket: string;
 }
@@ -239,7 +242,7 @@ export interface ServiceEndpoint {
   /** CIDR; "" with dnsrr. */
   readonly virtualAddress: string;
   readonly mode: ResolutionMode;
-  /** Ports of the mesh, on the ingress network alone. */
+  /** Ports of the routing mesh. Only set on the ingress network. */
   readonly ports: readonly PortConfig[];
 }
 
@@ -254,7 +257,7 @@ export interface TaskEndpoint {
   /** `web.1.<task id>`. */
   readonly name: string;
   readonly aliases: readonly string[];
-  /** Running, healthy and not draining: in DNS and a backend. Otherwise only reachable. */
+  /** True if the task is running, healthy and not draining. Only then is it in DNS and in the load balancers. */
   readonly serving: boolean;
 }
 
@@ -280,7 +283,7 @@ export interface LogLine {
   readonly taskId: string;
   readonly serviceId: string;
   readonly nodeId: string;
-  /** Seconds since the epoch, and nanoseconds within: together they would pass 2^53. */
+  /** Seconds since the epoch, and nanoseconds. One number for both would exceed 2^53. */
   readonly timestampS: number;
   readonly timestampNanos: number;
   /** 1 stdout, 2 stderr. */
@@ -297,10 +300,10 @@ export interface LogLine_AttributesEntry {
 export interface LogBatch {
   readonly subscriptionId: string;
   readonly lines: readonly LogLine[];
-  /** The agent has sent all that there is of this task (with follow: the task ended). */
+  /** Tasks whose logs are sent completely. With follow, these tasks have ended. */
   readonly finishedTaskIds: readonly string[];
   readonly error: string;
-  /** From a manager: the tasks whose node has its session there. */
+  /** Set by a manager: the tasks whose nodes have a session with it. */
   readonly acceptedTaskIds: readonly string[];
 }
 
@@ -339,11 +342,11 @@ export interface RelayStatuses_NodeStatuses {
 
 export interface RelayLiveness {
   readonly beats: readonly RelayLiveness_Beat[];
-  /** Longest stall of the follower's main loop since the last one. */
+  /** Longest stall of the follower's main loop since the last report. */
   readonly relayStallMs: number;
-  /** Every node with a session here has programmed all that concerns it up to this store index. */
+  /** All nodes of this manager have applied their network changes up to this store index. */
   readonly programmedStoreIndex: number;
-  /** Sessions that this manager holds now: with 0 the index above says nothing. */
+  /** Number of sessions on this manager. If it is 0, the index above has no meaning. */
   readonly sessions: number;
 }
 
@@ -3734,7 +3737,7 @@ export const RelayDown_SessionNumber = {
 /** Role of the caller: worker or manager (every manager is a worker too). */
 export type DispatcherService = typeof DispatcherService;
 export const DispatcherService = {
-  /** One long-lived stream per agent. The first frame up is `hello`, the first frame down `welcome`. */
+  /** One long-lived stream per agent. The agent sends `hello` first, and the manager `welcome`. */
   session: {
     path: "/essaim.v1.Dispatcher/Session",
     requestStream: true,
@@ -3744,7 +3747,7 @@ export const DispatcherService = {
     responseSerialize: (value: DispatcherFrame) => Buffer.from(DispatcherFrame.encode(value).finish()),
     responseDeserialize: (value: Buffer) => DispatcherFrame.decode(value),
   },
-  /** Liveness alone, from a thread and a connection of their own. */
+  /** Heartbeats use a separate thread and connection, so that other work cannot delay them. */
   heartbeat: {
     path: "/essaim.v1.Dispatcher/Heartbeat",
     requestStream: true,
@@ -3757,18 +3760,18 @@ export const DispatcherService = {
 } as const;
 
 export interface DispatcherServer extends UntypedServiceImplementation {
-  /** One long-lived stream per agent. The first frame up is `hello`, the first frame down `welcome`. */
+  /** One long-lived stream per agent. The agent sends `hello` first, and the manager `welcome`. */
   session: handleBidiStreamingCall<AgentFrame, DispatcherFrame>;
-  /** Liveness alone, from a thread and a connection of their own. */
+  /** Heartbeats use a separate thread and connection, so that other work cannot delay them. */
   heartbeat: handleBidiStreamingCall<HeartbeatRequest, HeartbeatReply>;
 }
 
 export interface DispatcherClient extends Client {
-  /** One long-lived stream per agent. The first frame up is `hello`, the first frame down `welcome`. */
+  /** One long-lived stream per agent. The agent sends `hello` first, and the manager `welcome`. */
   session(): ClientDuplexStream<AgentFrame, DispatcherFrame>;
   session(options: Partial<CallOptions>): ClientDuplexStream<AgentFrame, DispatcherFrame>;
   session(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<AgentFrame, DispatcherFrame>;
-  /** Liveness alone, from a thread and a connection of their own. */
+  /** Heartbeats use a separate thread and connection, so that other work cannot delay them. */
   heartbeat(): ClientDuplexStream<HeartbeatRequest, HeartbeatReply>;
   heartbeat(options: Partial<CallOptions>): ClientDuplexStream<HeartbeatRequest, HeartbeatReply>;
   heartbeat(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<HeartbeatRequest, HeartbeatReply>;
@@ -3783,7 +3786,7 @@ export const DispatcherClient = makeGenericClientConstructor(DispatcherService, 
 /** Role of the caller: manager. The log broker of one manager asks another for the lines of the agents that it serves. */
 export type LogRelayService = typeof LogRelayService;
 export const LogRelayService = {
-  /** Later frames up add tasks (those of a followed service as they come). The first frame down tells what is accepted. */
+  /** Later requests add the new tasks of a followed service. The first response lists the accepted tasks. */
   subscribe: {
     path: "/essaim.v1.LogRelay/Subscribe",
     requestStream: true,
@@ -3796,12 +3799,12 @@ export const LogRelayService = {
 } as const;
 
 export interface LogRelayServer extends UntypedServiceImplementation {
-  /** Later frames up add tasks (those of a followed service as they come). The first frame down tells what is accepted. */
+  /** Later requests add the new tasks of a followed service. The first response lists the accepted tasks. */
   subscribe: handleBidiStreamingCall<LogSubscription, LogBatch>;
 }
 
 export interface LogRelayClient extends Client {
-  /** Later frames up add tasks (those of a followed service as they come). The first frame down tells what is accepted. */
+  /** Later requests add the new tasks of a followed service. The first response lists the accepted tasks. */
   subscribe(): ClientDuplexStream<LogSubscription, LogBatch>;
   subscribe(options: Partial<CallOptions>): ClientDuplexStream<LogSubscription, LogBatch>;
   subscribe(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<LogSubscription, LogBatch>;
@@ -3813,7 +3816,7 @@ export const LogRelayClient = makeGenericClientConstructor(LogRelayService, "ess
   serviceName: string;
 };
 
-/** Role of the caller: manager. A follower's dispatcher speaks to the leader's. */
+/** Role of the caller: manager. Connects a follower's dispatcher to the leader's. */
 export type DispatcherRelayService = typeof DispatcherRelayService;
 export const DispatcherRelayService = {
   relay: {

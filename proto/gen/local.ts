@@ -26,16 +26,16 @@ import { NodeRole } from "./objects.ts";
 
 export const protobufPackage = "essaim.v1";
 
-/** Between essaimd and the manager process of the same node, over a unix socket that only root may open. */
+/** Calls from essaimd to the manager process of the same node, over a unix socket that only root may open. */
 
 export const ManagerPhase = {
   STARTING: 0,
-  /** LOCKED - The keys on disk are sealed; waits for Unlock. */
+  /** LOCKED - The keys on disk are encrypted, and the manager waits for Unlock. */
   LOCKED: 1,
   /** JOINING - Waits for a leader that adds it to the Raft group. */
   JOINING: 2,
   RUNNING: 3,
-  /** REMOVED - The Raft group no longer holds it: demoted, or removed. */
+  /** REMOVED - The manager was demoted or removed, and is no longer in the Raft group. */
   REMOVED: 4,
   FAILED: 5,
 } as const;
@@ -53,7 +53,7 @@ export namespace ManagerPhase {
 
 export interface ManagerState {
   readonly phase: ManagerPhase;
-  /** Of FAILED, and of JOINING when the last attempt was refused. */
+  /** Set in the phase FAILED, and in JOINING if the last attempt was refused. */
   readonly errorCode: string;
   readonly error: string;
   readonly nodeId: string;
@@ -67,17 +67,17 @@ export interface ManagerState {
   readonly managers:
     | ManagerList
     | undefined;
-  /** Grows with each certificate that it took: a change says that GetIdentity has a new one. */
+  /** Increases with each new certificate, which GetIdentity then returns. */
   readonly certificateGeneration: number;
-  /** The node's role as the cluster has it. */
+  /** The node's role in the store. */
   readonly role: NodeRole;
   /** Number of managers and nodes in the store, for `info`. */
   readonly managerCount: number;
   readonly nodeCount: number;
   readonly dataPathPort: number;
-  /** Of the manager process. */
+  /** Process id of the manager. */
   readonly pid: number;
-  /** Grows with each election that this manager took part in or heard of. */
+  /** The current Raft term. */
   readonly raftTerm: number;
   /** Digest of the program that the process runs: essaimd replaces a manager of another build. */
   readonly program: string;
@@ -98,7 +98,7 @@ export interface ManagerMetrics {
   readonly raftSnapshotIndex: number;
   readonly raftMembers: number;
   readonly leader: boolean;
-  /** Of the manager process. */
+  /** Resident memory of the manager process. */
   readonly residentBytes: number;
   readonly cpuSeconds: number;
 }
@@ -1081,7 +1081,7 @@ export const LocalManagerService = {
     responseSerialize: (value: ManagerState) => Buffer.from(ManagerState.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ManagerState.decode(value),
   },
-  /** The state now, then each change of it. */
+  /** Sends the current state, and then each change. */
   watch: {
     path: "/essaim.v1.LocalManager/Watch",
     requestStream: false,
@@ -1138,7 +1138,7 @@ export const LocalManagerService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
-  /** For the metrics: a walk over all tasks, so asked for at a scrape alone. */
+  /** Reads all tasks, so call it only when metrics are scraped. */
   getMetrics: {
     path: "/essaim.v1.LocalManager/GetMetrics",
     requestStream: false,
@@ -1148,7 +1148,7 @@ export const LocalManagerService = {
     responseSerialize: (value: ManagerMetrics) => Buffer.from(ManagerMetrics.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ManagerMetrics.decode(value),
   },
-  /** A sealed backup of the cluster, once a majority has confirmed that this manager holds all that was acknowledged. */
+  /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot: {
     path: "/essaim.v1.LocalManager/Snapshot",
     requestStream: false,
@@ -1172,7 +1172,7 @@ export const LocalManagerService = {
 
 export interface LocalManagerServer extends UntypedServiceImplementation {
   getState: handleUnaryCall<Empty, ManagerState>;
-  /** The state now, then each change of it. */
+  /** Sends the current state, and then each change. */
   watch: handleServerStreamingCall<Empty, ManagerState>;
   unlock: handleUnaryCall<UnlockRequest, Empty>;
   /** "" when the cluster is not autolocked. */
@@ -1181,9 +1181,9 @@ export interface LocalManagerServer extends UntypedServiceImplementation {
   renewCertificate: handleUnaryCall<Empty, Empty>;
   /** Answers before the process ends. */
   stop: handleUnaryCall<StopRequest, Empty>;
-  /** For the metrics: a walk over all tasks, so asked for at a scrape alone. */
+  /** Reads all tasks, so call it only when metrics are scraped. */
   getMetrics: handleUnaryCall<Empty, ManagerMetrics>;
-  /** A sealed backup of the cluster, once a majority has confirmed that this manager holds all that was acknowledged. */
+  /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot: handleServerStreamingCall<SnapshotRequest, SnapshotPiece>;
   /** Hands leadership over and leaves the Raft group; the process stays until Stop. */
   leave: handleUnaryCall<Empty, Empty>;
@@ -1202,7 +1202,7 @@ export interface LocalManagerClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ManagerState) => void,
   ): ClientUnaryCall;
-  /** The state now, then each change of it. */
+  /** Sends the current state, and then each change. */
   watch(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<ManagerState>;
   watch(request: Empty, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<ManagerState>;
   unlock(request: UnlockRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
@@ -1273,7 +1273,7 @@ export interface LocalManagerClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  /** For the metrics: a walk over all tasks, so asked for at a scrape alone. */
+  /** Reads all tasks, so call it only when metrics are scraped. */
   getMetrics(request: Empty, callback: (error: ServiceError | null, response: ManagerMetrics) => void): ClientUnaryCall;
   getMetrics(
     request: Empty,
@@ -1286,7 +1286,7 @@ export interface LocalManagerClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ManagerMetrics) => void,
   ): ClientUnaryCall;
-  /** A sealed backup of the cluster, once a majority has confirmed that this manager holds all that was acknowledged. */
+  /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot(request: SnapshotRequest, options?: Partial<CallOptions>): ClientReadableStream<SnapshotPiece>;
   snapshot(
     request: SnapshotRequest,

@@ -23,13 +23,13 @@ import { RaftMember } from "./raft.ts";
 
 export const protobufPackage = "essaim.v1";
 
-/** How a manager becomes a member of the Raft group and ceases to be one. */
+/** Calls with which a manager joins and leaves the Raft group. */
 
 export interface JoinRequest {
   /** host:port of its control API. */
   readonly address: string;
   readonly raftPort: number;
-  /** The member whose log the caller still has on its disk; 0: none. A member without its log comes back under a new id. */
+  /** Raft id of the log on the caller's disk; 0 without a log. A member that lost its log gets a new id. */
   readonly previousRaftId: number;
   readonly featureLevel: number;
 }

@@ -10,10 +10,9 @@ import _m0 from "protobufjs/minimal.js";
 export const protobufPackage = "essaim.v1";
 
 /**
- * The replicated objects of the cluster store, and what travels with them.
- *
- * Names and numbers of states follow swarm's. Durations that users give are in nanoseconds, as the Engine API's;
- * instants are milliseconds since the Unix epoch. Field numbers are never reused: entries and snapshots outlive versions.
+ * The replicated objects of the cluster store. States have Swarm's names and numbers. Durations from users are in
+ * nanoseconds, as in the Engine API. Times are milliseconds since the Unix epoch. Never reuse a field number: later
+ * versions read old entries and snapshots.
  */
 
 export const MountType = { BIND: 0, VOLUME: 1, TMPFS: 2, NPIPE: 3, CLUSTER: 4, IMAGE: 5 } as const;
@@ -213,7 +212,10 @@ export interface Meta {
   readonly version: number;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** The version that the object had when its spec was written last: whoever read a later one knows the spec. */
+  /**
+   * The object's version before the last change of its spec. A client that has read a later version has the current
+   * spec.
+   */
   readonly specBase: number;
 }
 
@@ -407,7 +409,7 @@ export interface ContainerSpec {
   readonly oomScoreAdj: number;
   /** The registry's credentials, base64 as in X-Registry-Auth. In the encrypted log only; never given to a user, never on a worker's disk. */
   readonly registryAuth: string;
-  /** Beyond swarm: what stack files may ask of a container. */
+  /** The following fields exist only in Essaim. */
   readonly privileged: boolean;
   readonly devices: readonly Device[];
   readonly shmSizeBytes: number;
@@ -426,7 +428,7 @@ export interface ContainerSpec_SysctlsEntry {
   readonly value: string;
 }
 
-/** A container that was run by hand on an attachable network: the task only holds the addresses. */
+/** A standalone container on an attachable network. The task only holds its addresses. */
 export interface NetworkAttachmentSpec {
   readonly containerId: string;
 }
@@ -447,7 +449,7 @@ export interface Placement {
   /** 0: without limit. */
   readonly maxReplicasPerNode: number;
   readonly platforms: readonly Platform[];
-  /** "", "binpack", "spread" or "pack"; "" is the cluster's. */
+  /** "binpack", "spread" or "pack"; "" for the cluster's default. */
   readonly strategy: string;
 }
 
@@ -561,12 +563,12 @@ export interface ServiceSpec {
   readonly rollback:
     | UpdateConfig
     | undefined;
-  /** Deprecated place of the networks; the accepted spec has them in the task spec. */
+  /** Deprecated. The manager moves these networks to the task spec. */
   readonly networks: readonly NetworkAttachmentConfig[];
   readonly endpoint:
     | EndpointSpec
     | undefined;
-  /** Beyond swarm, opt-in: move tasks when a node joins or returns. */
+  /** Essaim only: moves tasks when a node joins or returns. */
   readonly rebalance: boolean;
 }
 
@@ -659,7 +661,7 @@ export interface TaskStatus {
     | undefined;
   /** Host-mode ports as the node bound them. */
   readonly ports: readonly PortConfig[];
-  /** Node that reported, for ORPHANED and the like the manager's. */
+  /** The node that reported the status. For states that a manager sets, such as ORPHANED, that manager. */
   readonly appliedBy: string;
   readonly appliedAtMs: number;
 }
@@ -701,12 +703,12 @@ export interface Task {
   readonly jobIteration?:
     | number
     | undefined;
-  /** Its endpoint has left the load balancers; the stop signal follows when the nodes have reported it programmed. */
+  /** The task is being removed from the load balancers. It is stopped when the nodes have confirmed this. */
   readonly draining: boolean;
   readonly drainingSinceMs: number;
-  /** A replacement whose start is due at this time (restart delay); 0: none. */
+  /** Earliest start of a replacement task (restart delay); 0 for no delay. */
   readonly startAfterMs: number;
-  /** While draining: the desired state that follows (SHUTDOWN when replaced, REMOVE when the slot goes). */
+  /** The desired state after draining: SHUTDOWN if the task is replaced, REMOVE if its slot is removed. */
   readonly drainTo: TaskState;
   /** The node that holds the data of the slot's local volumes; "" while there is none. */
   readonly volumeNodeId: string;
@@ -757,9 +759,9 @@ export interface NodeDescription {
   readonly featureLevel: number;
   /** Public key of its tunnels for encrypted networks, in base64; the private one never leaves the node. */
   readonly tunnelKey: string;
-  /** Names of the volumes whose data is on this node alone: neither anonymous nor with driver options. */
+  /** Names of the volumes whose data is only on this node. Excludes anonymous volumes and those with driver options. */
   readonly volumes: readonly string[];
-  /** The disk has hardly any room left: tasks that may go elsewhere do. */
+  /** If true, the scheduler avoids this node for tasks that can run elsewhere. */
   readonly diskNearlyFull: boolean;
   /** Domain names for which the containers of this node that belong to no service need certificates. */
   readonly httpDomains: readonly string[];
@@ -769,7 +771,10 @@ export interface NodeStatus {
   readonly state: NodeState;
   readonly message: string;
   readonly address: string;
-  /** Of a node that restarts: for so long, as each leader counts it, it is not down. 0: of no such node. */
+  /**
+   * How long a restarting node is not marked as down. Each new leader starts this time again. 0 if the node is not
+   * restarting.
+   */
   readonly restartGraceMs: number;
 }
 
@@ -847,9 +852,9 @@ export interface Network {
   /** As allocated. One config per address family, with its subnet and gateway (the anycast gateway). */
   readonly ipam: Ipam | undefined;
   readonly vni: number;
-  /** Name of another node-local network this one stands for (predefined bridge, host): no allocation. */
+  /** True for a network that each node has locally, such as bridge or host. Nothing is allocated for it. */
   readonly nodeLocal: boolean;
-  /** Why it cannot be used yet, in words for the status of its tasks. */
+  /** Why the network cannot be used yet. Shown in the status of its tasks. */
   readonly allocationError: string;
 }
 
@@ -902,14 +907,14 @@ export interface RootCa {
   readonly joinTokens: JoinTokens | undefined;
   readonly rotation: RootCa_RootRotation | undefined;
   readonly lastForcedRotation: number;
-  /** Roots before this one that a node which was away may still trust. */
+  /** Earlier roots. A node that was offline may still trust one of them. */
   readonly retired: readonly RootCa_RetiredRoot[];
 }
 
 export interface RootCa_RetiredRoot {
-  /** The root that followed it, signed by it: part of every certificate's chain until `until_ms`. */
+  /** The next root, signed by this one. It is in every certificate chain until `until_ms`. */
   readonly crossSignedPem: string;
-  /** When the last certificate of a node that may not have heard of its successor ends. */
+  /** Latest expiry of a certificate whose node may not know the next root. */
   readonly untilMs: number;
 }
 
@@ -929,7 +934,7 @@ export interface ClusterSpec {
   readonly taskHistoryLimit: number;
   readonly raft: ClusterSpec_RaftConfig | undefined;
   readonly heartbeatPeriodNs: number;
-  /** 0 beyond 104 days, whose nanoseconds do not fit in 53 bits: node_cert_expiry_ms says it then. */
+  /** 0 for more than 104 days, because the nanoseconds would exceed 53 bits. node_cert_expiry_ms has the value then. */
   readonly nodeCertExpiryNs: number;
   readonly externalCas: readonly ExternalCa[];
   readonly caForceRotate: number;
@@ -1069,13 +1074,13 @@ export interface Cluster {
   readonly defaultAddressPool: readonly string[];
   readonly subnetSize: number;
   readonly dataPathPort: number;
-  /** Node id → end of its certificate's life (ms): removed nodes whose certificates are refused. */
+  /** Removed nodes, whose certificates are refused: node id → expiry of the certificate (ms). */
   readonly blacklistedCertificates: { [key: string]: number };
   /** The key that encrypts the managers' keys; empty unless autolocked. */
   readonly unlockKey: string;
-  /** Feature level in force: every manager has it. */
+  /** The feature level that all managers support. */
   readonly featureLevel: number;
-  /** Next number for Node.ordinal, VNI and the like are derived from the objects; this only counts raft ids up. */
+  /** Counter for Raft ids. Other numbers, such as ordinals and VNIs, are derived from the existing objects. */
   readonly nextRaftId: number;
   /** Not part of the spec, because `docker swarm update` drops the fields of the spec that it does not know. */
   readonly http: HttpSettings | undefined;
@@ -1087,8 +1092,8 @@ export interface Cluster_BlacklistedCertificatesEntry {
 }
 
 /**
- * One change. `meta.version` is the version that the writer saw (0 for a creation): an entry that meets another one changes nothing.
- * A removal carries the object's id and meta alone.
+ * One change. `meta.version` is the version that the writer read (0 for a creation). If the stored version differs, the
+ * entry changes nothing. A removal contains only the object's id and meta.
  */
 export interface StoreAction {
   readonly kind: StoreActionKind;
@@ -1104,8 +1109,8 @@ export interface StoreAction {
     | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
     | undefined;
   /**
-   * Parts of a task that were left out because others have them (bits in src/manager/store/sharing.ts): an update takes them
-   * from the task it updates, a creation from the service at the task's spec version.
+   * Bits for the omitted parts of a task (src/manager/store/sharing.ts). An update copies them from the stored task. A
+   * creation copies them from the service, at the task's spec version.
    */
   readonly shared: number;
 }

@@ -10,8 +10,8 @@ import _m0 from "protobufjs/minimal.js";
 export const protobufPackage = "essaim.raft";
 
 /**
- * What managers say to each other to agree on the log. The frames travel length-prefixed over one TLS connection
- * per direction and peer; see src/manager/raft/transport/index.ts.
+ * The Raft messages between managers. Each frame has a length prefix. There is one TLS connection per peer and
+ * direction; see src/manager/raft/transport/index.ts.
  */
 
 export const MessageType = {
@@ -94,9 +94,9 @@ export interface RaftMessage {
   readonly index: number;
   readonly commit: number;
   readonly reject: boolean;
-  /** Append response that refuses: where to try next. */
+  /** In a rejecting append response: the index to try next. */
   readonly rejectHint: number;
-  /** Read-index rounds and requests; a vote asked for by leader transfer says 1. */
+  /** Identifies a read-index round or request. 1 in a vote request caused by a leadership transfer. */
   readonly context: number;
   readonly entries: readonly Entry[];
   readonly snapshot: SnapshotMeta | undefined;
@@ -108,19 +108,22 @@ export interface Hello {
   readonly self: RaftMember | undefined;
   readonly to: number;
   readonly purpose: string;
-  /** When the group was last made of a single survivor or a backup; 0: never. Members of before are of another group by now. */
+  /**
+   * When the group was last recovered from one manager or a backup; 0: never. Members with an earlier time belong to
+   * the old group.
+   */
   readonly recoveredAtMs: number;
 }
 
 export interface RaftFrame {
   readonly messages: readonly RaftMessage[];
-  /** From the side that accepted the connection: the leader knows the peer as removed. */
+  /** Sent by the side that accepted the connection: the peer was removed from the group. */
   readonly removed: boolean;
 }
 
 /**
- * A snapshot goes over a connection of its own. The sender opens with the meta; the receiver answers with the
- * offset from which it needs the bytes; chunks follow; the receiver closes with `done` once all is on its disk.
+ * Each snapshot uses its own connection. The sender starts with the metadata, and the receiver answers with the offset
+ * that it needs. Chunks follow. The receiver sends `done` when everything is on its disk.
  */
 export interface SnapshotFrame {
   readonly message: RaftMessage | undefined;

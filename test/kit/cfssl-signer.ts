@@ -1,6 +1,5 @@
 /**
- * A CA that stands outside of the swarm: it speaks cfssl's signing protocol over HTTPS, asks for a client's
- * certificate, and signs with openssl.
+ * An external CA. It serves cfssl's signing protocol over HTTPS, requests a client certificate, and signs with openssl.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -38,7 +37,7 @@ export class CfsslSigner implements AsyncDisposable {
   readonly #server: Server
   /** Bodies of the requests so far. */
   readonly requests: SignRequest[] = []
-  /** In place of what was asked for: a CA that cannot be relied on. */
+  /** If set, the CA misbehaves and signs this subject instead of the requested one. */
   subjectInstead: string | undefined
 
   private constructor(dir: string) {

@@ -17,7 +17,7 @@ import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/inde
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
-/** Folder with the bin/ and dist/ to test: the checkout's own, unless the tests shall drive another build. */
+/** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
 export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? ROOT
 /** The client that ships with the machine, or the one on the path. */
 export const DOCKER = existsSync('/usr/local/bin/docker') ? '/usr/local/bin/docker' : 'docker'
@@ -29,7 +29,7 @@ const DAEMON_DEADLINE_MS = 120_000
 const DEFAULT_PATIENCE_MS = 90_000
 
 export interface TestClusterOptions {
-  /** At most 8 characters; another for each test file. */
+  /** At most 8 characters, and unique for each test file. */
   readonly name: string
   readonly hosts: readonly string[]
   /** First three octets of the hosts' network. */
@@ -44,7 +44,7 @@ export interface CommandResult {
   readonly stderr: string
 }
 
-/** Runs a program to its end, whatever its status. */
+/** Runs a program and returns its result. Does not reject for a non-zero status. */
 export function runCommand(
   file: string,
   args: readonly string[],
@@ -61,13 +61,13 @@ export function runCommand(
         else resolve({ status: error === null ? 0 : typeof error.code === 'number' ? error.code : 128, stdout, stderr })
       },
     )
-    // One that ends without having read is no failure of the call.
+    // The program may exit without reading its input.
     child.stdin?.on('error', () => undefined)
     child.stdin?.end(options.input)
   })
 }
 
-/** Calls until it gives something, and says what was waited for when it never does. */
+/** Polls until the function returns a value. After the time limit, the error names what was awaited. */
 export async function eventually<T>(
   what: string,
   attempt: () => Promise<T | undefined | false>,
@@ -92,7 +92,7 @@ export async function eventually<T>(
 }
 
 export class TestHost {
-  /** Another one after each `TestCluster.startAgain`. */
+  /** `TestCluster.startAgain` replaces it. */
   host: Host
   readonly socket: string
   readonly logFile: string
@@ -177,12 +177,12 @@ export class TestHost {
     return existsSync(this.logFile) ? readFileSync(this.logFile, 'utf8') : ''
   }
 
-  /** The stock client against this host, whatever its status. */
+  /** Runs the docker client against this host. Does not reject for a non-zero status. */
   tryDocker(...args: readonly string[]): Promise<CommandResult> {
     return runCommand(DOCKER, ['-H', `unix://${this.socket}`, ...args], { env: { DOCKER_CONFIG: '/nonexistent' } })
   }
 
-  /** The stock client; rejects unless its status is 0. Gives what it printed, trimmed. */
+  /** Runs the docker client and returns its trimmed output. Rejects for a non-zero status. */
   async docker(...args: readonly string[]): Promise<string> {
     const result = await this.tryDocker(...args)
     if (result.status !== 0)
@@ -200,7 +200,7 @@ export class TestHost {
     })
   }
 
-  /** A call of the Engine API, whatever its status. */
+  /** Calls the Engine API. Does not reject for an error status. */
   api(method: string, path: string, body?: unknown): Promise<{ readonly status: number; readonly body: unknown }> {
     return new Promise((resolve, reject) => {
       const text = body === undefined ? undefined : JSON.stringify(body)
@@ -216,7 +216,7 @@ export class TestHost {
           try {
             parsed = JSON.parse(answer)
           } catch {
-            // Text, or nothing.
+            // The body is not JSON.
           }
           resolve({ status: response.statusCode ?? 0, body: parsed })
         })
@@ -238,7 +238,7 @@ export class TestCluster implements AsyncDisposable {
     this.#folder = folder
   }
 
-  /** Hosts with a running essaimd each, not yet a swarm. */
+  /** Starts the hosts and their daemons, without forming a swarm. */
   static async start(options: TestClusterOptions): Promise<TestCluster> {
     await removeLeftovers(options.name)
     const folder = mkdtempSync(join(tmpdir(), `${options.name}-`))
@@ -274,7 +274,7 @@ export class TestCluster implements AsyncDisposable {
     return found
   }
 
-  /** The host as it starts after `host.kill()`, its power gone: with its disk, and nothing else of what it had. */
+  /** Starts a host again after `host.kill()`. As after a power cut, only its disk is preserved. */
   async startAgain(host: TestHost): Promise<void> {
     host.host = await this.network.addHost(host.name, Number(host.address.split('.')[3]))
     await host.startDaemon()
@@ -311,14 +311,14 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
-  /** One HTTP request from beside the hosts, on a connection of its own. */
+  /** Sends one HTTP request from outside the hosts, on a new connection. */
   async curl(address: string, ...options: readonly string[]): Promise<string> {
     return (
       await this.network.runOutside(['curl', '--silent', '--show-error', '--max-time', '3', ...options, address])
     ).trim()
   }
 
-  /** Copies the hosts' logs to the folder that ESSAIM_TEST_LOGS names, for whoever looks into a failure. */
+  /** Copies the hosts' logs to the folder in ESSAIM_TEST_LOGS, for debugging. */
   #keepLogs(): void {
     const target = process.env['ESSAIM_TEST_LOGS']
     if (target === undefined) return

@@ -1,7 +1,4 @@
-/**
- * A cluster of two hosts on which something of everything runs, for tests that give the same command lines to docker
- * and to essaim.
- */
+/** A cluster of two hosts with objects of every kind, for tests that compare the docker and essaim commands. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -48,7 +45,7 @@ export async function startCommandFixture(name: string, prefix: string): Promise
     const host = cluster.host('m1')
     await furnish(host, folder)
     const endRegistries = await startRegistries(host, folder)
-    // Layers that the registry has are told of in other words.
+    // A push prints other messages for layers that the registry already has.
     await host.docker('tag', 'demo:1', '127.0.0.1:5000/mine/demo')
     await host.docker('push', '127.0.0.1:5000/mine/demo')
     await host.docker('rmi', '127.0.0.1:5000/mine/demo')
@@ -140,18 +137,16 @@ export interface Compared {
   readonly essaim: unknown
 }
 
-/** Both at once: what they print of ages is the same then. For lines that change nothing. */
+/** Runs both clients at once, so that they print the same ages. Only for commands that change nothing. */
 export async function compareAtOnce(pair: Pair, line: string, input?: string): Promise<Compared> {
   const [docker, essaim] = await Promise.all([pair.docker(line, input), pair.essaim(line, input)])
   return { docker: comparableAnswer(docker), essaim: comparableAnswer(essaim) }
 }
 
-/** Of `me`, whose password is `secret`: bcrypt, the only kind that the registry reads. */
+/** The user `me` with the password `secret`. The registry only supports bcrypt. */
 const PASSWORDS = 'me:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n'
 
-/**
- * Debian's registries on the host's own loopback, one for everybody and one that asks who it is; gives what ends them.
- */
+/** Starts an open and a password-protected registry on the host's loopback. Returns a function that stops them. */
 export async function startRegistries(host: TestHost, folder: string): Promise<() => void> {
   const passwords = join(folder, 'passwords')
   writeFileSync(passwords, PASSWORDS)

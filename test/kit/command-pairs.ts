@@ -1,6 +1,6 @@
 /**
- * The same command line given to docker and to essaim, and their answers made comparable: what differs from run to run
- * (ids, ages, digests, generated names) has one name in both, and so has the program.
+ * Runs a command line with docker and with essaim, and normalises the output. Ids, ages, digests, generated names and
+ * the program's name become placeholders.
  */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ export interface Answer {
 /** Longer than any command takes on a busy machine; one that hangs fails its own case. */
 const LONGEST_RUN_MS = 60_000
 
-/** Words of a line; single quotes hold spaces together. */
+/** Splits a line into words. Single quotes protect spaces. */
 export function wordsOf(line: string): string[] {
   return [...line.matchAll(/(?:'[^']*'|[^\s'])+/g)].map(([word]) => word.replaceAll("'", ''))
 }
@@ -52,17 +52,18 @@ function answer(file: string, args: readonly string[], env: NodeJS.ProcessEnv, i
 }
 
 const UNSTABLE: readonly (readonly [RegExp, string])[] = [
-  // Go's words for a status without words, and a slip of docker's.
+  // Go's default message for an exit status, and a mistake in docker's output.
   [/^exit status 1\n/gm, ''],
   [/^SRun /gm, 'Run '],
-  // The fields of a type are named by its name in Go.
+  // Go's template errors contain the name of a Go type.
   [/(can't evaluate field \w+) in type \S+$/gm, '$1'],
-  // Of its own builder, and who the daemon is.
+  // Notices about docker's builder, and the daemon's name.
   [/^DEPRECATED: The legacy builder[^]*?\n\n/gm, ''],
   [/\bDocker daemon\b/g, 'daemon'],
   [/\bdocker\b/g, 'essaim'],
   [/sha256:[0-9a-f]{64}/g, 'DIGEST'],
-  // A whole id is not a cut one. One of 12 characters in 50 has no digit, so words of that length count as ids, too.
+  // Full and short ids get different placeholders. One short id in 50 has no digit, so all words of 12 characters count
+  // as ids.
   [/\b[0-9a-f]{64}\b/g, 'LOCAL-ID'],
   [/\b[0-9a-z]{25}\b/g, 'CLUSTER-ID'],
   [/\b[0-9a-z]{12}\b/g, 'SHORT-ID'],
@@ -76,7 +77,7 @@ const UNSTABLE: readonly (readonly [RegExp, string])[] = [
 
 export function comparable(text: string): string {
   const lines = UNSTABLE.reduce((rest, [pattern, name]) => rest.replace(pattern, name), text).split('\n')
-  // How often the way to it is told depends on how long it takes.
+  // The number of progress lines depends on timing.
   const settled = lines.filter(
     (line, index) => !isUnderWay(line) && !(line === lines[index - 1] && line.startsWith('verify: ')),
   )
@@ -96,10 +97,7 @@ export const comparableAnswer = ({ status, stdout, stderr }: Answer): Answer => 
   stderr: comparable(stderr),
 })
 
-/**
- * An object is the same whatever the order of its keys: docker reads what the engine says into types of its own and
- * writes them.
- */
+/** Sorts the keys of JSON objects, because docker prints them in the order of its own types. */
 function inOrder(text: string): string {
   if (!/^[[{]/.test(text)) return text
   try {

@@ -4,7 +4,7 @@
  */
 import type { TestHost } from './cluster.ts'
 
-/** Far beyond what a test needs: a forgotten writer ends by itself. */
+/** Ends a writer that a test forgot to stop. */
 const MAX_WRITES = 20_000
 
 export class ConfigWriter {
@@ -41,7 +41,7 @@ export class ConfigWriter {
         if (status === 201) this.acknowledged.push(name)
         else this.refusals.push(`${status} ${JSON.stringify(body)}`)
       } catch (error) {
-        // The host itself went away: not acknowledged.
+        // The host is unreachable, so the write is not acknowledged.
         this.refusals.push(String(error))
         return
       }

@@ -1,7 +1,4 @@
-/**
- * Whole `essaimd`s from the sources, in a network namespace and folders of their own, for tests of what is around the
- * API.
- */
+/** Runs `essaimd` from the sources, with its own network namespace and folders. */
 import { execFile, execFileSync, spawn, type ChildProcess, type StdioOptions } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
@@ -12,11 +9,11 @@ import { removeMountsBelow } from './mounts.ts'
 import { endStrays, removeCgroups } from './strays.ts'
 
 const run = promisify(execFile)
-/** A daemon that hangs has failed its test already; the tests after it go on. */
+/** Time limit for stopping, so that a hanging daemon does not block later tests. */
 const STOP_PATIENCE_MS = 60_000
 const MAIN = join(import.meta.dirname, '../../src/daemon/main.ts')
 
-/** A namespace that stands for a machine: the daemons in it contest its ports and bridges. */
+/** A network namespace that simulates a machine. Its daemons share its ports and bridges. */
 export class Machine {
   readonly name: string
   readonly folder = mkdtempSync('/tmp/essaim-daemon-')
@@ -29,14 +26,14 @@ export class Machine {
     execFileSync('ip', ['-n', this.name, 'link', 'set', 'lo', 'up'])
   }
 
-  /** All daemons of one root are one daemon at different times: two at once need two roots. */
+  /** Daemons with the same root share their state. Two that run at once need different roots. */
   daemon(flags: readonly string[] = [], root = 'one'): Daemon {
     const daemon = new Daemon(this, root, flags)
     this.#daemons.push(daemon)
     return daemon
   }
 
-  /** Takes everything away, also after a failed test and whatever of it cannot be taken. */
+  /** Removes everything, and continues after errors. */
   async remove(): Promise<void> {
     for (const program of this.#programs) program.kill('SIGKILL')
     try {
@@ -50,7 +47,7 @@ export class Machine {
     }
   }
 
-  /** A program in the namespace that goes on, and ends with the machine. */
+  /** Starts a background program in the namespace. It ends with the machine. */
   spawn(...command: readonly string[]): ChildProcess {
     const child = spawn('nsenter', [`--net=/run/netns/${this.name}`, ...command], {
       stdio: ['ignore', 'pipe', 'inherit'],
@@ -59,7 +56,7 @@ export class Machine {
     return child
   }
 
-  /** A program in the namespace; its output, trimmed. */
+  /** Runs a program in the namespace and returns its trimmed output. */
   run(...command: readonly string[]): string {
     return execFileSync('nsenter', [`--net=/run/netns/${this.name}`, ...command], { encoding: 'utf8' }).trim()
   }
@@ -109,7 +106,7 @@ export class Daemon {
     return this.#process?.pid ?? 0
   }
 
-  /** The flags of a daemon of its own; what a test gives comes behind and adds to lists. */
+  /** The flags that isolate this daemon. The test's flags are appended. */
   get ownFlags(): readonly string[] {
     const { folder } = this
     return [
@@ -129,7 +126,7 @@ export class Daemon {
   spawn({ env = {}, flags = [], passed = [] }: StartOptions = {}): ChildProcess {
     const host = [...this.#flags, ...flags].some((flag) => flag === '--host') ? [] : ['--host', `unix://${this.socket}`]
     const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', ...passed]
-    // The shell gives its own pid, which stays the daemon's, to LISTEN_PID where sockets are passed.
+    // LISTEN_PID is the shell's pid, which the daemon inherits by exec.
     const listen = passed.length === 0 ? '' : `LISTEN_PID=$$ LISTEN_FDS=${passed.length} `
     const child = spawn(
       'sh',
@@ -151,7 +148,7 @@ export class Daemon {
     return child
   }
 
-  /** Resolves when it is up; rejects with what it said when it ends instead. */
+  /** Resolves when the daemon is ready. Rejects with its output if it exits. */
   async start(options: StartOptions = {}): Promise<void> {
     const child = this.spawn(options)
     await new Promise<void>((resolve, reject) => {
@@ -164,7 +161,7 @@ export class Daemon {
     })
   }
 
-  /** For daemons that refuse to start: how they end. */
+  /** Starts a daemon that is expected to fail, and returns how it exited. */
   async refused(options: StartOptions = {}): Promise<Ended> {
     const child = this.spawn(options)
     const [status] = (await once(child, 'close')) as [number | null]
@@ -188,7 +185,7 @@ export class Daemon {
     const patience = setTimeout(() => child?.kill('SIGKILL'), STOP_PATIENCE_MS)
     await this.end('SIGTERM')
     clearTimeout(patience)
-    // Whatever a test left in it.
+    // Tests may leave mounts behind.
     removeMountsBelow(this.folder)
   }
 
@@ -218,7 +215,7 @@ export class Daemon {
     })
   }
 
-  /** Gives it the image `box:1`: busybox under these names. */
+  /** Imports the image `box:1`, with these busybox commands. */
   async importBox(names: readonly string[]): Promise<void> {
     await this.importImage('box:1', names)
   }

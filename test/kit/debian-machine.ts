@@ -1,19 +1,16 @@
-/**
- * Hosts with a root of their own above this machine's Debian, or another one's: packages are installed there, what they
- * do is seen, and it is gone afterwards.
- */
+/** Hosts whose root is a temporary overlay on a Debian system. Tests install packages there and inspect the changes. */
 import type { ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { ROOT, eventually } from './cluster.ts'
 
-/** Where each machine has this checkout; what it writes there is its own. */
+/** Path of this checkout on each machine. Writes stay on that machine. */
 export const CHECKOUT = '/usr/src/checkout'
 
 export class DebianMachine {
   readonly host: Host
-  /** Its layer, in which all stands that was written there. */
+  /** The upper layer, which has all files that the machine has written. */
   readonly layer: string
   readonly root: string
   readonly #logFile: string
@@ -25,7 +22,7 @@ export class DebianMachine {
     this.layer = join(folder, 'over/up')
     this.root = join(folder, 'over/root')
     this.#logFile = join(folder, 'essaimd.log')
-    // Containers go where the host's own groups are, which end with it.
+    // Containers run below the host's cgroups, so they end with the host.
     this.#options = `--cgroup-parent ${host.cgroup}/node`
   }
 
@@ -45,12 +42,12 @@ export class DebianMachine {
     return machine
   }
 
-  /** Gives what a script prints; rejects when it fails. */
+  /** Runs a script and returns its output. Rejects if it fails. */
   run(script: string): Promise<string> {
     return this.host.run(['chroot', this.root, 'sh', '-ec', script])
   }
 
-  /** As the package's systemd unit does it. A purge takes the file of options away. */
+  /** Starts the daemon as the systemd unit does. The options file is missing after a purge. */
   async start(): Promise<void> {
     await this.run(`mkdir -p /etc/default; echo 'ESSAIMD_OPTIONS="${this.#options}"' >/etc/default/essaim`)
     this.#daemon = this.host.spawn(
@@ -71,7 +68,7 @@ export class DebianMachine {
 
 /** Machines m1, m2… at `prefix`.11, .12…, joined by a bridge in a namespace of its own. */
 export class DebianMachines implements AsyncDisposable {
-  /** For what is to be shared between them and the test. */
+  /** A folder that the machines share with the test. */
   readonly folder: string
   readonly network: HostNetwork
   readonly machines: DebianMachine[] = []

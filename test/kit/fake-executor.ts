@@ -1,4 +1,4 @@
-/** An executor without containers: what its tasks do is told by the test, or at once well. */
+/** An executor without containers. Each step succeeds at once, unless the test overrides it. */
 import type { LogOptions } from '../../proto/gen/dispatcher.ts'
 import type { Task } from '../../proto/gen/objects.ts'
 import type { Executor, TaskController, TaskFacts, TaskLogEntry } from '../../src/worker/executor/contract.ts'
@@ -120,7 +120,7 @@ export class FakeExecutor implements Executor {
     }
   }
 
-  /** `sh -c "echo a; exit 3"`: as much of a shell as the compliance suite needs. */
+  /** Interprets the few shell commands of the compliance suite, such as `sh -c "echo a; exit 3"`. */
   #interpret(id: string, task: Task): void {
     const script = task.spec?.runtime?.$case === 'container' ? (task.spec.runtime.value.args[2] ?? '') : ''
     for (const [, line] of script.matchAll(/echo (\w+)/g)) this.log(id, `${line}\n`, BigInt(Date.now()) * 1_000_000n)

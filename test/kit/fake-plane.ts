@@ -1,10 +1,10 @@
-/** A data plane without a kernel: it has what it was given, at once or when the test says. */
+/** A data plane without a kernel. It applies each state at once, or when the test asks. */
 import type { ClusterNetworkState } from '../../src/overlay/contract.ts'
 
 export class FakePlane {
   state: ClusterNetworkState | undefined
   applied = 0
-  /** False: `programme` is the test's to call. */
+  /** If false, the test must call `programme`. */
   immediate = true
   readonly #listeners: ((sequence: number) => void)[] = []
 

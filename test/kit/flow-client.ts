@@ -1,8 +1,7 @@
 /**
- * Keeps TCP connections and UDP flows to one echo server alive (a question on each every 100 ms), and tells on standard
- * output, one JSON object a line, when another server begins to answer a flow and when a connection ends. Run it inside
- * of a network namespace. Arguments: address, port, number of flows of each kind; `quiet` for connections that ask once
- * and then only wait.
+ * Keeps TCP connections and UDP flows to an echo server open, with a request every 100 ms. Prints a JSON line when a
+ * flow's server changes or a connection ends. Run it in a network namespace. Arguments: address, port, number of flows
+ * of each kind, and `quiet` to send only one request per connection.
  */
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
@@ -10,7 +9,7 @@ import { connect } from 'node:net'
 export interface FlowEvent {
   readonly transport: 'tcp' | 'udp'
   readonly flow: number
-  /** First word of the answer: who answers from now on. */
+  /** The server that now answers: the first word of its reply. */
   readonly server?: string
   /** How the connection ended. */
   readonly ended?: string
@@ -45,7 +44,7 @@ function holdTcp(flow: number, host: string, port: number, quiet: boolean): void
 function holdUdp(flow: number, host: string, port: number): void {
   const socket = createSocket('udp4')
   let server: string | undefined
-  // What is lost or refused while no server stands is asked again with the next question.
+  // Errors are expected while no server runs. The next request tries again.
   socket.on('error', () => undefined)
   socket.on('message', (data) => {
     const next = data.toString().split(/\s/)[0] ?? ''

@@ -1,7 +1,4 @@
-/**
- * Flows held open from inside of a network namespace, and an echo service for them that runs on this machine's own
- * Node.
- */
+/** Keeps flows open from a network namespace, and provides an echo service for them. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -35,8 +32,7 @@ export class Flows implements Disposable {
   readonly #client: ChildProcess
 
   /**
-   * `netns`: path of the network namespace that the flows start in. `quiet`: connections that only wait once they were
-   * answered.
+   * `netns` is the path of the clients' network namespace. With `quiet`, connections are idle after the first reply.
    */
   constructor(netns: string, address: string, port: number, count: number, kind: 'talking' | 'quiet' = 'talking') {
     const args = [
@@ -54,7 +50,7 @@ export class Flows implements Disposable {
     createInterface(this.#client.stdout).on('line', (line) => this.events.push(JSON.parse(line) as FlowEvent))
   }
 
-  /** Who answers each flow now; a connection that has ended is absent. */
+  /** Returns the current server of each open flow. */
   servers(transport: FlowEvent['transport']): ReadonlyMap<number, string> {
     const now = new Map<number, string>()
     for (const event of this.events) {
@@ -65,7 +61,7 @@ export class Flows implements Disposable {
     return now
   }
 
-  /** Each flow of the transport whose answers come from one of these. */
+  /** Returns the flows that one of these servers answers. */
   at(transport: FlowEvent['transport'], servers: ReadonlySet<string>): readonly number[] {
     return [...this.servers(transport)]
       .filter(([, server]) => servers.has(server))

@@ -1,7 +1,4 @@
-/**
- * A web server that ends as a good one does, as an image; it runs on the Node of this project, which is mounted into
- * its containers.
- */
+/** An image of a web server that shuts down gracefully. The project's Node is mounted into its containers. */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,14 +8,13 @@ import { ROOT, type TestHost } from './cluster.ts'
 
 const run = promisify(execFile)
 
-/** So long nobody may have connected anew before a server takes its listener away. */
+/** The server closes its listener after this time without a new connection. */
 const QUIET_MS = 500
 
 /**
- * On SIGTERM it ends each connection with its next answer, and itself when every client has been told so and nobody
- * comes any more. A time limit of its own would cut off whoever was slow to ask: the limit is the service's grace
- * period. It looks around after a poll for events, so that a process that was stopped for long first serves what has
- * come meanwhile.
+ * After SIGTERM, the server closes each connection with its next response. It exits when all are closed and no new ones
+ * arrive. Its only time limit is the service's grace period. It checks after polling for events, so that a stalled
+ * process first serves the waiting requests.
  */
 const SERVER = `
 const { createServer } = require('node:http')
@@ -48,7 +44,7 @@ process.on('SIGTERM', () => {
 })
 `
 
-/** Serves only once it listens: the probe of its health, which a service of these images needs. */
+/** The health check for these images. Without it, a task would get connections before it listens. */
 export const SERVER_HEALTH: readonly string[] = [
   ...['--health-cmd', '/busybox wget -q -O /dev/null http://127.0.0.1/'],
   ...['--health-interval', '5s', '--health-start-period', '60s', '--health-start-interval', '200ms'],

@@ -1,18 +1,15 @@
-/** Clients of several managers at once, for a history that one order of all calls has to explain (set-history.ts). */
+/** Concurrent clients of several managers. They record a history for the linearizability check (set-history.ts). */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, type TestHost } from './cluster.ts'
 import { configNames } from './config-writer.ts'
 import { SetHistory } from './set-history.ts'
 
-/**
- * Calls through each host: often enough that some are under way whenever something happens, seldom enough that the set
- * stays small.
- */
+/** Short enough that calls are in progress during every fault, and long enough to keep the set small. */
 const WRITE_PAUSE_MS = 40
 const READ_PAUSE_MS = 150
 
-/** One that writes and one that reads through each host, and all that they saw. */
+/** One writer and one reader per host, with their history. */
 export class HistoryClients {
   readonly history = new SetHistory()
   readonly #hosts: readonly TestHost[]
@@ -42,7 +39,7 @@ export class HistoryClients {
   async #read(host: TestHost): Promise<void> {
     while (!this.#stopping) {
       const startMs = performance.now()
-      // A list that cannot be read, or that is cut off because the leader has gone, shows nothing.
+      // A failed or truncated list is not an observation.
       const names = await configNames(host).catch(() => undefined)
       if (names !== undefined) this.#note(startMs, names)
       await delay(READ_PAUSE_MS)

@@ -22,7 +22,7 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
       (_, index) => `namespace ${index}`,
     ),
     namespaceFiles: lines(await host.run(['sh', '-c', 'ls /run/essaimd/netns 2>/dev/null || true'])),
-    // Index and parent's index differ from one device to the next.
+    // Interface indexes are removed, because they differ for each new device.
     links: lines((await host.run(['ip', '-o', 'link', 'show'])).replaceAll(/^\d+: ([^:@]+).*$/gm, '$1')),
     forwarding: lines(await host.run(['bridge', 'fdb', 'show'])).filter(
       (line) => line.includes('master') || line.includes('dst'),
@@ -47,7 +47,7 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
   }
 }
 
-/** What `after` has and `before` had not, and the other way round, by kind. Empty when nothing differs. */
+/** Returns the added and removed lines, by kind. */
 export function differences(before: HostSnapshot, after: HostSnapshot): readonly string[] {
   return Object.keys(before).flatMap((kind) => {
     const [left, right] = [counted(before[kind] ?? []), counted(after[kind] ?? [])]
@@ -58,7 +58,7 @@ export function differences(before: HostSnapshot, after: HostSnapshot): readonly
   })
 }
 
-/** What `after` has more of than `before`: it has leaked. */
+/** Returns the leaks: lines that only `after` has. */
 export function leftOver(before: HostSnapshot, after: HostSnapshot): readonly string[] {
   return differences(before, after).filter((line) => line.includes(': +'))
 }
@@ -73,7 +73,7 @@ function nameOfProcess(pid: number): readonly string[] {
   try {
     return [readFileSync(`/proc/${pid}/comm`, 'utf8').trim()]
   } catch {
-    // It ended while we looked.
+    // The process has exited meanwhile.
     return []
   }
 }

@@ -1,6 +1,6 @@
 /**
- * One hostile connection, from where this process runs: prints `closed <bytes received as text>` or `refused <reason>`
- * once the other side ends it. Argument: JSON of `HostileRequest`.
+ * Opens a hostile connection. Prints `closed <received text>` or `refused <reason>` when the peer ends it. Argument: a
+ * `HostileRequest` as JSON.
  */
 import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
@@ -19,7 +19,7 @@ export interface HostileRequest {
   readonly payload: string
   readonly fillBytes?: number
   readonly fillWith?: string
-  /** A connection that still stands after this is reported as `open`. */
+  /** After this time, the connection is reported as `open`. */
   readonly patienceMs?: number
   /** Connections, one after another. */
   readonly times?: number

@@ -1,4 +1,4 @@
-/** HTTP/2 by hand (RFC 9113, RFC 7541): frames that no library would send. */
+/** Builds HTTP/2 frames that no library would send (RFC 9113, RFC 7541). */
 export const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
 
 export const FrameType = {
@@ -49,7 +49,7 @@ function text(value: string): Buffer {
   return Buffer.concat([integer(bytes.length), bytes])
 }
 
-/** With a prefix of seven bits. */
+/** Encodes an HPACK integer with a 7-bit prefix. */
 function integer(value: number): Buffer {
   if (value < 127) return Buffer.from([value])
   const bytes = [127]
@@ -69,7 +69,7 @@ export function grpcHeaders(path: string): readonly (readonly [string, string])[
   ]
 }
 
-/** A gRPC message: not compressed, its length, itself. */
+/** Frames an uncompressed gRPC message. */
 export function grpcMessage(body: Uint8Array): Buffer {
   const head = Buffer.alloc(5)
   head.writeUInt32BE(body.length, 1)

@@ -1,11 +1,10 @@
 /**
- * Asks web servers at a steady rate, in a process of its own, until its standard input ends; then it prints what came
- * of it as JSON.
+ * Sends HTTP requests at a fixed rate until standard input ends, and then prints the results as JSON.
  *
- *     node load-client.ts <requests a second> <connections kept> <url> …
+ *     node load-client.ts <requests per second> <keep-alive connections> <url> …
  *
- * Half of the requests have a connection of their own, the other half share connections that are kept. The rate does
- * not wait for answers: what is slow is not asked less. Nothing is ever tried a second time.
+ * Half of the requests use a new connection, and half use keep-alive. Slow responses do not lower the rate. No request
+ * is retried.
  */
 import * as http from 'node:http'
 import * as https from 'node:https'
@@ -14,13 +13,13 @@ import { createSecureContext } from 'node:tls'
 /** How the requests of a client ended. */
 export interface LoadResult {
   readonly answered: number
-  /** Never asked, as too many waited: the machine is too busy for the rate. */
+  /** Requests that were not sent because too many were outstanding. */
   readonly skipped: number
-  /** What went wrong → how often. */
+  /** Counts by error message. */
   readonly failures: Readonly<Record<string, number>>
-  /** Body → how often. */
+  /** Counts by response body. */
   readonly bodies: Readonly<Record<string, number>>
-  /** The first of those that failed: for whoever looks for the reason in a capture. */
+  /** The first failed requests, to find them in a packet capture. */
   readonly losses: readonly Loss[]
 }
 
@@ -44,7 +43,7 @@ const { Agent, get } = urls[0]?.startsWith('https:') === true ? https : http
 // One context for all connections: a new one costs more than the handshake.
 const tls = { rejectUnauthorized: false, secureContext: createSecureContext() }
 const fresh = new Agent({ ...tls, keepAlive: false })
-// In turns, so that none is silent for long.
+// Connections are used in turn, so that none is idle for long.
 const keeping = new Agent({ ...tls, keepAlive: true, maxSockets: Number(kept), scheduling: 'fifo' })
 const failures: Record<string, number> = {}
 const bodies: Record<string, number> = {}

@@ -1,4 +1,4 @@
-/** What of a machine could be left behind by hosts made of namespaces: compared before and after. */
+/** Lists what simulated hosts could leak on this machine, for comparison before and after a test. */
 import { execFile } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
@@ -18,8 +18,7 @@ export interface MachineState {
 const OURS = /dist\/(essaimd|manager)\.js|\/conmon |crun |essaimq/
 
 /**
- * Of the namespaces that the test itself is in. Only what carries the name of the quick start's network counts among
- * what others may change meanwhile.
+ * Reads the state of the test's own namespaces. Where other tests also make changes, only objects with this name count.
  */
 export async function machineState(name = 'essaimq'): Promise<MachineState> {
   const lines = (text: string): readonly string[] => text.split('\n').filter(Boolean).sort()
@@ -57,7 +56,7 @@ function processesOf(name: string): readonly string[] {
         const line = readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ')
         return OURS.test(line) && (line.includes('essaim-quickstart') || line.includes(`/${name}/`)) ? [line] : []
       } catch {
-        // It ended while we looked.
+        // The process has exited meanwhile.
         return []
       }
     })

@@ -1,7 +1,4 @@
-/**
- * The Engine API of one manager whose store is in memory, with its loops: docker's clients drive it, and nothing runs
- * but what decides.
- */
+/** The Engine API of one manager, with its loops and an in-memory store. No containers run. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import { tmpdir } from 'node:os'
@@ -26,13 +23,13 @@ import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } f
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
 import { startCluster, type TestCluster } from '../unit/manager/control/cluster.ts'
 
-/** What the registry has for images whose names begin with `known`; it has no others. */
+/** The digest of all images whose names begin with `known`. Other images do not exist. */
 export const DIGEST = `sha256:${'a'.repeat(64)}`
 
 export class ManagerApi implements AsyncDisposable {
   readonly folder: string
   readonly cluster: TestCluster
-  /** False: the node has left the managers. */
+  /** Set to false to simulate a demotion. */
   isManager = true
   readonly #local: LocalServer
   readonly #channel: ReturnType<typeof openLocalChannel>

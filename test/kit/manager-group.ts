@@ -84,7 +84,7 @@ export class TestManager {
           clock,
         }),
         services: [...dispatcherServices(this.dispatcher), logRelayService(this.broker)],
-        // Roles are not what is tested with this group.
+        // These tests do not check roles.
         roleOf: () => 'manager',
         isRemoved: (id) => this.store.view((view) => view.get('node', id)) === undefined,
       },

@@ -1,4 +1,4 @@
-/** What a host's manager process says of itself, over the socket that essaimd uses. */
+/** Reads the state of a host's manager process over its local socket. */
 import { readFileSync } from 'node:fs'
 import { LocalManagerService, type ManagerState } from '../../proto/gen/local.ts'
 import { callUnary, openLocalChannel } from '../../src/manager/rpc/index.ts'
@@ -16,7 +16,7 @@ export async function managerState({ host }: TestHost): Promise<ManagerState> {
   }
 }
 
-/** The one of `hosts` that leads, once there is one. */
+/** Waits for a leader among `hosts`, and returns it. */
 export function leaderAmong(hosts: readonly TestHost[]): Promise<TestHost> {
   return eventually('a leader', async () => {
     const states = await Promise.all(hosts.map((host) => managerState(host).catch(() => undefined)))
@@ -24,7 +24,7 @@ export function leaderAmong(hosts: readonly TestHost[]): Promise<TestHost> {
   })
 }
 
-/** SIGKILL to the manager process of a host, and to nothing else. Gives the pid it had. */
+/** Kills only the manager process of a host. Returns its pid. */
 export async function killManager(host: TestHost): Promise<number> {
   const { pid } = await managerState(host)
   process.kill(pid, 'SIGKILL')

@@ -1,4 +1,4 @@
-/** A clock that moves when it is told to. */
+/** A clock that only the test advances. */
 import type { Clock, Timer } from '../../src/base/clock.ts'
 
 interface Alarm {
@@ -11,7 +11,7 @@ export class ManualClock implements Clock {
   #nowMs: number
   #order = 0
   #alarms: Alarm[] = []
-  /** The time of day, as an administrator sets it, before that of the timers. */
+  /** Offset of the wall clock from the monotonic clock. Change it to simulate setting the clock. */
   aheadMs = 0
 
   constructor(startMs = 1_000_000) {
@@ -60,7 +60,7 @@ export class ManualClock implements Clock {
     )
   }
 
-  /** Moves on, fires what is due in order, and lets promises settle after each. */
+  /** Advances the time, fires due timers in order, and lets promises settle after each. */
   async advance(byMs: number): Promise<void> {
     const untilMs = this.#nowMs + byMs
     await settle()
@@ -76,7 +76,7 @@ export class ManualClock implements Clock {
     await settle()
   }
 
-  /** Time passes in which the process stands still: what is due meanwhile fires late, with the next `advance`. */
+  /** Simulates a stalled process: time passes, but timers fire only at the next `advance`. */
   stall(forMs: number): void {
     this.#nowMs += forMs
   }
@@ -88,7 +88,7 @@ export class ManualClock implements Clock {
   }
 }
 
-/** Lets everything that waits on promises alone run to its next timer. */
+/** Lets all pending promises settle. */
 export function settle(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }

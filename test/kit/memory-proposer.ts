@@ -1,14 +1,11 @@
-/**
- * A Raft group of one without a log: what is proposed is committed in the next turn, and applied to every store
- * attached.
- */
+/** Replaces Raft. Each proposal is committed in the next turn of the event loop, and applied to all attached stores. */
 import type { Proposer, Store } from '../../src/manager/store/index.ts'
 
 export class MemoryProposer implements Proposer {
   readonly log: { readonly index: number; readonly data: Uint8Array }[] = []
   readonly #stores: Store[] = []
   readonly #keepLog: boolean
-  /** Set to make the next proposals fail; with `commit` they are applied all the same, as after a lost leadership. */
+  /** Makes the next proposals fail. With `commit` they are still applied, as can happen when the leadership is lost. */
   failure: { readonly error: Error; readonly commit: boolean } | undefined
   #index: number
 

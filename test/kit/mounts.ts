@@ -1,4 +1,4 @@
-/** What a daemon under test may have left mounted. */
+/** Removes the mounts that a daemon under test has left. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 

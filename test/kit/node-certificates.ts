@@ -1,4 +1,4 @@
-/** Certificates of nodes with dates of one's choice, for swarms whose root CA the test made itself. */
+/** Creates node certificates with chosen dates, for swarms whose root CA the test has created. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { systemRandom } from '../../src/base/ids.ts'
@@ -7,12 +7,12 @@ import { CertificateFiles, identityOfPem } from '../../src/manager/ca/index.ts'
 import type { NodeCredentials } from '../../src/manager/rpc/credentials.ts'
 import type { TestHost } from './cluster.ts'
 
-/** The CA dates certificates back by as much. */
+/** The CA backdates certificates by this time. */
 const BACKDATE_MS = 3_600_000
 
 const filesOf = (host: TestHost): CertificateFiles => new CertificateFiles(join(host.dataRoot, 'swarm/certificates'))
 
-/** What a node has on its disk. */
+/** Reads the certificate on a node's disk. */
 export const certificateOf = (host: TestHost): string =>
   readFileSync(join(host.dataRoot, 'swarm/certificates/swarm-node.crt'), 'utf8')
 
@@ -31,9 +31,7 @@ export async function issueFor(
   }
 }
 
-/**
- * Gives a node, whose essaimd is down, a certificate of the same name with other dates, as if it had been off for long.
- */
+/** Replaces the certificate of a stopped node by one with other dates, to simulate a long downtime. */
 export async function redate(
   root: RootMaterial,
   host: TestHost,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import type { TestHost } from './cluster.ts'
 
-/** At which essaimd serves blobs to other nodes. */
+/** Returns the port on which essaimd serves blobs to other nodes. */
 export async function portOfBlobs(host: TestHost): Promise<number> {
   const pid = await host.daemonPid()
   const lines = (await host.host.run(['ss', '--listening', '--tcp', '--numeric', '--processes', '--no-header'])).split(

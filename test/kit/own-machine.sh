@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# own-machine.sh NAME COMMAND...: runs a command as if it had this machine for itself.
+# own-machine.sh NAME COMMAND...: runs a command in isolation from other tests.
 #
-# It gets namespaces of every kind but users', an empty /run, a /var/lib in which new folders are its own, and cgroup hierarchies that begin at a group
-# of its own. All of it ends with the command, and so does whatever the command left running. Files elsewhere are the machine's.
+# It gets all namespaces except a user namespace, an empty /run, private new folders in /var/lib, and its own cgroup
+# root. These and all remaining processes end with the command. Other files are shared with the machine.
 set -euo pipefail
-# What is mounted below is nobody else's business, and gone however this ends.
+# Use a private mount namespace, so that the mounts below always disappear at the end.
 [ "${ESSAIM_OWN_MOUNTS:-}" = yes ] || ESSAIM_OWN_MOUNTS=yes exec unshare --mount --propagation private -- "$0" "$@"
 unset ESSAIM_OWN_MOUNTS
 name=$1
@@ -18,8 +18,8 @@ hierarchies() {
   fi
 }
 
-# Controllers that version 2 holds beside hierarchies of version 1, or that an essaimd has taken from it: none is mounted here, and each essaimd mounts them for itself
-# (adoptLeftControllers). Without a group there, too, its containers would be among those of all other machines.
+# On a hybrid system, some controllers have no version 1 mount, and each essaimd mounts them itself
+# (adoptLeftControllers). Create a cgroup there too. Otherwise the containers of all tests would share one.
 enter_left_hierarchies() {
   [ -e $groups/unified/cgroup.controllers ] || return 0
   for each in $(tr ' ' '\n' <$groups/unified/cgroup.controllers; awk 'NR > 1 && $2 != 0 { print $1 }' /proc/cgroups); do
@@ -29,7 +29,7 @@ enter_left_hierarchies() {
   done
 }
 
-# Groups go from the inside out, once the kernel has let their last processes go.
+# Removes the cgroups, innermost first, when their last processes have exited.
 remove_groups() {
   for each in $(hierarchies); do
     for _ in $(seq 200); do
@@ -56,7 +56,7 @@ for each in $(hierarchies); do
   if [ -e "$each/$name/cpuset.cpus" ] && [ -e "$each/$name/cgroup.clone_children" ]; then echo 1 >"$each/$name/cgroup.clone_children"; fi
 done
 
-# The first process in there joins the groups before it sees no others, and stays a shell, which takes note of orphans that end.
+# The first process joins the cgroups before it enters the cgroup namespace. It remains a shell, which reaps orphans.
 enter='for each in $1; do echo 0 >"$each/$2/cgroup.procs"; done
   shift 2
   exec unshare --cgroup -- "$@"'
@@ -73,7 +73,7 @@ furnish='groups=/sys/fs/cgroup
       cgroup) case $options in *name=*) kind="none,name=${options##*name=}" ;; *) kind=${at##*/} ;; esac; mount -t cgroup -o "$kind" groups "$at" ;;
     esac
   done <<<"$mounts"
-  # In the unified hierarchy a group that hands controllers on has no processes of its own.
+  # In cgroup version 2, a group that delegates controllers cannot contain processes.
   if [ -e $groups/cgroup.controllers ]; then mkdir $groups/self; echo 0 >$groups/self/cgroup.procs; fi
   mount -t tmpfs -o mode=755 run /run
   mkdir -p /run/lock /run/netns "$0/lib"

@@ -1,7 +1,4 @@
-/**
- * Calls of the Engine API for a stress of races: what clients do to a few containers, drawn by chance, with the answers
- * that Docker documents.
- */
+/** Random Engine API calls on a few containers, with the statuses that Docker documents. Used to find races. */
 import { randomUUID } from 'node:crypto'
 import { request } from 'node:http'
 import type { Random } from '../../src/base/random.ts'
@@ -10,9 +7,9 @@ import { TAR_END, tarHeader, tarPadding } from '../../src/runtime/snapshot/tar/w
 export const RACE_IMAGE = 'box:1'
 export const RACE_NETWORKS = ['racing1', 'racing2'] as const
 export const RACE_VOLUMES = ['racing-data', 'racing-more'] as const
-/** Few, so that clients meet. */
+/** Few names, so that clients collide. */
 const NAMES = ['race-a', 'race-b', 'race-c'] as const
-/** Nothing that is asked for here takes longer, on a machine with a load of 20. */
+/** Long enough for every call on a machine with a load of 20. */
 const ANSWER_PATIENCE_MS = 90_000
 
 export interface RaceCall {
@@ -20,13 +17,13 @@ export interface RaceCall {
   readonly method: string
   readonly path: string
   readonly body?: unknown
-  /** Answers that Docker documents for it, or gives for a container in a state that does not fit (409). */
+  /** The allowed statuses: those that Docker documents, and 409 for a container in the wrong state. */
   readonly answers: readonly number[]
-  /** The client leaves after this long, whatever has come by then. */
+  /** The client disconnects after this time. */
   readonly leavesAfterMs?: number
-  /** The answer may end in the middle: what it tells goes away meanwhile. */
+  /** The response may be truncated, because its object can be removed meanwhile. */
   readonly mayBeCut?: boolean
-  /** For an exec: what is called with the id that comes. */
+  /** For an exec: returns the next call, given the id from the response. */
   readonly then?: (id: string) => RaceCall
 }
 
@@ -126,7 +123,7 @@ const whole = (what: string, method: string, path: string, answers: readonly num
   return () => ({ what, method, path, answers, ...(body === undefined ? {} : { body }) })
 }
 
-/** How often, and what. */
+/** The calls with their weights. */
 const CALLS: readonly (readonly [number, Maker])[] = [
   [14, create],
   [14, simple('start', 'POST', '/start', [204, 304, 400, 403, 404, 409])],
@@ -224,12 +221,12 @@ export function drawCall(random: Random): RaceCall {
 }
 
 export interface RaceAnswer {
-  /** Undefined when the client left before one came. */
+  /** Undefined if the client disconnected first. */
   readonly status: number | undefined
   readonly text: string
 }
 
-/** Rejects when the connection breaks, or no end comes. */
+/** Rejects if the connection breaks or the call times out. */
 export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
   const data =
     call.body === undefined

@@ -1,7 +1,4 @@
-/**
- * Archives as an attacker writes them: any header field as bytes, any lie, and mutations of a whole archive from a
- * seed.
- */
+/** Writes malicious tar archives: arbitrary header fields, and seeded mutations of a whole archive. */
 import type { Random } from '../../src/base/random.ts'
 
 export interface RawMember {
@@ -10,7 +7,7 @@ export interface RawMember {
   readonly type?: string
   readonly link?: string
   readonly data?: Buffer | string
-  /** What the header says, in place of the length of the data: octal text, or the bytes of the field. */
+  /** Overrides the size in the header, as octal text or raw bytes. */
   readonly size?: string | Buffer
   readonly mode?: number
   readonly uid?: number
@@ -57,7 +54,7 @@ export function paxRecords(records: Readonly<Record<string, string>>): string {
     .join('')
 }
 
-/** The checksum of a header, put in its place. */
+/** Writes the checksum into a header. */
 function sign(header: Buffer): void {
   header.write('        ', 148, 'latin1')
   const sum = header.reduce((total, byte) => total + byte, 0)
@@ -67,8 +64,8 @@ function sign(header: Buffer): void {
 const SPITEFUL = ['..', '/', '\0', '-1', '77777777777', '\u0080', 'ÿÿÿÿ', './.wh.', '.wh..wh..opq', '../outside/victim']
 
 /**
- * Some bytes changed, blocks dropped, doubled or exchanged; mostly with right checksums, or nothing would be looked at
- * behind them.
+ * Changes bytes, and drops, duplicates or swaps blocks. Usually corrects the checksums, so that the parser reads
+ * further.
  */
 export function mutated(archive: Buffer, random: Random): Buffer {
   const copy = Buffer.from(archive)

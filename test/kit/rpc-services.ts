@@ -1,11 +1,11 @@
-/** Every service that managers serve, as the generated code has it, so that a new one cannot be forgotten. */
+/** Lists the managers' services from the generated code, so that tests include new ones. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ServiceDefinitionOf } from '../../src/manager/rpc/contract.ts'
 
 const GENERATED = join(import.meta.dirname, '../../proto/gen')
 
-/** Builders speak BuildKit's protocol through the Engine API, with the node itself. */
+/** Excludes BuildKit's services, which essaimd serves through the Engine API. */
 const OF_MANAGERS = '/essaim.v1.'
 
 export async function managerServices(): Promise<readonly ServiceDefinitionOf[]> {

@@ -25,14 +25,14 @@ export async function tasksOf(manager: TestHost, service: string): Promise<reado
   return [...(body as readonly ListedTask[])].sort((left, right) => (left.ID < right.ID ? -1 : 1))
 }
 
-/** Those that run and shall run. */
+/** Returns the tasks whose state and desired state are running. */
 export async function runningTasksOf(manager: TestHost, service: string): Promise<readonly ListedTask[]> {
   return (await tasksOf(manager, service)).filter(
     (task) => task.Status.State === 'running' && task.DesiredState === 'running',
   )
 }
 
-/** Waits for exactly so many running tasks. */
+/** Waits for an exact number of running tasks. */
 export function settledTasks(
   manager: TestHost,
   service: string,

@@ -1,7 +1,6 @@
 /**
- * What clients saw of a set that only grows, and whether one order of all their calls explains it (linearizability).
- * Members are unique, and a read gives the whole set: so the reads themselves fix the order, and the check is exact and
- * needs no search.
+ * Checks the linearizability of calls on a set that only grows. Members are unique, and a read returns the whole set.
+ * So the reads determine the order, and the check is exact without a search.
  */
 
 export interface Addition {
@@ -9,7 +8,7 @@ export interface Addition {
   readonly startMs: number
   /** Infinity while it has not been answered. */
   endMs: number
-  /** refused: the answer promised that nothing was done. */
+  /** `refused` means that the response guaranteed that nothing was changed. */
   outcome: 'acknowledged' | 'refused' | 'unknown'
 }
 
@@ -33,7 +32,7 @@ export class SetHistory {
     this.observations.push(observation)
   }
 
-  /** What no order explains; empty when there is one. The last observation must be one made after everything else. */
+  /** Returns the violations of linearizability. The last observation must come after all other calls. */
   violations(): readonly string[] {
     return [...this.#foreign(), ...this.#missed(), ...this.#early(), ...this.#forks(), ...this.#outOfOrder()]
   }
@@ -68,7 +67,7 @@ export class SetHistory {
     )
   }
 
-  /** Of two reads one sees all that the other does; and the later one does, when they did not overlap. */
+  /** Of any two reads, one contains the other. If they did not overlap, the later contains the earlier. */
   #forks(): readonly string[] {
     const bySize = [...this.observations].sort((a, b) => a.values.size - b.values.size)
     const found: string[] = []
@@ -85,7 +84,7 @@ export class SetHistory {
     return found
   }
 
-  /** What ended before something else began is never missing where that is seen. */
+  /** A read that sees an addition also sees all additions that ended before it began. */
   #outOfOrder(): readonly string[] {
     const startOf = new Map(this.additions.map(({ value, startMs }) => [value, startMs]))
     const settled = this.additions.filter(({ outcome }) => outcome === 'acknowledged')

@@ -1,6 +1,5 @@
 /**
- * A disk of its own for a folder, which the kernel holds to some writes a second for one process: a loop device, and
- * cgroup 1's blkio.throttle.
+ * A disk whose write rate can be limited for one process. Uses a loop device and blkio.throttle of cgroup version 1.
  */
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
@@ -12,7 +11,7 @@ const DISK_MIB = 96
 
 const run = (file: string, ...args: readonly string[]): string => execFileSync(file, args, { encoding: 'utf8' }).trim()
 
-/** Why there can be none here; false when there can. */
+/** Returns why this machine does not support it, or false if it does. */
 export function noSlowDisk(): string | false {
   try {
     fs.accessSync(`${CONTROLLER}/blkio.throttle.write_iops_device`, fs.constants.W_OK)
@@ -31,7 +30,7 @@ export class SlowDisk implements Disposable {
     this.#device = device
   }
 
-  /** Mounted on `folder` of the host, whose end unmounts it. `image`: a file that does not exist yet. */
+  /** Mounts the disk on `folder` until the host ends. `image` is the path for a new backing file. */
   static async under(host: TestHost, folder: string, image: string): Promise<SlowDisk> {
     fs.writeFileSync(image, '')
     fs.truncateSync(image, DISK_MIB << 20)
@@ -44,8 +43,7 @@ export class SlowDisk implements Disposable {
   }
 
   /**
-   * The process `pid`, and all in its control group, get so many writes a second. A synced write of a file that has its
-   * blocks is one or two.
+   * Limits the writes per second of the process's cgroup. A synced write to a preallocated file counts as one or two.
    */
   slowDown(pid: number, writesPerSecond: number): void {
     const group =
@@ -55,7 +53,7 @@ export class SlowDisk implements Disposable {
     this.#limit(file, writesPerSecond)
   }
 
-  /** As fast as it can. */
+  /** Removes the limit. */
   letGo(): void {
     for (const file of this.#throttled) this.#limit(file, 0)
     this.#throttled.clear()
@@ -67,7 +65,7 @@ export class SlowDisk implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    // Goes once nobody has it mounted.
+    // The kernel removes the device after its last unmount.
     run('losetup', '--detach', this.#device)
   }
 }

@@ -1,6 +1,5 @@
 /**
- * What outlives a daemon by design, and so a test that ends in the middle: containers and their cgroups, and the holder
- * of DNS sockets.
+ * Cleans up what survives a daemon after an interrupted test: containers, their cgroups, and the holder of DNS sockets.
  */
 import { existsSync, readdirSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +17,7 @@ export function endStrays(folder: string): void {
 }
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
-/** The kernel empties a cgroup some moments after its last process was killed, and tells nobody. */
+/** A cgroup becomes empty shortly after its last process is killed, without a notification. */
 const CGROUP_PATIENCE_MS = 5_000
 const CGROUP_LOOK_MS = 20
 
@@ -34,14 +33,14 @@ export async function removeCgroups(name: string): Promise<void> {
   }
 }
 
-/** Empties it first. True when nothing is left. */
+/** Kills the cgroup's processes and removes it. Returns true if it is gone. */
 function removed(root: string): boolean {
   for (const folder of foldersOf(root)) {
     for (const pid of read(join(folder, 'cgroup.procs')).split('\n').filter(Boolean)) end(Number(pid))
     try {
       rmdirSync(folder)
     } catch {
-      // Its last process is still on the way out.
+      // Its last process is still exiting.
       if (existsSync(folder)) return false
     }
   }
@@ -59,7 +58,7 @@ function read(file: string): string {
   try {
     return readFileSync(file, 'utf8')
   } catch {
-    // It ended while we looked.
+    // The process has exited meanwhile.
     return ''
   }
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# system-root.sh SUITE CACHE: makes the root of another Debian or Ubuntu, with what the essaim package depends on, and prints its folder. One that is there
-# already is taken. Needs root and that system's mirror.
+# system-root.sh SUITE CACHE: creates a Debian or Ubuntu root with the dependencies of the essaim package, and prints
+# its folder. Reuses an existing one. Needs root and that system's mirror.
 set -euo pipefail
 suite=$1 cache=$2
 here=$(readlink -f "$0")
@@ -14,7 +14,7 @@ options=(--variant=minbase)
 case $suite in
   noble)
     mirror=http://archive.ubuntu.com/ubuntu
-    # Debian has no keys of Ubuntu's: its own package brings them.
+    # Debian does not have Ubuntu's keys, so download Ubuntu's keyring package.
     keys=ubuntu-keyring_2023.11.28.1_all.deb
     curl --silent --show-error --fail --output "$work/$keys" "$mirror/pool/main/u/ubuntu-keyring/$keys"
     echo "36de43b15853ccae0028e9a767613770c704833f82586f28eb262f0311adb8a8  $work/$keys" | sha256sum --check --quiet
@@ -23,7 +23,7 @@ case $suite in
     ;;
   *) mirror=http://deb.debian.org/debian ;;
 esac
-# All Ubuntus are made alike, and all Debians; an older debootstrap does not know the newest by name.
+# An older debootstrap does not know new releases. All releases of a distribution use the same script.
 script=/usr/share/debootstrap/scripts/$([ "$suite" = noble ] && echo gutsy || echo sid)
 debootstrap "${options[@]}" "$suite" "$work/root" "$mirror" "$script" >"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
 # debootstrap takes the first of several alternatives, and of some packages that is the wrong one.

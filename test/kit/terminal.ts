@@ -1,6 +1,4 @@
-/**
- * A program in a pseudo-terminal of its own, as somebody sits before it: typed at, looked at, made larger and smaller.
- */
+/** Runs a program in a pseudo-terminal. Tests can type, read the output and resize the window. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { closeSync } from 'node:fs'
 import { ReadStream } from 'node:tty'
@@ -52,7 +50,7 @@ export class Terminal implements Disposable {
       this.shown += text
       this.#look()
     })
-    // What Linux says when the last program has left the terminal.
+    // Linux reports an error when the last program closes the terminal.
     master.on('error', () => master.destroy())
     this.ended = new Promise((resolve, reject) => {
       child.once('error', reject)
@@ -70,7 +68,7 @@ export class Terminal implements Disposable {
       throw new Error('no pseudo-terminal is to be had')
     for (const [fd] of [master, slave]) cFcntl(fd, F_SETFD, FD_CLOEXEC)
     const [fd] = slave
-    // The terminal has to be the session's own, for Ctrl-C and the news of a new size to arrive.
+    // It must be the controlling terminal, or Ctrl-C and SIGWINCH would not arrive.
     const child = spawn('setsid', ['--ctty', file, ...args], {
       stdio: [fd, fd, fd],
       env: { ...process.env, TERM: 'xterm', ...env },

@@ -30,7 +30,7 @@ export class TestAgent implements AsyncDisposable {
     this.worker = worker(this)
   }
 
-  /** `managers`: numbers of those it knows at first; all when absent. */
+  /** `managers` has the numbers of the managers that the agent knows at first. Default: all. */
   static async start(
     group: ManagerGroup,
     nodeId: string,

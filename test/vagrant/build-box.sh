@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Builds a small Debian 12 box for Vagrant's libvirt provider and prints its path; one that is there already is taken. Needs Debian's mirror, and root for debootstrap.
-# The box boots by its own kernel file and has settings for a host without KVM, where the processor is emulated.
+# Builds a small Debian 12 box for Vagrant's libvirt provider and prints its path. Reuses an existing one. Needs root
+# and Debian's mirror. The box boots from a separate kernel file, and is tuned for emulation without KVM.
 set -euo pipefail
 cache=$1
 public_key=$2
 here=$(dirname "$(readlink -f "$0")")
 
-# Another text of this script makes another box.
+# The name contains a hash of this script, so a change builds a new box.
 box=$cache/essaim-test-$(cat "$here/build-box.sh" "$here/box.Vagrantfile" | sha256sum | cut -c 1-12).box
 if [ -e "$box" ]; then echo "$box"; exit; fi
 mkdir -p "$cache"
@@ -14,7 +14,7 @@ work=$(mktemp -d "$cache/build.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 root=$work/root
 
-# What Debian's own boxes have, and what the essaim package depends on, as the machines have no mirror.
+# The packages of Debian's own boxes, and the dependencies of essaim, because the machines have no mirror.
 packages=systemd-sysv,dbus,udev,kmod,ifupdown,isc-dhcp-client,openssh-server,sudo,linux-image-cloud-amd64,initramfs-tools,iputils-ping,procps,curl
 packages+=,crun,conmon,nftables,iproute2,ca-certificates,haproxy,xz-utils,busybox-static
 # The initial RAM disk is made below, once.
@@ -30,14 +30,14 @@ printf 'auto lo eth0\niface lo inet loopback\niface eth0 inet dhcp\n' >"$root/et
 echo '/dev/vda / ext4 defaults 0 1' >"$root/etc/fstab"
 echo bookworm >"$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 bookworm\n' >"$root/etc/hosts"
-# Empty: each machine makes its own.
+# An empty file makes each machine generate its own id.
 : >"$root/etc/machine-id"
 rm -f "$root/var/lib/dbus/machine-id" "$root/etc/resolv.conf"
 for unit in apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer systemd-timesyncd.service; do
   chroot "$root" systemctl mask --quiet "$unit"
 done
 
-# Emulated, an initial RAM disk of all modules takes long to unpack.
+# Under emulation, an initial RAM disk with all modules is slow to unpack.
 sed -i 's/^MODULES=.*/MODULES=list/; s/^COMPRESS=.*/COMPRESS=gzip/' "$root/etc/initramfs-tools/initramfs.conf"
 printf 'virtio_pci\nvirtio_blk\next4\n' >"$root/etc/initramfs-tools/modules"
 chroot "$root" update-initramfs -c -k all >/dev/null 2>&1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# with-libvirt.sh FOLDER COMMAND...: runs a command beside a libvirtd of its own, in network, mount and process namespaces of their own: the machine's libvirt,
-# networks and firewall are not touched, and all ends with the command. Logs and disks are in FOLDER.
+# with-libvirt.sh FOLDER COMMAND...: runs a command with a private libvirtd, in new network, mount and PID namespaces.
+# The machine's libvirt, networks and firewall are not changed. Logs and disks are in FOLDER.
 set -euo pipefail
 if [ "${ESSAIM_IN_NAMESPACES:-}" != yes ]; then
   ESSAIM_IN_NAMESPACES=yes exec unshare --mount --net --uts --ipc --pid --fork --kill-child --mount-proc --propagation private -- "$0" "$@"
@@ -12,7 +12,7 @@ mkdir -p "$folder"/{run,lib,cache,log,etc}
 cp -a /etc/libvirt/. "$folder/etc/"
 rm -rf "$folder"/etc/qemu/networks/autostart/*
 cat >"$folder/etc/qemu.conf" <<'CONF'
-# Root, no security driver and no cgroups of its own: the namespaces are the wall.
+# The namespaces provide the isolation, so run as root, without a security driver or cgroups.
 user = "root"
 group = "root"
 dynamic_ownership = 0

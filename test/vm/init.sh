@@ -1,6 +1,6 @@
 #!/bin/sh
-# First program of the test machine, from its initrd. The root is the machine outside, read-only, with memory over it.
-# Words of the kernel's command line: checkout=FOLDER
+# The init program of the test VM. Its root is the host's, read-only, with an overlay in memory. Kernel parameter:
+# checkout=FOLDER
 set -e
 export PATH=/bin
 mount -t proc proc /proc
@@ -17,10 +17,10 @@ over() {
 }
 over root /outside /root
 for folder in proc sys dev; do mount --move "/$folder" "/root/$folder"; done
-# Layers of images want a file system that can be the upper one of an overlay itself.
+# Image layers need a file system that overlayfs accepts as its upper layer.
 for folder in tmp var/tmp run var/lib/essaim var/lib/docker; do mkdir -p "/root/$folder" && mount -t tmpfs -o mode=755 "$folder" "/root/$folder"; done
 chmod 1777 /root/tmp /root/var/tmp
-# It may lie below one of those.
+# The checkout may be inside one of these folders.
 over checkout "/outside$checkout" "/root$checkout"
 mkdir -p /root/run/lock /root/run/netns /root/dev/pts /root/dev/shm
 mount -t devpts -o ptmxmode=666 pts /root/dev/pts

@@ -1,5 +1,5 @@
 #!/bin/bash
-# What a booted machine has from its first services; then the command of main.ts, whose status goes out by the second serial line.
+# Sets up what a normal boot provides, and runs the command of main.ts. Writes its status to the second serial port.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root TERM=dumb
 cd "$1" || exit
 hostname vm
