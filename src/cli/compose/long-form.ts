@@ -139,8 +139,7 @@ const DEPLOY = part(
     labels,
     update_config: UPDATE,
     rollback_config: UPDATE,
-    resources: part(['limits', 'reservations', 'memswap_limit', 'mem_swappiness'], {
-      limits: AMOUNTS,
+    resources: part(['limits', 'reservations'], {      limits: AMOUNTS,
       reservations: AMOUNTS,
     }),
     restart_policy: part(['condition', 'delay', 'max_attempts', 'window'], { delay: duration, window: duration }),

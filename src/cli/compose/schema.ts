@@ -54,7 +54,7 @@ const deploy = object({
   labels: listOrMap,
   update_config: updateConfig,
   rollback_config: updateConfig,
-  resources: object({ limits: resource, reservations: resource, memswap_limit: size, mem_swappiness: number }),
+  resources: object({ limits: resource, reservations: resource }),
   restart_policy: object({ condition: text, delay: text, max_attempts: number, window: text }),
   placement: object({
     constraints: list(text),

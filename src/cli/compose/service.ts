@@ -301,11 +301,6 @@ function resources(place: string, service: Tree, value: Tree): Record<string, un
       GenericResources: generic,
       Devices: deviceRequests(place, reservations['devices'], service['gpus']),
     }),
-    SwapBytes:
-      String(value['memswap_limit']) === '-1'
-        ? -1
-        : bytesOf(`${place}.deploy.resources.memswap_limit`, value['memswap_limit']),
-    MemorySwappiness: numberOf(value['mem_swappiness']),
   })
 }
 

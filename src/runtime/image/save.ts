@@ -44,7 +44,8 @@ function selectImages(store: ImageStore, references: readonly string[]): readonl
     if (tags.length > 0) continue
     const image = store.find(text)
     if (image === undefined) throw noSuchImage(text)
-    const isName = named?.tag !== undefined && named.digest === undefined
+    // An id with its algorithm also has the form of a name with a tag.
+    const isName = named?.tag !== undefined && named.digest === undefined && !text.startsWith('sha256:')
     add(image, isName ? [named] : [])
   }
   return [...selected.values()]

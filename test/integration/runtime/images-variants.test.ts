@@ -23,7 +23,8 @@ test('several platforms are loaded and saved, and the name stays with the platfo
   assert.equal(first.images.inspect('multi:1').Architecture, OWN_PLATFORM.architecture)
   assert.equal(first.images.inspect('multi:1').Identity, undefined)
   await second.images.load(await first.images.save(['multi:1'], { platforms }), {})
-  assert.equal(second.images.inspect(first.images.variant('multi:1', 'linux/s390x')).Architecture, 's390x')
+  const { Architecture, RepoTags } = second.images.inspect(first.images.variant('multi:1', 'linux/s390x'))
+  assert.deepEqual([Architecture, RepoTags], ['s390x', []])
   assert.equal(second.images.inspect('multi:1').Architecture, OWN_PLATFORM.architecture)
 })
 
