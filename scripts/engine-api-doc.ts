@@ -7,6 +7,8 @@ import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../src/api/router.ts'
 
 const FILE = join(import.meta.dirname, '../docs/engine-api.md')
 
+const VERSIONS = readFileSync(join(import.meta.dirname, 'engine-api-versions.md'), 'utf8')
+
 const INTRODUCTION = `# The Engine API
 
 Written by \`scripts/engine-api-doc.ts\` from the tables in \`src/api\`; do not edit it by hand.
@@ -39,7 +41,7 @@ function tableOf(name: string, { fields, test }: RequestTable): string {
 
 export function engineApiDoc(): string {
   const routes = ['## Routes', '', ...KNOWN_ROUTES.map((route) => `- \`${route}\``), ''].join('\n')
-  return [INTRODUCTION, ...Object.entries(REQUESTS).map(([name, table]) => tableOf(name, table)), routes].join('\n')
+  return [INTRODUCTION, VERSIONS, ...Object.entries(REQUESTS).map(([name, table]) => tableOf(name, table)), routes].join('\n')
 }
 
 if (import.meta.main) {

@@ -32,6 +32,7 @@ import {
   NetworkSpec,
   Node,
   NodeSpec,
+  PortConfig,
   Secret,
   SecretSpec,
   Service,
@@ -167,6 +168,29 @@ export interface TaskList {
 
 export interface CreateNetworkRequest {
   readonly spec: NetworkSpec | undefined;
+}
+
+/** Who has an address on a network. Addresses are in CIDR notation. */
+export interface NetworkUsage {
+  /** Of nodes, services and tasks. */
+  readonly addresses: readonly string[];
+  readonly services: readonly NetworkUsage_ServiceOnNetwork[];
+}
+
+export interface NetworkUsage_ServiceOnNetwork {
+  readonly name: string;
+  /** "" in dnsrr mode. */
+  readonly virtualAddress: string;
+  readonly ports: readonly PortConfig[];
+  /** The running ones. */
+  readonly tasks: readonly NetworkUsage_TaskOnNetwork[];
+}
+
+export interface NetworkUsage_TaskOnNetwork {
+  readonly id: string;
+  readonly name: string;
+  readonly address: string;
+  readonly nodeAddress: string;
 }
 
 export interface NetworkList {
@@ -1549,6 +1573,218 @@ export const CreateNetworkRequest = {
   },
 };
 
+function createBaseNetworkUsage(): NetworkUsage {
+  return { addresses: [], services: [] };
+}
+
+export const NetworkUsage = {
+  encode(message: NetworkUsage, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.addresses) {
+      writer.uint32(10).string(v!);
+    }
+    for (const v of message.services) {
+      NetworkUsage_ServiceOnNetwork.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NetworkUsage {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNetworkUsage() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.addresses.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.services.push(NetworkUsage_ServiceOnNetwork.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NetworkUsage>): NetworkUsage {
+    return NetworkUsage.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NetworkUsage>): NetworkUsage {
+    const message = createBaseNetworkUsage() as any;
+    message.addresses = object.addresses?.map((e) => e) || [];
+    message.services = object.services?.map((e) => NetworkUsage_ServiceOnNetwork.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseNetworkUsage_ServiceOnNetwork(): NetworkUsage_ServiceOnNetwork {
+  return { name: "", virtualAddress: "", ports: [], tasks: [] };
+}
+
+export const NetworkUsage_ServiceOnNetwork = {
+  encode(message: NetworkUsage_ServiceOnNetwork, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.virtualAddress !== "") {
+      writer.uint32(18).string(message.virtualAddress);
+    }
+    for (const v of message.ports) {
+      PortConfig.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    for (const v of message.tasks) {
+      NetworkUsage_TaskOnNetwork.encode(v!, writer.uint32(34).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NetworkUsage_ServiceOnNetwork {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNetworkUsage_ServiceOnNetwork() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.virtualAddress = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.ports.push(PortConfig.decode(reader, reader.uint32()));
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.tasks.push(NetworkUsage_TaskOnNetwork.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NetworkUsage_ServiceOnNetwork>): NetworkUsage_ServiceOnNetwork {
+    return NetworkUsage_ServiceOnNetwork.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NetworkUsage_ServiceOnNetwork>): NetworkUsage_ServiceOnNetwork {
+    const message = createBaseNetworkUsage_ServiceOnNetwork() as any;
+    message.name = object.name ?? "";
+    message.virtualAddress = object.virtualAddress ?? "";
+    message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
+    message.tasks = object.tasks?.map((e) => NetworkUsage_TaskOnNetwork.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseNetworkUsage_TaskOnNetwork(): NetworkUsage_TaskOnNetwork {
+  return { id: "", name: "", address: "", nodeAddress: "" };
+}
+
+export const NetworkUsage_TaskOnNetwork = {
+  encode(message: NetworkUsage_TaskOnNetwork, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.address !== "") {
+      writer.uint32(26).string(message.address);
+    }
+    if (message.nodeAddress !== "") {
+      writer.uint32(34).string(message.nodeAddress);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NetworkUsage_TaskOnNetwork {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNetworkUsage_TaskOnNetwork() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.nodeAddress = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NetworkUsage_TaskOnNetwork>): NetworkUsage_TaskOnNetwork {
+    return NetworkUsage_TaskOnNetwork.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NetworkUsage_TaskOnNetwork>): NetworkUsage_TaskOnNetwork {
+    const message = createBaseNetworkUsage_TaskOnNetwork() as any;
+    message.id = object.id ?? "";
+    message.name = object.name ?? "";
+    message.address = object.address ?? "";
+    message.nodeAddress = object.nodeAddress ?? "";
+    return message;
+  },
+};
+
 function createBaseNetworkList(): NetworkList {
   return { networks: [] };
 }
@@ -2859,6 +3095,15 @@ export const ControlService = {
     responseSerialize: (value: Network) => Buffer.from(Network.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Network.decode(value),
   },
+  getNetworkUsage: {
+    path: "/essaim.v1.Control/GetNetworkUsage",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: NetworkUsage) => Buffer.from(NetworkUsage.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => NetworkUsage.decode(value),
+  },
   removeNetwork: {
     path: "/essaim.v1.Control/RemoveNetwork",
     requestStream: false,
@@ -3017,6 +3262,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   createNetwork: handleUnaryCall<CreateNetworkRequest, Network>;
   listNetworks: handleUnaryCall<ListRequest, NetworkList>;
   getNetwork: handleUnaryCall<GetRequest, Network>;
+  getNetworkUsage: handleUnaryCall<GetRequest, NetworkUsage>;
   removeNetwork: handleUnaryCall<RemoveRequest, Empty>;
   createSecret: handleUnaryCall<CreateSecretRequest, Secret>;
   listSecrets: handleUnaryCall<ListRequest, SecretList>;
@@ -3280,6 +3526,21 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Network) => void,
+  ): ClientUnaryCall;
+  getNetworkUsage(
+    request: GetRequest,
+    callback: (error: ServiceError | null, response: NetworkUsage) => void,
+  ): ClientUnaryCall;
+  getNetworkUsage(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: NetworkUsage) => void,
+  ): ClientUnaryCall;
+  getNetworkUsage(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: NetworkUsage) => void,
   ): ClientUnaryCall;
   removeNetwork(
     request: RemoveRequest,

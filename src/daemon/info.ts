@@ -34,6 +34,17 @@ export interface InfoParts {
   nowMs(): number
 }
 
+/** The release of Docker that has the same API version. */
+const DOCKER_RELEASE = '29.7.0'
+
+/**
+ * Returns the version for programs, which compare it with Docker's: Testcontainers for Java refuses everything below
+ * 1.6. Such comparisons ignore the part after `+`.
+ */
+function serverVersion({ product }: ProductVersion): string {
+  return `${DOCKER_RELEASE}+essaim.${product}`
+}
+
 export function versionReply(
   version: ProductVersion,
   machine: HostInfo,
@@ -60,7 +71,7 @@ export function versionReply(
         return { Name: name, Version: number }
       }),
     ],
-    Version: version.product,
+    Version: serverVersion(version),
     ...facts,
   }
 }
@@ -127,7 +138,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     Name: machine.hostname,
     Labels: configuration.labels,
     ExperimentalBuild: false,
-    ServerVersion: version.product,
+    ServerVersion: serverVersion(version),
     Runtimes: Object.fromEntries([...parts.runtimes].map(([name, path]) => [name, { path }])),
     DefaultRuntime: configuration.defaultRuntime,
     Swarm: await parts.swarm(),

@@ -15,14 +15,14 @@ export type DiskUsageReply = { readonly [Key in keyof DiskUsage]?: DiskUsage[Key
 export function usageTotals(
   usage: DiskUsageReply,
 ): Readonly<Record<'images' | 'containers' | 'volumes' | 'buildCache', UsageTotals>> {
-  const layersSize = usage.LayersSize ?? 0
   const images = totalsOf(
     usage.Images,
     ({ Containers }) => Containers > 0,
     ({ Size, SharedSize }) => Size - SharedSize,
   )
   return {
-    images: { ...images, TotalSize: layersSize, Reclaimable: layersSize - (images.TotalSize - images.Reclaimable) },
+    // Shared layers do not count as reclaimable, because an image in use may need them.
+    images: { ...images, TotalSize: usage.LayersSize ?? 0 },
     containers: totalsOf(
       usage.Containers,
       ({ State }) => ['running', 'paused', 'restarting'].includes(State),

@@ -9,6 +9,7 @@ import type {
   SandboxRequest,
   SandboxState,
 } from '../overlay/contract.ts'
+import { endpointOptions } from '../overlay/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../runtime/spec/capabilities.ts'
 import type { Container } from './container.ts'
 import { parseLink } from './links.ts'
@@ -118,6 +119,7 @@ export function endpointRequest(
  * @throws invalid-argument
  */
 export function checkEndpoint(network: NetworkDefinition, settings: EndpointSettings): void {
+  endpointOptions(settings.DriverOpts ?? {})
   if (network.name === 'bridge' && settings.Aliases?.length)
     throw invalidArgument(
       'bad-endpoint',

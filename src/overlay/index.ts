@@ -28,3 +28,4 @@ export function createNetworkPlane(options: NetworkPlaneOptions): NetworkPlane {
 export type { BridgeAddressing, BridgeSettings } from './plan/default-bridge.ts'
 export type { LocalPool } from './plan/subnets.ts'
 export { endpointAddresses } from './plan/model.ts'
+export { endpointOptions } from './plan/endpoint-options.ts'

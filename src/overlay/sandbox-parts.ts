@@ -2,11 +2,12 @@
 import { statfsSync } from 'node:fs'
 import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/errors.ts'
 import { systemRandom } from '../base/ids.ts'
-import type { Ipv6State, NetworkDefinition } from './contract.ts'
+import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './linux/steps.ts'
 import { selfPeer } from './plan/desired.ts'
+import { endpointOptions } from './plan/endpoint-options.ts'
 import { isEncrypted, isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
@@ -16,8 +17,21 @@ const NSFS_MAGIC = 0x6e73_6673
 const FIRST_PORT = 32_768
 const LAST_PORT = 60_999
 
-export function freeInterfaceName(endpoints: readonly EndpointRecord[], prefix: string): string {
-  const taken = new Set(endpoints.map((endpoint) => endpoint.interfaceName))
+/**
+ * Returns the name that the request has chosen, or the first free one with the prefix.
+ *
+ * @param coming the requests of a new sandbox, whose chosen names are not free either
+ * @throws conflict `interface-name-taken`
+ */
+export function interfaceNameFor(request: EndpointRequest, prefix: string, endpoints: readonly EndpointRecord[], coming: readonly EndpointRequest[]): string {
+  const chosenBy = ({ driverOptions }: EndpointRequest): string | undefined => endpointOptions(driverOptions).interfaceName
+  const present = endpoints.map((endpoint) => endpoint.interfaceName)
+  const chosen = chosenBy(request)
+  if (chosen !== undefined) {
+    if (!present.includes(chosen)) return chosen
+    throw conflict('interface-name-taken', `the container already has an interface named ${chosen}`)
+  }
+  const taken = new Set([...present, ...coming.map(chosenBy)])
   let index = 0
   // This ends after at most as many steps as there are endpoints.
   while (taken.has(`${prefix}${index}`)) index += 1

@@ -1,7 +1,7 @@
 /** The clients that people have: both docker clients, raw calls of old API versions, dockerode, testcontainers. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -36,6 +36,13 @@ after(async () => cluster[Symbol.asyncDispose]())
 
 const with20 = (...args: readonly string[]): Promise<CommandResult> =>
   runCommand(DOCKER_20_10, ['-H', `unix://${m1.socket}`, ...args], { env: { DOCKER_CONFIG: '/nonexistent' } })
+
+test('a network of the cluster shows its services and counts their addresses', async () => {
+  const shown = JSON.stringify((await m1.api('GET', '/networks/ingress?verbose=1')).body)
+  assert.match(shown, /"web":\{"VIP":"[\d.]+","Ports":\["Target: 80, Publish: 8080"\].*"Name":"web\.2\./)
+  // The first and last address, the gateway, the node, the service and two tasks.
+  assert.match(shown, /"IPsInUse":7,/)
+})
 
 const READS: readonly [readonly string[], RegExp][] = [
   [['version'], /API version:\s+1\.\d+/],
@@ -236,7 +243,7 @@ test('events cover cluster objects and containers, with scope and filters', asyn
   }
 })
 
-for (const version of ['1.24', '1.41', '1.50']) {
+for (const version of ['1.24', '1.41', '1.50', '1.55']) {
   test(`raw calls of API ${version}`, async () => {
     const get = async (path: string): Promise<unknown> => {
       const { status, body } = await m1.api('GET', `/v${version}${path}`)
@@ -394,4 +401,30 @@ test('the two clients negotiate their own versions', async () => {
     /^1\.5\d$/m,
   )
   assert.match((await with20('version', '--format', '{{.Client.APIVersion}}')).stdout, /^1\.41$/m)
+})
+
+test('tasks start on a node where a proxy is attached to their network', async () => {
+  await m1.docker('network', 'create', '--driver', 'overlay', '--attachable', 'public')
+  await m1.docker('run', '--detach', '--network', 'public', IMAGE)
+  await m1.docker('service', 'create', '--detach', '--name', 'behind', '--replicas', '2', '--network', 'public', IMAGE)
+  await settledTasks(m1, 'behind', 2)
+})
+
+const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
+
+test('Compose 2 starts a project in order, keeps it when nothing has changed, and removes it', { skip: !existsSync(COMPOSE) && 'Compose 2 is not there' }, async () => {
+  const services = {
+    db: { image: IMAGE, healthcheck: { test: ['CMD', 'sh', '-c', ':'], interval: '200ms' } },
+    app: { image: IMAGE, ports: ['80'], depends_on: { db: { condition: 'service_healthy' } } },
+  }
+  const compose = async (line: string): Promise<string> => {
+    const options = { env: { DOCKER_HOST: `unix://${m1.socket}` }, input: JSON.stringify({ services }) }
+    const { status, stdout, stderr } = await runCommand(COMPOSE, `-p shop -f - ${line}`.split(' '), options)
+    assert.equal(status, 0, stderr)
+    return stdout + stderr
+  }
+  assert.match(await compose('up --detach'), /shop-db-1 +Healthy.*shop-app-1 +Started/s)
+  assert.match(await compose('up --detach'), /shop-app-1 +Running/)
+  await compose('down --timeout 0')
+  assert.equal(await compose('ps --all --quiet'), '')
 })

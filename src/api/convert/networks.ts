@@ -13,14 +13,7 @@ import type {
   SandboxState,
   SubnetDefinition,
 } from '../../overlay/contract.ts'
-import type {
-  CreateNetworkRequest,
-  Empty,
-  GetRequest,
-  ListRequest,
-  NetworkList,
-  RemoveRequest,
-} from '../../../proto/gen/control.ts'
+import type { CreateNetworkRequest, Empty, GetRequest, ListRequest, NetworkList, NetworkUsage, RemoveRequest } from '../../../proto/gen/control.ts'
 import { NetworkSpec, type IpamConfig, type Network } from '../../../proto/gen/objects.ts'
 import { timeToJson } from './json.ts'
 
@@ -29,6 +22,8 @@ export interface ClusterNetworks {
   list(signal?: AbortSignal): Promise<readonly NetworkResource[]>
   /** Finds a network by its id, name or unique id prefix. Returns undefined when there is none. */
   get(reference: string, signal?: AbortSignal): Promise<NetworkResource | undefined>
+  /** Returns undefined while the leader runs a version that does not know this call. */
+  usage(id: string, signal?: AbortSignal): Promise<NetworkUsage | undefined>
   /** Creates a network and returns its id. */
   create(request: NetworkCreateRequest, signal?: AbortSignal): Promise<string>
   remove(id: string, signal?: AbortSignal): Promise<void>
@@ -39,6 +34,7 @@ export interface NetworkControl {
   createNetwork(request: CreateNetworkRequest, signal?: AbortSignal): Promise<Network>
   listNetworks(request: ListRequest, signal?: AbortSignal): Promise<NetworkList>
   getNetwork(request: GetRequest, signal?: AbortSignal): Promise<Network>
+  getNetworkUsage(request: GetRequest, signal?: AbortSignal): Promise<NetworkUsage>
   removeNetwork(request: RemoveRequest, signal?: AbortSignal): Promise<Empty>
 }
 
@@ -54,6 +50,10 @@ export function clusterNetworks(control: NetworkControl): ClusterNetworks {
         throw thrown
       }
     },
+    usage: (id, signal) => control.getNetworkUsage({ reference: id }, signal).catch((thrown: unknown) => {
+      if (thrown instanceof EssaimError && thrown.class === 'not-implemented') return undefined
+      throw thrown
+    }),
     create: async (request, signal) => (await control.createNetwork({ spec: networkSpecOf(request) }, signal)).id,
     async remove(id, signal) {
       await control.removeNetwork({ reference: id, force: false }, signal)

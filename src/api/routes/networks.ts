@@ -11,6 +11,7 @@ import type {
 } from '../../engine-api/networks.ts'
 import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
+import { networkServices, networkStatus } from '../convert/network-usage.ts'
 import {
   clusterNetworks,
   containersOf,
@@ -143,7 +144,13 @@ async function inspect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   const scope = ctx.query.text('scope') ?? ''
   if (scope !== '' && scope !== network.Scope)
     throw notFound('network-not-found', `network ${ctx.params['id'] ?? ''} not found`)
-  ctx.json(200, { ...network, Containers: containersOf(network.Id, deps.plane.sandboxes()) })
+  const Containers = containersOf(network.Id, deps.plane.sandboxes())
+  const [withStatus, verbose] = [ctx.version >= 52, ctx.query.flag('verbose')]
+  const isShared = network.Scope === 'swarm'
+  // Only managers know all users of a network of the cluster.
+  const usage = isShared && (withStatus || verbose) ? await deps.cluster()?.usage(network.Id, ctx.signal) : undefined
+  const assigned = isShared ? usage?.addresses : Object.values(Containers).flatMap(({ IPv4Address, IPv6Address }) => [IPv4Address, IPv6Address])
+  ctx.json(200, { ...network, Containers, ...(verbose && usage && { Services: networkServices(usage) }), ...(withStatus && assigned && { Status: networkStatus(network, assigned) }) })
 }
 
 async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
@@ -242,6 +249,7 @@ async function prune(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
       if (!(thrown instanceof EssaimError)) throw thrown
     }
   }
+  deps.emit(networkEvent(deps, 'prune', { id: '', reclaimed: '0' }))
   ctx.json(200, { NetworksDeleted: deleted })
 }
 
@@ -262,7 +270,7 @@ function pruneBefore(values: readonly string[], nowMs: number): number {
 function networkEvent(
   deps: NetworkRouteDeps,
   action: string,
-  facts: { readonly id: string; readonly name: string; readonly type: string },
+  facts: { readonly id: string; readonly [attribute: string]: string },
 ): EngineEvent {
   const now = deps.now()
   const { id, ...attributes } = facts

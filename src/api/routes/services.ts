@@ -1,6 +1,7 @@
 /** The routes `/services`: list, create, inspect, update, remove, logs. */
 import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
+import { endpointOptions } from '../../overlay/index.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../engine-api/swarm.ts'
@@ -216,6 +217,7 @@ async function naming<T>(deps: ServiceRouteDeps, act: () => Promise<T>): Promise
  * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
  */
 function checkWhatNodesRefuse(task: TaskSpec): void {
+  for (const { driverOptions } of task.networks) endpointOptions(driverOptions)
   // Without a name, each node uses its own default driver.
   if (task.logDriver !== undefined && task.logDriver.name !== '') planLog(task.logDriver.name, task.logDriver.options)
   if (task.runtime?.$case !== 'container') return

@@ -1,13 +1,6 @@
 /** Handlers for networks. */
-import type {
-  CreateNetworkRequest,
-  Empty,
-  GetRequest,
-  ListRequest,
-  NetworkList,
-  RemoveRequest,
-} from '../../../proto/gen/control.ts'
-import { Network, TaskState, type NetworkSpec } from '../../../proto/gen/objects.ts'
+import type { CreateNetworkRequest, Empty, GetRequest, ListRequest, NetworkList, NetworkUsage, RemoveRequest } from '../../../proto/gen/control.ts'
+import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
@@ -17,6 +10,7 @@ import { Filters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { inUse, nameTaken } from './refusals.ts'
+import { taskName } from './tasks.ts'
 import { validateNetworkSpec } from './validate/network.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
@@ -37,6 +31,10 @@ export function networkVerbs({ store, random }: ControlParts) {
       return store.view((view) => find(view, 'network', reference))
     },
 
+    async getNetworkUsage({ reference }: GetRequest): Promise<NetworkUsage> {
+ return store.view((view) => usageOf(view, find(view, 'network', reference).id))
+ },
+
     /** Omits the nodes' own networks, which are in the store only so that services can refer to them. */
     async listNetworks(request: ListRequest): Promise<NetworkList> {
       const filters = new Filters(request, FILTER_KEYS)
@@ -54,6 +52,24 @@ export function networkVerbs({ store, random }: ControlParts) {
       return {}
     },
   }
+}
+
+function usageOf(view: ReadView, id: string): NetworkUsage {
+  const here = (attachments: readonly NetworkAttachment[]): readonly string[] => attachments.find(({ networkId }) => networkId === id)?.addresses ?? []
+  const tasks = [...view.tasks({ networkId: id })].filter(({ status }) => (status?.state ?? TaskState.NEW) <= TaskState.RUNNING)
+  const running = Map.groupBy(tasks.filter(({ status }) => status?.state === TaskState.RUNNING), ({ serviceId }) => serviceId)
+  const services = [...view.list('service')].flatMap(({ id: serviceId, spec, endpoint }) => {
+    const virtualAddress = endpoint?.virtualIps.find(({ networkId }) => networkId === id)?.address ?? ''
+    const own = (running.get(serviceId) ?? []).map((task) => ({ id: task.id, name: taskName(task), address: here(task.networks)[0] ?? '', nodeAddress: view.get('node', task.nodeId)?.status?.address ?? '' }))
+    if (virtualAddress === '' && own.length === 0) return []
+    return { name: spec?.annotations?.name ?? '', virtualAddress, ports: endpoint?.ports ?? [], tasks: own }
+  })
+  const addresses = [
+    ...[...view.list('node')].flatMap((node) => here(node.attachments)),
+    ...services.flatMap(({ virtualAddress }) => virtualAddress || []),
+    ...tasks.flatMap((task) => here(task.networks)),
+  ]
+  return { addresses, services }
 }
 
 function networkMatches({ id, spec }: Network, filters: Filters): boolean {

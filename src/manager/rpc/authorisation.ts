@@ -44,6 +44,7 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     CreateNetwork: CONTROL,
     ListNetworks: CONTROL,
     GetNetwork: CONTROL,
+    GetNetworkUsage: CONTROL,
     RemoveNetwork: CONTROL,
     CreateSecret: CONTROL,
     ListSecrets: CONTROL,

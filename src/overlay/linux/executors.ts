@@ -113,7 +113,8 @@ function closed(fd: number): undefined {
  * opening thread, and finding it is slow when there are many namespaces.
  */
 function writeSysctl(step: StepOf<'sysctl'>): void {
-  const path = `/proc/sys/${step.key.replaceAll('.', '/')}`
+  // Our own keys are paths already, and may have a dot in the name of an interface. Users' keys start with `net.`.
+  const path = `/proc/sys/${step.key.startsWith('net/') ? step.key : step.key.replaceAll('.', '/')}`
   try {
     const fd = openSync(path, 'r+')
     try {

@@ -3,6 +3,7 @@ import type { NetworkDefinition } from '../contract.ts'
 import type { RouteOptions } from '../linux/links.ts'
 import type { KernelStep } from '../linux/steps.ts'
 import { parentName } from './driver-options.ts'
+import { endpointOptions } from './endpoint-options.ts'
 import { aliasOf } from './names.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 
@@ -66,6 +67,8 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   if (endpoint.driver === 'overlay')
     steps.push({ do: 'neighbour.search', ns: path, link: name, probes: 1, intervalMs: 250 })
   steps.push({ do: 'link.change', ns: path, change: { name, up: true } })
+  for (const sysctl of endpointOptions(endpoint.driverOptions).sysctls)
+ steps.push({ do: 'sysctl', ns: path, key: `${sysctl.folder}/${name}/${sysctl.name}`, value: sysctl.value })
   // The alias is set last. A link without it is incomplete, and the next start creates it again.
   const alias = aliasOf(site.owner, endpoint.endpointId)
   if (endpoint.hostInterface === '') steps.push({ do: 'link.change', ns: path, change: { name, alias } })

@@ -7,9 +7,9 @@ import { connect as connectSocket } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { WebSocket } from 'ws'
-import { DOCKER, runCommand } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { OTHER_PLATFORM, OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
+import { dockerOf } from './docker-client.ts'
 
 const machine = new Machine('v')
 const daemon = machine.daemon()
@@ -18,17 +18,7 @@ const [OWN, OTHER] = [OWN_PLATFORM, OTHER_PLATFORM].map((each) => encodeURICompo
   string,
 ]
 
-/** Runs a command line, which is split at spaces, with further arguments that are not. */
-async function docker(line: string, ...more: readonly string[]): Promise<string> {
-  const { status, stdout, stderr } = await runCommand(DOCKER, [
-    '-H',
-    `unix://${daemon.socket}`,
-    ...line.split(' '),
-    ...more,
-  ])
-  if (status !== 0) throw new Error(stderr)
-  return stdout.trim()
-}
+const docker = dockerOf(daemon)
 
 /** Returns a field of a response, such as `0.State.Status`. */
 async function field(version: number, path: string, name: string): Promise<unknown> {
@@ -100,6 +90,10 @@ for (const [version, request, answer] of CREATIONS) {
   })
 }
 
+test("programs find a version that they can compare with Docker's", async () => {
+  assert.match(await docker('version --format {{.Server.Version}}'), /^29\.\d+\.\d+\+essaim\./)
+})
+
 test('attestations are selected by type and platform, and one platform can be removed', async () => {
   const path = `/images/multi:1/attestations?type=${PREDICATES[1]}`
   assert.equal(await field(55, path, '0.Statement'), undefined)
@@ -165,6 +159,31 @@ test('limits of block devices are set, kept and removed by updates', async () =>
   assert.match(await limitsAfter(55, limited), /123456789/)
   assert.match(await limitsAfter(55, { BlkioDeviceReadBps: null, BlkioDeviceWriteBps: [] }), /123456789/)
   assert.equal(await limitsAfter(55, { BlkioDeviceReadBps: [] }), '')
+})
+
+test('an endpoint gets its interface name, sysctls and MAC address', async () => {
+  const option = 'driver-opt=com.docker.network.endpoint'
+  for (const name of ['front', 'back']) await docker(`network create ${name}`)
+  const back = `--network name=back,${option}.ifname=eth0,${option}.sysctls=net.ipv4.conf.IFNAME.arp_ignore=2`
+  const settings = 'cd /proc/sys/net/ipv4/conf; cat eth0/arp_ignore eth1/arp_ignore eth1/arp_notify'
+  assert.equal(await docker(`run --rm --sysctl net.ipv4.conf.eth1.arp_notify=1 --network front ${back} box:1 sh -c`, settings), '2\n0\n1')
+  await assert.rejects(docker(`network connect --${option}.ifname=eth0 front box`), /already has an interface named/)
+  await assert.rejects(docker(`network connect --${option}.ifname=../x front box`), /up to 15 letters/)
+  await assert.rejects(docker(`network connect --${option}.sysctls=net.ipv4.conf.IFNAME.../x=1 front box`), /unrecognised/)
+  await assert.rejects(docker(`network connect --${option}.sysctls=net.ipv4.conf.IFNAME.none=1 front box`), /none=1/)
+  const DriverOpts = { 'com.docker.network.endpoint.ifname': 'lan.7', 'com.docker.network.endpoint.sysctls': 'net.ipv4.conf.IFNAME.arp_ignore=1' }
+  await daemon.call('POST', '/networks/front/connect', { Container: 'box', EndpointConfig: { MacAddress: '02:00:00:00:00:07', DriverOpts } })
+  assert.equal(await docker('exec box cat /sys/class/net/lan.7/address /proc/sys/net/ipv4/conf/lan.7/arp_ignore'), '02:00:00:00:00:07\n1')
+  assert.doesNotMatch(await docker('exec box ls /sys/class/net'), /eth1/)
+})
+
+test('the status of a network counts its addresses exactly', async () => {
+  await docker('network create --ipv6 --subnet fd00:5::/64 --subnet 10.5.0.0/24 --ip-range 10.5.0.128/25 --gateway 10.5.0.1 counted')
+  await docker('network connect counted box')
+  const { text } = await daemon.call('GET', '/v1.52/networks/counted')
+  assert.ok(text.includes('"10.5.0.0/24":{"IPsInUse":4,"DynamicIPsAvailable":126}'), text)
+  assert.ok(text.includes(`"fd00:5::/64":{"IPsInUse":3,"DynamicIPsAvailable":${2n ** 64n - 3n}}`), text)
+  assert.equal(await field(51, '/networks/counted', 'Status'), undefined)
 })
 
 test('a mounted image is read-only, confines its links, and lasts as long as the container', async () => {

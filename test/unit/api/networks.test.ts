@@ -61,6 +61,7 @@ class Node {
       this.shared.push(network)
       return network
     },
+    getNetworkUsage: async () => ({ addresses: [], services: [] }),
     listNetworks: async () => ({ networks: this.shared }),
     getNetwork: async ({ reference }) => {
       const found = this.shared.find(
