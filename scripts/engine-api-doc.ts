@@ -41,7 +41,12 @@ function tableOf(name: string, { fields, test }: RequestTable): string {
 
 export function engineApiDoc(): string {
   const routes = ['## Routes', '', ...KNOWN_ROUTES.map((route) => `- \`${route}\``), ''].join('\n')
-  return [INTRODUCTION, VERSIONS, ...Object.entries(REQUESTS).map(([name, table]) => tableOf(name, table)), routes].join('\n')
+  return [
+    INTRODUCTION,
+    VERSIONS,
+    ...Object.entries(REQUESTS).map(([name, table]) => tableOf(name, table)),
+    routes,
+  ].join('\n')
 }
 
 if (import.meta.main) {

@@ -23,8 +23,14 @@ const LAST_PORT = 60_999
  * @param coming the requests of a new sandbox, whose chosen names are not free either
  * @throws conflict `interface-name-taken`
  */
-export function interfaceNameFor(request: EndpointRequest, prefix: string, endpoints: readonly EndpointRecord[], coming: readonly EndpointRequest[]): string {
-  const chosenBy = ({ driverOptions }: EndpointRequest): string | undefined => endpointOptions(driverOptions).interfaceName
+export function interfaceNameFor(
+  request: EndpointRequest,
+  prefix: string,
+  endpoints: readonly EndpointRecord[],
+  coming: readonly EndpointRequest[],
+): string {
+  const chosenBy = ({ driverOptions }: EndpointRequest): string | undefined =>
+    endpointOptions(driverOptions).interfaceName
   const present = endpoints.map((endpoint) => endpoint.interfaceName)
   const chosen = chosenBy(request)
   if (chosen !== undefined) {

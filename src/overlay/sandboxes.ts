@@ -115,7 +115,10 @@ export class Sandboxes {
       order.sort((left, right) => Number(left.network?.ingress ?? false) - Number(right.network?.ingress ?? false))
       for (const { endpoint, network } of order) {
         if (network === undefined) continue
-        record = { ...record, endpoints: [...record.endpoints, this.#endpoint(record, network, endpoint, request.endpoints)] }
+        record = {
+          ...record,
+          endpoints: [...record.endpoints, this.#endpoint(record, network, endpoint, request.endpoints)],
+        }
       }
     } catch (thrown) {
       this.#releaseAddresses(record)
@@ -124,7 +127,12 @@ export class Sandboxes {
     return wantsResolver(record, this.#o.state) ? { ...record, resolver: randomResolver() } : record
   }
 
-  #endpoint(record: SandboxRecord, network: NetworkDefinition, request: EndpointRequest, coming: readonly EndpointRequest[] = []): EndpointRecord {
+  #endpoint(
+    record: SandboxRecord,
+    network: NetworkDefinition,
+    request: EndpointRequest,
+    coming: readonly EndpointRequest[] = [],
+  ): EndpointRecord {
     if (network.configOnly === true)
       throw permissionDenied(
         'config-only-network',
@@ -132,7 +140,9 @@ export class Sandboxes {
       )
     const bridged = network.driver === 'bridge' || network.driver === 'overlay'
     const hasInterface = bridged || network.driver === 'macvlan' || network.driver === 'ipvlan'
-    const interfaceName = hasInterface ? interfaceNameFor(request, interfacePrefix(network), record.endpoints, coming) : ''
+    const interfaceName = hasInterface
+      ? interfaceNameFor(request, interfacePrefix(network), record.endpoints, coming)
+      : ''
     const assigned = hasInterface
       ? this.#assign(record, network, request)
       : { address: '', prefixLength: 0, gateway: '' }

@@ -412,19 +412,23 @@ test('tasks start on a node where a proxy is attached to their network', async (
 
 const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 
-test('Compose 2 starts a project in order, keeps it when nothing has changed, and removes it', { skip: !existsSync(COMPOSE) && 'Compose 2 is not there' }, async () => {
-  const services = {
-    db: { image: IMAGE, healthcheck: { test: ['CMD', 'sh', '-c', ':'], interval: '200ms' } },
-    app: { image: IMAGE, ports: ['80'], depends_on: { db: { condition: 'service_healthy' } } },
-  }
-  const compose = async (line: string): Promise<string> => {
-    const options = { env: { DOCKER_HOST: `unix://${m1.socket}` }, input: JSON.stringify({ services }) }
-    const { status, stdout, stderr } = await runCommand(COMPOSE, `-p shop -f - ${line}`.split(' '), options)
-    assert.equal(status, 0, stderr)
-    return stdout + stderr
-  }
-  assert.match(await compose('up --detach'), /shop-db-1 +Healthy.*shop-app-1 +Started/s)
-  assert.match(await compose('up --detach'), /shop-app-1 +Running/)
-  await compose('down --timeout 0')
-  assert.equal(await compose('ps --all --quiet'), '')
-})
+test(
+  'Compose 2 starts a project in order, keeps it when nothing has changed, and removes it',
+  { skip: !existsSync(COMPOSE) && 'Compose 2 is not there' },
+  async () => {
+    const services = {
+      db: { image: IMAGE, healthcheck: { test: ['CMD', 'sh', '-c', ':'], interval: '200ms' } },
+      app: { image: IMAGE, ports: ['80'], depends_on: { db: { condition: 'service_healthy' } } },
+    }
+    const compose = async (line: string): Promise<string> => {
+      const options = { env: { DOCKER_HOST: `unix://${m1.socket}` }, input: JSON.stringify({ services }) }
+      const { status, stdout, stderr } = await runCommand(COMPOSE, `-p shop -f - ${line}`.split(' '), options)
+      assert.equal(status, 0, stderr)
+      return stdout + stderr
+    }
+    assert.match(await compose('up --detach'), /shop-db-1 +Healthy.*shop-app-1 +Started/s)
+    assert.match(await compose('up --detach'), /shop-app-1 +Running/)
+    await compose('down --timeout 0')
+    assert.equal(await compose('ps --all --quiet'), '')
+  },
+)

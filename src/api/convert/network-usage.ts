@@ -10,7 +10,9 @@ export function networkStatus(network: NetworkResource, assigned: readonly strin
   const configs = network.IPAM.Config ?? []
   // The cluster stores only IPv4 addresses, and derives the IPv6 addresses from them.
   const pair = network.Scope === 'swarm' ? pairOf(configs.map(({ Subnet = '' }) => ({ subnet: Subnet }))) : undefined
-  const derived = pair ? assigned.flatMap((each) => pairedAddress(pair.subnet, pair.subnet6, addressPart(each)) ?? []) : []
+  const derived = pair
+    ? assigned.flatMap((each) => pairedAddress(pair.subnet, pair.subnet6, addressPart(each)) ?? [])
+    : []
   const subnets = configs.flatMap((config) => {
     const subnet = Prefix.parse(config.Subnet ?? '')
     return subnet ? [[subnet.text, subnetStatus(subnet, config, [...assigned, ...derived])] as const] : []
@@ -18,7 +20,11 @@ export function networkStatus(network: NetworkResource, assigned: readonly strin
   return { IPAM: subnets.length === 0 ? {} : { Subnets: Object.fromEntries(subnets) } }
 }
 
-function subnetStatus(subnet: Prefix, { IPRange = '', Gateway = '', AuxiliaryAddresses }: NetworkIpamConfig, assigned: readonly string[]): object {
+function subnetStatus(
+  subnet: Prefix,
+  { IPRange = '', Gateway = '', AuxiliaryAddresses }: NetworkIpamConfig,
+  assigned: readonly string[],
+): object {
   const broadcast = subnet.family === 4 ? [subnet.at(subnet.size - 1n)] : []
   const reserved = subnet.size > 2n ? [subnet.at(0n), ...broadcast] : []
   const used = [...reserved, Gateway, ...Object.values(AuxiliaryAddresses ?? {}), ...assigned]
@@ -41,7 +47,12 @@ export function networkServices({ services }: NetworkUsage): object {
       VIP: addressPart(virtualAddress),
       Ports: ports.map(({ targetPort, publishedPort }) => `Target: ${targetPort}, Publish: ${publishedPort}`),
       LocalLBIndex: 0,
-      Tasks: tasks.map((task) => ({ Name: task.name, EndpointID: task.id, EndpointIP: addressPart(task.address), Info: { 'Host IP': task.nodeAddress } })),
+      Tasks: tasks.map((task) => ({
+        Name: task.name,
+        EndpointID: task.id,
+        EndpointIP: addressPart(task.address),
+        Info: { 'Host IP': task.nodeAddress },
+      })),
     },
   ])
   return Object.fromEntries(entries)

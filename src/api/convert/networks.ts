@@ -13,7 +13,15 @@ import type {
   SandboxState,
   SubnetDefinition,
 } from '../../overlay/contract.ts'
-import type { CreateNetworkRequest, Empty, GetRequest, ListRequest, NetworkList, NetworkUsage, RemoveRequest } from '../../../proto/gen/control.ts'
+import type {
+  CreateNetworkRequest,
+  Empty,
+  GetRequest,
+  ListRequest,
+  NetworkList,
+  NetworkUsage,
+  RemoveRequest,
+} from '../../../proto/gen/control.ts'
 import { NetworkSpec, type IpamConfig, type Network } from '../../../proto/gen/objects.ts'
 import { timeToJson } from './json.ts'
 
@@ -50,10 +58,11 @@ export function clusterNetworks(control: NetworkControl): ClusterNetworks {
         throw thrown
       }
     },
-    usage: (id, signal) => control.getNetworkUsage({ reference: id }, signal).catch((thrown: unknown) => {
-      if (thrown instanceof EssaimError && thrown.class === 'not-implemented') return undefined
-      throw thrown
-    }),
+    usage: (id, signal) =>
+      control.getNetworkUsage({ reference: id }, signal).catch((thrown: unknown) => {
+        if (thrown instanceof EssaimError && thrown.class === 'not-implemented') return undefined
+        throw thrown
+      }),
     create: async (request, signal) => (await control.createNetwork({ spec: networkSpecOf(request) }, signal)).id,
     async remove(id, signal) {
       await control.removeNetwork({ reference: id, force: false }, signal)

@@ -43,7 +43,12 @@ const ENDPOINT = fieldsUnder('EndpointConfig', [
   ['Links', 'texts', '`name:alias`: further DNS names for other containers'],
   ['Aliases', 'texts', 'names in the DNS of the network'],
   ['MacAddress', 'text', 'MAC address'],
-  ['DriverOpts', 'labels', 'name and sysctls of the interface', { test: 'test/integration/daemon/api-versions.test.ts: an endpoint' }],
+  [
+    'DriverOpts',
+    'labels',
+    'name and sysctls of the interface',
+    { test: 'test/integration/daemon/api-versions.test.ts: an endpoint' },
+  ],
   ['GwPriority', 'integer', 'which network gives the default route', { since: 48 }],
   ['NetworkID', 'text', 'read-only: shown by inspect'],
   ['EndpointID', 'text', 'read-only: shown by inspect'],

@@ -149,8 +149,15 @@ async function inspect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   const isShared = network.Scope === 'swarm'
   // Only managers know all users of a network of the cluster.
   const usage = isShared && (withStatus || verbose) ? await deps.cluster()?.usage(network.Id, ctx.signal) : undefined
-  const assigned = isShared ? usage?.addresses : Object.values(Containers).flatMap(({ IPv4Address, IPv6Address }) => [IPv4Address, IPv6Address])
-  ctx.json(200, { ...network, Containers, ...(verbose && usage && { Services: networkServices(usage) }), ...(withStatus && assigned && { Status: networkStatus(network, assigned) }) })
+  const assigned = isShared
+    ? usage?.addresses
+    : Object.values(Containers).flatMap(({ IPv4Address, IPv6Address }) => [IPv4Address, IPv6Address])
+  ctx.json(200, {
+    ...network,
+    Containers,
+    ...(verbose && usage && { Services: networkServices(usage) }),
+    ...(withStatus && assigned && { Status: networkStatus(network, assigned) }),
+  })
 }
 
 async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {

@@ -1,5 +1,13 @@
 /** Handlers for networks. */
-import type { CreateNetworkRequest, Empty, GetRequest, ListRequest, NetworkList, NetworkUsage, RemoveRequest } from '../../../proto/gen/control.ts'
+import type {
+  CreateNetworkRequest,
+  Empty,
+  GetRequest,
+  ListRequest,
+  NetworkList,
+  NetworkUsage,
+  RemoveRequest,
+} from '../../../proto/gen/control.ts'
 import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
@@ -32,8 +40,8 @@ export function networkVerbs({ store, random }: ControlParts) {
     },
 
     async getNetworkUsage({ reference }: GetRequest): Promise<NetworkUsage> {
- return store.view((view) => usageOf(view, find(view, 'network', reference).id))
- },
+      return store.view((view) => usageOf(view, find(view, 'network', reference).id))
+    },
 
     /** Omits the nodes' own networks, which are in the store only so that services can refer to them. */
     async listNetworks(request: ListRequest): Promise<NetworkList> {
@@ -55,12 +63,23 @@ export function networkVerbs({ store, random }: ControlParts) {
 }
 
 function usageOf(view: ReadView, id: string): NetworkUsage {
-  const here = (attachments: readonly NetworkAttachment[]): readonly string[] => attachments.find(({ networkId }) => networkId === id)?.addresses ?? []
-  const tasks = [...view.tasks({ networkId: id })].filter(({ status }) => (status?.state ?? TaskState.NEW) <= TaskState.RUNNING)
-  const running = Map.groupBy(tasks.filter(({ status }) => status?.state === TaskState.RUNNING), ({ serviceId }) => serviceId)
+  const here = (attachments: readonly NetworkAttachment[]): readonly string[] =>
+    attachments.find(({ networkId }) => networkId === id)?.addresses ?? []
+  const tasks = [...view.tasks({ networkId: id })].filter(
+    ({ status }) => (status?.state ?? TaskState.NEW) <= TaskState.RUNNING,
+  )
+  const running = Map.groupBy(
+    tasks.filter(({ status }) => status?.state === TaskState.RUNNING),
+    ({ serviceId }) => serviceId,
+  )
   const services = [...view.list('service')].flatMap(({ id: serviceId, spec, endpoint }) => {
     const virtualAddress = endpoint?.virtualIps.find(({ networkId }) => networkId === id)?.address ?? ''
-    const own = (running.get(serviceId) ?? []).map((task) => ({ id: task.id, name: taskName(task), address: here(task.networks)[0] ?? '', nodeAddress: view.get('node', task.nodeId)?.status?.address ?? '' }))
+    const own = (running.get(serviceId) ?? []).map((task) => ({
+      id: task.id,
+      name: taskName(task),
+      address: here(task.networks)[0] ?? '',
+      nodeAddress: view.get('node', task.nodeId)?.status?.address ?? '',
+    }))
     if (virtualAddress === '' && own.length === 0) return []
     return { name: spec?.annotations?.name ?? '', virtualAddress, ports: endpoint?.ports ?? [], tasks: own }
   })

@@ -165,7 +165,7 @@ export class NodeTable {
     if (active) {
       entry.activeTasks += sign
       // Attachments of containers belong to no service. Shared candidate lists rely on '' having no tasks.
-      if (requirement.serviceId !== '')       this.#tally(requirement.serviceId, entry.slot, sign)
+      if (requirement.serviceId !== '') this.#tally(requirement.serviceId, entry.slot, sign)
     }
     this.#touch(entry)
   }

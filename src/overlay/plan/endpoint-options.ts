@@ -22,14 +22,21 @@ export interface EndpointOptions {
 export function endpointOptions(options: Readonly<Record<string, string>>): EndpointOptions {
   const { [INTERFACE_NAME]: name = '', [SYSCTLS]: sysctls = '' } = options
   if (name !== '' && (!/^\w[\w.-]{0,14}$/.test(name) || RESERVED_NAMES.includes(name)))
-    throw invalidArgument('bad-endpoint', `invalid ${INTERFACE_NAME} "${name}": up to 15 letters, digits, "_", "." and "-" are allowed, except ${RESERVED_NAMES.join(', ')}`)
+    throw invalidArgument(
+      'bad-endpoint',
+      `invalid ${INTERFACE_NAME} "${name}": up to 15 letters, digits, "_", "." and "-" are allowed, except ${RESERVED_NAMES.join(', ')}`,
+    )
   return { interfaceName: name || undefined, sysctls: sysctls === '' ? [] : sysctls.split(',').map(parseSysctl) }
 }
 
 function parseSysctl(text: string): EndpointOptions['sysctls'][number] {
   // Docker's client converts the options of `--network` to lower case.
-  const [, folder, name = '', value = ''] = /^(net\.(?:ipv4|ipv6|mpls)\.\w+)\.(?:IFNAME|ifname)\.(\w+)=(.+)$/.exec(text) ?? []
+  const [, folder, name = '', value = ''] =
+    /^(net\.(?:ipv4|ipv6|mpls)\.\w+)\.(?:IFNAME|ifname)\.(\w+)=(.+)$/.exec(text) ?? []
   if (folder === undefined)
-    throw invalidArgument('bad-endpoint', `unrecognised network interface sysctl '${text}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'`)
+    throw invalidArgument(
+      'bad-endpoint',
+      `unrecognised network interface sysctl '${text}'; represent 'net.X.Y.ethN.Z=V' as 'net.X.Y.IFNAME.Z=V', 'X' must be 'ipv4', 'ipv6' or 'mpls'`,
+    )
   return { folder: folder.replaceAll('.', '/'), name, value }
 }

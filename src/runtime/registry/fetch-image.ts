@@ -91,13 +91,25 @@ export class ImageFetcher {
     if (repository === undefined) return form
     const pulled = { ...form, pulledFrom: [repository] }
     if (context.ofTask === true) return pulled
-    const { content } = this.#store
+    const { content, clock } = this.#store
     return await withAttestations(content, pulled, async (blob, kind) => {
       lease.blob(blob.digest)
       if (content.has(blob.digest)) return
-      await content.put(
-        kind === 'manifest' ? (await source.manifest(blob.digest)).content : await source.document(blob),
-      )
+      if (kind === 'manifest') {
+        await content.put((await source.manifest(blob.digest)).content)
+        return
+      }
+      const ignore = (): void => undefined
+      const meter = new ProgressMeter({ sink: ignore, clock, id: '', status: '', total: blob.size })
+      const quietly = { meter, onRetry: ignore, onVerifying: ignore, attempts: 1 }
+      await downloadBlob({
+        content,
+        clock,
+        descriptor: blob,
+        open: source.blob(blob),
+        signal: context.signal,
+        ...quietly,
+      })
     })
   }
 

@@ -166,19 +166,36 @@ test('an endpoint gets its interface name, sysctls and MAC address', async () =>
   for (const name of ['front', 'back']) await docker(`network create ${name}`)
   const back = `--network name=back,${option}.ifname=eth0,${option}.sysctls=net.ipv4.conf.IFNAME.arp_ignore=2`
   const settings = 'cd /proc/sys/net/ipv4/conf; cat eth0/arp_ignore eth1/arp_ignore eth1/arp_notify'
-  assert.equal(await docker(`run --rm --sysctl net.ipv4.conf.eth1.arp_notify=1 --network front ${back} box:1 sh -c`, settings), '2\n0\n1')
+  assert.equal(
+    await docker(`run --rm --sysctl net.ipv4.conf.eth1.arp_notify=1 --network front ${back} box:1 sh -c`, settings),
+    '2\n0\n1',
+  )
   await assert.rejects(docker(`network connect --${option}.ifname=eth0 front box`), /already has an interface named/)
   await assert.rejects(docker(`network connect --${option}.ifname=../x front box`), /up to 15 letters/)
-  await assert.rejects(docker(`network connect --${option}.sysctls=net.ipv4.conf.IFNAME.../x=1 front box`), /unrecognised/)
+  await assert.rejects(
+    docker(`network connect --${option}.sysctls=net.ipv4.conf.IFNAME.../x=1 front box`),
+    /unrecognised/,
+  )
   await assert.rejects(docker(`network connect --${option}.sysctls=net.ipv4.conf.IFNAME.none=1 front box`), /none=1/)
-  const DriverOpts = { 'com.docker.network.endpoint.ifname': 'lan.7', 'com.docker.network.endpoint.sysctls': 'net.ipv4.conf.IFNAME.arp_ignore=1' }
-  await daemon.call('POST', '/networks/front/connect', { Container: 'box', EndpointConfig: { MacAddress: '02:00:00:00:00:07', DriverOpts } })
-  assert.equal(await docker('exec box cat /sys/class/net/lan.7/address /proc/sys/net/ipv4/conf/lan.7/arp_ignore'), '02:00:00:00:00:07\n1')
+  const DriverOpts = {
+    'com.docker.network.endpoint.ifname': 'lan.7',
+    'com.docker.network.endpoint.sysctls': 'net.ipv4.conf.IFNAME.arp_ignore=1',
+  }
+  await daemon.call('POST', '/networks/front/connect', {
+    Container: 'box',
+    EndpointConfig: { MacAddress: '02:00:00:00:00:07', DriverOpts },
+  })
+  assert.equal(
+    await docker('exec box cat /sys/class/net/lan.7/address /proc/sys/net/ipv4/conf/lan.7/arp_ignore'),
+    '02:00:00:00:00:07\n1',
+  )
   assert.doesNotMatch(await docker('exec box ls /sys/class/net'), /eth1/)
 })
 
 test('the status of a network counts its addresses exactly', async () => {
-  await docker('network create --ipv6 --subnet fd00:5::/64 --subnet 10.5.0.0/24 --ip-range 10.5.0.128/25 --gateway 10.5.0.1 counted')
+  await docker(
+    'network create --ipv6 --subnet fd00:5::/64 --subnet 10.5.0.0/24 --ip-range 10.5.0.128/25 --gateway 10.5.0.1 counted',
+  )
   await docker('network connect counted box')
   const { text } = await daemon.call('GET', '/v1.52/networks/counted')
   assert.ok(text.includes('"10.5.0.0/24":{"IPsInUse":4,"DynamicIPsAvailable":126}'), text)
