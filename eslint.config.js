@@ -35,13 +35,22 @@ const MANAGER_ALLOWED = {
   rpc: [],
 }
 
+/** The layers of src/overlay, with the layers that each may import. */
+const OVERLAY_ALLOWED = {
+  ipam: [],
+  kernel: ['ipam'],
+  rules: ['ipam', 'kernel'],
+  plan: ['ipam', 'kernel', 'rules'],
+  linux: ['ipam', 'kernel'],
+}
+
 /** Code without clock, randomness or I/O. */
 const PURE = [
   'src/http/routes/**/*.ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
   'src/worker/tasks/transitions.ts',
-  'src/overlay/{ipam,plan,rules}/**/*.ts',
+  'src/overlay/{ipam,kernel,plan,rules}/**/*.ts',
   'src/runtime/{spec,dockerfile}/**/*.ts',
 ]
 
@@ -110,6 +119,20 @@ function restrictImports(folder) {
   }
 }
 
+function restrictOverlay(layer) {
+  const allowed = OVERLAY_ALLOWED[layer]
+  const group = Object.keys(OVERLAY_ALLOWED)
+    .filter((other) => other !== layer && !allowed.includes(other))
+    .map((other) => `**/../${other}/**`)
+  const message = `src/overlay/${layer} may import these layers: ${allowed.join(', ') || 'none'}. Shared types go in kernel/.`
+  // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
+  const [level, { patterns }] = restrictImports('overlay').rules['no-restricted-imports']
+  return {
+    files: [`src/overlay/${layer}/**/*.ts`],
+    rules: { 'no-restricted-imports': [level, { patterns: [...patterns, { group, message }] }] },
+  }
+}
+
 function restrictManager(folder) {
   const allowed = MANAGER_ALLOWED[folder]
   const group = Object.keys(MANAGER_ALLOWED)
@@ -164,6 +187,7 @@ export default tseslint.config(
   },
   ...FOLDERS.map(restrictImports),
   ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
+  ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
   HOSTILE_TREES,
   {
     files: PURE,

@@ -12,6 +12,7 @@
  *
  * Structure: `plan/` and `rules/` compute what the kernel should have, and the steps to get there. `linux/` runs the
  * steps on a separate thread (`thread.ts`), because a thread that has entered a namespace can do nothing else.
+ * `kernel/` describes steps, links and rule sets as plain data, and is all that the two sides share.
  * `plane.ts` and its parts keep the model and run one change after the other. `dns/` answers containers.
  */
 import type { NetworkPlane } from './contract.ts'

@@ -6,7 +6,7 @@ import { addressPart } from './ipam/index.ts'
 import { addressesOf, bridgeNameOf } from './plan/desired.ts'
 import { key } from './plan/links.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
-import { DEFAULT_BRIDGE } from './plan/names.ts'
+import { DEFAULT_BRIDGE } from './kernel/names.ts'
 import type { PlaneStore } from './store.ts'
 
 /**

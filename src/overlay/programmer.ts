@@ -1,8 +1,8 @@
 /** Remembers what was last programmed into the kernel, and plans the difference to a model. */
 import type { EssaimError } from '../base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { ObservedLink } from './linux/links.ts'
-import type { KernelStep } from './linux/steps.ts'
+import type { ObservedLink } from './kernel/links.ts'
+import type { KernelStep } from './kernel/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -14,15 +14,15 @@ import {
 import { bridgeRulesInput } from './plan/ports.ts'
 import { linksOf, NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX, isOfTunnel } from './plan/names.ts'
+import { ALIAS_PREFIX, isOfTunnel } from './kernel/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import { VipTable } from './plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from './rules/container.ts'
 import { bridgeRuleset } from './rules/bridge.ts'
 import { hostRuleset, PROBE_MARK } from './rules/host.ts'
 import { planTableRepair } from './rules/repair.ts'
-import { planChange, planFresh, planRemoval, planWhole, type Ruleset, type TableChange } from './rules/ruleset.ts'
-import { changeText } from './rules/text.ts'
+import { planChange, planFresh, planRemoval, planWhole, type Ruleset, type TableChange } from './kernel/ruleset.ts'
+import { changeText } from './kernel/ruleset-text.ts'
 import { IPV6 } from './rules/words.ts'
 import type { FlowsToEnd } from './store.ts'
 

@@ -4,10 +4,10 @@
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
+import type { HeldSockets } from './kernel/steps.ts'
 import { messageOf } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { AddressBook } from './address-book.ts'
-import type { HeldSockets } from './linux/held-sockets.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { SandboxRecord } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'

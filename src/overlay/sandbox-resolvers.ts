@@ -5,10 +5,8 @@
 import type { Logger } from '../base/logger.ts'
 import type { SocketHolder } from './dns/holder.ts'
 import type { DnsServer } from './dns/server.ts'
-import type { HeldSockets } from './linux/held-sockets.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { OpenedSocket } from './linux/sockets.ts'
-import type { KernelStep } from './linux/steps.ts'
+import type { KernelStep, HeldSockets, OpenedSocket } from './kernel/steps.ts'
 import type { SandboxRecord } from './plan/model.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
 

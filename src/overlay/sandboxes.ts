@@ -8,8 +8,7 @@ import type { EndpointRequest, NetworkDefinition, PortBinding, SandboxRequest } 
 import { namesOf } from './dns/names.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { OpenedSocket } from './linux/sockets.ts'
-import type { KernelStep, StepResult } from './linux/steps.ts'
+import type { KernelStep, StepResult, OpenedSocket } from './kernel/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
 import { interfacePrefix } from './plan/driver-options.ts'
 import {
@@ -22,7 +21,7 @@ import {
   type Model,
   type SandboxRecord,
 } from './plan/model.ts'
-import { hostInterfaceName, macOfAddress } from './plan/names.ts'
+import { hostInterfaceName, macOfAddress } from './kernel/names.ts'
 import { planBinding } from './plan/publishing.ts'
 import { defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
 import type { PlaneState } from './plane-state.ts'

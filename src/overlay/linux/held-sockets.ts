@@ -2,6 +2,7 @@
  * Keeps the DNS sockets of all containers in queues of descriptors. A small process that does nothing else also keeps
  * the ends of these queues open. There are several queues, because removing an entry means walking through its queue.
  */
+import type { HeldSockets } from '../kernel/steps.ts'
 import { notFound } from '../../base/errors.ts'
 import { isAlive, type ProcessIdentity } from '../../base/process-identity.ts'
 import { DescriptorQueue, type Parked } from './descriptor-queue.ts'
@@ -13,12 +14,6 @@ import { check, libc, SYS_PIDFD_GETFD, SYS_PIDFD_OPEN } from './libc.ts'
  */
 const QUEUES = 4
 const FIRST_DESCRIPTOR = 3
-
-export interface HeldSockets {
-  readonly name: string
-  readonly udp: number
-  readonly tcp: number
-}
 
 export class HeldSocketQueues {
   #queues: readonly DescriptorQueue[] = []

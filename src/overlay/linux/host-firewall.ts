@@ -7,8 +7,8 @@
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { ALIAS_PREFIX } from '../plan/names.ts'
-import type { ObservedLink } from './links.ts'
+import { ALIAS_PREFIX } from '../kernel/names.ts'
+import type { ObservedLink } from '../kernel/links.ts'
 
 const CHAIN = 'ESSAIM-FORWARD'
 const CALL = `-A FORWARD -j ${CHAIN}`

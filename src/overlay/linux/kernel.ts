@@ -9,7 +9,7 @@ import type {
   ObservationDepth,
   KernelStep,
   StepResult,
-} from './steps.ts'
+} from '../kernel/steps.ts'
 
 export interface BatchOptions {
   /** Steps to run in order after a failure. Their own failures are ignored. */

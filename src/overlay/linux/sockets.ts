@@ -2,6 +2,7 @@
  * Creates sockets in a namespace and returns their descriptors. Any thread can use them with `dgram.bind({fd})` and
  * `server.listen({fd})`.
  */
+import type { OpenedSocket } from '../kernel/steps.ts'
 import { addressBytes, familyOf } from './addresses.ts'
 import {
   AF_INET6,
@@ -17,11 +18,6 @@ import {
   SOCK_STREAM,
   SOL_SOCKET,
 } from './libc.ts'
-
-export interface OpenedSocket {
-  readonly fd: number
-  readonly port: number
-}
 
 /**
  * Length of the queue for TCP connections that are never accepted. Usually the rules redirect the packets before they

@@ -1,4 +1,5 @@
 /** Manages the keys and peers of a WireGuard device over generic netlink (linux/wireguard.h, linux/genetlink.h). */
+import type { ObservedWireguard } from '../kernel/steps.ts'
 import { failedPrecondition, EssaimError } from '../../base/errors.ts'
 import { addressBytes, addressText, NO_BYTES } from './addresses.ts'
 import { AF_INET } from './libc.ts'
@@ -37,13 +38,6 @@ const REPLACE_ALLOWED = 2
 /** Attribute type of list items. */
 const ITEM = 0
 const VERSION = 1
-
-export interface ObservedWireguard {
-  readonly publicKey: string
-  readonly port: number
-  /** Peers: the public key, and the only address that the peer may use as source. */
-  readonly peers: readonly (readonly [publicKey: string, address: string])[]
-}
 
 /**
  * Returns the number of the WireGuard family. The request makes the kernel load the module.

@@ -6,7 +6,7 @@ import type { Family } from '../ipam/prefix.ts'
 import type { HostRulesInput, RulesBridge, RulesForward, RulesMeshPort } from '../rules/host.ts'
 import type { RulesIngress } from '../rules/container.ts'
 import { gatewayMode, isHostGateway, parentName, sourceAddress } from './driver-options.ts'
-import { WIREGUARD_LINK, wireguardPlan } from './encryption.ts'
+import { wireguardPlan } from './encryption.ts'
 import { key, ROUTER_ADDRESS, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
 import {
   isEncrypted,
@@ -23,7 +23,15 @@ import {
   type Model,
   type SandboxRecord,
 } from './model.ts'
-import { aliasOf, bridgeNameOfLocal, bridgeNameOfOverlay, macOfAddress, macOfTunnel, tunnelName } from './names.ts'
+import {
+  aliasOf,
+  bridgeNameOfLocal,
+  bridgeNameOfOverlay,
+  macOfAddress,
+  macOfTunnel,
+  tunnelName,
+  WIREGUARD_LINK,
+} from '../kernel/names.ts'
 import { directAccess } from './publishing.ts'
 
 /** Returns this node's own entry among the peers. */

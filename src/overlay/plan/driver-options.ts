@@ -1,4 +1,5 @@
 /** Validates and reads the driver options of local networks. Source: Docker's guides to its network drivers. */
+import type { GatewayMode } from '../rules/host.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { NetworkDefinition } from '../contract.ts'
 import { parseAddress, parseAddress6, type Family } from '../ipam/index.ts'
@@ -19,9 +20,7 @@ const OPTION_INHIBIT_IPV4 = 'com.docker.network.bridge.inhibit_ipv4'
 const OPTION_TRUSTED_INTERFACES = 'com.docker.network.bridge.trusted_host_interfaces'
 const OPTION_INTERFACE_PREFIX = 'com.docker.network.container_iface_prefix'
 
-/** How other machines reach the containers of a bridge network. See docs/networks.md. */
-const GATEWAY_MODES = ['nat', 'nat-unprotected', 'routed', 'isolated'] as const
-export type GatewayMode = (typeof GATEWAY_MODES)[number]
+const GATEWAY_MODES: readonly GatewayMode[] = ['nat', 'nat-unprotected', 'routed', 'isolated']
 
 /** Names have at most 15 characters (IFNAMSIZ without the zero). They become part of rules, so quotes are excluded. */
 const isInterfaceName = (text: string): boolean => /^[\w.@+=-]{1,15}$/.test(text)

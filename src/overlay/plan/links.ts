@@ -1,9 +1,10 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
-import type { ObservedLink } from '../linux/links.ts'
-import type { Observation, KernelStep } from '../linux/steps.ts'
+import { WIREGUARD_LINK } from '../kernel/names.ts'
+import type { ObservedLink } from '../kernel/links.ts'
+import type { Observation, KernelStep } from '../kernel/steps.ts'
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { parseVlanName } from './driver-options.ts'
-import { WIREGUARD_LINK, type WireguardPlan } from './encryption.ts'
+import { type WireguardPlan } from './encryption.ts'
 
 export interface BridgePlan {
   readonly macAddress: string

@@ -1,10 +1,10 @@
 /** Plans the steps that create a container's namespace and its endpoints. */
 import type { NetworkDefinition } from '../contract.ts'
-import type { RouteOptions } from '../linux/links.ts'
-import type { KernelStep } from '../linux/steps.ts'
+import type { RouteOptions } from '../kernel/links.ts'
+import type { KernelStep } from '../kernel/steps.ts'
 import { parentName } from './driver-options.ts'
 import { endpointOptions } from './endpoint-options.ts'
-import { aliasOf } from './names.ts'
+import { aliasOf } from '../kernel/names.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 
 /** Metric of the default route through the ingress network. It is used by tasks that have no other default route. */

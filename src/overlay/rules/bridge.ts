@@ -7,7 +7,7 @@
  * network or of the gateway.
  */
 import { parseAddress6 } from '../ipam/ipv6.ts'
-import { RulesetBuilder, type Ruleset } from './ruleset.ts'
+import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
 
 /** The host end of a container's interface. */
 export interface RulesPort {

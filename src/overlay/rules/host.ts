@@ -1,9 +1,8 @@
 /** Creates the tables of the host's namespace. */
-import type { GatewayMode } from '../plan/driver-options.ts'
-import { WIREGUARD_LINK } from '../plan/encryption.ts'
+import { WIREGUARD_LINK } from '../kernel/names.ts'
 import { balanceRules } from './balance.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
-import { RulesetBuilder, type Ruleset } from './ruleset.ts'
+import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
 import { IPV4, type FamilyWords } from './words.ts'
 
 export interface RulesBridge {
@@ -388,3 +387,6 @@ function postroutingRules(
     ...ingress.map((name) => `iifname ${quoted(name)} oifname != @e_ours ip saddr @e_outgoing masquerade`),
   ]
 }
+
+/** How other machines reach the containers of a bridge network. See docs/networks.md. */
+export type GatewayMode = 'nat' | 'nat-unprotected' | 'routed' | 'isolated'

@@ -21,9 +21,9 @@ import {
   TABLE,
   type Ruleset,
   type TableChange,
-} from '../../../src/overlay/rules/ruleset.ts'
+} from '../../../src/overlay/kernel/ruleset.ts'
 import { IPV6 } from '../../../src/overlay/rules/words.ts'
-import { changeText } from '../../../src/overlay/rules/text.ts'
+import { changeText } from '../../../src/overlay/kernel/ruleset-text.ts'
 
 class Pair implements Disposable {
   readonly spaces = new Namespaces()

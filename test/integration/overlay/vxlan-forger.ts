@@ -3,7 +3,7 @@
  * the node, VNI, source and destination address of the inner datagram, its destination port. Ends when it is sent.
  */
 import { createSocket } from 'node:dgram'
-import { macOfAddress } from '../../../src/overlay/plan/names.ts'
+import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
 import { frameOf } from './frames.ts'
 
 const [node = '', port = '', vni = '', source = '', destination = '', inner = ''] = process.argv.slice(2)

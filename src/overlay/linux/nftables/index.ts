@@ -5,7 +5,7 @@
  * nine tenths of the 2 ms for changing one rule. This code computes the messages from the change alone.
  */
 import { EssaimError } from '../../../base/errors.ts'
-import type { TableChange } from '../../rules/ruleset.ts'
+import type { TableChange } from '../../kernel/ruleset.ts'
 import { errorName } from '../libc.ts'
 import type { NetlinkSocket } from '../netlink.ts'
 import { encodeTransaction, expectGeneration, WHOLE_BATCH, type Transaction } from './transaction.ts'

@@ -15,10 +15,7 @@ import type {
   PortFlags,
   RouteOptions,
 } from './links.ts'
-import type { HeldSockets } from './held-sockets.ts'
-import type { OpenedSocket } from './sockets.ts'
-import type { ObservedWireguard } from './wireguard.ts'
-import type { Ruleset, TableChange } from '../rules/ruleset.ts'
+import type { Ruleset, TableChange } from './ruleset.ts'
 
 interface Tolerant {
   /** Names of errors that count as success, for example `ENODEV` for a deletion. */
@@ -283,4 +280,22 @@ export interface BatchAnswer {
   readonly results: readonly StepResult[]
   /** At most one failure for each group, in order. */
   readonly failures: readonly FailureRecord[]
+}
+
+export interface HeldSockets {
+  readonly name: string
+  readonly udp: number
+  readonly tcp: number
+}
+
+export interface OpenedSocket {
+  readonly fd: number
+  readonly port: number
+}
+
+export interface ObservedWireguard {
+  readonly publicKey: string
+  readonly port: number
+  /** Peers: the public key, and the only address that the peer may use as source. */
+  readonly peers: readonly (readonly [publicKey: string, address: string])[]
 }

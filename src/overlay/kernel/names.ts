@@ -70,3 +70,5 @@ export function aliasOf(owner: string, what: string): string {
 
 /** Returns true for a link that this plane or that of another daemon has created. */
 export const isOfPlane = ({ alias }: { readonly alias: string }): boolean => alias.startsWith(`${ALIAS_PREFIX} `)
+
+export const WIREGUARD_LINK = 'essaim-wg'
