@@ -5,12 +5,13 @@ import type { Logger } from '../base/logger.ts'
 import type { ClusterNetworkState, PortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { addressesOf, meshPorts } from './plan/desired.ts'
-import { key } from './plan/links.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { ContainerFailures, Programmer } from './programmer.ts'
 import { learnEncryption } from './sandbox-parts.ts'
 import type { FlowsToEnd } from './store.ts'
+import type { MeshPort } from './plan/model.ts'
+import { RecordSet } from './plan/record-set.ts'
 
 /** Changes within this time are programmed together. */
 const MERGE_MS = 50
@@ -78,11 +79,9 @@ export class ClusterProgrammer {
 
   /** Notes the addresses of endpoints that were serving before and are not any more. */
   #noteMoves(before: ClusterNetworkState | undefined, next: ClusterNetworkState | undefined): void {
-    const now = new Map(
-      (next?.endpoints ?? []).map((endpoint) => [key(endpoint.networkId, endpoint.address), endpoint]),
-    )
+    const now = new RecordSet(['networkId', 'address'], next?.endpoints)
     for (const endpoint of before?.endpoints ?? []) {
-      const after = now.get(key(endpoint.networkId, endpoint.address))
+      const after = now.get(endpoint)
       if (!endpoint.serving || after?.serving === true) continue
       for (const address of addressesOf(before, endpoint)) {
         this.#moved.add(address)
@@ -213,27 +212,28 @@ export class ClusterProgrammer {
    */
   async #holdMeshPorts(): Promise<void> {
     const { state, ports } = this.#o
-    const wanted = new Map(meshPorts(state.model()).map((port) => [`${port.protocol} ${port.publishedPort}`, port]))
+    const wanted = new RecordSet<MeshPort>(['protocol', 'publishedPort'], meshPorts(state.model()))
     for (const held of [...state.heldMeshPorts]) {
       if (wanted.has(held)) continue
-      const [protocol, port] = held.split(' ')
-      await ports.release([binding(protocol as PortBinding['protocol'], Number(port))])
+      await ports.release([binding(held.protocol, held.publishedPort)])
       state.heldMeshPorts.delete(held)
     }
-    for (const [name, port] of wanted) {
-      if (state.heldMeshPorts.has(name)) continue
+    const subjectOf = (port: MeshPort): string => `mesh ${port.protocol} ${port.publishedPort}`
+    for (const port of wanted) {
+      if (state.heldMeshPorts.has(port)) continue
       try {
         await ports.hold([binding(port.protocol, port.publishedPort)])
-        state.heldMeshPorts.add(name)
-        state.withdrawNotice(`mesh ${name}`)
+        state.heldMeshPorts.add(port)
+        state.withdrawNotice(subjectOf(port))
       } catch (thrown) {
         if (!(thrown instanceof EssaimError)) throw thrown
         const message = `port ${port.publishedPort}/${port.protocol} of the mesh is not served here: ${messageOf(thrown)}`
         const code = thrown.code === 'protocol-missing' ? 'mesh-protocol-missing' : 'mesh-port-taken'
-        state.notice(`mesh ${name}`, { code, message })
+        state.notice(subjectOf(port), { code, message })
       }
     }
-    for (const notice of state.noticeSubjects('mesh ')) if (!wanted.has(notice.slice(5))) state.withdrawNotice(notice)
+    const subjects = new Set(Array.from(wanted, subjectOf))
+    for (const notice of state.noticeSubjects('mesh ')) if (!subjects.has(notice)) state.withdrawNotice(notice)
   }
 }
 

@@ -3,11 +3,11 @@ import { invalidArgument, notFound } from '../base/errors.ts'
 import type { ClusterNetworkState, NetworkDefinition, PlaneNotice } from './contract.ts'
 import { NameTable } from './dns/names.ts'
 import { addressPart } from './ipam/index.ts'
-import { addressesOf, bridgeNameOf } from './plan/desired.ts'
-import { key } from './plan/links.ts'
+import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 import { DEFAULT_BRIDGE } from './kernel/names.ts'
 import type { PlaneStore } from './store.ts'
+import { RecordSet } from './plan/record-set.ts'
 
 /**
  * How long ended endpoints are remembered. After that, no flow to them exists any more: TCP retransmits for some 15
@@ -29,10 +29,10 @@ export class PlaneState {
   readonly #settings: PlaneSettings
   readonly networks = new Map<string, NetworkDefinition>()
   readonly #sandboxes = new Map<string, SandboxRecord>()
-  readonly heldMeshPorts = new Set<string>()
+  readonly heldMeshPorts: Model['heldMeshPorts'] = new RecordSet(['protocol', 'publishedPort'])
   readonly #notices = new Map<string, PlaneNotice>()
   /** Time when each endpoint ended, on the monotonic clock, by network and address. */
-  readonly #dead = new Map<string, number>()
+  readonly #dead = new RecordSet<NetworkAddress & { diedAtMs: number }, keyof NetworkAddress>(['networkId', 'address'])
   /** Containers that have filled the connection table, with the time when they last did, on the monotonic clock. */
   readonly throttled = new Map<string, number>()
   unrouted: UnroutedLinks = { ip: [], ip6: [] }
@@ -61,12 +61,10 @@ export class PlaneState {
 
   model(): Model {
     const dead = new Map<string, string[]>()
-    for (const entry of this.#dead.keys()) {
-      const space = entry.indexOf(' ')
-      const network = entry.slice(0, space)
-      const list = dead.get(network)
-      if (list === undefined) dead.set(network, [entry.slice(space + 1)])
-      else list.push(entry.slice(space + 1))
+    for (const { networkId, address } of this.#dead) {
+      const list = dead.get(networkId)
+      if (list === undefined) dead.set(networkId, [address])
+      else list.push(address)
     }
     return {
       ...this.#settings,
@@ -173,14 +171,12 @@ export class PlaneState {
     after: ClusterNetworkState | undefined,
     nowMs: number,
   ): readonly string[] {
-    const living = new Set(
-      (after?.endpoints ?? []).map((endpoint) => key(endpoint.networkId, addressPart(endpoint.address))),
-    )
+    const living = clusterAddresses(after)
     const died: string[] = []
     for (const endpoint of before?.endpoints ?? []) {
-      const entry = key(endpoint.networkId, addressPart(endpoint.address))
+      const entry = { networkId: endpoint.networkId, address: addressPart(endpoint.address), diedAtMs: nowMs }
       if (living.has(entry) || this.#dead.has(entry)) continue
-      this.#dead.set(entry, nowMs)
+      this.#dead.add(entry)
       died.push(...addressesOf(before, endpoint))
     }
     for (const entry of living) this.#dead.delete(entry)
@@ -190,11 +186,11 @@ export class PlaneState {
 
   /** Forgets endpoints that ended long ago. Returns true when the rules must be updated for this. */
   forgetOldDeaths(nowMs: number): boolean {
-    const before = this.#dead.size
-    for (const [entry, sinceMs] of this.#dead) {
-      if (nowMs - sinceMs > DEAD_MEMORY_MS || this.#dead.size > DEAD_LIMIT) this.#dead.delete(entry)
-    }
-    return this.#dead.size !== before
+    const oldestFirst = [...this.#dead].sort((left, right) => left.diedAtMs - right.diedAtMs)
+    const excess = oldestFirst.length - DEAD_LIMIT
+    const forgotten = oldestFirst.filter(({ diedAtMs }, index) => index < excess || nowMs - diedAtMs > DEAD_MEMORY_MS)
+    for (const entry of forgotten) this.#dead.delete(entry)
+    return forgotten.length > 0
   }
 
   notice(subject: string, notice: PlaneNotice): void {

@@ -186,11 +186,12 @@ export class Programmer {
       if (observed.wireguard?.[each] !== applied.links.wireguard?.[each]) return true
     for (const [publicKey, address] of applied.links.wireguard?.peers ?? [])
       if (observed.wireguard?.peers.get(publicKey) !== address) return true
-    for (const entry of applied.links.forwards.keys()) if (!observed.forwards.has(entry)) return true
-    for (const [entry, vtep] of applied.links.tunnelForwards)
-      if (observed.tunnelForwards.get(entry) !== vtep) return true
-    for (const [entry, mac] of applied.links.neighbours) if (observed.neighbours.get(entry) !== mac) return true
-    return false
+    const { forwards, tunnelForwards, neighbours } = applied.links
+    return (
+      forwards.difference(observed.forwards).length > 0 ||
+      tunnelForwards.difference(observed.tunnelForwards).length > 0 ||
+      neighbours.difference(observed.neighbours).length > 0
+    )
   }
 
   /** Restores the host's tables if another program has changed them. Returns true when it had. */

@@ -2,8 +2,7 @@
 import { shortId } from '../../base/ids.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
-import { backendsOf } from '../plan/desired.ts'
-import { key } from '../plan/links.ts'
+import { backendsOf, clusterAddresses } from '../plan/desired.ts'
 import { endpointAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
 
 /** Docker's time to live for names whose address does not change. */
@@ -71,14 +70,12 @@ export class NameTable {
   }
 
   #addSandbox(model: Model, sandbox: SandboxRecord): void {
-    const clustered = new Set(
-      (model.cluster?.endpoints ?? []).map((endpoint) => key(endpoint.networkId, addressPart(endpoint.address))),
-    )
+    const clustered = clusterAddresses(model.cluster)
     for (const endpoint of sandbox.endpoints) {
       if (endpoint.driver === 'overlay') {
         // The cluster's state tells which tasks are serving. The short id is only known on this node.
         this.#put(endpoint.networkId, [shortId(sandbox.containerId)], [endpoint.address], BRIEF_TTL_S)
-        if (clustered.has(key(endpoint.networkId, endpoint.address))) continue
+        if (clustered.has(endpoint)) continue
       }
       const addresses = endpoint.driver === 'overlay' ? [endpoint.address] : endpointAddresses(endpoint)
       this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), addresses, BRIEF_TTL_S)
@@ -91,7 +88,7 @@ export class NameTable {
     if (cluster === undefined) return
     const backends = backendsOf(cluster)
     for (const service of cluster.services) {
-      const tasks = backends.get(key(service.serviceId, service.networkId)) ?? []
+      const tasks = backends.get(service)?.addresses ?? []
       const names = [service.name, ...service.aliases]
       if (service.mode === 'vip' && service.virtualAddress !== undefined) {
         this.#put(service.networkId, names, [service.virtualAddress], STABLE_TTL_S)

@@ -7,7 +7,16 @@ import type { HostRulesInput, RulesBridge, RulesForward, RulesMeshPort } from '.
 import type { RulesIngress } from '../rules/container.ts'
 import { gatewayMode, isHostGateway, parentName, sourceAddress } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
-import { key, ROUTER_ADDRESS, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
+import {
+  noEntries,
+  ROUTER_ADDRESS,
+  type Forward,
+  type Neighbour,
+  type TunnelForward,
+  type BridgePlan,
+  type HostLinks,
+  type TunnelPlan,
+} from './links.ts'
 import {
   isEncrypted,
   gatewayEndpoint,
@@ -33,6 +42,7 @@ import {
   WIREGUARD_LINK,
 } from '../kernel/names.ts'
 import { directAccess } from './publishing.ts'
+import { RecordSet } from './record-set.ts'
 
 /** Returns this node's own entry among the peers. */
 export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['peers'][number] | undefined {
@@ -111,9 +121,7 @@ export function desiredLinks(model: Model): HostLinks {
   const bridges = new Map<string, BridgePlan>()
   const tunnels = new Map<string, TunnelPlan>()
   const ports = new Map<string, string>()
-  const forwards = new Map<string, string>()
-  const tunnelForwards = new Map<string, string>()
-  const neighbours = new Map<string, string>()
+  const { forwards, tunnelForwards, neighbours } = noEntries()
   const published = publishedNetworks(model)
   for (const network of model.networks) {
     if (network.driver === 'bridge')
@@ -125,9 +133,9 @@ export function desiredLinks(model: Model): HostLinks {
     tunnels.set(tunnelName(network.vni ?? 0), tunnelPlan(model, network))
     if (model.cluster === undefined) continue
     const remote = remoteEntries(model.cluster, network, bridgeNameOf(model, network))
-    for (const [entry, value] of remote.forwards) forwards.set(entry, value)
-    for (const [entry, value] of remote.tunnelForwards) tunnelForwards.set(entry, value)
-    for (const [entry, value] of remote.neighbours) neighbours.set(entry, value)
+    for (const entry of remote.forwards) forwards.add(entry)
+    for (const entry of remote.tunnelForwards) tunnelForwards.add(entry)
+    for (const entry of remote.neighbours) neighbours.add(entry)
   }
   for (const sandbox of model.sandboxes) {
     for (const endpoint of sandbox.endpoints) {
@@ -136,9 +144,10 @@ export function desiredLinks(model: Model): HostLinks {
       const bridge = bridgeNameOf(model, network)
       ports.set(endpoint.hostInterface, bridge)
       if (network.driver !== 'overlay') continue
-      forwards.set(key(endpoint.hostInterface, endpoint.macAddress), '')
-      neighbours.set(key(bridge, endpoint.address), endpoint.macAddress)
-      if (endpoint.ipv6 !== undefined) neighbours.set(key(bridge, endpoint.ipv6.address), endpoint.macAddress)
+      const { macAddress } = endpoint
+      forwards.add({ link: endpoint.hostInterface, macAddress })
+      neighbours.add({ link: bridge, address: endpoint.address, macAddress })
+      if (endpoint.ipv6 !== undefined) neighbours.add({ link: bridge, address: endpoint.ipv6.address, macAddress })
     }
   }
   const parents = new Map(
@@ -187,9 +196,9 @@ function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
 }
 
 interface RemoteEntries {
-  readonly forwards: [string, string][]
-  readonly tunnelForwards: [string, string][]
-  readonly neighbours: [string, string][]
+  readonly forwards: Forward[]
+  readonly tunnelForwards: TunnelForward[]
+  readonly neighbours: Neighbour[]
 }
 
 /** Cached entries by cluster state and network. Sandboxes of this node do not affect them. */
@@ -210,12 +219,17 @@ function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition,
   const add = (address: string, nodeId: string): void => {
     const vtep = vteps.get(nodeId)
     if (nodeId === cluster.nodeId || vtep === undefined || !isIpv4Text(vtep)) return
-    const mac = macOfAddress(address)
-    entries.forwards.push([key(tunnel, mac), ''])
-    entries.tunnelForwards.push([key(tunnel, mac), isEncrypted(network) ? `${vtep} ${WIREGUARD_LINK}` : vtep])
-    entries.neighbours.push([key(bridge, address), mac])
+    const macAddress = macOfAddress(address)
+    entries.forwards.push({ link: tunnel, macAddress })
+    entries.tunnelForwards.push({
+      link: tunnel,
+      macAddress,
+      vtep,
+      ...(isEncrypted(network) && { via: WIREGUARD_LINK }),
+    })
+    entries.neighbours.push({ link: bridge, address, macAddress })
     const address6 = pair === undefined ? undefined : pairedAddress(pair.subnet, pair.subnet6, address)
-    if (address6 !== undefined) entries.neighbours.push([key(bridge, address6), mac])
+    if (address6 !== undefined) entries.neighbours.push({ link: bridge, address: address6, macAddress })
   }
   for (const endpoint of cluster.endpoints)
     if (endpoint.networkId === network.id) add(addressPart(endpoint.address), endpoint.nodeId)
@@ -244,20 +258,21 @@ function rulesBridge(model: Model, network: NetworkDefinition, family: Family): 
   }
 }
 
+type Backends = RecordSet<{ networkId: string; serviceId: string; addresses: string[] }, 'networkId' | 'serviceId'>
+
 /**
  * Returns the addresses of serving endpoints by service and network. They are sorted as text, so that equal states give
  * equal rules.
  */
-export function backendsOf(cluster: ClusterNetworkState): ReadonlyMap<string, readonly string[]> {
-  const found = new Map<string, string[]>()
-  for (const endpoint of cluster.endpoints) {
-    if (!endpoint.serving || endpoint.serviceId === '') continue
-    const name = key(endpoint.serviceId, endpoint.networkId)
-    const list = found.get(name)
-    if (list === undefined) found.set(name, [addressPart(endpoint.address)])
-    else list.push(addressPart(endpoint.address))
+export function backendsOf(cluster: ClusterNetworkState): Backends {
+  const found: Backends = new RecordSet(['networkId', 'serviceId'])
+  for (const { networkId, serviceId, address, serving } of cluster.endpoints) {
+    if (!serving || serviceId === '') continue
+    const known = found.get({ networkId, serviceId })
+    if (known === undefined) found.add({ networkId, serviceId, addresses: [addressPart(address)] })
+    else known.addresses.push(addressPart(address))
   }
-  for (const list of found.values()) list.sort()
+  for (const { addresses } of found) addresses.sort()
   return found
 }
 
@@ -270,7 +285,7 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
   return cluster.services
     .filter((service) => service.networkId === ingress.id)
     .flatMap((service) => {
-      const addresses = backends.get(key(service.serviceId, service.networkId)) ?? []
+      const addresses = backends.get(service)?.addresses ?? []
       return service.ports.map((port) => ({
         protocol: port.protocol,
         publishedPort: port.publishedPort,
@@ -305,7 +320,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
   return {
     bridges: bridged.map((network) => rulesBridge(model, network, 4)),
     forwards,
-    mesh: meshPorts(model).filter((port) => model.heldMeshPorts.has(`${port.protocol} ${port.publishedPort}`)),
+    mesh: meshPorts(model).filter((port) => model.heldMeshPorts.has(port)),
     selfPairs,
     apart: endpointsApart(model).flatMap((endpoint) => endpoint.address || []),
     outgoing: model.sandboxes
@@ -427,4 +442,15 @@ export function rulesIngress(model: Pick<Model, 'cluster'>, sandbox: SandboxReco
     gateways: ingressGateways(model),
     serverAddress: gatewayEndpoint(sandbox.endpoints)?.address,
   }
+}
+
+export interface NetworkAddress {
+  readonly networkId: string
+  readonly address: string
+}
+
+/** Returns the addresses of the cluster's endpoints, without prefix lengths. */
+export function clusterAddresses(cluster: ClusterNetworkState | undefined): RecordSet<NetworkAddress> {
+  const addresses = cluster?.endpoints.map(({ networkId, address }) => ({ networkId, address: addressPart(address) }))
+  return new RecordSet(['networkId', 'address'], addresses)
 }

@@ -5,6 +5,7 @@ import type { Observation, KernelStep } from '../kernel/steps.ts'
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'
+import { RecordSet } from './record-set.ts'
 
 export interface BridgePlan {
   readonly macAddress: string
@@ -39,7 +40,39 @@ export interface TunnelPlan {
   readonly alias: string
 }
 
-export interface HostLinks {
+/** A bridge port that leads to a MAC address. */
+export interface Forward {
+  readonly link: string
+  readonly macAddress: string
+}
+
+/** A MAC address on another node. */
+export interface TunnelForward extends Forward {
+  readonly vtep: string
+  /** The only link through which the VTEP may be reached. */
+  readonly via?: string
+}
+
+export interface Neighbour {
+  readonly link: string
+  readonly address: string
+  readonly macAddress: string
+}
+
+/** The entries in the kernel's forwarding and neighbour tables. */
+interface Entries {
+  readonly forwards: RecordSet<Forward>
+  readonly tunnelForwards: RecordSet<TunnelForward, 'link' | 'macAddress'>
+  readonly neighbours: RecordSet<Neighbour, 'link' | 'address'>
+}
+
+export const noEntries = (): Entries => ({
+  forwards: new RecordSet(['link', 'macAddress']),
+  tunnelForwards: new RecordSet(['link', 'macAddress']),
+  neighbours: new RecordSet(['link', 'address']),
+})
+
+export interface HostLinks extends Entries {
   readonly bridges: ReadonlyMap<string, BridgePlan>
   readonly tunnels: ReadonlyMap<string, TunnelPlan>
   readonly parents: ReadonlyMap<string, ParentPlan>
@@ -48,14 +81,6 @@ export interface HostLinks {
    * leftovers and wrongly attached ones.
    */
   readonly ports: ReadonlyMap<string, string>
-  /** Bridge ports that lead to MAC addresses, as `link mac` → ''. */
-  readonly forwards: ReadonlyMap<string, string>
-  /**
-   * Remote MAC addresses, as `link mac` → VTEP. After a space, the value can name the only link that leads to the VTEP.
-   */
-  readonly tunnelForwards: ReadonlyMap<string, string>
-  /** Neighbours, as `link address` → MAC address. */
-  readonly neighbours: ReadonlyMap<string, string>
   readonly wireguard: WireguardPlan | undefined
 }
 
@@ -64,21 +89,12 @@ export const NO_LINKS: HostLinks = {
   tunnels: new Map(),
   parents: new Map(),
   ports: new Map(),
-  forwards: new Map(),
-  tunnelForwards: new Map(),
-  neighbours: new Map(),
+  ...noEntries(),
   wireguard: undefined,
 }
 
 const GONE = ['ENODEV', 'ENOENT', 'ESRCH']
 const NS = ''
-
-export const key = (link: string, item: string): string => `${link} ${item}`
-
-function split(text: string): [string, string] {
-  const space = text.indexOf(' ')
-  return [text.slice(0, space), text.slice(space + 1)]
-}
 
 function addressOf(cidr: string): { address: string; prefixLength: number } {
   const slash = cidr.indexOf('/')
@@ -227,12 +243,6 @@ const sameTunnel = (left: TunnelPlan, right: TunnelPlan): boolean =>
   left.mtu === right.mtu &&
   left.alias === right.alias
 
-/** Splits a value of `tunnelForwards` into the VTEP and the link that leads to it. */
-function tunnelEnd(value: string): { readonly vtep: string; readonly via?: string } {
-  const [vtep = '', via] = value.split(' ')
-  return via === undefined ? { vtep } : { vtep, via }
-}
-
 /** Returns the steps for the WireGuard device. It must be up before any entry refers to it. */
 function wireguardSteps(before: WireguardPlan | undefined, after: WireguardPlan | undefined): KernelStep[] {
   const name = WIREGUARD_LINK
@@ -321,35 +331,16 @@ export function planLinks(
   }
 }
 
-/**
- * Yields the entries of `from` that are missing or different in `to`, without those of deleted links. It does not copy
- * the maps, because a node can have very many entries.
- */
-function* missing(
-  from: ReadonlyMap<string, string>,
-  to: ReadonlyMap<string, string>,
-  dead: ReadonlySet<string>,
-): Generator<[string, string, string]> {
-  for (const [entry, value] of from) {
-    if (to.get(entry) === value) continue
-    const [link, item] = split(entry)
-    if (!dead.has(link)) yield [link, item, value]
-  }
-}
-
-const NO_NAMES: ReadonlySet<string> = new Set()
-
 function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
   const steps: KernelStep[] = []
-  for (const [link, macAddress] of missing(before.forwards, after.forwards, dead)) {
-    steps.push({ do: 'forward.bridge.delete', ns: NS, link, macAddress, tolerate: GONE })
-  }
-  for (const [link, macAddress, vtep] of missing(before.tunnelForwards, after.tunnelForwards, dead)) {
-    steps.push({ do: 'forward.tunnel.delete', ns: NS, link, macAddress, ...tunnelEnd(vtep), tolerate: GONE })
-  }
-  for (const [link, address] of missing(before.neighbours, after.neighbours, dead)) {
+  const linkRemains = ({ link }: Forward): boolean => !dead.has(link)
+  for (const forward of before.forwards.difference(after.forwards).filter(linkRemains))
+    steps.push({ do: 'forward.bridge.delete', ns: NS, ...forward, tolerate: GONE })
+  for (const forward of before.tunnelForwards.difference(after.tunnelForwards).filter(linkRemains))
+    steps.push({ do: 'forward.tunnel.delete', ns: NS, ...forward, tolerate: GONE })
+  for (const { link, address } of before.neighbours.difference(after.neighbours).filter(linkRemains)) {
     // When only the MAC address has changed, the entry was already replaced.
-    if (!after.neighbours.has(key(link, address)))
+    if (!after.neighbours.has({ link, address }))
       steps.push({ do: 'neighbour.delete', ns: NS, link, address, tolerate: GONE })
   }
   for (const [publicKey] of after.wireguard === undefined ? [] : peersMissing(before.wireguard, after.wireguard)) {
@@ -362,19 +353,17 @@ function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<st
 /** Returns the steps that add entries. All entries of a newly created link are written. */
 function entryAdditions(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
   const steps: KernelStep[] = []
-  const kept = (entries: ReadonlyMap<string, string>): ReadonlyMap<string, string> =>
-    dead.size === 0 ? entries : new Map([...entries].filter(([entry]) => !dead.has(split(entry)[0])))
-  for (const [link, macAddress] of missing(after.forwards, kept(before.forwards), NO_NAMES)) {
+  const added = <T extends Forward, K extends keyof T>(wanted: RecordSet<T, K>, old: RecordSet<T, K>): T[] =>
+    wanted.difference(dead.size === 0 ? old : old.filter(({ link }) => !dead.has(link)))
+  for (const forward of added(after.forwards, before.forwards)) {
     // The port's namespace may have been removed in the meantime. The next audit handles that, and the other entries
     // must still be written.
-    steps.push({ do: 'forward.bridge', ns: NS, link, macAddress, tolerate: ['ENODEV'] })
+    steps.push({ do: 'forward.bridge', ns: NS, ...forward, tolerate: ['ENODEV'] })
   }
-  for (const [link, macAddress, vtep] of missing(after.tunnelForwards, kept(before.tunnelForwards), NO_NAMES)) {
-    steps.push({ do: 'forward.tunnel', ns: NS, link, macAddress, ...tunnelEnd(vtep) })
-  }
-  for (const [link, address, macAddress] of missing(after.neighbours, kept(before.neighbours), NO_NAMES)) {
-    steps.push({ do: 'neighbour.set', ns: NS, link, address, macAddress })
-  }
+  for (const forward of added(after.tunnelForwards, before.tunnelForwards))
+    steps.push({ do: 'forward.tunnel', ns: NS, ...forward })
+  for (const neighbour of added(after.neighbours, before.neighbours))
+    steps.push({ do: 'neighbour.set', ns: NS, ...neighbour })
   for (const [publicKey, address] of peersMissing(after.wireguard, before.wireguard)) {
     steps.push({ do: 'wireguard.peer', name: WIREGUARD_LINK, publicKey, address, port: after.wireguard?.port ?? 0 })
   }
@@ -440,10 +429,8 @@ function entriesOf(
   observation: Observation,
   ours: Pick<HostLinks, 'bridges' | 'tunnels' | 'ports'>,
   nameOf: (index: number) => string,
-): Pick<HostLinks, 'forwards' | 'tunnelForwards' | 'neighbours'> {
-  const forwards = new Map<string, string>()
-  const tunnelForwards = new Map<string, string>()
-  const neighbours = new Map<string, string>()
+): Entries {
+  const { forwards, tunnelForwards, neighbours } = noEntries()
   const macs = new Map(observation.links.map((link) => [link.index, link.macAddress]))
   for (const entry of observation.forwards) {
     const link = nameOf(entry.index)
@@ -455,17 +442,19 @@ function entriesOf(
     )
       continue
     if (ours.tunnels.has(link) && entry.self && entry.destination !== '')
-      tunnelForwards.set(
-        key(link, entry.macAddress),
-        entry.via === 0 ? entry.destination : `${entry.destination} ${nameOf(entry.via)}`,
-      )
+      tunnelForwards.add({
+        link,
+        macAddress: entry.macAddress,
+        vtep: entry.destination,
+        ...(entry.via !== 0 && { via: nameOf(entry.via) }),
+      })
     else if ((ours.tunnels.has(link) || ours.ports.has(link)) && !entry.self)
-      forwards.set(key(link, entry.macAddress), '')
+      forwards.add({ link, macAddress: entry.macAddress })
   }
   for (const entry of observation.neighbours) {
     const link = nameOf(entry.index)
     if (entry.permanent && ours.bridges.has(link) && entry.destination !== '' && !entry.macAddress.startsWith('33:33'))
-      neighbours.set(key(link, entry.destination), entry.macAddress)
+      neighbours.add({ link, address: entry.destination, macAddress: entry.macAddress })
   }
   return { forwards, tunnelForwards, neighbours }
 }

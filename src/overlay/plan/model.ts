@@ -7,6 +7,7 @@ import type {
   NetworkDefinition,
   PortBinding,
 } from '../contract.ts'
+import type { RecordSet } from './record-set.ts'
 
 /** Bytes that WireGuard adds to each packet between nodes with IPv6 addresses. With IPv4, it is 20 bytes less. */
 export const WIREGUARD_OVERHEAD = 80
@@ -64,6 +65,11 @@ export interface TunnelKeys {
   readonly privateKey: string
 }
 
+export interface MeshPort {
+  readonly protocol: PortBinding['protocol']
+  readonly publishedPort: number
+}
+
 export interface Model {
   /** Identifies this daemon in the alias of its links. */
   readonly owner: string
@@ -79,8 +85,8 @@ export interface Model {
   readonly tunnelKeys: TunnelKeys
   /** Whether the kernel has WireGuard. Otherwise encrypted networks are not created. */
   readonly encrypts: boolean
-  /** Ports of the mesh, such as `tcp 8080`, for which this node has a socket. */
-  readonly heldMeshPorts: ReadonlySet<string>
+  /** Ports of the mesh for which this node has a socket. */
+  readonly heldMeshPorts: RecordSet<MeshPort>
   /** Addresses of ended endpoints by network. */
   readonly dead: ReadonlyMap<string, readonly string[]>
   readonly neighbourTableSize: number

@@ -4,7 +4,7 @@ import { pairedAddress, pairOf, type SubnetPair } from '../ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
 import { backendsOf } from './desired.ts'
-import { key } from './links.ts'
+import { RecordSet } from './record-set.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
 interface Vips {
@@ -18,7 +18,7 @@ interface Known {
   readonly vip6: RulesVip | undefined
 }
 
-type RulesByVip = Map<string, Known>
+type RulesByVip = RecordSet<{ networkId: string; virtualAddress: string; known: Known }, 'networkId' | 'virtualAddress'>
 
 const NO_VIPS: Vips = { vips: [], vips6: [] }
 
@@ -30,7 +30,7 @@ export class VipTable {
   /** Cached results of `of` for the current state, so that containers on the same networks share one list. */
   readonly #lists = new Map<string, Vips>()
   /** Rules by VIP. They are kept while the backends do not change, so that equal rules are the same object. */
-  #rules: RulesByVip = new Map()
+  #rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
 
   /** Returns the VIPs of these networks, in the order of the networks and then by address. */
   of(cluster: ClusterNetworkState | undefined, networkIds: readonly string[]): Vips {
@@ -51,14 +51,13 @@ export class VipTable {
       cluster.networks.map((network) => [network.id, network.ipv6 ? pairOf(network.subnets) : undefined]),
     )
     const found = new Map<string, Known[]>()
-    const rules: RulesByVip = new Map()
+    const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
     for (const { mode, virtualAddress, serviceId, networkId } of cluster.services) {
       if (mode !== 'vip' || virtualAddress === undefined || virtualAddress === '') continue
-      const list = backends.get(key(serviceId, networkId)) ?? []
-      const name = key(networkId, virtualAddress)
-      const before = this.#rules.get(name)
+      const list = backends.get({ networkId, serviceId })?.addresses ?? []
+      const before = this.#rules.get({ networkId, virtualAddress })?.known
       const known = before?.backends === list.join(' ') ? before : balanced(virtualAddress, list, pairs.get(networkId))
-      rules.set(name, known)
+      rules.add({ networkId, virtualAddress, known })
       const others = found.get(networkId)
       if (others === undefined) found.set(networkId, [known])
       else others.push(known)

@@ -20,6 +20,7 @@ import { openBoundSocket } from '../../../src/overlay/linux/sockets.ts'
 import type { NetworkDefinition } from '../../../src/overlay/contract.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
+import { RecordSet } from '../../../src/overlay/plan/record-set.ts'
 
 const network = (id: string, driver: 'bridge' | 'overlay'): NetworkDefinition => ({
   id,
@@ -97,7 +98,7 @@ const model: Model = {
   neighbourTableSize: 65_536,
   throttled: [],
   unrouted: { ip: ['eth0'], ip6: [] },
-  heldMeshPorts: new Set(),
+  heldMeshPorts: new RecordSet(['protocol', 'publishedPort']),
   dead: new Map(),
   tunnelKeys: { publicKey: '', privateKey: '' },
   encrypts: true,

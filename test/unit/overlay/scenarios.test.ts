@@ -31,6 +31,7 @@ import { IPV6 } from '../../../src/overlay/rules/words.ts'
 import { overlayIpv6 } from '../../../src/overlay/sandbox-parts.ts'
 import { planChange, type Ruleset } from '../../../src/overlay/kernel/ruleset.ts'
 import { changeText } from '../../../src/overlay/kernel/ruleset-text.ts'
+import { RecordSet } from '../../../src/overlay/plan/record-set.ts'
 
 const FOLDER = join(import.meta.dirname, '../../scenarios/overlay')
 
@@ -39,7 +40,7 @@ type Mutable<T> = { -readonly [K in keyof T]: T[K] }
 class Node {
   readonly networks: NetworkDefinition[] = []
   readonly sandboxes: SandboxRecord[] = []
-  readonly held = new Set<string>()
+  readonly held: Model['heldMeshPorts'] = new RecordSet(['protocol', 'publishedPort'])
   readonly dead = new Map<string, string[]>()
   peers: ClusterNetworkState['peers'][number][] = []
   services: ClusterNetworkState['services'][number][] = []
@@ -132,7 +133,8 @@ class Node {
           targetPort: Number(port.split(':')[1]),
         })),
       }),
-    hold: ([protocol = '', port = '']) => this.held.add(`${protocol} ${port}`),
+    hold: ([protocol = '', port = '']) =>
+      this.held.add({ protocol: protocol as 'tcp' | 'udp', publishedPort: Number(port) }),
     endpoint: ([taskId = '', serviceId = '', nodeId = '', networkId = '', address = '', state]) =>
       this.endpoints.push({
         taskId,
