@@ -4,6 +4,7 @@
  * An endpoint's IPv6 address has the same offset in its subnet as its IPv4 address: 172.18.0.2 and fd00:1::2. One
  * allocation therefore covers both addresses. Every node can compute the other one, and no address is assigned twice.
  */
+import ipaddr from 'ipaddr.js'
 import {
   containsAddress,
   formatAddress,
@@ -54,14 +55,9 @@ export function parseAddress6(text: string): bigint | undefined {
 /** Formats an address in the canonical form of RFC 5952. */
 export function formatAddress6(address: bigint): string {
   const groups = Array.from({ length: GROUPS }, (_, index) =>
-    ((address >> BigInt(16 * (GROUPS - 1 - index))) & 0xffffn).toString(16),
+    Number((address >> BigInt(16 * (GROUPS - 1 - index))) & 0xffffn),
   )
-  const runs = [...groups.join(':').matchAll(/(?:^|(?<=:))0(?::0)+(?=:|$)/g)].map((match) => match[0])
-  const longest = runs.reduce((best, run) => (run.length > best.length ? run : best), '')
-  if (longest === '') return groups.join(':')
-  const text = groups.join(':')
-  const at = text.search(new RegExp(`(?:^|(?<=:))${longest}(?=:|$)`))
-  return `${text.slice(0, at).replace(/:$/, '')}::${text.slice(at + longest.length).replace(/^:/, '')}`
+  return new ipaddr.IPv6(groups).toRFC5952String()
 }
 
 /** Parses an IPv6 prefix and clears its host bits. Returns undefined for anything else. */
