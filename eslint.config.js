@@ -13,7 +13,7 @@ const ALLOWED = {
   engine: ['runtime', 'overlay', 'engine-api'],
   worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime'],
   build: ['engine', 'engine-api', 'runtime'],
-  plugins: ['engine', 'engine-api', 'runtime'],
+  plugins: ['engine', 'engine-api', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: ['plugins', 'build', 'engine', 'engine-api', 'http', 'overlay/contract.ts', 'runtime'],
   cli: ['engine-api', 'preflight'],
   preflight: [],

@@ -97,7 +97,15 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     ],
     Plugins: {
       Volume: ['local', ...parts.plugins.directory.names('volumedriver')],
-      Network: ['bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay'],
+      Network: [
+        'bridge',
+        'host',
+        'ipvlan',
+        'macvlan',
+        'null',
+        'overlay',
+        ...parts.plugins.directory.names('networkdriver'),
+      ],
       Authorization: parts.plugins.authorization.names().length > 0 ? parts.plugins.authorization.names() : null,
       Log: [...LOG_DRIVERS],
     },

@@ -24,7 +24,7 @@ import { detachMount } from '../runtime/container/index.ts'
 import { nodeHttpRoutes } from '../api/routes/http.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
-import { volumePlugins } from '../plugins/index.ts'
+import { volumePlugins, withNetworkPlugins } from '../plugins/index.ts'
 import { createImages } from '../runtime/image/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
@@ -142,6 +142,7 @@ function pluginsOf(parts: Parts): NodePlugins {
     registry: registryOptions(parts),
     host: () => parts.engine.host(join(execRoot, 'plugins', 'runtime')),
     volumes: () => parts.volumes,
+    networks: () => parts.plane.networks(),
     authorizers: () => parts.configuration.authorizationPlugins,
     onChange: () => parts.agent.describe(),
   })
@@ -159,7 +160,7 @@ function volumesOf({ configuration: { dataRoot }, clock, logger, plugins }: Part
 function planeOf(parts: Parts): NetworkPlane {
   const { configuration, clock, logger } = parts
   const { dataRoot, execRoot } = configuration
-  return createNetworkPlane({
+  const plane = createNetworkPlane({
     execRoot,
     stateDir: join(dataRoot, 'network'),
     clock,
@@ -167,6 +168,10 @@ function planeOf(parts: Parts): NetworkPlane {
     threadUrl: pathToFileURL(besideUs('overlay-thread.js', '../overlay/thread.ts')),
     ...networkSettings(configuration),
   })
+  return withNetworkPlugins(
+    { plane, clock, logger: logger.child({ part: 'plugins' }), directory: () => parts.plugins.directory },
+    join(dataRoot, 'network-plugins'),
+  )
 }
 
 function imagesOf(parts: Parts): ImageParts {

@@ -2,6 +2,7 @@
 import type { EngineDescription_Plugin } from '../../proto/gen/objects.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
+import type { NetworkDefinition } from '../overlay/contract.ts'
 import { ManagedPlugins, PluginAuthorization, PluginDirectory, type ManagedPluginOptions } from '../plugins/index.ts'
 import type { Volumes } from '../runtime/volume/index.ts'
 import type { EventBus } from './event-bus.ts'
@@ -9,6 +10,7 @@ import type { EventBus } from './event-bus.ts'
 export interface NodePluginOptions extends Omit<ManagedPluginOptions, 'usersOf' | 'onEvent'> {
   readonly bus: EventBus
   volumes(): Volumes
+  networks(): readonly NetworkDefinition[]
   /** Returns the names of `--authorization-plugin`. */
   authorizers(): readonly string[]
   /** Called when `described` has changed. */
@@ -71,9 +73,8 @@ export class NodePlugins {
   }
 
   #usersOf(name: string): readonly string[] {
-    return this.#options
-      .volumes()
-      .storedWith(name)
-      .map((volume) => `volume ${volume}`)
+    const volumes = this.#options.volumes().storedWith(name)
+    const networks = this.#options.networks().filter(({ plugin, ipam }) => plugin === name || ipam?.driver === name)
+    return [...volumes.map((volume) => `volume ${volume}`), ...networks.map((network) => `network ${network.name}`)]
   }
 }

@@ -29,6 +29,8 @@ interface Assigned {
 }
 
 export interface AddressRequest {
+  /** From an external IPAM driver, which keeps its own book. */
+  readonly assigned?: Assigned
   readonly address?: string | undefined
   readonly address6?: string | undefined
   readonly withoutIpv6?: boolean | undefined
@@ -71,7 +73,8 @@ export class AddressBook {
    *
    * @throws conflict `address-in-use`; invalid-argument `address-outside`; resource-exhausted `addresses-exhausted`
    */
-  assign(network: NetworkDefinition, { address, address6, withoutIpv6 }: AddressRequest): Assigned {
+  assign(network: NetworkDefinition, { address, address6, withoutIpv6, assigned: external }: AddressRequest): Assigned {
+    if (network.ipam !== undefined) return external ?? NO_IPV4
     if (!network.ipv6 || withoutIpv6 === true) {
       if (address6 && !network.ipv6) throw outside(address6)
       if (network.ipv4 === false)
@@ -118,6 +121,7 @@ export class AddressBook {
   }
 
   release(network: NetworkDefinition, address: string, address6?: string): void {
+    if (network.ipam !== undefined) return
     if (address6 !== undefined) this.#used6.get(network.id)?.delete(address6)
     for (const { space } of this.#of(network)) space.release(address)
   }

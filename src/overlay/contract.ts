@@ -5,7 +5,7 @@
  * A repeated call changes nothing. All kernel calls run on a separate thread.
  */
 
-export type NetworkDriver = 'bridge' | 'overlay' | 'macvlan' | 'ipvlan' | 'host' | 'none'
+export type NetworkDriver = 'bridge' | 'overlay' | 'macvlan' | 'ipvlan' | 'host' | 'none' | 'plugin'
 
 export interface SubnetDefinition {
   /** Subnet in CIDR notation. */
@@ -18,10 +18,20 @@ export interface SubnetDefinition {
   readonly reserved?: Readonly<Record<string, string>>
 }
 
+/** An IPAM driver other than the plane's own. The plane only stores this; callers bring the addresses. */
+export interface ExternalIpam {
+  readonly driver: string
+  readonly options: Readonly<Record<string, string>>
+  readonly pools: readonly { readonly id: string; readonly subnet: string; readonly addressSpace: string }[]
+}
+
 export interface NetworkDefinition {
   readonly id: string
   readonly name: string
   readonly driver: NetworkDriver
+  /** Name of the plugin, if the driver is `plugin`. */
+  readonly plugin?: string
+  readonly ipam?: ExternalIpam
   readonly scope: 'local' | 'swarm'
   /** First the IPv4 subnets, then the IPv6 subnets. */
   readonly subnets: readonly SubnetDefinition[]
@@ -64,6 +74,10 @@ export interface PortBinding {
 
 export interface EndpointRequest {
   readonly networkId: string
+  /** A new one by default. */
+  readonly endpointId?: string
+  /** The addresses on a network with an external IPAM driver. */
+  readonly assigned?: PluginLink['assigned']
   /**
    * Address with or without prefix length. Required for overlays. On local networks, the plane assigns one by default.
    */
@@ -103,6 +117,18 @@ export interface EndpointState {
   readonly ipv6?: Ipv6State
   readonly aliases: readonly string[]
   readonly dnsNames: readonly string[]
+}
+
+/** An interface that a network plugin has created on the host. */
+export interface PluginLink {
+  readonly hostName: string
+  /** Its name in the container is this prefix and a number. */
+  readonly prefix: string
+  /** '' keeps the one that it has. */
+  readonly macAddress: string
+  readonly assigned: Pick<EndpointState, 'address' | 'prefixLength' | 'gateway' | 'ipv6'>
+  /** `gateway` is '' for a destination that is directly on the link. */
+  readonly routes: readonly { readonly destination: string; readonly gateway: string }[]
 }
 
 export interface DnsOptions {
@@ -224,7 +250,9 @@ export interface NetworkPlane {
    * Creates a local network, which the plane stores. Overlays are set by `applyCluster`. They are also listed while
    * containers of this node use them.
    */
-  createNetwork(request: Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'>): Promise<NetworkDefinition>
+  createNetwork(
+    request: Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'> & { readonly id?: string },
+  ): Promise<NetworkDefinition>
   removeNetwork(id: string): Promise<void>
   networks(): readonly NetworkDefinition[]
   network(reference: string): NetworkDefinition | undefined
@@ -238,6 +266,11 @@ export interface NetworkPlane {
   sandboxes(): readonly SandboxState[]
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState>
   disconnect(containerId: string, networkId: string): Promise<void>
+  /**
+   * Gives an endpoint on a plugin's network its interface; until then it has none. The interface returns to the host when
+   * the endpoint is removed. After a failure, the caller must remove the endpoint.
+   */
+  adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void>
   renameSandbox(containerId: string, containerName: string): Promise<void>
   /** Removes the namespace and everything that belongs to it. Ignores unknown ids. */
   destroySandbox(containerId: string): Promise<void>

@@ -16,6 +16,7 @@ import type {
   NetworkDefinition,
   NetworkPlane,
   PlaneNotice,
+  PluginLink,
   SandboxRequest,
   SandboxState,
 } from './contract.ts'
@@ -284,6 +285,10 @@ export class Plane implements NetworkPlane {
 
   disconnect(containerId: string, networkId: string): Promise<void> {
     return this.#run((parts) => parts.sandboxes.disconnect(containerId, networkId))
+  }
+
+  adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void> {
+    return this.#run((parts) => parts.sandboxes.adoptLink(containerId, networkId, link))
   }
 
   renameSandbox(containerId: string, containerName: string): Promise<void> {

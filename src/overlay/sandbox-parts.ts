@@ -52,6 +52,7 @@ export function wantsResolver(record: SandboxRecord, state: PlaneState): boolean
   return (
     record.netnsPath !== '' &&
     record.endpoints.some((endpoint) => {
+      if (endpoint.driver === 'plugin') return true
       const network = state.find(endpoint.networkId)
       return network !== undefined && endpoint.interfaceName !== '' && !endpoint.ingress && !isDefaultBridge(network)
     })

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
 import { newLocalId, systemRandom } from '../base/ids.ts'
 import type { AddressBook } from './address-book.ts'
-import type { EndpointRequest, NetworkDefinition, PortBinding, SandboxRequest } from './contract.ts'
+import type { EndpointRequest, NetworkDefinition, PluginLink, PortBinding, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
@@ -22,6 +22,7 @@ import {
   type SandboxRecord,
 } from './plan/model.ts'
 import { hostInterfaceName, macOfAddress } from './kernel/names.ts'
+import { returnSteps, withoutGateways } from './plan/plugin-link.ts'
 import { planBinding } from './plan/publishing.ts'
 import { defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
 import type { PlaneState } from './plane-state.ts'
@@ -151,10 +152,11 @@ export class Sandboxes {
         : undefined
     return {
       networkId: network.id,
-      endpointId: newLocalId(),
       interfaceName,
+      endpointId: request.endpointId ?? newLocalId(),
       macAddress: hasInterface ? (mac ?? macOfAddress(endpointAddresses(assigned)[0] ?? '')) : '',
       ...assigned,
+      ...(network.driver === 'plugin' && withoutGateways(this.#assign(record, network, request))),
       aliases: request.aliases,
       ...(request.links && { links: request.links }),
       dnsNames: namesOf(record, request.aliases),
@@ -342,6 +344,30 @@ export class Sandboxes {
     }
   }
 
+  async adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void> {
+    const record = this.#required(containerId)
+    const waiting = requiredEndpoint(record, networkId)
+    const { prefix, macAddress, assigned, ...borrowed } = link
+    const interfaceName = interfaceNameFor(
+      { networkId, aliases: [], driverOptions: waiting.driverOptions },
+      prefix,
+      record.endpoints,
+      [],
+    )
+    const endpoint: EndpointRecord = { ...waiting, ...assigned, interfaceName, macAddress, borrowed }
+    const put = (now: EndpointRecord): SandboxRecord => {
+      const next = { ...record, endpoints: record.endpoints.map((each) => (each === waiting ? now : each)) }
+      this.#o.state.putSandbox(next)
+      return next
+    }
+    await this.#change(record, put(endpoint), [endpoint]).catch((thrown: unknown) => {
+      this.#o.programmer.invalidate()
+      throw thrown
+    })
+    const { links } = await this.#o.kernel.observe(record.netnsPath, 'brief')
+    put({ ...endpoint, macAddress: links.find(({ name }) => name === interfaceName)?.macAddress ?? '' })
+  }
+
   /** Creates new endpoints, and updates the rules, routes and entries for the whole record. */
   async #change(before: SandboxRecord, after: SandboxRecord, fresh: readonly EndpointRecord[]): Promise<void> {
     await this.#o.programmer.ensureKnown()
@@ -368,16 +394,14 @@ export class Sandboxes {
 
   async disconnect(containerId: string, networkId: string): Promise<void> {
     const record = this.#required(containerId)
-    const endpoint = record.endpoints.find((entry) => entry.networkId === networkId)
-    if (endpoint === undefined) {
-      throw notFound('endpoint-not-found', `container ${containerId} is not connected to network ${networkId}`)
-    }
+    const endpoint = requiredEndpoint(record, networkId)
     const after: SandboxRecord = { ...record, endpoints: record.endpoints.filter((entry) => entry !== endpoint) }
     if (endpoint.driver === 'macvlan' || endpoint.driver === 'ipvlan') {
       await this.#o.kernel.run([
         { do: 'link.delete', ns: record.netnsPath, name: endpoint.interfaceName, tolerate: ['ENODEV'] },
       ])
     }
+    if (endpoint.borrowed) await this.#o.kernel.run(returnSteps(record.netnsPath, endpoint))
     this.#o.state.putSandbox(after)
     try {
       await this.#change(record, after, [])
@@ -426,6 +450,7 @@ export class Sandboxes {
       await this.#o.kernel.run([
         ...host.rules,
         ...host.removals,
+        ...record.endpoints.flatMap((endpoint) => returnSteps(record.netnsPath, endpoint)),
         remove,
         ...flows,
         ...host.links,
@@ -462,4 +487,12 @@ export class Sandboxes {
     if (record === undefined) throw notFound('sandbox-not-found', `container ${containerId} has no network namespace`)
     return record
   }
+}
+
+function requiredEndpoint(record: SandboxRecord, networkId: string): EndpointRecord {
+  const endpoint = record.endpoints.find((entry) => entry.networkId === networkId)
+  if (endpoint === undefined) {
+    throw notFound('endpoint-not-found', `container ${record.containerId} is not connected to network ${networkId}`)
+  }
+  return endpoint
 }

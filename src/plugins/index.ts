@@ -12,4 +12,5 @@
 export { PluginAuthorization } from './authorization.ts'
 export { PluginDirectory } from './directory.ts'
 export { ManagedPlugins, type ManagedPluginOptions } from './managed/plugins.ts'
+export { withNetworkPlugins } from './networks/index.ts'
 export { volumePlugins } from './volumes.ts'

@@ -146,7 +146,6 @@ export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
   }
   if (request.EnableIPv4 === false)
     throw invalidArgument('no-ipv4', 'IPv4 cannot be disabled in a Swarm scoped network')
-  refuseUnsupported(request)
   const ipam = request.IPAM
   return NetworkSpec.fromPartial({
     annotations: { name: request.Name ?? '', labels: { ...request.Labels } },
@@ -175,20 +174,15 @@ const DRIVERS: readonly NetworkDriver[] = ['bridge', 'macvlan', 'ipvlan', 'host'
 
 /** Converts a request to one for the node's data plane. */
 export function localNetworkRequest(request: NetworkCreateRequest): Parameters<NetworkPlane['createNetwork']>[0] {
-  refuseUnsupported(request)
   // A configuration-only network has no driver, even if the client names one.
   const name = request.ConfigOnly === true ? 'null' : request.Driver || 'bridge'
-  const driver = name === 'null' ? 'none' : DRIVERS.find((known) => known === name)
-  if (driver === undefined) {
-    throw new EssaimError({
-      class: 'not-found',
-      code: 'driver-not-found',
-      message: `could not find plugin ${name} in v1 plugin registry: plugin not found`,
-    })
-  }
+  const driver = name === 'null' ? 'none' : (DRIVERS.find((known) => known === name) ?? 'plugin')
+  const ipamDriver = request.IPAM?.Driver || 'default'
   return {
     name: request.Name ?? '',
     driver,
+    ...(driver === 'plugin' && { plugin: name }),
+    ...(ipamDriver !== 'default' && { ipam: { driver: ipamDriver, options: { ...request.IPAM?.Options }, pools: [] } }),
     subnets: (request.IPAM?.Config ?? []).map(subnetOf),
     internal: request.Internal === true,
     attachable: request.Attachable === true,
@@ -211,25 +205,18 @@ function subnetOf(config: NetworkIpamConfig): SubnetDefinition {
   }
 }
 
-/** Throws an error for settings that are not supported, instead of ignoring them. */
-function refuseUnsupported(request: NetworkCreateRequest): void {
-  const driver = request.IPAM?.Driver ?? ''
-  if (driver !== '' && driver !== 'default')
-    throw invalidArgument('ipam-driver', `could not find plugin ${driver} in v1 plugin registry: plugin not found`)
-}
-
 export function localNetworkToJson(network: NetworkDefinition): NetworkResource {
   return {
     Name: network.name,
     Id: network.id,
     Created: timeToJson(network.createdAtMs),
     Scope: network.scope,
-    Driver: network.driver === 'none' ? 'null' : network.driver,
+    Driver: network.driver === 'none' ? 'null' : (network.plugin ?? network.driver),
     EnableIPv4: network.ipv4 ?? true,
     EnableIPv6: network.ipv6,
     IPAM: {
-      Driver: 'default',
-      Options: network.subnets.length === 0 ? null : {},
+      Driver: network.ipam?.driver ?? 'default',
+      Options: network.ipam?.options ?? (network.subnets.length === 0 ? null : {}),
       Config: network.subnets.map((subnet) => ({
         Subnet: subnet.subnet,
         ...(subnet.range ? { IPRange: subnet.range } : {}),

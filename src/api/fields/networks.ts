@@ -2,13 +2,14 @@
 import { fieldsUnder, type Field } from '../convert/field.ts'
 
 const REFUSALS = 'test/unit/api/networks.test.ts: refuses'
+const PLUGINS = 'test/integration/daemon/network-plugins.test.ts: an IPAM plugin'
 const IPV6 = 'test/integration/overlay/ipv6.test.ts: a bridge network with IPv6'
 const CONFIGURATIONS = 'test/integration/overlay/local.test.ts: take their settings from a config-only network'
 
 export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Name', 'text', 'name of the network'],
   ['CheckDuplicate', 'flag', 'none: names are always unique, as with Docker since 1.44'],
-  ['Driver', 'text', 'bridge, macvlan, ipvlan, host, null or overlay'],
+  ['Driver', 'text', 'bridge, macvlan, ipvlan, host, null, overlay or a plugin'],
   ['Scope', 'text', 'swarm: creates the network for all nodes'],
   ['Internal', 'flag', 'no external access: no route, no masquerading'],
   ['Attachable', 'flag', 'standalone containers may join the overlay'],
@@ -17,8 +18,8 @@ export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['ConfigFrom', 'object', 'settings of another network', { test: CONFIGURATIONS }],
   ['ConfigFrom.Network', 'text', 'name or id of a network made with ConfigOnly', { test: CONFIGURATIONS }],
   ['IPAM', 'object', 'addresses'],
-  ['IPAM.Driver', 'text', 'default; others are refused', { test: REFUSALS }],
-  ['IPAM.Options', 'labels', 'stored for overlays'],
+  ['IPAM.Driver', 'text', 'default; for local networks also null or a plugin', { test: PLUGINS }],
+  ['IPAM.Options', 'labels', 'passed to an IPAM plugin; stored for overlays'],
   ['IPAM.Config', 'objects', 'subnets'],
   ['IPAM.Config[].Subnet', 'text', 'range of addresses; chosen when empty'],
   ['IPAM.Config[].IPRange', 'text', 'part of the subnet from which containers get addresses'],

@@ -90,6 +90,13 @@ export type KernelStep = Tolerant &
       }
     | { readonly do: 'wireguard.peer.delete'; readonly name: string; readonly publicKey: string }
     | { readonly do: 'link.change'; readonly ns: string; readonly change: LinkChange }
+    | {
+        readonly do: 'link.move'
+        readonly ns: string
+        readonly name: string
+        readonly toNs: string
+        readonly rename: string
+      }
     | { readonly do: 'link.delete'; readonly ns: string; readonly name: string }
     | { readonly do: 'port.flags'; readonly ns: string; readonly name: string; readonly flags: PortFlags }
     | {

@@ -43,6 +43,7 @@ const executors: Executors = {
   'wireguard.peer.delete': (spaces, step) =>
     spaces.withWireguard((socket) => socket.removePeer(step.name, step.publicKey)),
   'link.change': (spaces, step) => spaces.route(step.ns).changeLink(step.change),
+  'link.move': (spaces, step) => spaces.route(step.ns).moveLink(step.name, spaces.descriptor(step.toNs), step.rename),
   'link.delete': (spaces, step) => spaces.route(step.ns).deleteLink(step.name),
   'port.flags': (spaces, step) => spaces.route(step.ns).setPortFlags(step.name, step.flags),
   'address.add': (spaces, step) =>

@@ -305,6 +305,14 @@ export class RouteSocket {
     this.#socket.change(message, action)
   }
 
+  /** Moves a link to another namespace, and renames it there. It arrives down and without addresses. */
+  moveLink(name: string, namespaceFd: number, rename: string): void {
+    const action = `move ${name}`
+    const message = linkMessage(RTM_NEWLINK, NLM_F_ACK, this.#required(name, action))
+    this.#indexes.delete(name)
+    this.#socket.change(message.attrU32(IFLA_NET_NS_FD, namespaceFd).attrString(IFLA_IFNAME, rename), action)
+  }
+
   deleteLink(name: string): void {
     this.#indexes.delete(name)
     this.#socket.change(linkMessage(RTM_DELLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name), `delete ${name}`)

@@ -9,7 +9,7 @@ import { isTrue, OPTION_BRIDGE_NAME, OPTION_INTER_CONTAINER, OPTION_MTU } from '
 import { isOfPlane } from '../kernel/names.ts'
 import { checkedSubnet, freeSubnet, refuseOverlap, type SubnetContext } from './subnets.ts'
 
-export type NetworkRequest = Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'>
+export type NetworkRequest = Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'> & { readonly id?: string }
 
 export const PREDEFINED = ['bridge', 'host', 'none'] as const
 
@@ -26,7 +26,9 @@ export function planLocalNetwork(request: NetworkRequest, context: LocalContext)
   checkName(request, context)
   if (request.configOnly === true) return configuration(request)
   if (request.ipv4 === false && !request.ipv6) throw invalidArgument('no-family', 'IPv4 or IPv6 must be enabled')
-  checkDriverOptions(request)
+  // Both the addresses and the interfaces are then a matter of the plugins.
+  if (request.driver === 'plugin' && request.ipam !== undefined) return request
+  if (request.driver !== 'plugin') checkDriverOptions(request)
   const network = withHostLink(request, context)
   // As in Docker, subnets of a family that is turned off are ignored.
   const subnets = familiesOf(network).flatMap((family) => planSubnets(network, family, context))
@@ -155,6 +157,8 @@ function withHostLink(request: NetworkRequest, context: LocalContext): NetworkRe
     case 'macvlan':
     case 'ipvlan':
       return withParent(request, context)
+    case 'plugin':
+      return request
     case 'host':
     case 'none':
       throw permissionDenied(

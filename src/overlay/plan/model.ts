@@ -5,6 +5,7 @@ import type {
   EndpointRequest,
   EndpointState,
   NetworkDefinition,
+  PluginLink,
   PortBinding,
 } from '../contract.ts'
 import type { RecordSet } from './record-set.ts'
@@ -28,6 +29,8 @@ export interface EndpointRecord extends EndpointState {
   readonly ingress: boolean
   /** Host end of the veth pair; '' for other drivers. */
   readonly hostInterface: string
+  /** Set if the interface belongs to a network plugin. */
+  readonly borrowed?: Pick<PluginLink, 'hostName' | 'routes'>
   readonly gatewayPriority: number
   readonly links?: EndpointRequest['links']
   readonly driverOptions: Readonly<Record<string, string>>

@@ -7,6 +7,7 @@
 import type { ObservedLink, ObservedRoute } from '../kernel/links.ts'
 import type { Observation, KernelStep } from '../kernel/steps.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord, type SandboxRecord } from './model.ts'
+import { pluginRouteSteps } from './plugin-link.ts'
 import { INGRESS_METRIC, MESH_TABLE_BASE } from './sandbox.ts'
 
 const MAIN_TABLE = 254
@@ -38,6 +39,8 @@ export function planSandboxRepair(
 ): SandboxRepairPlan {
   const links = new Map(observation.links.map((link) => [link.name, link]))
   const isLost = (endpoint: EndpointRecord): boolean => {
+    // Only the plugin could create its interface again.
+    if (endpoint.driver === 'plugin') return false
     const link = links.get(endpoint.interfaceName)
     if (link === undefined) return true
     return endpoint.hostInterface === ''
@@ -78,7 +81,7 @@ function endpointRepair(
     if (!present && address !== '') steps.push({ do: 'address.add', ns, link: name, address, prefixLength })
   }
   if (!link.up) steps.push({ do: 'link.change', ns, change: { name, up: true } })
-  return steps
+  return steps.length === 0 ? steps : [...steps, ...pluginRouteSteps(ns, endpoint)]
 }
 
 function routeRepair(

@@ -6,6 +6,7 @@ import { parentName } from './driver-options.ts'
 import { endpointOptions } from './endpoint-options.ts'
 import { aliasOf } from '../kernel/names.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
+import { borrowSteps, pluginRouteSteps } from './plugin-link.ts'
 
 /** Metric of the default route through the ingress network. It is used by tasks that have no other default route. */
 export const INGRESS_METRIC = 4000
@@ -69,6 +70,7 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   steps.push({ do: 'link.change', ns: path, change: { name, up: true } })
   for (const sysctl of endpointOptions(endpoint.driverOptions).sysctls)
     steps.push({ do: 'sysctl', ns: path, key: `${sysctl.folder}/${name}/${sysctl.name}`, value: sysctl.value })
+  if (endpoint.driver === 'plugin') return [...steps, ...pluginRouteSteps(path, endpoint)]
   // The alias is set last. A link without it is incomplete, and the next start creates it again.
   const alias = aliasOf(site.owner, endpoint.endpointId)
   if (endpoint.hostInterface === '') steps.push({ do: 'link.change', ns: path, change: { name, alias } })
@@ -97,6 +99,7 @@ function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: Endpoint
 
 function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): KernelStep[] {
   const { path, network } = site
+  if (endpoint.driver === 'plugin') return borrowSteps(path, endpoint)
   if (endpoint.driver === 'macvlan' || endpoint.driver === 'ipvlan') {
     const kind = endpoint.driver
     const mode = network.options[`${kind}_mode`] ?? (kind === 'macvlan' ? 'bridge' : 'l2')

@@ -33,7 +33,7 @@ export interface SubnetContext {
 export function freeSubnet(name: string, family: Family, context: SubnetContext): string {
   const configured = context.pools.filter(({ base }) => Prefix.parse(base)?.family === family)
   if (family === 6 && configured.length === 0) return formatCidr6(uniqueLocalSubnet(name))
-  const taken = context.existing.flatMap(({ configOnly, subnets }) => (configOnly ? [] : subnets))
+  const taken = context.existing.flatMap(({ configOnly, subnets }) => (configOnly ? [] : subnets.filter(isOwned)))
   const avoid = [...taken.map(({ subnet }) => subnet), ...context.routed].flatMap((text) => Prefix.parse(text) ?? [])
   for (const { base, size } of configured.length > 0 ? configured : DEFAULT_POOLS) {
     const free = Prefix.parse(base)?.firstFree(size, avoid)
@@ -71,6 +71,11 @@ export function checkedSubnet(asked: SubnetDefinition, needsGateway: boolean): S
   }
 }
 
+/** Some IPAM plugins name all addresses as their pool, and then assign single ones. */
+function isOwned({ subnet }: SubnetDefinition): boolean {
+  return !subnet.endsWith('/0')
+}
+
 /** @throws permission-denied `subnet-overlaps` if the host would have two routes to an address of the subnet */
 export function refuseOverlap(subnet: string, existing: readonly NetworkDefinition[]): void {
   // Link-local addresses are not routed, so every network can have the same ones.
@@ -80,7 +85,7 @@ export function refuseOverlap(subnet: string, existing: readonly NetworkDefiniti
       driver !== 'macvlan' &&
       driver !== 'ipvlan' &&
       !configOnly &&
-      subnets.some((each) => cidrTextsOverlap(each.subnet, subnet)),
+      subnets.some((each) => isOwned(each) && cidrTextsOverlap(each.subnet, subnet)),
   )
   if (other === undefined) return
   throw permissionDenied(

@@ -221,10 +221,8 @@ describe('networks over the API', () => {
 
   const refusals: readonly [string, object, string][] = [
     ['no name', {}, 'name-missing'],
-    ['a driver that there is not', { Name: 'x', Driver: 'weave' }, 'driver-not-found'],
     ['an overlay without IPv4', { Name: 'x', Driver: 'overlay', EnableIPv4: false }, 'no-ipv4'],
     ['a configuration for the whole cluster', { Name: 'x', Driver: 'overlay', ConfigOnly: true }, 'config-only'],
-    ['another address manager', { Name: 'x', IPAM: { Driver: 'foreign' } }, 'ipam-driver'],
     ['an overlay with the name of a local network', { Name: 'front', Driver: 'overlay' }, 'network-name-taken'],
   ]
   for (const [what, body, code] of refusals) {
