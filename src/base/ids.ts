@@ -1,18 +1,6 @@
-/** Identifiers as branded strings, so that a task's id cannot be passed as a node's id. */
+/** Generates random identifiers. */
 import { randomBytes, randomFillSync } from 'node:crypto'
 import type { Random } from './random.ts'
-
-declare const brand: unique symbol
-type Branded<Kind extends string> = string & { readonly [brand]?: Kind }
-
-export type NodeId = Branded<'node'>
-export type ServiceId = Branded<'service'>
-export type TaskId = Branded<'task'>
-export type NetworkId = Branded<'network'>
-export type SecretId = Branded<'secret'>
-export type ConfigId = Branded<'config'>
-export type ClusterId = Branded<'cluster'>
-export type ContainerId = Branded<'container'>
 
 /** Length of a cluster object's id: 25 base-36 digits hold 128 bits, as in swarm. */
 export const CLUSTER_ID_LENGTH = 25

@@ -70,11 +70,6 @@ export interface NetworkCreateRequest {
   readonly Labels?: Text | null
 }
 
-export interface NetworkCreateResponse {
-  readonly Id: string
-  readonly Warning: string
-}
-
 export interface NetworkConnectRequest {
   readonly Container?: string
   readonly EndpointConfig?: EndpointSettings | null
@@ -83,8 +78,4 @@ export interface NetworkConnectRequest {
 export interface NetworkDisconnectRequest {
   readonly Container?: string
   readonly Force?: boolean
-}
-
-export interface NetworksPruneReport {
-  readonly NetworksDeleted: readonly string[] | null
 }

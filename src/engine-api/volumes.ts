@@ -28,11 +28,6 @@ export interface VolumeCreateRequest {
   readonly ClusterVolumeSpec?: unknown
 }
 
-export interface VolumeListResponse {
-  readonly Volumes: readonly Volume[]
-  readonly Warnings: readonly string[] | null
-}
-
 export interface VolumesPruneReport {
   readonly VolumesDeleted: readonly string[] | null
   readonly SpaceReclaimed: number

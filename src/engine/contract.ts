@@ -198,8 +198,6 @@ export interface ContainerEngine {
 
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void
-  /** Returns whether a running or stopped container uses the image. */
-  usesImage(imageId: string): boolean
   /** Returns the running and stopped containers that were created from the image. */
   imageUsers(imageId: string): readonly { readonly containerId: string; readonly running: boolean }[]
   /** Returns whether a container holds the address of this task, or is waiting for one. */

@@ -434,10 +434,6 @@ export class Engine implements ContainerEngine {
     return this.#context.events.subscribe(listener)
   }
 
-  usesImage(imageId: string): boolean {
-    return this.#context.directory.usersOf(imageId).length > 0
-  }
-
   imageUsers(imageId: string): readonly { readonly containerId: string; readonly running: boolean }[] {
     return this.#context.directory.usersOf(imageId).map(({ id, container }) => ({
       containerId: id,

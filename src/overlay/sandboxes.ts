@@ -478,10 +478,6 @@ export class Sandboxes {
     )
   }
 
-  get hasVanishing(): boolean {
-    return this.#vanishing.size > 0
-  }
-
   #required(containerId: string): SandboxRecord {
     const record = this.#o.state.sandbox(containerId)
     if (record === undefined) throw notFound('sandbox-not-found', `container ${containerId} has no network namespace`)

@@ -4,8 +4,6 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 
-export type CsvFields = ReadonlyMap<string, readonly string[]>
-
 export function splitCsv(text: string): readonly string[] {
   const fields: string[] = []
   let field = ''

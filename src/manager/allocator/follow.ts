@@ -36,10 +36,6 @@ export class Follower {
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
 
-  get isIdle(): boolean {
-    return this.networks.size + this.services.size + this.nodes.size + this.tasks.size === 0
-  }
-
   load(view: ReadView): void {
     for (const network of view.list('network')) this.#setNetwork(network)
     for (const node of view.list('node')) this.#setNode(node)

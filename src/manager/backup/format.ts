@@ -24,7 +24,6 @@ const ALGORITHM = 'aes-256-gcm'
 /** Largest piece that is yielded at once. */
 const PIECE_BYTES = 64 * 1024
 
-export const BACKUP_KEY_BYTES = 32
 const KEY_TEXT = /^SWMBAK-1-([A-Za-z0-9+/]{43})$/
 
 export interface BackupMeta {

@@ -9,12 +9,5 @@
  * - Before creating a backup, the caller must confirm with a majority that this manager has all acknowledged changes
  *   (`readIndex`).
  */
-export {
-  BACKUP_KEY_BYTES,
-  backupKeyBytes,
-  openBackup,
-  sealBackup,
-  type BackupMeta,
-  type OpenedBackup,
-} from './format.ts'
+export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'
 export { writeRestoredLog, writeRestoredSnapshot, RESTORED_INDEX_STEP } from './restored-log.ts'

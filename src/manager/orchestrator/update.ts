@@ -76,10 +76,6 @@ export class UpdateProgress {
     return this.#failures
   }
 
-  get startingCount(): number {
-    return this.#starting.size
-  }
-
   /**
    * Handles a change of a task in slot `key`. If the update did not create the task, it may be the old task that the
    * replacement waits for.

@@ -5,14 +5,13 @@
  * Unary handlers do not depend on it at all, so the simulator can call them directly.
  */
 import type { ServerDuplexStream } from '@grpc/grpc-js'
-import type { NodeId } from '../../base/ids.ts'
 
 /** The client of a call, as verified by the transport. */
 export type Caller =
   /** essaimd of the same node, over the unix socket. */
   | { readonly kind: 'local' }
   /** A node with a certificate of this cluster. */
-  | { readonly kind: 'node'; readonly nodeId: NodeId; readonly role: 'worker' | 'manager'; readonly address: string }
+  | { readonly kind: 'node'; readonly nodeId: string; readonly role: 'worker' | 'manager'; readonly address: string }
   /** A client without a certificate. */
   | { readonly kind: 'anonymous'; readonly address: string }
 
@@ -20,7 +19,7 @@ export interface CallContext {
   /** The original client, even if another manager forwarded the call. */
   readonly caller: Caller
   /** The manager that forwarded the call. */
-  readonly forwardedBy?: NodeId
+  readonly forwardedBy?: string
   /** Aborts when the client disconnects or its deadline passes. */
   readonly signal: AbortSignal
 }

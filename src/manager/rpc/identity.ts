@@ -1,6 +1,5 @@
 /** The identity in a node certificate: CN is the node's id, OU its role, O the cluster's id. */
 import type { PeerCertificate } from 'node:tls'
-import type { NodeId } from '../../base/ids.ts'
 
 export const WORKER_UNIT = 'swarm-worker'
 export const MANAGER_UNIT = 'swarm-manager'
@@ -8,7 +7,7 @@ export const MANAGER_UNIT = 'swarm-manager'
 export type NodeRoleName = 'worker' | 'manager'
 
 export interface NodeIdentity {
-  readonly nodeId: NodeId
+  readonly nodeId: string
   readonly role: NodeRoleName
   readonly clusterId: string
 }

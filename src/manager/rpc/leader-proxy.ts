@@ -8,7 +8,6 @@
 import { Metadata, type Client } from '@grpc/grpc-js'
 import { unavailable, type EssaimError } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import type { NodeId } from '../../base/ids.ts'
 import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
 import type { CredentialSource } from './credentials.ts'
@@ -19,7 +18,7 @@ export const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
 
 /** The current leader as this manager knows it; undefined if unknown. */
 export type LeaderView =
-  { readonly here: true } | { readonly here: false; readonly nodeId: NodeId; readonly address: string } | undefined
+  { readonly here: true } | { readonly here: false; readonly nodeId: string; readonly address: string } | undefined
 
 export interface Leadership {
   leader(): LeaderView

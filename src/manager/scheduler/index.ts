@@ -14,4 +14,4 @@
  */
 export { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 export { createScheduler, type SchedulerComponents } from './loop.ts'
-export { DEFAULT_STRATEGY, strategyNames } from './strategies.ts'
+export { strategyNames } from './strategies.ts'

@@ -90,8 +90,6 @@ const STRATEGIES: ReadonlyMap<string, Strategy> = new Map([
   ['pack', pack],
 ])
 
-export const DEFAULT_STRATEGY = 'binpack'
-
 export function strategyNames(): readonly string[] {
   return [...STRATEGIES.keys()]
 }

@@ -31,7 +31,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
     dataRoot,
     clock,
     logger,
-    usersOf: (imageId) => (made.engine?.usesImage(imageId) === true ? [{ containerId: 'some', running: true }] : []),
+    usersOf: (imageId) => made.engine?.imageUsers(imageId) ?? [],
   })
   const volumes = new Volumes({ dataRoot, clock, logger })
   const plane = createNetworkPlane({

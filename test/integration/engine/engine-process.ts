@@ -30,7 +30,7 @@ const { images, snapshots } = createImages({
   dataRoot,
   clock,
   logger,
-  usersOf: (imageId) => (late.engine?.usesImage(imageId) ? [{ containerId: 'some', running: true }] : []),
+  usersOf: (imageId) => late.engine?.imageUsers(imageId) ?? [],
 })
 const volumes = new Volumes({ dataRoot, clock, logger })
 const plane = createNetworkPlane({

@@ -8,19 +8,14 @@ import koffi from 'koffi'
 
 export const MS_BIND = 0x1000
 export const MS_REC = 0x4000
-export const MS_RDONLY = 1
 export const MS_NOSUID = 2
 export const MS_NODEV = 4
 export const MS_NOEXEC = 8
-export const MS_SYNCHRONOUS = 16
 export const MS_REMOUNT = 32
-export const MS_NOATIME = 1024
-export const MS_NODIRATIME = 2048
 export const MS_SLAVE = 1 << 19
 export const MS_SHARED = 1 << 20
 /** The flags for private, slave and shared propagation. */
 export const MS_PROPAGATION = 7 << 18
-export const MS_RELATIME = 1 << 21
 export const MNT_DETACH = 2
 
 const S_IFCHR = 0o020000
