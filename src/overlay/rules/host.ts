@@ -112,7 +112,9 @@ export function meshChainName(protocol: string, port: number): string {
 export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const { family: ip } = words
   const builder = new RulesetBuilder(ip)
-  addSets(builder, input, words)
+  addBridgeSets(builder, input, words)
+  addPortSets(builder, input, words)
+  addAddressSets(builder, input, words)
   // The ingress network has no IPv6.
   const ingress = input.bridges
     .filter((bridge) => bridge.kind === 'ingress' && ip === 'ip')
@@ -210,19 +212,16 @@ function inputRules(
   ]
 }
 
-function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
-  const named = (keep: (bridge: RulesBridge) => boolean): string[] =>
-    input.bridges.filter(keep).map((bridge) => quoted(bridge.name))
-  builder.set(
-    'e_ours',
-    'type ifname',
-    named(() => true),
-  )
-  builder.set(
-    'e_internal',
-    'type ifname',
-    named((bridge) => bridge.internal),
-  )
+function addBridgeSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
+  const bridgeSet = (name: string, keep: (bridge: RulesBridge) => boolean): void => {
+    builder.set(
+      name,
+      'type ifname',
+      input.bridges.filter(keep).map((bridge) => quoted(bridge.name)),
+    )
+  }
+  bridgeSet('e_ours', () => true)
+  bridgeSet('e_internal', (bridge) => bridge.internal)
   builder.set(
     'e_internal_gateways',
     `type ifname . ${address}`,
@@ -230,16 +229,8 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
       .filter((bridge) => bridge.internal)
       .flatMap((bridge) => bridge.addresses.map((own) => `${quoted(bridge.name)} . ${own}`)),
   )
-  builder.set(
-    'e_masq',
-    'type ifname',
-    named((bridge) => bridge.masquerade),
-  )
-  builder.set(
-    'e_overlays',
-    'type ifname',
-    named((bridge) => bridge.kind !== 'local'),
-  )
+  bridgeSet('e_masq', (bridge) => bridge.masquerade)
+  bridgeSet('e_overlays', (bridge) => bridge.kind !== 'local')
   builder.set(
     'e_own_macs',
     'type ifname . ether_addr',
@@ -258,6 +249,9 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
     'type ifname . ifname',
     input.bridges.filter((bridge) => bridge.kind !== 'ingress').map(pair),
   )
+}
+
+function addPortSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
   const translated = input.forwards.filter((forward) => !forward.routed)
   const any = translated.filter((forward) => isWildcard(forward.hostAddress))
   const bound = translated.filter((forward) => !isWildcard(forward.hostAddress))
@@ -298,6 +292,9 @@ function addSets(builder: RulesetBuilder, input: HostRulesInput, { address }: Fa
     'type inet_proto . inet_service',
     new Set(input.relayed.map(({ protocol, port }) => portKey(protocol, port))),
   )
+}
+
+function addAddressSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {
   if (input.vxlanPort !== undefined) builder.set('e_vteps', `type ${address}`, new Set(input.vteps))
   builder.set(
     'e_selfpair',
