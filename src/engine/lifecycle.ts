@@ -6,8 +6,8 @@
 import { chownSync, copyFileSync, existsSync, linkSync, mkdirSync, rmSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import pLimit, { type LimitFunction } from 'p-limit'
 import { EssaimError, conflict, invalidArgument, messageOf } from '../base/errors.ts'
-import { Semaphore } from '../base/lifecycle.ts'
 import { applyEdits } from '../runtime/cdi/index.ts'
 import { decideRestart, identify, isAlive, type CreatedProcess } from '../runtime/container/index.ts'
 import type { OciSpec } from '../runtime/oci/runtime-spec.ts'
@@ -45,7 +45,7 @@ export class Lifecycle {
   readonly #context: EngineContext
   readonly #health: HealthMonitor
   readonly #forwarding: LogForwarding
-  readonly #launches: Semaphore
+  readonly #launches: LimitFunction
   /**
    * True while the machine shuts down. Containers that end now are started at the next boot, if their restart policy
    * says so.
@@ -60,7 +60,7 @@ export class Lifecycle {
     this.#context = context
     this.#health = health
     this.#forwarding = forwarding
-    this.#launches = new Semaphore(context.options.launchLimit ?? DEFAULT_LAUNCH_LIMIT)
+    this.#launches = pLimit(context.options.launchLimit ?? DEFAULT_LAUNCH_LIMIT)
   }
 
   /**
@@ -178,7 +178,7 @@ export class Lifecycle {
   /** Runs a launch when there is room for it. A blocked one continues, but gives up its place. */
   #inTurn(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
     return new Promise((resolve, reject) => {
-      void this.#launches.run(async () => {
+      void this.#launches(async () => {
         const over = Promise.withResolvers<undefined>()
         const timer = this.#context.options.clock.after(LAUNCH_TURN_MS, () => over.resolve(undefined))
         await Promise.race([launch().then(resolve, reject), over.promise])

@@ -1,6 +1,6 @@
 /** Lists containers, measures their size, and removes stopped ones. */
+import pLimit from 'p-limit'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { Semaphore } from '../base/lifecycle.ts'
 import type { ContainerSummary } from '../engine-api/containers.ts'
 import { parseTimestampNs } from '../runtime/log/index.ts'
 import type { Container } from './container.ts'
@@ -22,7 +22,7 @@ export interface ListOptions {
 
 export class Listing {
   readonly #context: EngineContext
-  readonly #walks = new Semaphore(SIZE_WALKS)
+  readonly #walks = pLimit(SIZE_WALKS)
 
   constructor(context: EngineContext) {
     this.#context = context
@@ -61,7 +61,7 @@ export class Listing {
   }
 
   sizeOf(container: Container): Promise<{ readonly rw: number; readonly root: number }> {
-    return this.#walks.run(async () => {
+    return this.#walks(async () => {
       const rw = await this.#context.options.snapshots.writableSize(container.id)
       let layers = 0
       try {

@@ -13,8 +13,8 @@ import {
 } from 'node:fs'
 import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
+import pLimit from 'p-limit'
 import { messageOf, systemErrorCode } from '../base/errors.ts'
-import { Semaphore } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../engine-api/containers.ts'
 import type { Attachment } from './components.ts'
@@ -115,7 +115,7 @@ const SYNCS_AT_ONCE = 2
 
 export class RecordStore {
   readonly #root: string
-  readonly #syncs = new Semaphore(SYNCS_AT_ONCE)
+  readonly #syncs = pLimit(SYNCS_AT_ONCE)
   readonly #logger: Logger
   /** Size of each container's file in bytes. */
   readonly #sizes = new Map<string, number>()
@@ -148,7 +148,7 @@ export class RecordStore {
     try {
       await handle.writeFile(line)
       this.#sizes.set(id, line.length)
-      if (options.durable) await this.#syncs.run(() => handle.sync())
+      if (options.durable) await this.#syncs(() => handle.sync())
     } finally {
       await handle.close()
     }
@@ -231,7 +231,7 @@ export class RecordStore {
    * On the file systems that overlayfs can write to (ext4, xfs, btrfs), syncing a file also syncs its parent folders.
    */
   sync(id: string): Promise<void> {
-    return this.#syncs.run(() => this.#sync(id))
+    return this.#syncs(() => this.#sync(id))
   }
 
   async #sync(id: string): Promise<void> {

@@ -3,10 +3,10 @@
  * come from the proxies: a manager asks every node, through the routes of `nodeHttpRoutes`.
  */
 import { isIP } from 'node:net'
+import pLimit from 'p-limit'
 import { AcmeSettings, NodeState, type CertificateState, type Node } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest } from '../../../proto/gen/control.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { Semaphore } from '../../base/lifecycle.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
@@ -206,11 +206,11 @@ async function askNodes<T>(
     return json
   }
   const { nodes } = await deps.control.listNodes({ filters: {} }, ctx.signal)
-  const limit = new Semaphore(NODES_AT_ONCE)
+  const limit = pLimit(NODES_AT_ONCE)
   const answers = nodes.map(async (node) => {
     const named = { id: node.id, name: node.description?.hostname ?? node.id }
     try {
-      return { ...named, value: parse(await limit.run(() => ask(node))), error: '' }
+      return { ...named, value: parse(await limit(() => ask(node))), error: '' }
     } catch (error) {
       return { ...named, error: messageOf(error) }
     }

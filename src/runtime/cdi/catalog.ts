@@ -1,10 +1,10 @@
 /** Knows the devices that the CDI files of this node describe. */
 import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import pLimit from 'p-limit'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { requestText, selectDevices, type DeviceRequest, type DevicesByKind } from '../../base/device-requests.ts'
 import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import { Semaphore } from '../../base/lifecycle.ts'
 import type { ContainerEdits, SpecFile } from './spec-file.ts'
 
 /** Vendors' tools write their files at boot, possibly after the daemon has started and into a new folder. */
@@ -34,7 +34,7 @@ interface CachedFile {
 
 export class DeviceCatalog {
   readonly #folders: readonly string[]
-  readonly #oneAtATime = new Semaphore(1)
+  readonly #oneAtATime = pLimit(1)
   #files: ReadonlyMap<string, CachedFile> = new Map()
   /** By full name. */
   #devices: ReadonlyMap<string, Device> = new Map()
@@ -59,7 +59,7 @@ export class DeviceCatalog {
 
   /** Reads the files that have changed, and returns all devices. Never rejects. */
   list(): Promise<DeviceListing> {
-    return this.#oneAtATime.run(async () => {
+    return this.#oneAtATime(async () => {
       const problems: string[] = []
       const before = [...this.#devices.keys()].join()
       this.#devices = devicesOf(await this.#readFiles(problems), problems)

@@ -8,7 +8,7 @@
 import { closeSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
 import koffi from 'koffi'
-import { Semaphore } from '../../base/lifecycle.ts'
+import pLimit from 'p-limit'
 
 const libc = koffi.load(null)
 const cSpawn = libc.func(
@@ -77,11 +77,11 @@ export interface SpawnRequest {
 
 /** libuv's pool has 4 threads. Each further call would hold some hundred KB while it waits for a thread. */
 const SPAWNS_AT_ONCE = 4
-const spawns = new Semaphore(SPAWNS_AT_ONCE)
+const spawns = pLimit(SPAWNS_AT_ONCE)
 
 /** Starts a program and resolves with the child's pid once the program runs. The caller reaps the child with `reap`. */
 export function spawnProcess(request: SpawnRequest): Promise<number> {
-  return spawns.run(() => spawn(request))
+  return spawns(() => spawn(request))
 }
 
 function spawn(request: SpawnRequest): Promise<number> {

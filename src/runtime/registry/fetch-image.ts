@@ -4,9 +4,10 @@
  *
  * All content is verified against the digest that refers to it, starting with the target.
  */
+import pLimit, { type LimitFunction } from 'p-limit'
 import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
-import { KeyedQueue, Semaphore } from '../../base/lifecycle.ts'
+import { KeyedQueue } from '../../base/lifecycle.ts'
 import { withAttestations } from '../image/attestations.ts'
 import { chainsOf } from '../snapshot/chain.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
@@ -47,7 +48,7 @@ export interface FetchRequest {
 
 export class ImageFetcher {
   readonly #store: ImageStore
-  readonly #downloads: Semaphore
+  readonly #downloads: LimitFunction
   readonly #registry: Pick<RegistryOptions, 'downloadsAtOnce' | 'downloadAttempts'>
   /** Two pulls that need the same blob download it once. */
   readonly #blobs = new KeyedQueue()
@@ -55,7 +56,7 @@ export class ImageFetcher {
   constructor(store: ImageStore, registry: Pick<RegistryOptions, 'downloadsAtOnce' | 'downloadAttempts'>) {
     this.#store = store
     this.#registry = registry
-    this.#downloads = new Semaphore(registry.downloadsAtOnce)
+    this.#downloads = pLimit(registry.downloadsAtOnce)
   }
 
   async fetch(request: FetchRequest): Promise<StoredImage> {
@@ -208,7 +209,7 @@ export class ImageFetcher {
     const meter = new ProgressMeter({ sink: progress, clock, id, status: 'Downloading', total: layer.size })
     await this.#blobs.run(layer.digest, async () => {
       if (content.has(layer.digest)) return
-      await this.#downloads.run(async () => {
+      await this.#downloads(async () => {
         signal?.throwIfAborted()
         await downloadBlob({
           attempts: this.#registry.downloadAttempts,

@@ -4,9 +4,9 @@
  */
 import { pipeline, type Readable } from 'node:stream'
 import { createGzip } from 'node:zlib'
+import pLimit from 'p-limit'
 import type { OciDescriptor } from '../../engine-api/images.ts'
 import { EssaimError, notFound, unavailable } from '../../base/errors.ts'
-import { Semaphore } from '../../base/lifecycle.ts'
 import { sleep } from '../../base/clock.ts'
 import { configDescriptor, type ImageStore, type Lease } from '../image/image-store.ts'
 import { MEDIA } from '../image/manifest.ts'
@@ -44,11 +44,11 @@ export async function pushTag(request: PushRequest): Promise<void> {
     for (const diffId of request.image.document.rootfs.diff_ids)
       context.progress({ status: 'Preparing', progressDetail: {}, id: shortDigest(diffId) })
     const form = await pushableForm(request, lease)
-    const uploads = new Semaphore(request.uploadsAtOnce)
+    const uploads = pLimit(request.uploadsAtOnce)
     const diffIds = request.image.document.rootfs.diff_ids
     const results = await Promise.allSettled(
       form.layers.map((layer, index) =>
-        uploads.run(() => pushBlob(request, layer, shortDigest(diffIds[index] ?? layer.digest))),
+        uploads(() => pushBlob(request, layer, shortDigest(diffIds[index] ?? layer.digest))),
       ),
     )
     for (const result of results) if (result.status === 'rejected') throw result.reason

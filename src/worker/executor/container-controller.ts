@@ -1,8 +1,8 @@
 /** Runs one task as one container. */
+import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task } from '../../../proto/gen/objects.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
-import type { Semaphore } from '../../base/lifecycle.ts'
 import type { ContainerEngine, ContainerGlance, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
@@ -61,12 +61,12 @@ export interface ControllerComponents {
   readonly engine: TaskEngine
   readonly images: TaskImages
   /** Limits parallel starts, because they use processor time, unlike pulls and waits. */
-  readonly starts: Semaphore
+  readonly starts: LimitFunction
   /**
    * Limits parallel creations, which wait for the disk. It is separate from `starts`, so that the first tasks start
    * while the last are created.
    */
-  readonly creations: Semaphore
+  readonly creations: LimitFunction
   node(): TaskNode
   networks(): TaskNetworks
   dependenciesOf(task: Task, signal: AbortSignal): Promise<TaskDependencies>
@@ -130,7 +130,7 @@ class ContainerController {
       ...imagesOf(task).map((image) => this.#fetchImage(task, image, signal)),
       this.#components.networkSettled(signal),
     ])
-    await this.#components.creations.run(async () => {
+    await this.#components.creations(async () => {
       signal.throwIfAborted()
       const { id } = await this.#components.engine.create({
         name: containerName(task),
@@ -193,7 +193,7 @@ class ContainerController {
   async #startOnce(container: ContainerGlance, signal: AbortSignal): Promise<void> {
     if (!container.State.StartedAt.startsWith(NEVER_STARTED)) return
     await this.#components.networkSettled(signal)
-    await this.#components.starts.run(async () => {
+    await this.#components.starts(async () => {
       signal.throwIfAborted()
       await this.#startContainer(container.Id)
     })

@@ -1,6 +1,6 @@
 /** Runs tasks as containers of this node's engine. */
 import { availableParallelism } from 'node:os'
-import { Semaphore } from '../../base/lifecycle.ts'
+import pLimit from 'p-limit'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { ExecutorContext } from '../worker.ts'
 import {
@@ -43,8 +43,8 @@ export function containerExecutor(
     const controllers: ControllerComponents = {
       engine: components.engine,
       images: components.images,
-      creations: new Semaphore(CREATIONS_AT_ONCE),
-      starts: new Semaphore(options.startsAtOnce ?? availableParallelism() + 2),
+      creations: pLimit(CREATIONS_AT_ONCE),
+      starts: pLimit(options.startsAtOnce ?? availableParallelism() + 2),
       node: () => context.node(),
       networks: () => context.assigned().networks,
       dependenciesOf: (task, signal) => context.dependencies.dependenciesOf(task, signal),

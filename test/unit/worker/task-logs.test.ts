@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import pLimit from 'p-limit'
 import { Task, TaskState } from '../../../proto/gen/objects.ts'
 import { notFound } from '../../../src/base/errors.ts'
-import { Semaphore } from '../../../src/base/lifecycle.ts'
 import type { ContainerGlance, LogStream } from '../../../src/engine/contract.ts'
 import { containerController, type ControllerComponents } from '../../../src/worker/executor/container-controller.ts'
 
@@ -50,7 +50,7 @@ function engineWith(container: { there: boolean; started: boolean; startFails?: 
   }
   return {
     engine,
-    starts: new Semaphore(1),
+    starts: pLimit(1),
     networkSettled: () => Promise.resolve(),
   } as unknown as ControllerComponents
 }
