@@ -198,10 +198,15 @@ function failed(error: unknown, signal: AbortSignal, located: Located, debug: bo
   if (debug && error instanceof Error) process.stderr.write(`${error.stack ?? ''}\n`)
   if (hasCode(error, 'flag') && error.message.startsWith('invalid argument'))
     return refuse(`${withShortName(error.message, located)}\n\n${usageHint(located)}`, FLAG_STATUS)
-  const message = messageOf(error)
+  const message = withoutErrno(messageOf(error))
   if (message !== '') process.stderr.write(`${message}\n`)
   const status = error instanceof EssaimError ? error.facts['exitStatus'] : undefined
   return typeof status === 'number' ? status : 1
+}
+
+/** Rewrites Node's `ENOENT: no such file or directory, open 'x'` as `open x: no such file or directory`. */
+function withoutErrno(message: string): string {
+  return message.replace(/(?:Error: )?\bE[A-Z]+: ([a-z /-]+), (\w+) '([^']*)'$/, '$2 $3: $1')
 }
 
 /** Replaces `"--memory" flag` by `"-m, --memory" flag`. */

@@ -177,7 +177,10 @@ function relabeled<T extends Payload>(object: T, version: number, spec: Payload[
   if (spec?.annotations === undefined || known?.annotations === undefined) throw badField('', 'invalid argument')
   const sameData = spec.data.length === 0 || spec.data.equals(known.data)
   if (spec.annotations.name !== known.annotations.name || !sameData)
-    throw badField('', 'only updates to Labels are allowed')
+    throw invalidArgument('bad-spec', 'only updates to Labels are allowed', {
+      facts: { field: '' },
+      hint: 'to change the data, use a new name; "essaim stack deploy" does this for you',
+    })
   return { ...object, spec: { ...known, annotations: { ...known.annotations, labels: spec.annotations.labels } } }
 }
 
