@@ -1,6 +1,9 @@
 /** What the flags of `service update` make of a specification. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SERVICE_FIELDS } from '../../../src/api/convert/service-spec.ts'
+import { SERVICE_OPTIONS } from '../../../src/cli/service/options.ts'
+import { withOwnFields } from '../../../src/cli/service/own-fields.ts'
 import { changedSpec, specOfFlags } from '../../../src/cli/service/spec.ts'
 
 const never = (): Promise<string> => Promise.reject(new Error('nothing is looked up'))
@@ -61,4 +64,18 @@ test('Essaim-only options can be set, changed and unset separately', async () =>
   ])
   assert.deepEqual(container(changed)['SecurityOpt'], ['no-new-privileges', 'label=disable'])
   assert.deepEqual(placement(changed), { Strategy: 'spread' })
+})
+
+test('every option sets a field that the API reads', () => {
+  const fields = new Set(SERVICE_FIELDS.map(({ path }) => path))
+  for (const { path } of SERVICE_OPTIONS)
+    assert.ok(path[0] === 'Labels' || fields.has(path.join('.')), `${path.join('.')} needs a row in src/api/convert`)
+})
+
+test('an update sends every Essaim-only field, so that a stack file can unset it', () => {
+  const sent = withOwnFields({ TaskTemplate: { Placement: {}, Resources: { Reservations: {} } } })
+  for (const { path } of SERVICE_FIELDS.filter(({ own }) => own)) {
+    const value = path.split('.').reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
+    assert.notEqual(value, undefined, `${path} needs its zero value in src/cli/service/own-fields.ts`)
+  }
 })
