@@ -1,92 +1,158 @@
-/** What has to be true once all faults have ended. Each check waits for it, and says what is still wrong. */
-import { eventually, type TestHost } from '../kit/cluster.ts'
-import { addressOn, tasksOf, type ListedTask } from '../kit/service-tasks.ts'
-import { GONE, RECOVERY_MS, WEB, type World } from './world.ts'
+/** What must be true at every moment, and what must be true again soon after the faults have ended. */
+import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
+import { messageOf } from '../../src/base/errors.ts'
+import { addressOn } from '../kit/service-tasks.ts'
+import { checkOwners } from './leaks.ts'
+import type { Machine } from './machine.ts'
+import { operate, unlockManagers } from './operator.ts'
+import { containersOf, inventoryOf, nameOf, swarmInfo, TASK_LABEL, viewFrom, type Task, type View } from './view.ts'
+import { WEB, type World } from './world.ts'
 
-interface ListedNode {
-  readonly Description: { readonly Hostname: string }
-  readonly Spec: { readonly Role: string }
-  readonly Status: { readonly State: string }
-  readonly ManagerStatus?: { readonly Reachability: string }
+const WATCH_PERIOD_MS = 2_000
+const RETRY_MS = 1_000
+
+function assertDistinct(values: readonly string[], what: string): void {
+  const twice = values.filter((value, index) => values.indexOf(value) !== index)
+  assert(twice.length === 0, `${what}: ${twice.join(', ')}`)
 }
 
-const running = (tasks: readonly ListedTask[]): readonly ListedTask[] =>
-  tasks.filter(({ DesiredState, Status }) => DesiredState === 'running' && Status.State === 'running')
-
-/** Every node is ready, and has the role that the cluster wants it to have. */
-async function nodes(manager: TestHost): Promise<void> {
-  const { body } = await manager.api('GET', '/nodes')
-  const wrong = (body as readonly ListedNode[]).filter(
-    ({ Spec, Status, ManagerStatus }) =>
-      Status.State !== 'ready' || (Spec.Role === 'manager') !== (ManagerStatus?.Reachability === 'reachable'),
-  )
-  if (wrong.length > 0)
-    throw new Error(
-      wrong
-        .map(
-          ({ Description, Spec, Status, ManagerStatus }) =>
-            `${Description.Hostname} should be a ready ${Spec.Role}, is ${Status.State}, ${ManagerStatus?.Reachability ?? 'no manager'}`,
-        )
-        .join('; '),
-    )
+function assertSame(found: readonly string[], wanted: readonly string[], what: string): void {
+  const [left, right] = [found.toSorted().join(' '), wanted.toSorted().join(' ')]
+  assert(left === right, `${what}: [${left}] instead of [${right}]`)
 }
 
-/** Each service has one of the numbers of replicas that it may have, each task one container, on its own node. */
-async function services(world: World, manager: TestHost): Promise<void> {
-  const listed = (await manager.docker('service', 'ls', '--format', '{{.Name}}')).split('\n')
-  const missing = [...world.services].filter(([name, allowed]) => !listed.includes(name) && !allowed.has(GONE))
-  if (missing.length > 0)
-    throw new Error(`acknowledged services are missing: ${missing.map(([name]) => name).join(', ')}`)
-  const tasks: ListedTask[] = []
-  for (const [name, allowed] of world.services) {
-    if (!listed.includes(name)) continue
-    const found = running(await tasksOf(manager, name))
-    if (!allowed.has(found.length))
-      throw new Error(`${name} has ${found.length} running tasks instead of ${[...allowed].join(' or ')}`)
-    tasks.push(...found)
-  }
-  const addresses = tasks.map((task) => addressOn(task, 'front'))
-  if (new Set(addresses).size < addresses.length) throw new Error(`an address was given twice: ${addresses.join(', ')}`)
-  const expected = tasks.map(({ Status }) => Status.ContainerStatus?.ContainerID ?? '').sort()
-  const filter = ['ps', '--quiet', '--no-trunc', '--filter', 'label=com.docker.swarm.task.id']
-  const there = (await Promise.all(world.cluster.hosts.map((host) => host.docker(...filter))))
-    .flatMap((text) => text.split('\n').filter(Boolean))
-    .sort()
-  if (there.join() !== expected.join())
-    throw new Error(`${there.length} containers run for ${expected.length} tasks: ${there.join(' ')}`)
+/** Returns the task of each container that runs on the machine. */
+async function tasksOn(machine: Machine): Promise<readonly string[]> {
+  const running = (await containersOf(machine)).filter(({ State }) => State === 'running')
+  return running.flatMap(({ Labels }) => Labels[TASK_LABEL] ?? [])
 }
 
-async function configs(world: World, manager: TestHost): Promise<void> {
-  const listed = (await manager.docker('config', 'ls', '--format', '{{.Name}}')).split('\n')
-  for (const [name, presence] of world.configs) {
-    if (presence === 'there' && !listed.includes(name)) throw new Error(`${name} was acknowledged and is missing`)
-    if (presence === 'gone' && listed.includes(name)) throw new Error(`${name} was removed and is there`)
-  }
-}
+// ------------------------------------------------------------------------------------------ at every moment
 
-/** Every node leads every call to a task that runs: load balancers hold live endpoints only. */
-async function traffic(world: World, manager: TestHost): Promise<void> {
-  const live = running(await tasksOf(manager, WEB.name)).map(({ ID }) => ID)
-  for (const { name, address } of world.cluster.hosts) {
-    for (let call = 0; call < live.length + 2; call += 1) {
-      const answer = await world.cluster.curl(`http://${address}:${WEB.port}/cgi-bin/index.cgi`)
-      if (!live.some((id) => answer.includes(id))) throw new Error(`${name} answered ${JSON.stringify(answer)}`)
+/** Checks each machine until the signal aborts. A machine may refuse to answer, but no answer may be wrong. */
+export async function watch(world: World, signal: AbortSignal): Promise<void> {
+  const tasks = new Map<Machine, readonly string[]>()
+  const watchMachine = async (machine: Machine): Promise<void> => {
+    for (; !signal.aborted; await delay(WATCH_PERIOD_MS)) {
+      if (machine.hasCrashed) assert.fail(`essaimd on ${machine.name} has ended: ${machine.log().slice(-1_500)}`)
+      tasks.set(machine, await tasksOn(machine).catch(() => []))
+      assertDistinct([...tasks.values()].flat(), 'a task has two containers')
+      const checkFacts = world.ledger.expect()
+      const view = await viewFrom(machine).catch(() => undefined)
+      if (view === undefined) continue
+      checkFacts(view.facts)
+      const attachments = view.running.flatMap((task) => task.NetworksAttachments ?? [])
+      assertDistinct(
+        attachments.flatMap(({ Addresses }) => Addresses),
+        'two tasks have the same address',
+      )
     }
   }
+  await Promise.all(world.machines.map(watchMachine))
 }
 
-/** Waits until everything holds at the same time. @throws what is still wrong after the limit */
+// ------------------------------------------------------------------------------------------ after the faults
+
+/** Every machine is a ready node, with its current address and with the role that the cluster wants. */
+async function checkNodes(world: World, { nodes, isRotating }: View): Promise<void> {
+  for (const machine of world.machines) {
+    const { name, address } = machine
+    const info = await swarmInfo(machine)
+    assert(info.LocalNodeState === 'active' && info.Error === '', `${name} is ${info.LocalNodeState}: ${info.Error}`)
+    const node = nodes.find(({ ID }) => ID === info.NodeID)
+    assert(node?.Status.State === 'ready', `${name} is ${node?.Status.State ?? 'not in the cluster'}`)
+    assert(node.Status.Addr === address, `${name} is listed with its old address`)
+    const { Spec, ManagerStatus } = node
+    const serves = ManagerStatus?.Reachability === 'reachable' && ManagerStatus.Addr === `${address}:2377`
+    const hasRole = Spec.Role === 'manager' ? info.ControlAvailable && serves : !info.ControlAvailable && !ManagerStatus
+    assert(hasRole, `${name} is not a ${Spec.Role}: ${JSON.stringify(ManagerStatus)}`)
+    assert(Spec.Availability === 'active', `${name} is drained`)
+  }
+  assert(nodes.filter((node) => node.ManagerStatus).length >= world.setting.managerCount, 'a manager is missing')
+  assert(!isRotating, 'the rotation of the CA has not ended')
+}
+
+/** Every service has its replicas. Every task has one container, on its node, and every container has a task. */
+async function checkTasks(world: World, { services, tasks, running, nodes }: View): Promise<void> {
+  const stuck = tasks.find((task) => ['ready', 'running'].includes(task.DesiredState) && !running.includes(task))
+  assert(stuck === undefined, `task ${stuck?.ID ?? ''} does not run: ${JSON.stringify(stuck?.Status)}`)
+  for (const { ID, Spec } of services) {
+    const count = running.filter(({ ServiceID }) => ServiceID === ID).length
+    assert(count === Spec.Mode.Replicated?.Replicas, `${Spec.Name} has ${count} running tasks`)
+  }
+  for (const machine of world.machines) {
+    const own = nodes.filter((node) => nameOf(node) === machine.name).map(({ ID }) => ID)
+    const wanted = running.filter(({ NodeID }) => own.includes(NodeID)).map(({ ID }) => ID)
+    assertSame(await tasksOn(machine), wanted, `the containers on ${machine.name} belong to the tasks`)
+  }
+}
+
+/** The published port, the virtual IP and DNS lead to the running tasks only, on every machine. */
+async function checkEndpoints(world: World, { services, running, nodes }: View): Promise<void> {
+  const web = services.find(({ Spec }) => Spec.Name === WEB.name)
+  const live = running.filter(({ ServiceID }) => ServiceID === web?.ID)
+  if (live.length === 0) return
+  const calls = live.length * 2
+  for (const machine of world.machines) {
+    const url = `http://${machine.address}:${WEB.port}/?[1-${calls}]`
+    const answers = await world.setting.network.runOutside(['curl', '-sS', '--fail-early', '--max-time', '3', url])
+    checkAnswers(answers, live, calls, `the published port of ${machine.name}`)
+    const node = nodes.find((each) => nameOf(each) === machine.name)
+    const container = running.find(({ NodeID }) => NodeID === node?.ID)?.Status.ContainerStatus?.ContainerID
+    if (container === undefined) continue
+    const script = `nslookup -type=a tasks.${WEB.name}.${` && busybox timeout 3 wget -qO- ${WEB.name}`.repeat(calls)}`
+    const seen = await machine.docker('exec', container, 'sh', '-c', script)
+    const addresses = live.map((task) => addressOn(task, WEB.network))
+    assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} answers`)
+    checkAnswers(seen, live, calls, `the virtual IP on ${machine.name}`)
+  }
+}
+
+function checkAnswers(text: string, live: readonly Task[], calls: number, what: string): void {
+  const good = (text.match(/(?<=^task )\w+/gm) ?? []).filter((id) => live.some(({ ID }) => ID === id))
+  assert(good.length === calls, `${what} leads to tasks that should not run: ${text}`)
+}
+
+async function checkAll(world: World): Promise<void> {
+  await unlockManagers(world)
+  const manager = await world.answering()
+  await operate(world, manager)
+  const view = await viewFrom(manager)
+  world.ledger.expect()(view.facts)
+  await checkNodes(world, view)
+  await checkTasks(world, view)
+  for (const machine of world.machines) await checkOwners(machine)
+  await checkEndpoints(world, view)
+  const inventory = await inventoryOf(manager, world.machines)
+  world.inventory.expect()(inventory)
+  const leader = view.nodes.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
+  assert(leader, 'no node is the leader')
+  world.ledger.settle(view.facts)
+  world.inventory.settle(inventory)
+  world.settled = { facts: new Map([...view.facts, ...inventory]), leader: nameOf(leader) }
+  world.needRepair.clear()
+}
+
+/** Waits until the whole cluster is healthy. @throws what is still wrong after the time limit */
 export async function recovered(world: World): Promise<void> {
-  await eventually(
-    'the cluster to recover',
-    async () => {
-      const manager = await world.answering()
-      await nodes(manager)
-      await services(world, manager)
-      await configs(world, manager)
-      await traffic(world, manager)
-      return true
-    },
-    RECOVERY_MS,
-  )
+  await soon(world, () => checkAll(world))
+  for (const machine of world.machines) {
+    const [unhandled] = /^.*an error was not handled.*$/m.exec(machine.log()) ?? []
+    assert(unhandled === undefined, `${machine.name} logged ${unhandled ?? ''}`)
+  }
+}
+
+/** Repeats a check until it passes. The time limit also applies to a check that hangs. */
+export async function soon(world: World, check: () => Promise<unknown>): Promise<void> {
+  const { recoveryMs } = world.setting
+  const late = delay(recoveryMs, 'late' as const, { ref: false })
+  for (let attempt = 1, last = 'a call does not return'; ; attempt += 1) {
+    const outcome = await Promise.race([late, check().then(() => undefined, messageOf)])
+    if (outcome === undefined) return
+    assert(outcome !== 'late', `after ${recoveryMs / 1000} s: ${last}`)
+    last = outcome
+    if (attempt % 10 === 0) world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
+    await delay(RETRY_MS)
+  }
 }

@@ -1,109 +1,190 @@
-/** What can happen to a host. Each fault strikes at once, and returns what ends it. */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+/** What can happen to a machine. Each fault resolves when it has ended. */
+import assert from 'node:assert/strict'
+import { globSync, lstatSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { TestHost } from '../kit/cluster.ts'
-import type { World } from './world.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Random } from '../../src/base/random.ts'
+import { flipBit } from '../kit/bit-rot.ts'
+import { eventually } from '../kit/cluster.ts'
+import { ABSENT } from './ledger.ts'
+import { CONMON, DAEMON, MANAGER, readProc, signal, type Machine } from './machine.ts'
+import { swarmInfo } from './view.ts'
+import { pick, type World } from './world.ts'
 
-type Heal = () => Promise<void> | void
-type Fault = (world: World, host: TestHost) => Promise<Heal>
-
-const nothing: Heal = () => undefined
-
-/** Pids on the host whose command line matches. */
-function processes(host: TestHost, pattern: RegExp): readonly number[] {
-  return host.host.pids().filter((pid) => {
-    try {
-      return pattern.test(readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' '))
-    } catch {
-      // It ended while we looked.
-      return false
-    }
-  })
+export interface Strike {
+  readonly world: World
+  readonly machine: Machine
+  readonly random: Random
+  readonly lastsMs: number
 }
 
-function signal(pids: readonly number[], name: NodeJS.Signals): void {
-  for (const pid of pids) {
-    try {
-      process.kill(pid, name)
-    } catch {
-      // It has ended.
-    }
+export type Fault = (strike: Strike) => Promise<void> | void
+
+const restart =
+  (name: NodeJS.Signals, meanwhile?: Fault): Fault =>
+  async (strike) => {
+    await strike.machine.killDaemon(name)
+    await meanwhile?.(strike)
+    await delay(strike.lastsMs)
+    await strike.machine.startDaemon()
   }
-}
 
-const DAEMON = /dist\/essaimd\.js/
-const MANAGER = /dist\/manager\.js/
-const CONMON = /conmon /
+const powerCut =
+  (beforeStart?: Fault): Fault =>
+  async (strike) => {
+    await strike.machine.powerOff()
+    await delay(strike.lastsMs)
+    await strike.machine.powerOn()
+    await beforeStart?.(strike)
+    await strike.machine.startDaemon()
+  }
 
-async function restart(host: TestHost, name: NodeJS.Signals): Promise<Heal> {
-  await host.killDaemon(name)
-  return () => host.startDaemon()
-}
-
-function stopped(pattern: RegExp): Fault {
-  return async (_world, host) => {
-    const pids = processes(host, pattern)
+const pause =
+  (pattern: RegExp): Fault =>
+  async ({ machine, lastsMs }) => {
+    const pids = machine.processes(pattern)
     signal(pids, 'SIGSTOP')
-    return () => signal(pids, 'SIGCONT')
+    await delay(lastsMs)
+    signal(pids, 'SIGCONT')
   }
-}
 
-/** Drops packets on the host's cable. `rule` is one of nftables. */
-function dropping(hook: 'input' | 'output', rule: string): Fault {
-  return async (_world, { host }) => {
+/** Drops the packets that match an expression of nftables. */
+const drop =
+  (hook: 'prerouting' | 'postrouting', match: string): Fault =>
+  async ({ machine: { host }, lastsMs }) => {
     const chain = `add table ip chaos; add chain ip chaos drops { type filter hook ${hook} priority -400; }`
-    await host.run(['nft', `${chain}; add rule ip chaos drops iifname != "lo" oifname != "lo" ${rule}`])
-    return async () => {
-      await host.run(['nft', 'delete table ip chaos'])
-    }
+    await host.run(['nft', `${chain}; add rule ip chaos drops ${match} drop`])
+    await delay(lastsMs)
+    await host.run(['nft', 'delete table ip chaos'])
+  }
+
+/** Kills each conmon and then its container, as the OOM killer may. */
+const killContainers: Fault = ({ machine }) => {
+  for (const pid of machine.processes(CONMON)) {
+    const children = readProc(pid, `task/${pid}/children`).split(' ').filter(Boolean)
+    signal([pid, ...children.map(Number)], 'SIGKILL')
   }
 }
 
-async function powerOff(world: World, host: TestHost, beforeStart: () => void = () => undefined): Promise<Heal> {
-  // The cable first: a process that is killed while it is connected still closes its connections.
-  await host.host.setLink(false)
-  await host.host.kill()
-  return async () => {
-    beforeStart()
-    await world.cluster.startAgain(host)
+const HOUR_MS = 3_600_000
+const CLOCK_SHIFTS_MS = [10_000, HOUR_MS / 2, 48 * HOUR_MS, 400 * 24 * HOUR_MS]
+
+const changeClock: Fault = async ({ world, machine, random, lastsMs }) => {
+  const shiftMs = pick(random, CLOCK_SHIFTS_MS) * pick(random, [1, -1])
+  world.say(`${machine.name}: the clock says ${new Date(Date.now() + shiftMs).toISOString()}`)
+  machine.shiftClock(shiftMs)
+  await delay(lastsMs)
+  machine.shiftClock(0)
+}
+
+const fullDisk =
+  (meanwhile?: Fault): Fault =>
+  async (strike) => {
+    const { disk } = strike.machine
+    await disk.fill()
+    await meanwhile?.({ ...strike, lastsMs: 0 })
+    for (let leftMs = strike.lastsMs; leftMs > 0; leftMs -= 1_000) await Promise.all([disk.fill(), delay(1_000)])
+    await disk.makeRoom()
+  }
+
+/** Only a reboot makes such a disk writable again. */
+const readOnlyDisk: Fault = async (strike) => {
+  await strike.machine.disk.fail()
+  await delay(strike.lastsMs)
+  await powerCut()({ ...strike, lastsMs: 0 })
+}
+
+/** What Essaim stores, by kind. The files inside containers, volumes and unpacked layers belong to their programs. */
+const STORED_FILES = [
+  'swarm/*',
+  'swarm/certificates/*',
+  'swarm/raft/*',
+  'worker/*',
+  '{engine-id,network/*}',
+  'containers/*/*.json*',
+  'image/{records,references}/*',
+  'image/blobs/**',
+]
+
+/** Flips one bit in a file of about every second kind. */
+const flipBits: Fault = ({ world, machine, random }) => {
+  for (const pattern of STORED_FILES.filter(() => random.below(2) === 0)) {
+    const files = globSync(pattern, { cwd: machine.files }).filter((name) => {
+      const stat = lstatSync(join(machine.files, name), { throwIfNoEntry: false })
+      return stat?.isFile() === true && stat.size > 0
+    })
+    if (files.length === 0) continue
+    const name = pick(random, files.sort())
+    // The log's files end with unused space.
+    const used = readFileSync(join(machine.files, name)).findLastIndex((byte) => byte !== 0) + 1
+    const bit = random.below(used * 8)
+    world.say(`${machine.name}: bit ${bit % 8} of byte ${bit >> 3} flips in ${name}`)
+    flipBit(join(machine.files, name), bit)
+    if (name.startsWith('swarm/raft/')) world.needRepair.add(machine)
+    if (name.startsWith('image/')) world.inventory.allow(`image ${machine.name}:`, ABSENT)
   }
 }
 
-/** Empties a file of the agent's database, as a power cut may. */
-function damageAgent(host: TestHost): void {
-  const folder = join(host.dataRoot, 'worker', 'tasks')
-  const current = [folder, join(host.dataRoot, 'worker')]
-    .flatMap((each) => (existsSync(each) ? readdirSync(each).map((name) => join(each, name)) : []))
-    .find((file) => file.endsWith('CURRENT'))
-  if (current !== undefined) writeFileSync(current, '')
+const emptyFiles =
+  (pattern: string): Fault =>
+  ({ machine }) => {
+    for (const name of globSync(pattern, { cwd: machine.files })) writeFileSync(join(machine.files, name), '')
+  }
+
+/** Boots a copy of the disk. The copy must step back and say why. Its owner then does what it says. */
+const clone: Fault = async ({ world, machine, lastsMs }) => {
+  const { spare, recoveryMs } = world.setting
+  await machine.disk.copyTo(spare.disk)
+  await spare.powerOn()
+  await spare.startDaemon()
+  const stepsBack = async (): Promise<true> => {
+    assert.match((await swarmInfo(spare)).Error, /^another machine has the identity of this node/)
+    return true
+  }
+  await eventually(`the copy of ${machine.name} to step back`, stepsBack, recoveryMs)
+  await delay(lastsMs)
+  await spare.docker('swarm', 'leave', '--force')
+  await spare.powerOff()
 }
 
-export const FAULTS: Readonly<Record<string, Fault>> = {
-  'kill essaimd': (_world, host) => restart(host, 'SIGKILL'),
-  'restart essaimd': (_world, host) => restart(host, 'SIGTERM'),
-  'kill the manager process': async (_world, host) => {
-    signal(processes(host, MANAGER), 'SIGKILL')
-    return nothing
+/** Faults that can strike several machines at once. */
+export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
+  'kill-daemon': restart('SIGKILL'),
+  'restart-daemon': restart('SIGTERM'),
+  'kill-manager': ({ machine }) => signal(machine.processes(MANAGER), 'SIGKILL'),
+  'kill-conmon': ({ machine }) => signal(machine.processes(CONMON), 'SIGKILL'),
+  'kill-containers': killContainers,
+  'kill-dns-holder': ({ machine }) => {
+    const holders = machine.host.pids().filter((pid) => readProc(pid, 'environ').includes('ESSAIM_HOLDER='))
+    signal(holders, 'SIGKILL')
   },
-  'kill conmon': async (world, host) => {
-    const pids = processes(host, CONMON)
-    if (pids.length > 0) signal([world.pick(pids)], 'SIGKILL')
-    return nothing
+  'pause-daemon': pause(DAEMON),
+  'pause-manager': pause(MANAGER),
+  'pause-conmon': pause(CONMON),
+  'pause-machine': pause(/./),
+  unplug: async ({ machine, lastsMs }) => {
+    await machine.host.setLink(false)
+    await delay(lastsMs)
+    await machine.host.setLink(true)
   },
-  'stop essaimd (SIGSTOP)': stopped(DAEMON),
-  'stop the manager process': stopped(MANAGER),
-  'stop every process': async (_world, { host }) => {
-    const pids = host.pids()
-    signal(pids, 'SIGSTOP')
-    return () => signal(pids, 'SIGCONT')
-  },
-  'unplug the cable': async (_world, { host }) => {
-    await host.setLink(false)
-    return () => host.setLink(true)
-  },
-  'lose what it sends': dropping('output', 'drop'),
-  'lose what it should get': dropping('input', 'drop'),
-  'lose a fifth of all packets': dropping('input', 'numgen random mod 5 == 0 drop'),
-  'cut the power': (world, host) => powerOff(world, host),
-  'cut the power and damage the agent’s database': (world, host) => powerOff(world, host, () => damageAgent(host)),
+  'drop-outgoing': drop('postrouting', 'oifname eth0'),
+  'drop-incoming': drop('prerouting', 'iifname eth0'),
+  'drop-from-leader': (strike) =>
+    drop('prerouting', `iifname eth0 ip saddr ${strike.world.machine(strike.world.settled.leader).address}`)(strike),
+  'packet-loss': drop('prerouting', 'iifname eth0 numgen random mod 5 == 0'),
+  'power-cut': powerCut(),
+  'empty-agent-database': powerCut(emptyFiles('worker/CURRENT')),
+  'empty-container-records': restart('SIGKILL', emptyFiles('containers/*/*.json*')),
+  'change-clock': changeClock,
+  'full-disk': fullDisk(),
+  'restart-on-full-disk': fullDisk(restart('SIGTERM')),
+  'read-only-disk': readOnlyDisk,
+}
+
+/** Faults that strike one machine in a round. No cluster survives it if most of its managers lose their logs. */
+export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
+  'flip-bits': restart('SIGTERM', flipBits),
+  'flip-bits-while-off': powerCut(flipBits),
+  'change-address': ({ machine }) => machine.changeAddress(),
+  clone,
 }

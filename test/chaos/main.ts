@@ -1,22 +1,27 @@
 /**
- * `npm run chaos`: a real cluster under random faults and changes.
+ * `npm run chaos`: a real cluster under random faults and changes. See docs/testing.md.
  *
- *     npm run chaos -- [--minutes 10] [--seed 1] [--managers 5] [--workers 10]
+ *     npm run chaos -- [--minutes 10] [--seed 1] [--managers 5] [--workers 10] [--recovery-seconds 240]
+ *                      [--faults A,B] [--operations A,B] [--plant BUG]
  *
- * In each round, one or two hosts suffer a fault while users change the cluster and clients call a service. Then the
- * faults end, and everything that was acknowledged has to be true again within a limit. The seed decides faults and
- * changes, but not how the machine schedules them: a failure may need several runs.
- *
- * Ends with status 1 and keeps the logs at ESSAIM_TEST_LOGS, if set, when the cluster does not recover.
+ * The seed decides faults and operations, but not how the machine schedules them: a finding may need several runs.
+ * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary folder.
  */
-import { setTimeout as delay } from 'node:timers/promises'
+import assert from 'node:assert/strict'
+import { rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { seededRandom } from '../../src/base/random.ts'
-import { TestCluster, type TestHost } from '../kit/cluster.ts'
-import { recovered } from './checks.ts'
-import { FAULTS } from './faults.ts'
+import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
+import { messageOf } from '../../src/base/errors.ts'
+import { runCommand, TestCluster } from '../kit/cluster.ts'
+import { buildEdited } from '../kit/edited-source.ts'
+import { OLD_BUGS } from '../kit/old-bugs.ts'
+import { watch } from './checks.ts'
+import { Machine } from './machine.ts'
 import { OPERATIONS } from './operations.ts'
-import { IMAGE, WEB, World } from './world.ts'
+import { FAULT_NAMES, formCluster, runRounds } from './rounds.ts'
+import { WEB, World } from './world.ts'
 
 const { values: options } = parseArgs({
   options: {
@@ -24,105 +29,83 @@ const { values: options } = parseArgs({
     seed: { type: 'string', default: '1' },
     managers: { type: 'string', default: '5' },
     workers: { type: 'string', default: '10' },
-    name: { type: 'string', default: 'chaos' },
+    'recovery-seconds': { type: 'string', default: '240' },
+    faults: { type: 'string', default: FAULT_NAMES.join() },
+    operations: { type: 'string', default: Object.keys(OPERATIONS).join() },
+    plant: { type: 'string', default: '' },
   },
 })
 
-const names = (prefix: string, count: string): readonly string[] =>
-  Array.from({ length: Number(count) }, (_, index) => `${prefix}${index + 1}`)
+function listOf(flag: 'faults' | 'operations' | 'plant', allowed: readonly string[]): readonly string[] {
+  const names = options[flag].split(',').filter(Boolean)
+  for (const name of names) assert(allowed.includes(name), `--${flag}: "${name}" is none of ${allowed.join(', ')}`)
+  return names
+}
 
-/** Faults last this long, at most. */
-const LONGEST_FAULT_MS = 8_000
-const CHANGES_A_ROUND = 4
+function numberOf(flag: keyof typeof options, least: number): number {
+  assert(Number(options[flag]) >= least, `--${flag} must be a number of at least ${least}`)
+  return Number(options[flag])
+}
 
-async function start(): Promise<World> {
-  const managers = names('m', options.managers)
-  const hosts = [...managers, ...names('w', options.workers)]
-  const cluster = await TestCluster.start({ name: options.name, prefix: '198.18.90', hosts })
-  const world = new World(cluster, managers, seededRandom(Number(options.seed)))
+const plan = {
+  seed: numberOf('seed', 0),
+  minutes: numberOf('minutes', 0.1),
+  faults: listOf('faults', FAULT_NAMES),
+  operations: listOf('operations', Object.keys(OPERATIONS)),
+}
+
+async function startMachines(stack: AsyncDisposableStack): Promise<World> {
+  const [managerCount, workerCount] = [numberOf('managers', 3), numberOf('workers', 1)]
+  const bugs = listOf('plant', Object.keys(OLD_BUGS)).flatMap((name) => OLD_BUGS[name] ?? [])
+  const { network } = stack.use(await TestCluster.start({ name: 'chaos', prefix: '198.18.90', hosts: [] }))
+  const image = stack.adopt(await writeDemoRootfs(), ({ folder }) => rmSync(folder, { recursive: true }))
+  // A build of its own, so that work in the checkout can go on during a long run.
+  const product = join(network.options.stateDir, 'product')
+  buildEdited(product, bugs)
+  const install = async (name: string, number: number): Promise<Machine> => {
+    const machine = new Machine(network, await network.addHost(name, 10 + number), product)
+    await machine.install()
+    return machine
+  }
+  const spare = await install('copy', 0)
+  await spare.powerOff()
+  const machines: Machine[] = []
+  for (let number = 1; number <= managerCount + workerCount; number += 1)
+    machines.push(await install(`node${number}`, number))
+  await Promise.all(machines.map((machine) => machine.startDaemon()))
+  const recoveryMs = numberOf('recovery-seconds', 1) * 1000
+  return new World({ network, machines, spare, managerCount, imageArchive: image.archive, recoveryMs })
+}
+
+/** Calls the service on one machine after another, until the signal aborts. Calls may fail during faults. */
+async function keepCalling(world: World, signal: AbortSignal): Promise<void> {
+  const count = { calls: 0, answered: 0 }
+  while (!signal.aborted) {
+    const urls = [1, 2, 3].flatMap(() => world.machines.map(({ address }) => `http://${address}:${WEB.port}/`))
+    const [file, ...args] = world.setting.network.enterOutside(['curl', '--rate', '10/s', '--max-time', '1', ...urls])
+    count.answered += (await runCommand(file, args)).stdout.match(/^task /gm)?.length ?? 0
+    count.calls += urls.length
+  }
+  world.say(`clients: ${count.answered} of ${count.calls} calls were answered`)
+}
+
+async function main(): Promise<number> {
+  await using stack = new AsyncDisposableStack()
+  const world = await startMachines(stack)
+  const over = new AbortController()
   try {
-    await cluster.formSwarm(managers)
-    await cluster.importDemoImage(IMAGE, cluster.hosts.slice(0, 1))
-    const first = await world.answering()
-    await first.docker('network', 'create', '--driver', 'overlay', 'front')
-    const environment = ['--env', 'TASK={{.Task.ID}}', '--env', 'NODE={{.Node.Hostname}}']
-    const service = ['service', 'create', '--detach', '--name', WEB.name, '--replicas', '3', '--network', 'front']
-    await first.docker(...service, ...environment, '--publish', `${WEB.port}:80`, IMAGE)
-    world.services.set(WEB.name, new Set([3]))
-    await recovered(world)
-    return world
+    await formCluster(world)
+    const course = runRounds(world, plan).finally(() => over.abort())
+    const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal)])
+    world.say(`passed: ${rounds} rounds, seed ${plan.seed}`)
+    return 0
   } catch (error) {
-    await cluster[Symbol.asyncDispose]()
-    throw error
+    const logs = process.env['ESSAIM_TEST_LOGS'] ?? join(tmpdir(), `chaos-logs-${Date.now()}`)
+    for (const machine of [...world.machines, world.setting.spare]) machine.copyLogs(logs)
+    world.say(`FAILED with seed ${plan.seed} (logs in ${logs}): ${messageOf(error)}`)
+    return 1
   }
 }
 
-async function strike(world: World, host: TestHost): Promise<void> {
-  const name = world.pick(Object.keys(FAULTS))
-  const lastsMs = 1_000 + world.random.below(LONGEST_FAULT_MS)
-  world.say(`${host.name}: ${name}, for ${(lastsMs / 1000).toFixed(1)} s`)
-  const heal = await FAULTS[name]?.(world, host)
-  await delay(lastsMs)
-  await heal?.()
-}
-
-async function change(world: World): Promise<void> {
-  for (let count = 0; count < CHANGES_A_ROUND; count += 1) world.say(await world.pick(OPERATIONS)(world))
-}
-
-/** Calls the service until it is told to stop. Failures during faults are expected; how many there are is shown. */
-function keepCalling(world: World): () => Promise<string> {
-  let isOver = false
-  const count = { answered: 0, failed: 0 }
-  const calls = (async () => {
-    while (!isOver) {
-      const { address } = world.cluster.hosts[count.answered % world.cluster.hosts.length] ?? { address: '' }
-      await world.cluster.curl(`http://${address}:${WEB.port}/`).then(
-        () => (count.answered += 1),
-        () => (count.failed += 1),
-      )
-      await delay(50)
-    }
-  })()
-  return async () => {
-    isOver = true
-    await calls
-    return `${count.answered} calls answered, ${count.failed} failed`
-  }
-}
-
-/** Services that were created without an acknowledgement, and nodes that were drained. */
-async function tidy(world: World): Promise<void> {
-  const manager = await world.answering()
-  const listed = (await manager.docker('service', 'ls', '--format', '{{.Name}}')).split('\n').filter(Boolean)
-  for (const name of listed) if (!world.services.has(name)) await manager.tryDocker('service', 'rm', name)
-  const drained = (await manager.docker('node', 'ls', '--format', '{{.Hostname}} {{.Availability}}')).split('\n')
-  for (const line of drained) {
-    const [name = '', availability] = line.split(' ')
-    if (availability === 'Drain') await manager.tryDocker('node', 'update', '--availability', 'active', name)
-  }
-}
-
-const world = await start()
-await using _cluster = world.cluster
-const end = performance.now() + Number(options.minutes) * 60_000
-let round = 0
-try {
-  while (performance.now() < end) {
-    round += 1
-    world.say(`round ${round}`)
-    const stopCalling = keepCalling(world)
-    const victim = world.pick(world.cluster.hosts)
-    const others = world.cluster.hosts.filter((host) => host !== victim)
-    const victims = world.random.below(2) === 0 ? [victim] : [victim, world.pick(others)]
-    await Promise.all([...victims.map((host) => strike(world, host)), change(world)])
-    world.say(`all faults have ended; ${await stopCalling()}`)
-    await tidy(world)
-    await recovered(world)
-    world.say('recovered')
-  }
-  process.stdout.write(`passed: ${round} rounds, seed ${options.seed}\n`)
-} catch (error) {
-  process.stdout.write(`FAILED in round ${round}, seed ${options.seed}: ${String(error)}\n`)
-  process.exitCode = 1
-}
+// After a finding, faults and checks may still be waiting.
+process.exit(await main())

@@ -1,87 +1,136 @@
-/** What users do meanwhile. Each operation notes what was acknowledged. */
-import { GONE, WEB, type World } from './world.ts'
+/** What users do during the faults. Any command may fail. The ledgers record which ones were acknowledged. */
+import { DEMO_IMAGE_CHANGES } from '../../deploy/quickstart/demo-image.ts'
+import type { Random } from '../../src/base/random.ts'
+import { ABSENT, PRESENT } from './ledger.ts'
+import type { Machine } from './machine.ts'
+import { noteUnlockKeys, setRole } from './operator.ts'
+import { namesIn } from './view.ts'
+import { IMAGE, pick, WEB, type World } from './world.ts'
 
-type Operation = (world: World) => Promise<string>
-
-const MAX_REPLICAS = 6
-let made = 0
-
-async function scale(world: World): Promise<string> {
-  const name = world.pick([...world.services.keys()])
-  const replicas = 1 + world.random.below(MAX_REPLICAS)
-  const before = world.services.get(name) ?? new Set()
-  world.services.set(name, new Set([...before, replicas]))
-  const { status } = await world.ask('service', 'scale', '--detach', `${name}=${replicas}`)
-  if (status === 0) world.services.set(name, new Set([replicas]))
-  return `scale ${name} to ${replicas}: ${String(status)}`
+export interface User {
+  readonly world: World
+  readonly random: Random
+  /** The manager that this user asks. */
+  readonly manager: Machine
 }
 
-async function update(world: World): Promise<string> {
-  const name = world.pick([...world.services.keys()])
-  const { status } = await world.ask('service', 'update', '--detach', '--force', name)
-  return `update ${name}: ${String(status)}`
+export type Operation = (user: User) => Promise<unknown>
+
+/** Of each kind of thing, users keep at most this many. */
+const MOST = 2
+
+const extras = (world: World, kind: string): readonly string[] =>
+  namesIn(world.settled.facts, kind).filter((name) => name.includes('extra'))
+
+/** Returns a thing to remove, or undefined if the user creates one instead. */
+const surplus = ({ world, random }: User, kind: string): string | undefined => extras(world, kind)[random.below(MOST)]
+
+export function importImage(world: World, machine: Machine, tag: string): Promise<boolean> {
+  const changes = [...DEMO_IMAGE_CHANGES, `LABEL tag=${tag}`].flatMap((change) => ['--change', change])
+  return world.command(machine, 'import', world.setting.imageArchive, tag, ...changes)
 }
 
-async function createConfig(world: World): Promise<string> {
-  made += 1
-  const name = `config-${made}`
-  world.configs.set(name, 'unknown')
-  const { status } = await world.ask('config', 'create', name, '/etc/hostname')
-  if (status === 0) world.configs.set(name, 'there')
-  return `create ${name}: ${String(status)}`
+export function createService(
+  { world, manager }: Omit<User, 'random'>,
+  name: string,
+  replicas: number,
+  flags: readonly string[],
+): Promise<void> {
+  const common = ['--detach', `--network=${WEB.network}`, '--env=TASK={{.Task.ID}}', '--restart-delay=1s', IMAGE]
+  return world.ledger.change(`service ${name}`, String(replicas), () =>
+    world.command(manager, 'service', 'create', `--name=${name}`, `--replicas=${replicas}`, ...flags, ...common),
+  )
 }
 
-async function removeConfig(world: World): Promise<string> {
-  const names = [...world.configs].filter(([, presence]) => presence === 'there').map(([name]) => name)
-  if (names.length === 0) return await createConfig(world)
-  const name = world.pick(names)
-  world.configs.set(name, 'unknown')
-  const { status } = await world.ask('config', 'rm', name)
-  if (status === 0) world.configs.set(name, 'gone')
-  return `remove ${name}: ${String(status)}`
+export function remove({ world, manager }: Omit<User, 'random'>, kind: string, name: string): Promise<void> {
+  const ledger = kind === 'network' || kind === 'image' ? world.inventory : world.ledger
+  const machine = kind === 'image' ? world.machine(name.split(':')[0] ?? '') : manager
+  return ledger.change(`${kind} ${name}`, ABSENT, () => world.command(machine, kind, 'rm', name))
 }
 
-/** The node is available again at the end of the round. */
-async function drain(world: World): Promise<string> {
-  const workers = world.cluster.hosts.filter(({ name }) => !world.managers.includes(name))
-  const { name } = world.pick(workers)
-  const { status } = await world.ask('node', 'update', '--availability', 'drain', name)
-  return `drain ${name}: ${String(status)}`
-}
-
-/** The first manager stays one, so that there is always somebody to ask. */
-async function changeRole(world: World): Promise<string> {
-  const { name } = world.pick(world.cluster.hosts.slice(1))
-  const verb = world.pick(['promote', 'demote'])
-  const { status } = await world.ask('node', verb, name)
-  return `${verb} ${name}: ${String(status)}`
-}
-
-async function replaceService(world: World): Promise<string> {
-  const old = [...world.services.keys()].find((name) => name !== WEB.name)
-  if (old !== undefined) {
-    world.services.set(old, new Set([...(world.services.get(old) ?? []), GONE]))
-    const { status } = await world.ask('service', 'rm', old)
-    if (status !== 0) return `remove ${old}: ${String(status)}`
-    world.services.delete(old)
+const createOrRemove =
+  (kind: string, create: (user: User, name: string) => Promise<void>): Operation =>
+  (user) => {
+    const old = surplus(user, kind)
+    return old === undefined ? create(user, user.world.newName('extra')) : remove(user, kind, old)
   }
-  made += 1
-  const name = `extra-${made}`
-  const create = ['service', 'create', '--detach', '--name', name, '--replicas', '2', '--network', 'front', 'chaos:1']
-  const { status } = await world.ask(...create)
-  if (status === 0) world.services.set(name, new Set([2]))
-  // A service of this name that was made all the same is removed when the round ends.
-  return `replace ${old ?? 'nothing'} by ${name}: ${String(status)}`
+
+const payload = (kind: 'secret' | 'config'): Operation =>
+  createOrRemove(kind, ({ world, manager }, name) =>
+    world.ledger.change(`${kind} ${name}`, PRESENT, () =>
+      world.command(manager, kind, 'create', name, import.meta.filename),
+    ),
+  )
+
+const service = createOrRemove('service', (user, name) => {
+  const uses = ['network', 'secret', 'config'].flatMap((kind) => {
+    const used = surplus(user, kind)
+    return used === undefined ? [] : [`--${kind}=${used}`]
+  })
+  return createService(user, name, 2, uses)
+})
+
+const network = createOrRemove('network', ({ world, manager }, name) =>
+  world.inventory.change(`network ${name}`, PRESENT, () =>
+    world.command(manager, 'network', 'create', '--driver=overlay', name),
+  ),
+)
+
+/** An image is named after the machine that has it. */
+const image = createOrRemove('image', ({ world, random }, name) => {
+  const machine = pick(random, world.machines)
+  const tag = `${machine.name}:${name}`
+  return world.inventory.change(`image ${tag}`, PRESENT, () => importImage(world, machine, tag))
+})
+
+const scale: Operation = ({ world, random, manager }) => {
+  const replicas = 2 + random.below(world.machines.length)
+  return world.ledger.change(`service ${WEB.name}`, String(replicas), () =>
+    world.command(manager, 'service', 'scale', '--detach', `${WEB.name}=${replicas}`),
+  )
 }
 
-export const OPERATIONS: readonly Operation[] = [
-  scale,
+const update: Operation = ({ world, random, manager }) => {
+  const flags = [`--update-order=${pick(random, ['stop-first', 'start-first'])}`, '--update-parallelism=3']
+  return world.command(manager, 'service', 'update', '--detach', '--force', ...flags, WEB.name)
+}
+
+/** The start fails after the container's network was requested, because its working directory is a file. */
+const failingStart: Operation = ({ world, random }) =>
+  world.command(pick(random, world.machines), 'run', '--pull=never', '--publish=80', '--workdir=/bin/busybox', IMAGE)
+
+const changeRole: Operation = ({ world, random, manager }) =>
+  world.managers.length > world.setting.managerCount
+    ? setRole(world, manager, pick(random, world.managers), 'demote')
+    : setRole(world, manager, pick(random, world.workers), 'promote')
+
+/** The operator adds the machine again after the round. */
+const removeNode: Operation = async ({ world, random, manager }) => {
+  if (world.workers.length === 0) return
+  const machine = pick(random, world.workers)
+  world.needRepair.add(machine)
+  await world.command(manager, 'node', 'rm', '--force', machine.name)
+}
+
+const toggleAutolock: Operation = async ({ world, manager }) => {
+  const wanted = String(world.settled.facts.get('autolock') !== 'true')
+  await world.ledger.change('autolock', wanted, () => world.command(manager, 'swarm', 'update', `--autolock=${wanted}`))
+  await noteUnlockKeys(world)
+}
+
+export const OPERATIONS: Readonly<Record<string, Operation>> = {
+  service,
+  network,
+  image,
+  secret: payload('secret'),
+  config: payload('config'),
   scale,
   update,
-  createConfig,
-  createConfig,
-  removeConfig,
-  drain,
-  changeRole,
-  replaceService,
-]
+  'failing-start': failingStart,
+  'change-role': changeRole,
+  'remove-node': removeNode,
+  drain: ({ world, random, manager }) =>
+    world.command(manager, 'node', 'update', '--availability=drain', pick(random, world.machines).name),
+  'rotate-ca': ({ world, manager }) => world.command(manager, 'swarm', 'ca', '--rotate', '--detach'),
+  autolock: toggleAutolock,
+}

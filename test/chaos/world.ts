@@ -1,63 +1,102 @@
-/** The cluster under test, and what its users were promised: every change that was acknowledged. */
+/** The cluster under test, and what its users know about it. */
+import assert from 'node:assert/strict'
+import type { HostNetwork } from '../../deploy/hosts/index.ts'
 import type { Random } from '../../src/base/random.ts'
-import { eventually, TestCluster, type CommandResult, type TestHost } from '../kit/cluster.ts'
+import { Ledger, type Facts } from './ledger.ts'
+import type { Machine } from './machine.ts'
+import { namesIn, swarmInfo } from './view.ts'
 
 export const IMAGE = 'chaos:1'
 /** The service that clients call all the time. */
-export const WEB = { name: 'web', port: 8080 } as const
+export const WEB = { name: 'web', port: 8080, network: 'front' } as const
 
-/** `unknown`: a change was asked for and not acknowledged, so it may or may not have happened. */
-export type Presence = 'there' | 'gone' | 'unknown'
-
-/** Among the replicas that a service may have: its removal was not acknowledged. */
-export const GONE = 0
+export interface Setting {
+  readonly network: HostNetwork
+  readonly machines: readonly Machine[]
+  /** A machine that is switched off until it gets a copy of a disk. */
+  readonly spare: Machine
+  /** The cluster has this many managers, or one more. */
+  readonly managerCount: number
+  /** Tar file with the files of an image. */
+  readonly imageArchive: string
+  /** Time limit for the cluster to recover after the last fault has ended. */
+  readonly recoveryMs: number
+}
 
 export class World {
-  readonly cluster: TestCluster
-  readonly random: Random
-  readonly managers: readonly string[]
-  /** Replicas of each service. More than one value: an update was not acknowledged. */
-  readonly services = new Map<string, ReadonlySet<number>>()
-  readonly configs = new Map<string, Presence>()
-  readonly #started = performance.now()
+  readonly setting: Setting
+  readonly machines: readonly Machine[]
+  /** Promises about the facts of a `View`. */
+  readonly ledger = new Ledger()
+  /** Promises about the facts of `inventoryOf`. */
+  readonly inventory = new Ledger()
+  /** Unlock keys that managers have shown, the newest first. */
+  unlockKeys: readonly string[] = []
+  /** Machines that a fault or a user has put into a state that needs the operator. */
+  readonly needRepair = new Set<Machine>()
+  /** The state after the last round. */
+  settled: { readonly facts: Facts; readonly leader: string } = { facts: new Map(), leader: '' }
+  readonly #startedMs = performance.now()
+  #serial = 0
 
-  constructor(cluster: TestCluster, managers: readonly string[], random: Random) {
-    this.cluster = cluster
-    this.managers = managers
-    this.random = random
+  constructor(setting: Setting) {
+    this.setting = setting
+    this.machines = setting.machines
   }
 
   say(text: string): void {
-    const seconds = ((performance.now() - this.#started) / 1000).toFixed(1)
-    process.stdout.write(`${seconds.padStart(7)} s  ${text}\n`)
+    const seconds = ((performance.now() - this.#startedMs) / 1000).toFixed(1)
+    process.stdout.write(`${new Date().toISOString().slice(11, 19)} ${seconds.padStart(7)} s  ${text}\n`)
   }
 
-  pick<T>(all: readonly T[]): T {
-    const picked = all[this.random.below(all.length)]
-    if (picked === undefined) throw new Error('nothing to pick from')
-    return picked
+  /** Returns a name that was not used before. */
+  newName(prefix: string): string {
+    this.#serial += 1
+    return `${prefix}${this.#serial}`
   }
 
-  /** Runs a command on a random manager. The caller notes what a refusal leaves open. */
-  ask(...args: readonly string[]): Promise<CommandResult> {
-    return this.cluster.host(this.pick(this.managers)).tryDocker(...args)
+  machine(name: string): Machine {
+    const found = this.machines.find((machine) => machine.name === name)
+    assert(found, `no machine ${name}`)
+    return found
   }
 
-  /** A manager that answers. Waits for one. */
-  async answering(): Promise<TestHost> {
-    return await eventually(
-      'a manager that answers',
-      async () => {
-        for (const name of this.managers) {
-          const host = this.cluster.host(name)
-          if ((await host.tryDocker('node', 'ls', '--quiet')).status === 0) return host
-        }
-        return undefined
-      },
-      RECOVERY_MS,
-    )
+  /** The managers after the last round. */
+  get managers(): readonly Machine[] {
+    return namesIn(this.settled.facts, 'manager').map((name) => this.machine(name))
+  }
+
+  get workers(): readonly Machine[] {
+    return this.machines.filter((machine) => !this.managers.includes(machine))
+  }
+
+  /** Runs and prints a command. Resolves with true if it succeeded. */
+  async command(machine: Machine, ...args: readonly string[]): Promise<boolean> {
+    const { status, stderr } = await machine.tryDocker(...args)
+    const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(0, 160)})`
+    this.say(`  ${machine.name}$ docker ${args.join(' ').slice(0, 90)}${outcome}`)
+    return status === 0
+  }
+
+  /** Returns a manager that has a leader. @throws if there is none, with the state of each machine */
+  async answering(): Promise<Machine> {
+    try {
+      return await Promise.any(this.machines.map((machine) => machine.get('/swarm').then(() => machine)))
+    } catch {
+      const states = (await Promise.all(this.machines.map(swarmInfo))).map((each) => each.Error || each.LocalNodeState)
+      throw new Error(`no manager answers: ${states.join('; ')}`)
+    }
   }
 }
 
-/** After the last fault has ended. Test machines are small: all nodes share two processors. */
-export const RECOVERY_MS = 240_000
+export function pick<T>(random: Random, all: readonly T[]): T {
+  const picked = all[random.below(all.length)]
+  assert(picked !== undefined, 'nothing to pick from')
+  return picked
+}
+
+/** Yields all items in random order, again and again. So even a short run sees many different ones. */
+export function* deck<T>(random: Random, all: readonly T[]): Generator<T, never> {
+  assert(all.length > 0, 'an empty deck')
+  for (;;) for (const left = [...all]; left.length > 0; ) yield* left.splice(random.below(left.length), 1)
+}

@@ -99,6 +99,8 @@ export class TestHost {
   readonly #flags: readonly string[]
   /** Folder with the bin/ and dist/ that it starts next. */
   product = PRODUCT
+  /** Further environment variables of the essaimd that it starts next. */
+  environment: NodeJS.ProcessEnv = {}
   daemon: ChildProcess | undefined
 
   constructor(host: Host, socket: string, flags: readonly string[]) {
@@ -138,7 +140,7 @@ export class TestHost {
         ],
         ...['--host', `unix://${this.socket}`, '--config-file', join(ROOT, 'test/kit/daemon.json'), ...this.#flags],
       ],
-      { logFile: this.logFile },
+      { logFile: this.logFile, env: { ...process.env, ...this.environment } },
     )
     await eventually(
       `essaimd on ${this.name} (log: ${this.log().slice(-2_000)})`,

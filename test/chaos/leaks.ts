@@ -1,0 +1,66 @@
+/** Finds what containers, faults and daemons have left behind. */
+import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { leftOver, snapshotOf, type HostSnapshot } from '../kit/host-snapshot.ts'
+import { CONMON, DAEMON, MANAGER, readProc, type Machine } from './machine.ts'
+import { containersOf } from './view.ts'
+
+/** A process may grow by this much: caches fill, modules are loaded late, and V8 returns memory slowly. */
+const SPARE_MEGABYTES = 100
+/** Connections move between the managers, so a process may have this many more descriptors for each machine. */
+const SPARE_DESCRIPTORS = 6
+
+/** Every conmon, namespace, link, mount and cgroup of a container belongs to one that runs. */
+export async function checkOwners(machine: Machine): Promise<void> {
+  const running = (await containersOf(machine)).filter(({ State }) => State === 'running').map(({ Id }) => Id)
+  const { mounts = [], cgroups = [], namespaceFiles = [], runFolders = [] } = await snapshotOf(machine)
+  const strays = [...mounts, ...cgroups, ...namespaceFiles, ...runFolders].filter(
+    (line) => /[0-9a-f]{64}/.test(line) && !running.some((id) => line.includes(id)),
+  )
+  assert(strays.length === 0, `${machine.name} has leaked ${strays.join(', ')}`)
+  const monitors = machine.processes(CONMON).length
+  assert(monitors === running.length, `${machine.name} has ${monitors} conmons for ${running.length} containers`)
+}
+
+interface Usage {
+  readonly descriptors: number
+  readonly megabytes: number
+}
+
+/** What a machine holds while it has no containers. */
+export interface Footprint {
+  readonly kernel: HostSnapshot
+  readonly essaimd: Usage
+  readonly manager: Usage
+}
+
+export async function footprintOf(machine: Machine): Promise<Footprint> {
+  assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
+  // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
+  const kernel = Object.entries(await snapshotOf(machine)).map(
+    ([kind, lines]) => [kind, lines.map((line) => line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#'))] as const,
+  )
+  return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
+}
+
+function usageOf(machine: Machine, program: RegExp): Usage {
+  const [pid] = machine.processes(program)
+  if (pid === undefined) return { descriptors: 0, megabytes: 0 }
+  const kilobytes = Number(/^RssAnon:\s+(\d+)/m.exec(readProc(pid, 'status'))?.[1])
+  return { descriptors: readdirSync(`/proc/${pid}/fd`).length, megabytes: Math.round(kilobytes / 1024) }
+}
+
+/** No machine holds more than the leader did before the first fault. */
+export async function checkFootprints(machines: readonly Machine[], before: Footprint): Promise<void> {
+  for (const machine of machines) {
+    const now = await footprintOf(machine)
+    const leaked = [...leftOver(before.kernel, now.kernel)]
+    for (const program of ['essaimd', 'manager'] as const) {
+      const descriptors = now[program].descriptors - before[program].descriptors
+      const megabytes = now[program].megabytes - before[program].megabytes
+      if (descriptors > SPARE_DESCRIPTORS * machines.length) leaked.push(`${descriptors} descriptors in ${program}`)
+      if (megabytes > SPARE_MEGABYTES) leaked.push(`${megabytes} MB in ${program}`)
+    }
+    assert(leaked.length === 0, `${machine.name} has leaked ${leaked.join(', ')}`)
+  }
+}

@@ -1,0 +1,154 @@
+/** A host with a disk, a clock and an address of its own. */
+import assert from 'node:assert/strict'
+import { copyFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Host, HostNetwork } from '../../deploy/hosts/index.ts'
+import { TestHost } from '../kit/cluster.ts'
+import { Disk } from './disk.ts'
+
+export const DAEMON = /dist\/essaimd\.js/
+export const MANAGER = /dist\/manager\.js/
+export const CONMON = /^\S*conmon /
+
+/** A machine alternates between two addresses, whose last numbers are this far apart. */
+const OTHER_ADDRESS = 100
+
+export class Machine extends TestHost {
+  readonly disk = new Disk(this.dataRoot)
+  readonly #network: HostNetwork
+  readonly #clockFile = join(this.host.stateDir, 'clock-shift')
+  #hasOtherAddress = false
+
+  /** @param product folder with the bin/ and dist/ to run */
+  constructor(network: HostNetwork, host: Host, product: string) {
+    super(host, join(network.options.sharedRunDir, `${host.name}.sock`), [])
+    this.#network = network
+    this.product = product
+    this.shiftClock(0)
+    writeFileSync(`${this.#clockFile}.cjs`, `(${followClockFile.toString()})(${JSON.stringify(this.#clockFile)})`)
+    this.environment = { NODE_OPTIONS: `--require ${this.#clockFile}.cjs` }
+  }
+
+  override get address(): string {
+    return `${this.#network.options.prefix}.${this.#number + (this.#hasOtherAddress ? OTHER_ADDRESS : 0)}`
+  }
+
+  get #number(): number {
+    return Number(this.host.address.split('.')[3])
+  }
+
+  /** Path by which this process reaches the machine's data root. */
+  get files(): string {
+    return `/proc/${this.host.pid}/root${this.dataRoot}`
+  }
+
+  /** Returns the body of a GET request to the Engine API. @throws unless the status is 200 */
+  async get<T>(path: string): Promise<T> {
+    const { status, body } = await this.api('GET', path)
+    assert(status === 200, `${this.name} answers GET ${path} with ${status}: ${JSON.stringify(body)}`)
+    return body as T
+  }
+
+  /** Returns the pids whose command line matches. */
+  processes(pattern: RegExp): readonly number[] {
+    return this.host.pids().filter((pid) => pattern.test(readProc(pid, 'cmdline').replaceAll('\0', ' ')))
+  }
+
+  override async killDaemon(name: NodeJS.Signals): Promise<void> {
+    this.daemon = undefined
+    await super.killDaemon(name)
+  }
+
+  /** True if essaimd has ended although nobody told it to. */
+  get hasCrashed(): boolean {
+    return (this.daemon?.exitCode ?? this.daemon?.signalCode ?? null) !== null
+  }
+
+  async powerOff(): Promise<void> {
+    this.daemon = undefined
+    // The cable first: a process that is killed while it is connected still closes its connections.
+    await this.host.setLink(false)
+    signal(this.host.pids(), 'SIGSTOP')
+    await this.disk.fail()
+    await this.host.kill()
+    await this.disk.unmounted()
+  }
+
+  /** Boots the machine, but does not start essaimd. */
+  async powerOn(): Promise<void> {
+    this.host = await this.#network.addHost(this.name, this.#number)
+    await this.#configureNetwork()
+    await this.disk.mount(this.host)
+  }
+
+  /** Changes the address, as a new DHCP lease does. */
+  async changeAddress(): Promise<void> {
+    this.#hasOtherAddress = !this.#hasOtherAddress
+    await this.#configureNetwork()
+  }
+
+  /** Also restores the MAC address of earlier boots, which the other machines have in their caches. */
+  async #configureNetwork(): Promise<void> {
+    const commands = [
+      `ip link set eth0 address 02:00:00:00:00:${this.#number.toString(16)}`,
+      'ip -4 address flush dev eth0',
+      `ip address add ${this.address}/24 dev eth0`,
+      `ip route replace default via ${this.#network.gateway}`,
+    ]
+    await this.host.run(['sh', '-ec', commands.join('\n')])
+  }
+
+  /** Gives the first boot a new disk. */
+  async install(): Promise<void> {
+    await this.#configureNetwork()
+    await this.disk.format()
+    await this.disk.mount(this.host)
+  }
+
+  /** Sets the wall clock of Essaim's processes to the real time plus `shiftMs`. */
+  shiftClock(shiftMs: number): void {
+    writeFileSync(`${this.#clockFile}.next`, String(shiftMs))
+    renameSync(`${this.#clockFile}.next`, this.#clockFile)
+  }
+
+  copyLogs(folder: string): void {
+    mkdirSync(folder, { recursive: true })
+    const logs = { essaimd: this.logFile, manager: join(this.files, 'manager.log') }
+    for (const [name, file] of Object.entries(logs))
+      if (existsSync(file)) copyFileSync(file, join(folder, `${this.name}-${name}.log`))
+  }
+}
+
+/**
+ * Runs first in each process and thread of Essaim. Linux has no namespace for the wall clock, so this shifts the
+ * function by which Essaim reads it. OpenSSL and the times of files keep the real time.
+ */
+function followClockFile(file: string): void {
+  const fs = process.getBuiltinModule('node:fs')
+  const realNow = Date.now
+  let [shiftMs, readAtMs] = [0, 0]
+  Date.now = () => {
+    const nowMs = realNow()
+    if (nowMs - readAtMs > 200) [shiftMs, readAtMs] = [Number(fs.readFileSync(file, 'utf8')), nowMs]
+    return nowMs + shiftMs
+  }
+}
+
+/** Returns a file of `/proc/<pid>`, or '' if the process has ended. */
+export function readProc(pid: number, name: string): string {
+  try {
+    return readFileSync(`/proc/${pid}/${name}`, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+export function signal(pids: readonly number[], name: NodeJS.Signals): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, name)
+    } catch {
+      // It has ended.
+    }
+  }
+}

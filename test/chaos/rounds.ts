@@ -1,0 +1,152 @@
+/** The course of a run: form the cluster, disturb it round after round, and empty it now and then to look for leaks. */
+import assert from 'node:assert/strict'
+import { setTimeout as delay } from 'node:timers/promises'
+import { seededRandom, type Random } from '../../src/base/random.ts'
+import { recovered, soon } from './checks.ts'
+import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
+import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
+import { ABSENT } from './ledger.ts'
+import { MANAGER, signal, type Machine } from './machine.ts'
+import { createService, importImage, OPERATIONS, remove } from './operations.ts'
+import { join } from './operator.ts'
+import { containersOf, inventoryOf, namesIn, viewFrom } from './view.ts'
+import { deck, IMAGE, pick, WEB, type World } from './world.ts'
+
+/** Longer than the managers wait before they give a node up, and than the periods of the node's loops. */
+const LONGEST_FAULT_MS = 10_000
+const OPERATIONS_A_ROUND = 5
+const ROUNDS_BETWEEN_LEAK_CHECKS = 15
+const MOST_ELECTIONS = 4
+
+const FAULTS = { ...PASSING_FAULTS, ...SINGLE_FAULTS }
+/** This fault takes a whole round. */
+const LOST_QUORUM = 'force-new-cluster'
+export const FAULT_NAMES = [...Object.keys(FAULTS), LOST_QUORUM]
+
+export interface Plan {
+  readonly seed: number
+  readonly minutes: number
+  readonly faults: readonly string[]
+  readonly operations: readonly string[]
+}
+
+export async function formCluster(world: World): Promise<void> {
+  const [first, ...others] = world.machines
+  assert(first)
+  await first.docker('swarm', 'init', '--advertise-addr=eth0')
+  for (const machine of others) await join(machine, first, 'worker')
+  await first.docker('network', 'create', '--driver=overlay', WEB.network)
+  // The other machines fetch the image from this one.
+  assert(await importImage(world, first, IMAGE))
+  world.ledger.settle((await viewFrom(first)).facts)
+  world.inventory.settle(await inventoryOf(first, world.machines))
+  for (const machine of others.slice(0, world.setting.managerCount - 1)) world.needRepair.add(machine)
+  await recovered(world)
+}
+
+/** Resolves with the number of rounds. @throws the first finding */
+export async function runRounds(world: World, plan: Plan): Promise<number> {
+  const random = seededRandom(plan.seed)
+  const [faults, operations] = [deck(random, plan.faults), deck(random, plan.operations)]
+  const before = await firstFootprint(world)
+  const endMs = performance.now() + plan.minutes * 60_000
+  let round = 0
+  while (performance.now() < endMs) {
+    await createWeb(world)
+    do {
+      round += 1
+      world.say(`round ${round}, led by ${world.settled.leader}`)
+      const drawn = Array.from({ length: 1 + random.below(2) }, () => faults.next().value)
+      const changes = new Set(Array.from({ length: OPERATIONS_A_ROUND }, () => operations.next().value))
+      const isTogether = !drawn.includes(LOST_QUORUM) && drawn.some((name) => name in PASSING_FAULTS)
+      for (const names of isTogether ? [drawn] : drawn.map((name) => [name]))
+        await (names.includes(LOST_QUORUM) ? forceNewCluster(world) : disturb(world, fork(random), names, changes))
+    } while (performance.now() < endMs && round % ROUNDS_BETWEEN_LEAK_CHECKS !== 0)
+    await removeServices(world)
+    await soon(world, () => checkFootprints(world.machines, before))
+    world.say('nothing has leaked')
+  }
+  return round
+}
+
+/** Gives a concurrent activity its own numbers, so that its timing does not change those of the others. */
+const fork = (random: Random): Random => seededRandom(random.below(2 ** 32))
+
+async function disturb(
+  world: World,
+  random: Random,
+  faults: readonly string[],
+  operations: ReadonlySet<string>,
+): Promise<void> {
+  const victims = deck(random, world.machines)
+  const strikes = faults.map((name) => strike(world, fork(random), name, victims.next().value))
+  const changes = [...operations].map(async (name) => {
+    const user = { world, random: fork(random), manager: pick(random, world.managers) }
+    await delay(random.below(LONGEST_FAULT_MS / 2))
+    await OPERATIONS[name]?.(user)
+  })
+  await Promise.all([...strikes, ...changes])
+  const endedMs = performance.now()
+  await recovered(world)
+  world.say(`recovered in ${((performance.now() - endedMs) / 1000).toFixed(1)} s`)
+}
+
+async function strike(world: World, random: Random, name: string, machine: Machine): Promise<void> {
+  const lastsMs = 1_000 + random.below(LONGEST_FAULT_MS - 1_000)
+  // Some faults begin in the middle of an operation.
+  await delay(random.below(LONGEST_FAULT_MS / 4))
+  world.say(`${machine.name}: ${name}, ${(lastsMs / 1000).toFixed(1)} s`)
+  await FAULTS[name]?.({ world, machine, random, lastsMs })
+}
+
+/** All managers but the leader fail. The operator recovers the cluster, and promotes them when they are back. */
+async function forceNewCluster(world: World): Promise<void> {
+  const survivor = world.machine(world.settled.leader)
+  const lost = world.managers.filter((machine) => machine !== survivor)
+  world.say(`${survivor.name}: ${LOST_QUORUM}`)
+  await Promise.all(lost.map((machine) => machine.powerOff()))
+  for (const { name } of lost) await world.ledger.change(`manager ${name}`, ABSENT, () => Promise.resolve(false))
+  await survivor.docker('swarm', 'init', '--force-new-cluster')
+  for (const machine of lost) {
+    await machine.powerOn()
+    await machine.startDaemon()
+    world.needRepair.add(machine)
+  }
+  await recovered(world)
+  // The recovered manager must behave like any other when it is elected again.
+  for (let count = 0; count < MOST_ELECTIONS && (count === 0 || world.settled.leader !== survivor.name); count += 1) {
+    const pids = world.machine(world.settled.leader).processes(MANAGER)
+    signal(pids, 'SIGSTOP')
+    await delay(LONGEST_FAULT_MS / 3)
+    signal(pids, 'SIGCONT')
+    await recovered(world)
+    world.say(`${world.settled.leader} is elected`)
+  }
+}
+
+/** Runs the service once first, because the first task creates what a node then keeps. */
+async function firstFootprint(world: World): Promise<Footprint> {
+  await createWeb(world)
+  await removeServices(world)
+  return footprintOf(world.machine(world.settled.leader))
+}
+
+async function createWeb(world: World): Promise<void> {
+  await soon(world, async () => {
+    const manager = await world.answering()
+    await createService({ world, manager }, WEB.name, world.machines.length, [`--publish=${WEB.port}:80`])
+    await manager.get(`/services/${WEB.name}`)
+  })
+  await recovered(world)
+}
+
+async function removeServices(world: World): Promise<void> {
+  await soon(world, async () => {
+    const manager = await world.answering()
+    for (const name of namesIn((await viewFrom(manager)).facts, 'service'))
+      await remove({ world, manager }, 'service', name)
+    for (const machine of world.machines)
+      assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
+  })
+  await recovered(world)
+}

@@ -1,0 +1,26 @@
+/** Bugs that Essaim once had. `--plant NAME` puts one back, to show that the simulator or the chaos test finds it. */
+import type { SourceEdit } from './edited-source.ts'
+
+export const OLD_BUGS: Readonly<Record<string, readonly SourceEdit[]>> = {
+  /** A recovered manager demotes all other managers each time it becomes the leader. */
+  'repeated-demotion': [{ file: 'src/manager/manager.ts', find: 'this.#mustDemoteOthers = false', put: '' }],
+  /** A node does not notice a promotion that happened while it had no session. */
+  'missed-promotion': [
+    {
+      file: 'src/worker/agent/agent.ts',
+      find: 'if (welcome.node)',
+      put: 'if (welcome.node && welcome.node.role !== welcome.node.spec?.desiredRole)',
+    },
+  ],
+  /** An agent with a damaged database never starts. */
+  'damaged-agent-database': [
+    { file: 'src/worker/state/agent-store.ts', find: 'if (!this.#db.isDamage(error)) throw', put: 'throw' },
+  ],
+  /** Only conmon reports the end of a container. */
+  'unwatched-container': [{ file: 'src/engine/end-watch.ts', find: 'this.#lookAt(container)', put: 'continue' }],
+  /** A start that fails half-way, or a damaged record, leaves the container's network behind. */
+  'leaked-sandbox': [
+    { file: 'src/engine/lifecycle.ts', find: 'await Promise.allSettled([network])', put: '' },
+    { file: 'src/engine/recovery.ts', find: 'await removeForeignNetworks(context, known)', put: '' },
+  ],
+}
