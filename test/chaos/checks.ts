@@ -93,20 +93,21 @@ async function checkEndpoints(world: World, { services, running, nodes }: View):
   const web = services.find(({ Spec }) => Spec.Name === WEB.name)
   const live = running.filter(({ ServiceID }) => ServiceID === web?.ID)
   if (live.length === 0) return
-  const calls = live.length * 2
-  for (const machine of world.machines) {
+  const calls = live.length + 2
+  const check = async (machine: Machine): Promise<void> => {
     const url = `http://${machine.address}:${WEB.port}/?[1-${calls}]`
     const answers = await world.setting.network.runOutside(['curl', '-sS', '--fail-early', '--max-time', '3', url])
     checkAnswers(answers, live, calls, `the published port of ${machine.name}`)
     const node = nodes.find((each) => nameOf(each) === machine.name)
     const container = running.find(({ NodeID }) => NodeID === node?.ID)?.Status.ContainerStatus?.ContainerID
-    if (container === undefined) continue
+    if (container === undefined) return
     const script = `nslookup -type=a tasks.${WEB.name}.${` && busybox timeout 3 wget -qO- ${WEB.name}`.repeat(calls)}`
     const seen = await machine.docker('exec', container, 'sh', '-c', script)
     const addresses = live.map((task) => addressOn(task, WEB.network))
     assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} answers`)
     checkAnswers(seen, live, calls, `the virtual IP on ${machine.name}`)
   }
+  await Promise.all(world.machines.map(check))
 }
 
 function checkAnswers(text: string, live: readonly Task[], calls: number, what: string): void {

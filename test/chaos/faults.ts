@@ -103,7 +103,8 @@ const STORED_FILES = [
   '{engine-id,network/*}',
   'containers/*/*.json*',
   'image/{records,references}/*',
-  'image/blobs/**',
+  'content/sha256/*',
+  'overlay2/layers/*/*',
 ]
 
 /** Flips one bit in a file of about every second kind. */
@@ -121,7 +122,7 @@ const flipBits: Fault = ({ world, machine, random }) => {
     world.say(`${machine.name}: bit ${bit % 8} of byte ${bit >> 3} flips in ${name}`)
     flipBit(join(machine.files, name), bit)
     if (name.startsWith('swarm/raft/')) world.needRepair.add(machine)
-    if (name.startsWith('image/')) world.inventory.allow(`image ${machine.name}:`, ABSENT)
+    if (/^(image|content|overlay2)\//.test(name)) world.inventory.allow(`image ${machine.name}:`, ABSENT)
   }
 }
 

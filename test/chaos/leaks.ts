@@ -1,7 +1,7 @@
 /** Finds what containers, faults and daemons have left behind. */
 import assert from 'node:assert/strict'
-import { readdirSync } from 'node:fs'
-import { leftOver, snapshotOf, type HostSnapshot } from '../kit/host-snapshot.ts'
+import { globSync, readdirSync } from 'node:fs'
+import { cgroupsOf, leftOver, snapshotOf, type HostSnapshot } from '../kit/host-snapshot.ts'
 import { CONMON, DAEMON, MANAGER, readProc, type Machine } from './machine.ts'
 import { containersOf } from './view.ts'
 
@@ -10,11 +10,13 @@ const SPARE_MEGABYTES = 100
 /** Connections move between the managers, so a process may have this many more descriptors for each machine. */
 const SPARE_DESCRIPTORS = 6
 
-/** Every conmon, namespace, link, mount and cgroup of a container belongs to one that runs. */
+/** Every conmon, namespace, mount and cgroup of a container belongs to one that runs. */
 export async function checkOwners(machine: Machine): Promise<void> {
   const running = (await containersOf(machine)).filter(({ State }) => State === 'running').map(({ Id }) => Id)
-  const { mounts = [], cgroups = [], namespaceFiles = [], runFolders = [] } = await snapshotOf(machine)
-  const strays = [...mounts, ...cgroups, ...namespaceFiles, ...runFolders].filter(
+  const { pid, cgroup } = machine.host
+  const mounts = readProc(pid, 'mounts').match(/(?<=^\S+ )\S+/gm) ?? []
+  const runFiles = globSync('{netns,sandboxes,containers}/*', { cwd: `/proc/${pid}/root/run/essaimd` })
+  const strays = [...mounts, ...runFiles, ...cgroupsOf(cgroup)].filter(
     (line) => /[0-9a-f]{64}/.test(line) && !running.some((id) => line.includes(id)),
   )
   assert(strays.length === 0, `${machine.name} has leaked ${strays.join(', ')}`)

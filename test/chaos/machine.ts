@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { copyFileSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Host, HostNetwork } from '../../deploy/hosts/index.ts'
+import { removeLeftovers, type Host, type HostNetwork } from '../../deploy/hosts/index.ts'
 import { TestHost } from '../kit/cluster.ts'
 import { Disk } from './disk.ts'
 
@@ -71,6 +71,8 @@ export class Machine extends TestHost {
     signal(this.host.pids(), 'SIGSTOP')
     await this.disk.fail()
     await this.host.kill()
+    // Cgroups do not survive a real power cut.
+    await removeLeftovers(this.host.cgroup.slice(1))
     await this.disk.unmounted()
   }
 

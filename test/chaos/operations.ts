@@ -96,8 +96,11 @@ const update: Operation = ({ world, random, manager }) => {
 }
 
 /** The start fails after the container's network was requested, because its working directory is a file. */
-const failingStart: Operation = ({ world, random }) =>
-  world.command(pick(random, world.machines), 'run', '--pull=never', '--publish=80', '--workdir=/bin/busybox', IMAGE)
+const failingStart: Operation = async ({ world, random }) => {
+  const machine = pick(random, world.machines)
+  const [found] = await machine.get<readonly { readonly Id: string }[]>('/images/json').catch(() => [])
+  if (found) await world.command(machine, 'run', '--publish=80', '--workdir=/bin/busybox', found.Id)
+}
 
 const changeRole: Operation = ({ world, random, manager }) =>
   world.managers.length > world.setting.managerCount

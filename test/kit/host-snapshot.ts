@@ -86,7 +86,8 @@ function namespaceOf(pid: number, kind: string): readonly string[] {
   }
 }
 
-function cgroupsOf(cgroup: string): readonly string[] {
+/** Returns the folders of a cgroup and its descendants, in all hierarchies. */
+export function cgroupsOf(cgroup: string): readonly string[] {
   const below = (folder: string): readonly string[] => {
     try {
       const children = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())
