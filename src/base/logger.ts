@@ -44,12 +44,28 @@ export function createLogger(options: {
       serializers: { error: stdSerializers.err, err: stdSerializers.err },
       redact: { paths: REDACTED, censor: '[redacted]' },
     },
-    options.destination ?? pino.destination({ dest: 2, sync: true }),
+    options.destination ?? standardError(),
   )
   const setLevel = (level: LogLevel): void => {
     for (const each of [root, ...children]) each.level = level
   }
   return Object.assign(root, { setLevel })
+}
+
+/** Drops lines that cannot be written, so that a log on a full disk does not end the program. */
+function standardError(): DestinationStream {
+  const open = (): DestinationStream => pino.destination({ dest: 2, sync: true })
+  let stream = open()
+  return {
+    write(line) {
+      try {
+        stream.write(line)
+      } catch {
+        // The old stream would collect all further lines in memory.
+        stream = open()
+      }
+    },
+  }
 }
 
 const nothing = (): void => undefined

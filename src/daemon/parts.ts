@@ -286,6 +286,7 @@ function swarmOf(parts: Parts): SwarmNode {
       clock,
       random: systemRandom,
       logger: logger.child({ part: 'swarm' }),
+      findsTwin: (query) => parts.blobs.twins.finds(query),
       settled: async (nodeId, signal) => {
         await Promise.all([parts.clusterEvents.standing(signal), untilDescribed(parts.control, clock, nodeId, signal)])
       },

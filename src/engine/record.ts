@@ -14,6 +14,7 @@ import {
 import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import pLimit from 'p-limit'
+import { checkedJson, parseCheckedJson } from '../base/checked-file.ts'
 import { messageOf, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../engine-api/containers.ts'
@@ -285,11 +286,11 @@ export class RecordStore {
 
 const NEWLINE = 0x0a
 
-const lineOf = (record: ContainerRecord): Buffer => Buffer.from(`${JSON.stringify(record)}\n`)
+const lineOf = (record: ContainerRecord): Buffer => Buffer.from(`${checkedJson(record)}\n`)
 
 function parsed(line: Buffer): ContainerRecord | undefined {
   try {
-    return JSON.parse(line.toString()) as ContainerRecord
+    return parseCheckedJson(line.toString()) as ContainerRecord
   } catch {
     return undefined
   }

@@ -8,6 +8,7 @@
 import { generateKeyPairSync } from 'node:crypto'
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { readWithSpare, writeWithSpareSync } from '../base/checked-file.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../base/durable-file.ts'
 import { systemErrorCode, dataLoss } from '../base/errors.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
@@ -54,8 +55,8 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   mkdirSync(sandboxDir, { recursive: true, mode: 0o700 })
   for (const folder of [options.stateDir, options.execRoot, sandboxDir]) removeUnfinishedSync(folder)
   return {
-    loadNetworks: () => (readJson(networksFile) as readonly NetworkDefinition[] | undefined) ?? [],
-    saveNetworks: (networks) => writeDurablySync(networksFile, JSON.stringify(networks, undefined, 1)),
+    loadNetworks: () => parseJson(networksFile, readWithSpare(networksFile) ?? '[]') as readonly NetworkDefinition[],
+    saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
     loadSandboxes: () =>
       readdirSync(sandboxDir)
         .filter((name) => name.endsWith('.json'))
@@ -96,13 +97,15 @@ function saveOrRemove(path: string, value: object | undefined): void {
 }
 
 function readJson(path: string): unknown {
-  let text: string
   try {
-    text = readFileSync(path, 'utf8')
+    return parseJson(path, readFileSync(path, 'utf8'))
   } catch (thrown) {
     if (systemErrorCode(thrown) === 'ENOENT') return undefined
     throw thrown
   }
+}
+
+function parseJson(path: string, text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (cause) {

@@ -116,7 +116,8 @@ export class ClusterScene {
     return { raftId: number, nodeId, address: addressOf(nodeId), raftPort: 7946 }
   }
 
-  async form(): Promise<void> {
+  /** Creates a cluster with the manager `m1`. */
+  async found(): Promise<SimManager> {
     const first = this.#member(1)
     const place = { defaultAddressPool: [], subnetSize: 0, dataPathPort: 0 }
     const { snapshotEntries: snapshotInterval, keptEntries: logEntriesForSlowFollowers } = this.around.tuning
@@ -148,9 +149,14 @@ export class ClusterScene {
     this.managers.set('m1', manager)
     await this.drive(manager.start({ mode: 'bootstrap' }, { seed: { cluster, node } }))
     await this.clock.runUntil(() => this.leader()?.manager?.store.view((view) => view.cluster()) !== undefined, 10_000)
+    return manager
+  }
+
+  async form(): Promise<void> {
+    const manager = await this.found()
     for (const number of [2, 3]) if (!(await this.join(number))) throw new Error('the cluster was not formed')
     for (const worker of this.workers) {
-      await this.#createNode(worker.nodeId, NodeRole.WORKER)
+      await this.createNode(worker.nodeId, NodeRole.WORKER)
       await this.drive(worker.start())
     }
     const network = {
@@ -166,7 +172,7 @@ export class ClusterScene {
   }
 
   /** As the CA does when a node asks for its first certificate. */
-  #createNode(nodeId: string, role: NodeRole): Promise<boolean> {
+  createNode(nodeId: string, role: NodeRole): Promise<boolean> {
     const store = this.leader()?.manager?.store
     if (store === undefined) return Promise.resolve(false)
     const availability = role === NodeRole.MANAGER ? NodeAvailability.DRAIN : NodeAvailability.ACTIVE
@@ -183,7 +189,7 @@ export class ClusterScene {
     const leader = this.leader()
     if (leader === undefined) return false
     const { nodeId, address, raftPort } = this.#member(number)
-    if (!(await this.#createNode(nodeId, NodeRole.MANAGER))) return false
+    if (!(await this.createNode(nodeId, NodeRole.MANAGER))) return false
     let raftId = 0
     const request = { address, raftPort, previousRaftId: 0, featureLevel: FEATURE_LEVEL }
     const joined = leader

@@ -7,7 +7,7 @@ import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts
 import { sleep, type Clock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
-import { createWorker, type Executor, type NodeWorker, type TaskController } from '../../src/worker/index.ts'
+import { createWorker, type Executor, type NodeWorker, type TaskController, type WorkerComponents } from '../../src/worker/index.ts'
 import type { ConnectDispatcher, DispatcherLink } from '../../src/worker/agent/connection.ts'
 import { HeartbeatLoop, type HeartbeatReport } from '../../src/worker/agent/heartbeat-loop.ts'
 import type { Heartbeats } from '../../src/worker/agent/heartbeats.ts'
@@ -51,16 +51,21 @@ export class SimWorker {
   }
 
   async start(): Promise<void> {
+    this.worker = createWorker(this.boot(), { nodeId: this.nodeId, dataRoot: '', managers: this.#around.managers() })
+    await this.worker.start()
+  }
+
+  /** Begins a new life of the process, and returns what its worker runs on. */
+  boot(): WorkerComponents {
     const { place } = this
     place.life += 1
     place.isUp = true
     place.hasPower = true
     const { life } = place
-    const { clock: time, clockRate, random, managers } = this.#around
+    const { clock: time, clockRate, random } = this.#around
     const clock = place.machine.clock(time.skewed(clockRate(place.name), () => place.lives(life)))
     const connect = this.#connect()
-    this.worker = createWorker(
-      {
+    return {
         plane: new FakePlane(),
         credentials: { current: () => undefined, renew: () => undefined },
         clock,
@@ -69,10 +74,7 @@ export class SimWorker {
         executor: () => this.#executor(life, clock),
         describeNode: () => Promise.resolve(this.#description()),
         overrides: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
-      },
-      { nodeId: place.name, dataRoot: '', managers: managers() },
-    )
-    await this.worker.start()
+}
   }
 
   #description(): NodeDescription {
@@ -265,6 +267,7 @@ function heartbeatsOf(clock: Clock, connect: ConnectDispatcher): Heartbeats {
   }
 }
 
-function forever<T>(): Promise<T> {
+/** What a dead process waits for. */
+export function forever<T>(): Promise<T> {
   return new Promise(() => undefined)
 }

@@ -2,20 +2,17 @@
  * The simulator: `node test/sim/main.ts --seed N`, or `--seeds A..B`, with `--minutes M` of simulated time each
  * (default 10).
  *
- * `--part raft` runs Raft alone under the hardest faults, `--part cluster` whole managers with their loops and agents;
- * both when absent. `--plant NAME` plants a mistake (plants.ts) and stops at the first seed that finds it. A failing
+ * `--part raft` runs Raft alone under the hardest faults, `--part cluster` whole managers with their loops and agents,
+ * and `--part roles` nodes that change their roles (a short course that ignores `--minutes`); all when absent.
+ * `--plant NAME` plants a mistake (plants.ts, ../kit/old-bugs.ts) and stops at the first seed that finds it. A failing
  * seed prints one line that runs it again.
  */
 import { parseArgs } from 'node:util'
-import { CLUSTER_PLANTS, plantNamed, type Plant } from './plants.ts'
-import { runClusterSeed } from './cluster-run.ts'
-import { runRaftSeed, type RunResult } from './raft-run.ts'
+import { importEdited } from '../kit/edited-source.ts'
+import { OLD_BUGS } from '../kit/old-bugs.ts'
+import type { Plant } from './plants.ts'
+import type { RunResult } from './raft-run.ts'
 import { startWatchdog } from './watchdog.ts'
-
-const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {
-  raft: runRaftSeed,
-  cluster: runClusterSeed,
-}
 
 /** A fault is what the run did to the cluster; the rest of what it counts is what came of it. */
 const NO_FAULTS = new Set([
@@ -47,16 +44,27 @@ const { values } = parseArgs({
   },
 })
 
+// An old bug changes the source, so nothing of the product may be imported before this.
+const oldBug = OLD_BUGS[values.plant ?? '']
+if (oldBug) importEdited(oldBug)
+const { CLUSTER_PLANTS, plantNamed } = await import('./plants.ts')
+const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {
+  raft: (await import('./raft-run.ts')).runRaftSeed,
+  cluster: (await import('./cluster-run.ts')).runClusterSeed,
+  roles: (await import('./roles-run.ts')).runRolesSeed,
+}
+
 const minutes = Number(values.minutes)
 const range = values.seeds?.split('..').map(Number)
 const first = range?.[0] ?? Number(values.seed ?? 1)
 const last = range?.[1] ?? first
-const plant = values.plant === undefined ? undefined : plantNamed(values.plant)
+const plant = values.plant === undefined || oldBug ? undefined : plantNamed(values.plant)
 const planted =
   plant === undefined
     ? Object.keys(PARTS)
     : [(CLUSTER_PLANTS as readonly string[]).includes(plant) ? 'cluster' : 'raft']
-const parts = values.part === undefined ? planted : [values.part]
+const chosen = values.part ?? (oldBug && 'roles')
+const parts = chosen === undefined ? planted : [chosen]
 /** Some hundred times what a run takes. */
 const begins = startWatchdog(300_000)
 const totals: Record<string, number> = {}
@@ -83,7 +91,7 @@ async function run(seed: number, part: string): Promise<void> {
   process.stdout.write(violations.map((text) => `seed ${seed}, ${part}: ${text}\n`).join(''))
   const again = [
     `--part ${part} --seed ${seed} --minutes ${minutes}`,
-    ...(plant === undefined ? [] : [`--plant ${plant}`]),
+    ...(values.plant === undefined ? [] : [`--plant ${values.plant}`]),
   ].join(' ')
   process.stdout.write(`run again: node test/sim/main.ts ${again}\n`)
 }
@@ -92,7 +100,7 @@ async function run(seed: number, part: string): Promise<void> {
 let isInterrupted = false
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => (isInterrupted = true))
 
-for (let seed = first; seed <= last && !isInterrupted && !(plant !== undefined && failed > 0); seed += 1) {
+for (let seed = first; seed <= last && !isInterrupted && !(values.plant !== undefined && failed > 0); seed += 1) {
   for (const part of parts) await run(seed, part)
   ran += 1
   // A run never lets go of the thread: signals are taken here.

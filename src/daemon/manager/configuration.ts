@@ -2,11 +2,12 @@
  * Defines what essaimd tells the manager process. It is stored in `<data-root>/swarm/manager.json`, and the process
  * reads it once at start.
  */
-import { readFile, rm } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
 import path from 'node:path'
-import { dataLoss, systemErrorCode } from '../../base/errors.ts'
+import { dataLoss } from '../../base/errors.ts'
 import type { LogLevel } from '../../base/logger.ts'
 import { ClusterSpec, type NodeAvailability } from '../../../proto/gen/objects.ts'
+import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 import { writeDurably } from '../../base/durable-file.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
 
@@ -95,8 +96,9 @@ export interface MemberRecord {
 
 export async function readMemberRecord(stateDir: string): Promise<MemberRecord | undefined> {
   const file = path.join(stateDir, 'member.json')
-  try {
-    const parsed: unknown = JSON.parse(await readFile(file, 'utf8'))
+  const text = readWithSpare(file)
+  if (text === undefined) return undefined
+  const parsed: unknown = JSON.parse(text)
     if (typeof parsed === 'object' && parsed !== null && 'raftId' in parsed && typeof parsed.raftId === 'number') {
       // Records of earlier versions do not have `recoveredAtMs`.
       const recoveredAtMs =
@@ -104,16 +106,12 @@ export async function readMemberRecord(stateDir: string): Promise<MemberRecord |
       return { raftId: parsed.raftId, recoveredAtMs }
     }
     throw dataLoss('member-record', `${file} is damaged`)
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
 }
 
 export async function writeMemberRecord(stateDir: string, record: MemberRecord): Promise<void> {
-  await writeDurably(path.join(stateDir, 'member.json'), JSON.stringify(record))
+  await writeWithSpare(path.join(stateDir, 'member.json'), JSON.stringify(record))
 }
 
 export async function removeMemberRecord(stateDir: string): Promise<void> {
-  await rm(path.join(stateDir, 'member.json'), { force: true })
+  await removeWithSpare(path.join(stateDir, 'member.json'))
 }

@@ -12,6 +12,7 @@ import type { Random } from '../../base/random.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { MembershipService, type JoinReply } from '../../../proto/gen/membership.ts'
 import type { Cluster, Node } from '../../../proto/gen/objects.ts'
+import { fetchCertificateStatus } from '../../manager/ca/index.ts'
 import type { Member, RaftKeys, RaftStart } from '../../manager/raft/contract.ts'
 import { callUnary, openManagerChannel } from '../../manager/rpc/index.ts'
 import { bootstrapCluster, FIRST_RAFT_ID } from './bootstrap.ts'
@@ -197,7 +198,8 @@ export class GroupEntry {
     const { identity, credentials } = this.#components.secrets
     if (!credentials || !identity || !(refusal instanceof EssaimError) || refusal.class !== 'permission-denied') return
     const signal = AbortSignal.any([this.#stopping, AbortSignal.timeout(ADD_TIMEOUT_MS)])
-    const removed = await isManagerNoMore([address], credentials.current(), identity.clusterId, signal).catch(
+    const status = fetchCertificateStatus([address], credentials.current(), identity.clusterId, signal)
+    const removed = await isManagerNoMore(status).catch(
       () => false,
     )
     if (removed) throw failedPrecondition('manager-no-more', 'this node is a worker in the cluster', { cause: refusal })

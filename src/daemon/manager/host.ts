@@ -14,7 +14,7 @@ import type { Random } from '../../base/random.ts'
 import { ManagerPhase, type ManagerMetrics, type NodeCredentials as WireCredentials } from '../../../proto/gen/local.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import { RenewalLoop, roleNumber } from '../../manager/ca/index.ts'
+import { fetchCertificateStatus, RenewalLoop, roleNumber } from '../../manager/ca/index.ts'
 import { createManager, type Manager } from '../../manager/index.ts'
 import type { RaftEvents, RaftNode, RaftSettings, StateMachine } from '../../manager/raft/contract.ts'
 import { grpcRelay } from '../../manager/dispatcher/index.ts'
@@ -35,7 +35,7 @@ import { managerMetrics } from './metrics.ts'
 import { nextCertificate } from './renewal.ts'
 import { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
-import { RemovalWatch } from './removal.ts'
+import { RemovalWatch, type AskStatus } from './removal.ts'
 
 /** Time limit for the leader to remove this manager from the group. */
 const LEAVE_TIMEOUT_MS = 15_000
@@ -280,7 +280,7 @@ export class ManagerHost {
     const control = this.#controlServer(manager, credentials, identity)
     const renewal = this.#renewalLoop(manager)
     await listening(this.#configuration.listen, () => control.start())
-    const removal = this.#watchRemoval(manager, entry)
+    const removal = this.#watchRemoval(manager, entry, (addresses, signal) => fetchCertificateStatus(addresses, credentials.current(), identity.clusterId, signal))
     this.#running = { manager, control, callers, renewal, removal }
     this.#components.localServer.add([manager.control], manager.leaderProxy)
     await listening({ host: this.#configuration.listen.host, port: this.#configuration.raftPort }, () =>
@@ -404,14 +404,13 @@ export class ManagerHost {
     })
   }
 
-  #watchRemoval(manager: Manager, { recoveredAtMs }: Entry): RemovalWatch {
+  #watchRemoval(manager: Manager, { recoveredAtMs }: Entry, askStatus: AskStatus): RemovalWatch {
     const { start } = this.#configuration
     return new RemovalWatch(
       {
         ...this.#components,
         raft: manager.raft,
-        credentials: () => this.#secrets.credentials?.current(),
-        identity: () => this.#secrets.identity,
+        askStatus,
         onRemoved: () => this.#onRemoved(),
       },
       { recoveredAtMs, otherAddresses: start.kind === 'join' ? start.managers : [] },

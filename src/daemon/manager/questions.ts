@@ -41,7 +41,7 @@ export async function untilServing(
 
 /** Returns the manager's ids and its current certificate. */
 export async function identityOfManager(
-  supervisor: ManagerSupervisor,
+  supervisor: Pick<ManagerSupervisor, 'call'>,
 ): Promise<{ readonly nodeId: string; readonly clusterId: string; readonly credentials: NodeCredentials }> {
   const { nodeId, clusterId, rootCaPem, certificatePem, privateKeyPem } = await supervisor.call(
     LocalManagerService.getIdentity,

@@ -3,11 +3,10 @@
  * an autolocked swarm: AES-256-GCM with a key derived by HKDF.
  */
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
 import path from 'node:path'
-import { dataLoss, hasCode, systemErrorCode } from '../../base/errors.ts'
+import { dataLoss, hasCode } from '../../base/errors.ts'
 import { swarmLocked, unlockKeyBytes } from '../../manager/ca/index.ts'
-import { writeDurably } from '../../base/durable-file.ts'
+import { readWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 import type { RaftKeys } from '../../manager/raft/contract.ts'
 
 const FILE = 'raft-keys.json'
@@ -42,13 +41,8 @@ export function newRaftKey(): Uint8Array {
 /** Reads the keys. Returns undefined if there is no file. @throws `swarm-locked` if the unlock key does not open it */
 export async function readRaftKeys(stateDir: string, unlockKey?: string): Promise<FoundKeys | undefined> {
   const file = path.join(stateDir, FILE)
-  let text: string
-  try {
-    text = await readFile(file, 'utf8')
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
+  const text = readWithSpare(file)
+  if (text === undefined) return undefined
   const { other, ...first } = JSON.parse(text) as KeyFile
   const plain = openAny(other ? [first, other] : [first], unlockKey)
   if (plain.length !== KEY_BYTES && plain.length !== 2 * KEY_BYTES) throw dataLoss('raft-keys', `${file} is damaged`)
@@ -70,7 +64,7 @@ export async function writeRaftKeys(
     ...copyFor(plain, unlockKey),
     ...(otherUnlockKey === unlockKey ? {} : { other: copyFor(plain, otherUnlockKey) }),
   }
-  await writeDurably(path.join(stateDir, FILE), JSON.stringify(content))
+  await writeWithSpare(path.join(stateDir, FILE), JSON.stringify(content))
 }
 
 function copyFor(plain: Buffer, unlockKey: string): KeyCopy {

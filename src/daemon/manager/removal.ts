@@ -2,24 +2,20 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { hasCode, messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import type { CertificateStatus } from '../../../proto/gen/ca.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import { fetchCertificateStatus } from '../../manager/ca/index.ts'
 import type { RaftNode } from '../../manager/raft/contract.ts'
-import type { NodeIdentity } from '../../manager/rpc/identity.ts'
-import type { NodeCredentials } from '../../manager/rpc/index.ts'
 
 /** Longer than an election, so that a manager asks only if it has really lost the others. */
 const CHECK_MS = 5_000
 
+/** Asks the first manager that answers what the cluster has stored about this node. */
+export type AskStatus = (addresses: readonly string[], signal: AbortSignal) => Promise<CertificateStatus>
+
 /** Returns whether the node was demoted or removed. @throws if no manager can answer */
-export async function isManagerNoMore(
-  addresses: readonly string[],
-  credentials: NodeCredentials,
-  clusterId: string,
-  signal: AbortSignal,
-): Promise<boolean> {
+export async function isManagerNoMore(status: Promise<CertificateStatus>): Promise<boolean> {
   try {
-    const { role } = await fetchCertificateStatus(addresses, credentials, clusterId, signal)
+    const { role } = await status
     return role === NodeRole.WORKER
   } catch (error) {
     if (hasCode(error, 'node-removed')) return true
@@ -31,8 +27,7 @@ export interface RemovalWatchComponents {
   readonly clock: Clock
   readonly logger: Logger
   readonly raft: Pick<RaftNode, 'status'>
-  credentials(): NodeCredentials | undefined
-  identity(): NodeIdentity | undefined
+  readonly askStatus: AskStatus
   onRemoved(): void
 }
 
@@ -74,22 +69,20 @@ export class RemovalWatch {
   }
 
   async #ask(): Promise<void> {
-    const [credentials, identity] = [this.#components.credentials(), this.#components.identity()]
-    if (!credentials || !identity) return
-    const { leader, members } = this.#components.raft.status()
-    const others = members.filter((member) => member.nodeId !== identity.nodeId)
+    const { leader, members, raftId } = this.#components.raft.status()
+    const others = members.filter((member) => member.raftId !== raftId)
     const silent = others.filter((member) => !member.reachable).map(({ address }) => address)
     const all = [...new Set([...others.map(({ address }) => address), ...this.#options.otherAddresses])]
     const isRemoved =
-      (leader === undefined && (await this.#isNoMember(all, credentials, identity.clusterId))) ||
-      (await this.#isOfBefore(silent, credentials, identity.clusterId))
+      (leader === undefined && (await this.#isNoMember(all))) ||
+      (await this.#isOfBefore(silent))
     if (isRemoved && !this.#stopping.signal.aborted) this.#components.onRemoved()
   }
 
-  async #isNoMember(addresses: readonly string[], credentials: NodeCredentials, clusterId: string): Promise<boolean> {
+  async #isNoMember(addresses: readonly string[]): Promise<boolean> {
     if (addresses.length === 0) return false
     try {
-      return await isManagerNoMore(addresses, credentials, clusterId, this.#stopping.signal)
+      return await isManagerNoMore(this.#components.askStatus(addresses, this.#stopping.signal))
     } catch (error) {
       this.#components.logger.debug(
         { error: messageOf(error) },
@@ -103,9 +96,9 @@ export class RemovalWatch {
    * Returns whether the cluster was recovered after this manager's group was formed. Asks every address, because some
    * may also belong to the old group.
    */
-  async #isOfBefore(addresses: readonly string[], credentials: NodeCredentials, clusterId: string): Promise<boolean> {
+  async #isOfBefore(addresses: readonly string[]): Promise<boolean> {
     for (const address of addresses) {
-      const status = await fetchCertificateStatus([address], credentials, clusterId, this.#stopping.signal).catch(
+      const status = await this.#components.askStatus([address], this.#stopping.signal).catch(
         () => undefined,
       )
       if ((status?.recoveredAtMs ?? 0) <= this.#options.recoveredAtMs) continue

@@ -1,23 +1,26 @@
 /** Compares the addresses in the node's record with the machine's current ones. */
-import type { Clock } from '../../base/clock.ts'
+import { hostOf } from '../../manager/rpc/handler-adapter.ts'
 import { currentAddresses, hasAddress } from './own-addresses.ts'
 import { addressesOf } from './membership.ts'
 import type { NodeAddresses } from './addresses.ts'
-import type { SwarmOptions } from './contract.ts'
+import type { SwarmComponents, SwarmOptions } from './contract.ts'
 import type { SwarmRecord } from './record.ts'
 
 /** A change must last this long. A renewed DHCP lease or a replugged cable may remove an address for a moment. */
 const SETTLED_MS = 8_000
+/** Pause after a search that found no twin. */
+const SEARCH_PAUSE_MS = 10_000
 
 export class AddressWatch {
-  readonly #clock: Clock
+  readonly #components: Pick<SwarmComponents, 'clock' | 'findsTwin'>
   readonly #options: SwarmOptions
   /** The addresses found last, and since when they have been the same. */
   #found: { readonly text: string; readonly addresses: NodeAddresses; readonly sinceMs: number } | undefined
   #isOwn = false
+  #searchedAtMs = -Infinity
 
-  constructor(components: { readonly clock: Clock }, options: SwarmOptions) {
-    this.#clock = components.clock
+  constructor(components: Pick<SwarmComponents, 'clock' | 'findsTwin'>, options: SwarmOptions) {
+    this.#components = components
     this.#options = options
   }
 
@@ -40,12 +43,30 @@ export class AddressWatch {
     const before = addressesOf(record)
     const addresses = record.asked ? await currentAddresses(before, record.asked, managers, this.#options) : before
     const text = JSON.stringify(addresses)
-    const nowMs = this.#clock.monotonicMs()
+    const nowMs = this.#components.clock.monotonicMs()
     // The first result counts at once, because essaimd has just started.
     const sinceMs = this.#found === undefined ? nowMs - SETTLED_MS : nowMs
     if (this.#found?.text !== text) this.#found = { text, addresses, sinceMs }
     this.#isOwn = hasAddress(addresses.advertise.host)
     if (text !== JSON.stringify(before)) return nowMs - this.#found.sinceMs >= SETTLED_MS
     return this.#isOwn && record.isAddressOwn !== true
+  }
+
+  /**
+   * Returns the address of another machine that runs as this node. Looks at the advertised address if this machine no
+   * longer has it, and at the address that the managers list for this node if that is another one.
+   */
+  async findTwin(record: SwarmRecord, rootCaPem: string): Promise<string | undefined> {
+    const { clock, findsTwin } = this.#components
+    if (clock.monotonicMs() - this.#searchedAtMs < SEARCH_PAUSE_MS) return undefined
+    const { nodeId, advertise } = record
+    const listed = record.managers.filter((manager) => manager.nodeId === nodeId).map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
+    const hosts = listed.filter((host) => host !== advertise.host)
+    if (record.isAddressOwn === true && !this.#isOwn) hosts.push(advertise.host)
+    for (const host of hosts) {
+      if ((await findsTwin?.({ host, nodeId, rootCaPem })) === true) return host
+      this.#searchedAtMs = clock.monotonicMs()
+    }
+    return undefined
   }
 }

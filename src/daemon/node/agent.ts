@@ -48,6 +48,7 @@ export interface ClusterWorkerComponents {
   readonly logger: Logger
   executor(context: ExecutorContext): Executor
   readonly describeNode: WorkerComponents['describeNode']
+  readonly overrides?: WorkerComponents['overrides']
   /** Receives each new identity before the worker does. */
   readonly blobs: Pick<BlobExchange, 'become'>
 }
@@ -203,6 +204,7 @@ export class ClusterWorker {
         logger: logger.child({ part: 'worker' }),
         executor,
         describeNode,
+        ...(this.#components.overrides && { overrides: this.#components.overrides }),
         dialAddress: (address) => swarm.dialAddress(address),
         managersChanged: (managers) => swarm.noticeManagers(managers),
         sessionFailed: (error, lastedMs) => this.#sessionFailed(identity.nodeId, error, lastedMs),

@@ -9,6 +9,7 @@ import type { RaftTimings } from '../../manager/raft/contract.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import type { KnownManager } from './record.ts'
+import type { TwinQuery } from './twin-search.ts'
 
 export interface SwarmInitRequest {
   readonly listenAddr: string
@@ -72,6 +73,8 @@ export interface SwarmComponents {
    * finds the node described, and that no cluster event is missed.
    */
   settled?(nodeId: string, signal: AbortSignal): Promise<void>
+  /** See `TwinSearch`. Absent if the node does not serve other nodes. */
+  findsTwin?(query: TwinQuery): Promise<boolean>
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger

@@ -38,6 +38,7 @@ import {
 import { joinHostPort } from './addresses.ts'
 import { hasAddress } from './own-addresses.ts'
 import type { SwarmIdentity } from './contract.ts'
+import { TwinSearch } from './twin-search.ts'
 
 /** Short, so that an unreachable node does not delay the next source. */
 const CONNECT_TIMEOUT_MS = 2_000
@@ -60,6 +61,7 @@ export interface BlobExchangeOptions {
 }
 
 export class BlobExchange {
+  readonly twins: TwinSearch
   readonly #components: BlobExchangeComponents
   readonly #port: number
   readonly #queue = new SerialQueue()
@@ -75,6 +77,7 @@ export class BlobExchange {
   constructor(components: BlobExchangeComponents, { port }: BlobExchangeOptions) {
     this.#components = components
     this.#port = port
+    this.twins = new TwinSearch(port)
   }
 
   /** `host:port` for the node's description. '' while the server is not running. */
@@ -130,6 +133,10 @@ export class BlobExchange {
       requestCert: true,
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
+      SNICallback: (name, done) => {
+        this.twins.heard(name)
+        done(null)
+      },
     })
     // Check the certificate before the HTTP server takes the connection. With `rejectUnauthorized`, Node would close it
     // before the client's address could be logged.

@@ -11,7 +11,7 @@ import type { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
-import { lifeOf, renewalDelayMs, requestRenewal, type IssuedIdentity } from '../../manager/ca/index.ts'
+import { lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
@@ -36,8 +36,9 @@ export interface MembershipLoopComponents {
   readonly random: Random
   readonly logger: Logger
   readonly membership: NodeMembership
-  readonly supervisor: ManagerSupervisor
-  readonly addresses: AddressWatch
+  readonly supervisor: Pick<ManagerSupervisor, 'running' | 'state' | 'onState' | 'start' | 'stop' | 'call'>
+  readonly addresses: Pick<AddressWatch, 'hasMoved' | 'findTwin' | 'now' | 'isOwn'>
+  readonly requestRenewal: typeof requestRenewal
   /** Runs the user's commands one after another. */
   readonly queue: SerialQueue
   /** Returns the configuration of a manager that continues with its log, or asks the other managers to add it. */
@@ -55,6 +56,8 @@ export class MembershipLoop {
   /** Process and number of the last certificate that was taken from the manager. */
   #takenCertificate = ''
   #letGoAtMs: number | undefined
+  /** Address of the twin that the last search found. */
+  #twin: string | undefined
   #asking: AbortController | undefined
   #renewal = { certificate: '', dueMs: 0 }
 
@@ -105,8 +108,18 @@ export class MembershipLoop {
     this.#heardManagers = []
   }
 
-  /** Takes all steps that need no other machine. Call this within the queue. */
-  async settle(): Promise<void> {
+  /** Continues with the record of the last run. Call this within the queue. */
+  async resume(): Promise<void> {
+    const { membership } = this.#components
+    await membership.readCredentials()
+    // Later rounds retry failed steps. Containers do not need the swarm, so the daemon starts anyway.
+    await this.#settle().catch(() => undefined)
+    membership.emit()
+    this.kick()
+  }
+
+  /** Takes all steps that need no manager's answer. */
+  async #settle(): Promise<void> {
     for (let count = 0; count < MAX_STEPS; count += 1) {
       const step = await this.#takeStep()
       if (step === undefined || step === 'ask-certificate') return
@@ -126,7 +139,7 @@ export class MembershipLoop {
     this.#letGoAtMs = undefined
     this.#heardManagers = []
     membership.emit()
-    await this.settle()
+    await this.#settle()
     this.kick()
   }
 
@@ -150,12 +163,15 @@ export class MembershipLoop {
 
   async #facts(record: SwarmRecord): Promise<NodeFacts> {
     const { membership, supervisor, addresses } = this.#components
+    const hasMoved = await addresses.hasMoved(record, membership.otherManagers())
+    this.#twin = record.twin ?? (await addresses.findTwin(record, membership.rootCaPem ?? ''))
     const { state } = supervisor
     return {
       role: record.role,
       credentials: membership.credentials,
       isRenewalDue: this.#isRenewalDue(),
-      hasMoved: await addresses.hasMoved(record, membership.otherManagers()),
+      hasMoved,
+      twin: record.twin !== undefined ? 'recorded' : this.#twin !== undefined ? 'found' : 'none',
       told: this.#told,
       hasNewManagers: this.#newManagers(record) !== undefined,
       manager: supervisor.running
@@ -166,6 +182,13 @@ export class MembershipLoop {
   }
 
   readonly #execute: Readonly<Record<QuickStep, (record: SwarmRecord) => Promise<void>>> = {
+    'step-back': async (record) => {
+      const { membership, supervisor, logger } = this.#components
+      logger.error({ address: this.#twin }, 'another machine has the identity of this node: this one steps back')
+      await supervisor.stop({ transferLeadership: false })
+      await membership.save({ ...record, twin: this.#twin })
+      membership.emit()
+    },
     move: async (record) => {
       const { membership, supervisor, addresses, logger } = this.#components
       const now = addresses.now
@@ -212,7 +235,7 @@ export class MembershipLoop {
 
   /** Requests a certificate from the first manager that answers. The certificate contains the node's current role. */
   async #ask(signal: AbortSignal): Promise<void> {
-    const { membership, clock, queue } = this.#components
+    const { membership, clock, queue, requestRenewal } = this.#components
     const { record, credentials } = membership
     if (record === undefined || credentials === undefined) return
     const word = this.#told
@@ -249,7 +272,8 @@ export class MembershipLoop {
   /** Returns the known managers if they differ from those in the record. Otherwise undefined. */
   #newManagers(record: SwarmRecord): readonly KnownManager[] | undefined {
     const { state } = this.#components.supervisor
-    const own = state?.phase === ManagerPhase.RUNNING ? (state.managers?.managers ?? []) : []
+    // The list of a manager without a leader may be out of date.
+    const own = state?.phase === ManagerPhase.RUNNING && state.leaderNodeId !== '' ? (state.managers?.managers ?? []) : []
     const known = own.length > 0 ? own : this.#heardManagers
     return known.length === 0 || textOf(known) === textOf(record.managers) ? undefined : known
   }

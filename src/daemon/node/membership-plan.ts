@@ -20,6 +20,8 @@ export interface NodeFacts {
   readonly isRenewalDue: boolean
   /** The machine's addresses differ from those in the node's record. */
   readonly hasMoved: boolean
+  /** Another machine runs as this node: `found` just now, or `recorded` earlier. */
+  readonly twin: 'none' | 'found' | 'recorded'
   readonly told: ClusterWord | undefined
   /** The known managers differ from those in the node's record. */
   readonly hasNewManagers: boolean
@@ -30,6 +32,8 @@ export interface NodeFacts {
 }
 
 export type MembershipStep =
+  /** Ends the manager and the agent until the user decides what this machine shall be. Keeps the Raft log. */
+  | 'step-back'
   | 'move'
   | 'start-manager'
   /** Ends the process and removes its log, keys and membership record. */
@@ -46,6 +50,7 @@ export type MembershipStep =
 /** Returns the next step. Undefined if nothing has to change. */
 export function planMembership(facts: NodeFacts): MembershipStep | undefined {
   const { role, credentials, manager, isLetGo } = facts
+  if (facts.twin !== 'none') return facts.twin === 'found' ? 'step-back' : undefined
   if (facts.hasMoved) return 'move'
   if (manager !== undefined && (role === 'worker' || manager.phase === ManagerPhase.REMOVED)) return 'end-manager'
   if (manager === undefined && role === 'manager' && !isLetGo) return 'start-manager'

@@ -3,22 +3,33 @@
  * decisions: `SwarmNode` (swarm.ts) and `MembershipLoop` do.
  */
 import { hasCode } from '../../base/errors.ts'
-import { CertificateFiles, type IssuedIdentity } from '../../manager/ca/index.ts'
+import type { CertificateFiles, IssuedIdentity } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { NodeAddresses } from './addresses.ts'
 import type { SwarmIdentity } from './contract.ts'
-import { SwarmState, type KnownManager, type SwarmRecord } from './record.ts'
+import type { KnownManager, SwarmRecord, SwarmState } from './record.ts'
+
+/** The node's files. The simulator keeps them in memory. */
+export interface MembershipFiles {
+  readonly state: Pick<SwarmState, 'read' | 'write' | 'removeManagerFiles'>
+  readonly certificates: Pick<CertificateFiles, 'read' | 'readRoot' | 'write'>
+}
 
 export class NodeMembership {
-  readonly state: SwarmState
-  readonly #files: CertificateFiles
+  readonly state: MembershipFiles['state']
+  readonly #files: MembershipFiles['certificates']
   readonly #listeners = new Set<(identity: SwarmIdentity | undefined) => void>()
   #record: SwarmRecord | undefined
   #credentials: NodeCredentials | undefined
 
-  constructor(dataRoot: string) {
-    this.state = new SwarmState(dataRoot)
-    this.#files = new CertificateFiles(this.state.certificatesDir)
+  constructor({ state, certificates }: MembershipFiles) {
+    this.state = state
+    this.#files = certificates
+  }
+
+  /** The root CA that the node trusts. It is also known while the credentials are encrypted. */
+  get rootCaPem(): string | undefined {
+    return this.#credentials?.ca ?? this.#files.readRoot()
   }
 
   /** Undefined outside a swarm. */
@@ -31,10 +42,10 @@ export class NodeMembership {
     return this.#credentials
   }
 
-  /** Returns the node's identity. Undefined unless record and credentials are known. */
+  /** Returns the node's identity. Undefined unless record and credentials are known, or if another machine has it. */
   identity(): SwarmIdentity | undefined {
     const record = this.#record
-    if (!record || !this.#credentials) return undefined
+    if (!record || !this.#credentials || record.twin !== undefined) return undefined
     return {
       nodeId: record.nodeId,
       clusterId: record.clusterId,

@@ -3,13 +3,13 @@
  * successful init or join, so without it the node is in no swarm.
  */
 import { createWriteStream } from 'node:fs'
-import { mkdir, mkdtemp, readdir, readFile, rename, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, rename, rm } from 'node:fs/promises'
 import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { dataLoss, systemErrorCode } from '../../base/errors.ts'
+import { dataLoss } from '../../base/errors.ts'
 import type { AskedAddresses } from './addresses.ts'
-import { writeDurably } from '../../base/durable-file.ts'
+import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 
 export interface SwarmRecord {
   readonly nodeId: string
@@ -25,6 +25,8 @@ export interface SwarmRecord {
    * versions.
    */
   readonly isAddressOwn?: boolean
+  /** Address of another machine that was found to run as this node. This machine then stays out of the cluster. */
+  readonly twin?: string | undefined
   /** The last known managers. Their addresses are `host:port`. */
   readonly managers: readonly KnownManager[]
 }
@@ -62,20 +64,21 @@ export class SwarmState {
 
   async read(): Promise<SwarmRecord | undefined> {
     const file = path.join(this.dir, 'state.json')
+    const text = readWithSpare(file)
+    if (text === undefined) return undefined
     try {
-      const parsed: unknown = JSON.parse(await readFile(file, 'utf8'))
+      const parsed: unknown = JSON.parse(text)
       if (typeof parsed === 'object' && parsed !== null && 'nodeId' in parsed && 'clusterId' in parsed)
         return parsed as SwarmRecord
     } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return undefined
       if (!(error instanceof SyntaxError)) throw error
     }
-    throw dataLoss('swarm-state', `${file} is damaged: leave the swarm with --force and join again`)
+    throw dataLoss('swarm-state', `${file} is damaged: delete it, start essaimd, and join the swarm again`)
   }
 
   async write(record: SwarmRecord): Promise<void> {
     await mkdir(this.dir, { recursive: true, mode: 0o700 })
-    await writeDurably(path.join(this.dir, 'state.json'), `${JSON.stringify(record, undefined, 2)}\n`)
+    await writeWithSpare(path.join(this.dir, 'state.json'), `${JSON.stringify(record, undefined, 2)}\n`)
   }
 
   async prepare(): Promise<void> {
@@ -120,9 +123,9 @@ export class SwarmState {
    * Removes a manager's files. The membership record goes first, so that an interrupted removal leaves no membership.
    */
   async removeManagerFiles(): Promise<void> {
-    for (const name of ['member.json', 'raft', 'raft-keys.json', 'manager.json', RESTORE_FILE]) {
-      await rm(path.join(this.dir, name), { recursive: true, force: true })
-    }
+    await removeWithSpare(path.join(this.dir, 'member.json'))
+    await rm(path.join(this.dir, 'raft'), { recursive: true, force: true })
+    for (const name of ['raft-keys.json', 'manager.json', RESTORE_FILE]) await removeWithSpare(path.join(this.dir, name))
   }
 
   /**
@@ -130,10 +133,10 @@ export class SwarmState {
    * before an init.
    */
   async removeAll(options: { readonly keepRoot: boolean }): Promise<void> {
-    await rm(path.join(this.dir, 'state.json'), { force: true })
+    await removeWithSpare(path.join(this.dir, 'state.json'))
     await this.removeManagerFiles()
     for (const name of ['swarm-node.crt', 'swarm-node.key', 'swarm-node.key.previous'])
-      await rm(path.join(this.certificatesDir, name), { force: true })
+      await removeWithSpare(path.join(this.certificatesDir, name))
     if (!options.keepRoot) await rm(this.dir, { recursive: true, force: true })
   }
 }

@@ -74,3 +74,11 @@ export function managerLeaves(counts: ManagerCounts | undefined): EssaimError {
   }
   return unavailable('manager-leaves', `${opening}${closing}`)
 }
+
+/** @param twin address of the machine that the cluster has as this node */
+export function copiedNode(twin: string): Error {
+  return unavailable(
+    'copied-node',
+    `another machine has the identity of this node, at ${twin}, as after copying a disk: on this machine, run "docker swarm leave --force" and join again`,
+  )
+}

@@ -4,6 +4,7 @@ import { lifeOf } from '../../manager/ca/index.ts'
 import type { NodeMembership } from './membership.ts'
 import type { LocalNodeState, SwarmStatus } from './contract.ts'
 import type { SwarmRecord } from './record.ts'
+import { copiedNode } from './refusals.ts'
 
 /** Problems that keep the node from working. '' means no problem. */
 export interface NodeTroubles {
@@ -25,7 +26,8 @@ export function swarmStatus(
   nowMs: number,
 ): SwarmStatus {
   const { record, credentials } = membership
-  const fatal = troubles.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
+  const copied = record?.twin === undefined ? '' : copiedNode(record.twin).message
+  const fatal = copied || troubles.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
   return {
     state: localNodeState(record, fatal, managerState?.phase),
     nodeId: record?.nodeId ?? '',

@@ -21,7 +21,7 @@ import { SerialQueue } from '../../base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
-import { requestFirstCertificate, roleName, swarmLocked } from '../../manager/ca/index.ts'
+import { CertificateFiles, requestFirstCertificate, requestRenewal, roleName, swarmLocked } from '../../manager/ca/index.ts'
 import { backupKeyBytes } from '../../manager/backup/index.ts'
 import {
   writeManagerConfiguration,
@@ -55,6 +55,7 @@ import type {
 } from './contract.ts'
 import {
   alreadyInSwarm,
+  copiedNode,
   leaveLocked,
   managerLeaves,
   managerNotReady,
@@ -63,7 +64,7 @@ import {
   notLocked,
   workerNotManager,
 } from './refusals.ts'
-import type { KnownManager } from './record.ts'
+import { SwarmState, type KnownManager } from './record.ts'
 import { swarmStatus } from './status.ts'
 
 /** Docker's time limit. After it, the join continues in the background. */
@@ -78,6 +79,7 @@ const INIT_TIMEOUT_MS = 60_000
 export class SwarmNode {
   readonly #components: SwarmComponents
   readonly #options: SwarmOptions
+  readonly #state: SwarmState
   readonly #membership: NodeMembership
   readonly #supervisor: ManagerSupervisor
   readonly #queue = new SerialQueue()
@@ -90,7 +92,9 @@ export class SwarmNode {
   constructor(components: SwarmComponents, options: SwarmOptions) {
     this.#components = components
     this.#options = options
-    this.#membership = new NodeMembership(options.dataRoot)
+    this.#state = new SwarmState(options.dataRoot)
+    const certificates = new CertificateFiles(this.#state.certificatesDir)
+    this.#membership = new NodeMembership({ state: this.#state, certificates })
     this.#supervisor = new ManagerSupervisor(components, {
       execRoot: options.execRoot,
       logFile: `${options.dataRoot}/manager.log`,
@@ -103,6 +107,7 @@ export class SwarmNode {
       supervisor: this.#supervisor,
       addresses: this.#addresses,
       queue: this.#queue,
+      requestRenewal,
       configuration: (record) =>
         this.#managerConfiguration(addressesOf(record), { kind: 'join', managers: this.#membership.otherManagers() }),
     })
@@ -111,7 +116,7 @@ export class SwarmNode {
   /** Continues from the last run: adopts or starts the manager, and reports the identity. */
   start(): Promise<void> {
     return this.#queue.run(async () => {
-      await this.#membership.state.removeUploads()
+      await this.#state.removeUploads()
       const record = await this.#membership.readRecord()
       if (!record) {
         await this.#discard()
@@ -119,12 +124,8 @@ export class SwarmNode {
       }
       // essaimd may have been killed just after a restore, so remove its backup. The manager's configuration contains
       // the key, and is written again when the manager starts.
-      await this.#membership.state.removeBackup()
-      await this.#membership.readCredentials()
-      // The loop retries failed steps. Containers do not need the swarm, so the daemon starts anyway.
-      await this.#loop.settle().catch(() => undefined)
-      this.#membership.emit()
-      this.#loop.kick()
+      await this.#state.removeBackup()
+      await this.#loop.resume()
     })
   }
 
@@ -183,6 +184,7 @@ export class SwarmNode {
    */
   controlChannel(): Client {
     if (!this.#membership.record) throw noSwarmForManager()
+    if (this.#membership.record.twin !== undefined) throw copiedNode(this.#membership.record.twin)
     const phase = this.#supervisor.state?.phase
     if (phase === ManagerPhase.LOCKED) throw swarmLocked()
     if (phase === ManagerPhase.RUNNING) return this.#supervisor.channel()
@@ -208,7 +210,8 @@ export class SwarmNode {
   async ready(signal?: AbortSignal): Promise<void> {
     const isStarting = (phase: ManagerPhase | undefined): boolean =>
       phase === undefined || phase === ManagerPhase.STARTING || phase === ManagerPhase.JOINING
-    const isManager = this.#membership.record?.role === 'manager' && !this.#loop.isLetGo
+    const { record } = this.#membership
+    const isManager = record?.role === 'manager' && record.twin === undefined && !this.#loop.isLetGo
     if (!isManager || this.#supervisor.failure !== '' || !isStarting(this.#supervisor.state?.phase)) return
     const limits = [this.#stopping.signal, AbortSignal.timeout(MANAGER_START_MS), ...(signal ? [signal] : [])]
     await this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)).catch(() => undefined)
@@ -231,7 +234,7 @@ export class SwarmNode {
 
   /** Creates a new cluster from a backup, with this node as its only manager. Resolves with the node's id. */
   async restore(request: SwarmRestoreRequest): Promise<string> {
-    const { state } = this.#membership
+    const state = this.#state
     if (this.#membership.record) throw alreadyInSwarm()
     backupKeyBytes(request.key)
     const addresses = ownAddresses(request, this.#options)
@@ -284,7 +287,7 @@ export class SwarmNode {
       await this.#supervisor.stop({ transferLeadership: false })
       this.#membership.forget()
       this.#removal = ''
-      await this.#membership.state.removeAll({ keepRoot: false })
+      await this.#state.removeAll({ keepRoot: false })
       this.#membership.emit()
     })
   }
@@ -329,7 +332,7 @@ export class SwarmNode {
   async #initNew(request: SwarmInitRequest): Promise<string> {
     if (this.#membership.record) throw alreadyInSwarm()
     const addresses = ownAddresses(request, this.#options)
-    await this.#membership.state.prepare()
+    await this.#state.prepare()
     return this.#found(addresses, askedOf(request), bootstrapOf(request))
   }
 
@@ -396,6 +399,7 @@ export class SwarmNode {
         asked: { ...askedOf(request), advertiseAddr: request.advertiseAddr || record.asked.advertiseAddr },
       }),
       isAddressOwn: false,
+      twin: undefined,
       managers: [{ nodeId: record.nodeId, address: joinHostPort(addresses.advertise) }],
     })
     this.#membership.emit()
@@ -403,7 +407,7 @@ export class SwarmNode {
   }
 
   #managerConfiguration(addresses: NodeAddresses, start: ManagerConfiguration['start']): ManagerConfiguration {
-    return managerConfigurationOf(this.#options, this.#membership.state.dir, addresses, start)
+    return managerConfigurationOf(this.#options, this.#state.dir, addresses, start)
   }
 
   async #checkLeave(force: boolean): Promise<void> {
@@ -417,6 +421,6 @@ export class SwarmNode {
   async #discard(): Promise<void> {
     this.#membership.forget()
     await this.#supervisor.stop({ transferLeadership: false })
-    await this.#membership.state.removeAll({ keepRoot: true })
+    await this.#state.removeAll({ keepRoot: true })
   }
 }

@@ -11,6 +11,7 @@ import { createHash } from 'node:crypto'
 import { mkdir, readFile, readdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { OciDescriptor } from '../../engine-api/images.ts'
+import { checkedJson, parseCheckedJson } from '../../base/checked-file.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { chainsOf, digestHex } from '../snapshot/chain.ts'
@@ -124,7 +125,7 @@ export class ImageRecords {
     const merged = known === undefined ? record : { ...known, ...mergedForms(known, record) }
     const { id, forms, parent, lastTagMs, ofTasks = false, isBuildStep = false } = merged
     const written = { id, forms, parent, lastTagMs, ofTasks, isBuildStep }
-    await writeDurably(this.#recordPath(id), JSON.stringify(written))
+    await writeDurably(this.#recordPath(id), checkedJson(written))
     const stored = { ...written, document, chainIds: chainsOf(document.rootfs.diff_ids) }
     this.#images.set(id, stored)
     return stored
@@ -141,7 +142,7 @@ export class ImageRecords {
     const image = this.#images.get(id)
     if (image === undefined) return
     const { forms, lastTagMs, isBuildStep } = image
-    await writeDurably(this.#recordPath(id), JSON.stringify({ id, forms, parent: '', lastTagMs, isBuildStep }))
+    await writeDurably(this.#recordPath(id), checkedJson({ id, forms, parent: '', lastTagMs, isBuildStep }))
     this.#images.set(id, { ...image, parent: '' })
   }
 
@@ -159,7 +160,7 @@ export class ImageRecords {
     const key = referenceKey(reference)
     const before = this.#names.get(key)
     if (before?.imageId === imageId && before.target === target) return undefined
-    await writeDurably(this.#namePath(key), JSON.stringify({ key, imageId, target }))
+    await writeDurably(this.#namePath(key), checkedJson({ key, imageId, target }))
     this.#forget(key)
     this.#remember(key, { reference, imageId, target })
     return before?.imageId === imageId ? undefined : before?.imageId
@@ -190,7 +191,7 @@ export class ImageRecords {
   async #readRecord(name: string): Promise<void> {
     const path = join(this.#records, name)
     try {
-      const record = JSON.parse(await readFile(path, 'utf8')) as ImageRecord
+      const record = parseCheckedJson(await readFile(path, 'utf8')) as ImageRecord
       if (`${digestHex(record.id)}.json` !== name || record.forms.length === 0)
         throw new Error('the record does not match its file name')
       const document = readImageDocument(await this.#content.read(record.id))
@@ -204,7 +205,7 @@ export class ImageRecords {
   async #readReference(name: string): Promise<void> {
     const path = join(this.#references, name)
     try {
-      const { key, imageId, target } = JSON.parse(await readFile(path, 'utf8')) as {
+      const { key, imageId, target } = parseCheckedJson(await readFile(path, 'utf8')) as {
         key: string
         imageId: string
         target: string

@@ -13,6 +13,7 @@
 import { mkdirSync, readFileSync, readdirSync, renameSync, symlinkSync, unlinkSync, writeFileSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { checkedJson, parseCheckedJson } from '../../base/checked-file.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { dataLoss, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
@@ -203,7 +204,7 @@ export class LayerStore {
     const record: LayerRecord = { ...layer, bootId: this.#bootId, synced: false }
     this.#links.add(layer.link)
     await chmod(scratch, 0o710)
-    await writeFile(join(scratch, 'layer.json'), JSON.stringify(record))
+    await writeFile(join(scratch, 'layer.json'), checkedJson(record))
     renameSync(scratch, join(this.#root, 'layers', digestHex(layer.chainId)))
     this.#makeLink(layer)
     this.#layers.set(layer.chainId, layer)
@@ -276,7 +277,7 @@ export class LayerStore {
    */
   #markSynced(record: LayerRecord): void {
     const path = join(this.#root, 'layers', digestHex(record.chainId), 'layer.json')
-    writeFileSync(`${path}.tmp`, JSON.stringify({ ...record, synced: true }))
+    writeFileSync(`${path}.tmp`, checkedJson({ ...record, synced: true }))
     renameSync(`${path}.tmp`, path)
   }
 
@@ -291,7 +292,7 @@ export class LayerStore {
 
 function readRecord(path: string): LayerRecord | undefined {
   try {
-    const record = JSON.parse(readFileSync(path, 'utf8')) as Partial<LayerRecord>
+    const record = parseCheckedJson(readFileSync(path, 'utf8')) as Partial<LayerRecord>
     const whole =
       typeof record.chainId === 'string' &&
       typeof record.diffId === 'string' &&

@@ -7,10 +7,11 @@
  * written, and `read` tries it too.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { chmod, mkdir, readFile, rm } from 'node:fs/promises'
+import { chmod, mkdir, rm } from 'node:fs/promises'
 import path from 'node:path'
+import { readWithSpare, removeWithSpare, writeWithSpare } from '../../../base/checked-file.ts'
 import { writeDurably } from '../../../base/durable-file.ts'
-import { dataLoss, failedPrecondition, systemErrorCode } from '../../../base/errors.ts'
+import { dataLoss, failedPrecondition, hasCode } from '../../../base/errors.ts'
 import type { NodeCredentials } from '../../rpc/credentials.ts'
 
 const ROOT_FILE = 'swarm-root-ca.crt'
@@ -31,16 +32,14 @@ export class CertificateFiles {
    * @throws `swarm-locked` if the key is encrypted and `unlockKey` does not decrypt it
    */
   async read(unlockKey?: string): Promise<NodeCredentials | undefined> {
-    const [ca, certificate, key, previousKey] = await Promise.all(
-      [ROOT_FILE, CERTIFICATE_FILE, KEY_FILE, PREVIOUS_KEY_FILE].map((name) => readIfThere(path.join(this.#dir, name))),
-    )
+    const names = [ROOT_FILE, CERTIFICATE_FILE, KEY_FILE, PREVIOUS_KEY_FILE]
+    const [ca, certificate, key, previousKey] = names.map((name) => this.#read(name))
     if (ca === undefined || certificate === undefined || (key === undefined && previousKey === undefined))
       return undefined
-    const leaf = new X509Certificate(certificate)
     for (const sealed of [key, previousKey]) {
       if (sealed === undefined) continue
       const privateKey = openKey(sealed, unlockKey)
-      if (leaf.checkPrivateKey(createPrivateKey(privateKey))) return { ca, certificate, privateKey }
+      if (isKeyOf(certificate, privateKey)) return { ca, certificate, privateKey }
     }
     throw dataLoss(
       'certificate-mismatch',
@@ -51,20 +50,37 @@ export class CertificateFiles {
   async write(credentials: NodeCredentials, unlockKey?: string): Promise<void> {
     await mkdir(this.#dir, { recursive: true, mode: 0o700 })
     await chmod(this.#dir, 0o700)
-    await this.#keepPreviousKey()
-    await writeDurably(path.join(this.#dir, ROOT_FILE), credentials.ca)
-    await writeDurably(path.join(this.#dir, KEY_FILE), sealKey(credentials.privateKey, unlockKey))
-    await writeDurably(path.join(this.#dir, CERTIFICATE_FILE), credentials.certificate)
-    await rm(path.join(this.#dir, PREVIOUS_KEY_FILE), { force: true })
+    await this.#keepPreviousKey(unlockKey)
+    await writeWithSpare(path.join(this.#dir, ROOT_FILE), credentials.ca)
+    await writeWithSpare(path.join(this.#dir, KEY_FILE), sealKey(credentials.privateKey, unlockKey))
+    await writeWithSpare(path.join(this.#dir, CERTIFICATE_FILE), credentials.certificate)
+    await removeWithSpare(path.join(this.#dir, PREVIOUS_KEY_FILE))
   }
 
   async remove(): Promise<void> {
     await rm(this.#dir, { recursive: true, force: true })
   }
 
-  async #keepPreviousKey(): Promise<void> {
-    const key = await readIfThere(path.join(this.#dir, KEY_FILE))
-    if (key !== undefined) await writeDurably(path.join(this.#dir, PREVIOUS_KEY_FILE), key)
+  /** Returns the root certificate, which is never encrypted. Undefined if there is none. */
+  readRoot(): string | undefined {
+    return this.#read(ROOT_FILE)
+  }
+
+  #read(name: string): string | undefined {
+    return readWithSpare(path.join(this.#dir, name))
+  }
+
+  /** After a write that failed half-way, the previous key is still the certificate's key, and must stay. */
+  async #keepPreviousKey(unlockKey: string | undefined): Promise<void> {
+    const [key, certificate] = [this.#read(KEY_FILE), this.#read(CERTIFICATE_FILE)]
+    if (key === undefined || certificate === undefined) return
+    try {
+      if (!isKeyOf(certificate, openKey(key, unlockKey))) return
+    } catch (error) {
+      // The unlock key is changing.
+      if (!hasCode(error, 'swarm-locked')) throw error
+    }
+    await writeDurably(path.join(this.#dir, PREVIOUS_KEY_FILE), key)
   }
 }
 
@@ -93,11 +109,6 @@ function openKey(pem: string, unlockKey: string | undefined): string {
   }
 }
 
-async function readIfThere(file: string): Promise<string | undefined> {
-  try {
-    return await readFile(file, 'utf8')
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
-    throw error
-  }
+function isKeyOf(certificate: string, privateKey: string): boolean {
+  return new X509Certificate(certificate).checkPrivateKey(createPrivateKey(privateKey))
 }

@@ -14,6 +14,7 @@ const worker: NodeFacts = {
   credentials: { ca: '', certificate: '', privateKey: '' },
   isRenewalDue: false,
   hasMoved: false,
+  twin: 'none',
   told: undefined,
   hasNewManagers: false,
   manager: undefined,
@@ -76,6 +77,8 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
     { ...manager, manager: running(ManagerPhase.RUNNING, true) },
     'take-certificate',
   ],
+  ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'step-back'],
+  ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
   ['other managers are remembered', { ...worker, hasNewManagers: true }, 'remember-managers'],
   ['another address comes before everything else', { ...manager, hasMoved: true, hasNewManagers: true }, 'move'],
 ]

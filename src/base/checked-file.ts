@@ -1,0 +1,110 @@
+/**
+ * Protects stored data against a disk that returns other bytes than were written.
+ *
+ * A record that the node can do without, or fetch again, carries a checksum (`checkedJson`). A small file that nobody
+ * can replace, such as the node's key, gets a spare copy (`writeWithSpare`). Both keep the format that earlier versions
+ * and other programs read.
+ */
+import { closeSync, fstatSync, openSync, readFileSync, rmSync, statSync, type BigIntStats } from 'node:fs'
+import { rm, stat } from 'node:fs/promises'
+import { crc32 } from 'node:zlib'
+import { writeDurably, writeDurablySync } from './durable-file.ts'
+import { dataLoss, systemErrorCode } from './errors.ts'
+
+const CHECKSUM_FIELD = ',"crc32":'
+
+/** Returns an object as JSON, with a checksum as its last field. The object must have at least one field. */
+export function checkedJson(value: object): string {
+  const fields = JSON.stringify(value).slice(0, -1)
+  return `${fields}${CHECKSUM_FIELD}${String(crc32(fields))}}`
+}
+
+/** Reads `checkedJson`, or the plain JSON of earlier versions. @throws SyntaxError, or `wrong-checksum` */
+export function parseCheckedJson(text: string): unknown {
+  const { crc32: checksum, ...value } = JSON.parse(text) as { readonly crc32?: unknown }
+  if (checksum !== undefined && checksum !== crc32(text.slice(0, text.lastIndexOf(CHECKSUM_FIELD))))
+    throw dataLoss('wrong-checksum', 'the record does not match its checksum')
+  return value
+}
+
+interface FileVersion {
+  readonly text: string
+  /** Changes when any program writes the file, but not when the disk damages it. */
+  readonly stamp: string
+}
+
+const stampOf = ({ ino, size, mtimeNs }: BigIntStats): string => [ino, size, mtimeNs].join()
+const spareOf = (path: string): string => `${path}.spare`
+
+/** Does `writeDurably`, and keeps a copy in `<path>.spare` if the disk has room for it. */
+export async function writeWithSpare(path: string, text: string): Promise<void> {
+  await writeDurably(path, text)
+  const spare = checkedJson({ text, stamp: stampOf(await stat(path, { bigint: true })) })
+  // An old spare must not stay: it may contain a key that is now encrypted.
+  await writeDurably(spareOf(path), spare).catch(() => rm(spareOf(path), { force: true }))
+}
+
+/** Does the same as `writeWithSpare`, synchronously. */
+export function writeWithSpareSync(path: string, text: string): void {
+  writeDurablySync(path, text)
+  renewSpare(path, { text, stamp: stampOf(statSync(path, { bigint: true })) })
+}
+
+/**
+ * Returns the text of a file, or undefined if it does not exist. Repairs a damaged file from its spare, and a damaged
+ * or missing spare from the file. A file that a user or an earlier version has written counts as intact.
+ */
+export function readWithSpare(path: string): string | undefined {
+  const file = readVersion(path)
+  if (file === undefined) return undefined
+  const spare = readSpare(path)
+  if (spare?.stamp !== file.stamp) {
+    renewSpare(path, file)
+    return file.text
+  }
+  if (spare.text !== file.text) ifWritable(() => writeWithSpareSync(path, spare.text))
+  return spare.text
+}
+
+/** Removes a file and its spare. Neither has to exist. */
+export async function removeWithSpare(path: string): Promise<void> {
+  await rm(spareOf(path), { force: true })
+  await rm(path, { force: true })
+}
+
+function readVersion(path: string): FileVersion | undefined {
+  let descriptor: number | undefined
+  try {
+    descriptor = openSync(path, 'r')
+    return { text: readFileSync(descriptor, 'utf8'), stamp: stampOf(fstatSync(descriptor, { bigint: true })) }
+  } catch (error) {
+    if (systemErrorCode(error) === 'ENOENT') return undefined
+    throw error
+  } finally {
+    if (descriptor !== undefined) closeSync(descriptor)
+  }
+}
+
+function readSpare(path: string): FileVersion | undefined {
+  try {
+    return parseCheckedJson(readFileSync(spareOf(path), 'utf8')) as FileVersion
+  } catch {
+    return undefined
+  }
+}
+
+function renewSpare(path: string, version: FileVersion): void {
+  ifWritable(() => {
+    rmSync(spareOf(path), { force: true })
+    writeDurablySync(spareOf(path), checkedJson(version))
+  })
+}
+
+/** Ignores a full or read-only disk. The next read tries the repair again. */
+function ifWritable(write: () => void): void {
+  try {
+    write()
+  } catch (error) {
+    if (systemErrorCode(error) === undefined) throw error
+  }
+}

@@ -1,0 +1,52 @@
+/**
+ * Finds out whether another machine runs as this node.
+ *
+ * To itself, a copied machine looks like one that got a new address. The difference is that the original still answers
+ * at the old address, with a certificate for the same node. The TLS handshake alone shows this. So the search needs no
+ * private key, and also works on a locked manager.
+ */
+import { randomUUID } from 'node:crypto'
+import { connect } from 'node:tls'
+
+/** Time limit for an answer. It delays the start of a node whose address has really changed. */
+const SILENCE_MS = 4_000
+
+export interface TwinQuery {
+  readonly host: string
+  readonly nodeId: string
+  readonly rootCaPem: string
+}
+
+export class TwinSearch {
+  readonly #port: number
+  /** Random server names of the running searches that have not reached this process. */
+  readonly #underWay = new Set<string>()
+
+  /** @param port the port on which nodes serve each other */
+  constructor(port: number) {
+    this.#port = port
+  }
+
+  /** Call this for each handshake on this node's own port. A router may forward the old address to this machine. */
+  heard(serverName: string): void {
+    this.#underWay.delete(serverName)
+  }
+
+  /** Resolves with true if another process at the host proves that it is the node. Never rejects. */
+  async finds({ host, nodeId, rootCaPem }: TwinQuery): Promise<boolean> {
+    const servername = randomUUID()
+    this.#underWay.add(servername)
+    const isNode = await new Promise<boolean>((resolve) => {
+      const socket = connect({ host, port: this.#port, servername, ca: rootCaPem, checkServerIdentity: () => undefined })
+      const limit = AbortSignal.timeout(SILENCE_MS)
+      const finish = (found: boolean): void => {
+        resolve(found)
+        socket.destroy()
+      }
+      limit.addEventListener('abort', () => finish(false))
+      socket.on('error', () => finish(false))
+      socket.once('secureConnect', () => finish(socket.getPeerCertificate().subject.CN === nodeId))
+    })
+    return this.#underWay.delete(servername) && isNode
+  }
+}

@@ -1,0 +1,168 @@
+/**
+ * Stands in for `ManagerSupervisor` and `ManagerHost`, which need processes, sockets and TLS. It goes through their
+ * phases, around a real manager and the real `RemovalWatch`.
+ */
+import { LocalManagerService, ManagerPhase, ManagerState } from '../../proto/gen/local.ts'
+import { MembershipService, type JoinReply } from '../../proto/gen/membership.ts'
+import { sleep, type Clock } from '../../src/base/clock.ts'
+import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
+import { silentLogger } from '../../src/base/logger.ts'
+import type { ManagerConfiguration } from '../../src/daemon/manager/configuration.ts'
+import { isManagerNoMore, RemovalWatch } from '../../src/daemon/manager/removal.ts'
+import type { RaftStart } from '../../src/manager/raft/contract.ts'
+import type { NodeRoleName } from '../../src/manager/rpc/identity.ts'
+import type { NodeCredentials } from '../../src/manager/rpc/index.ts'
+import { addressOf, SimManager, type Method } from './cluster-manager.ts'
+import type { ClusterScene } from './cluster-scene.ts'
+import type { SimNode } from './roles-node.ts'
+import { ROOT_CERTIFICATE } from './root.ts'
+
+const REPORT_MS = 200
+const JOIN_RETRY_MS = 1_000
+
+/** All nodes have the same certificate. The place of the key holds the role. */
+export const credentialsOf = (role: NodeRoleName): NodeCredentials => ({
+  ca: ROOT_CERTIFICATE,
+  certificate: ROOT_CERTIFICATE,
+  privateKey: role,
+})
+
+export class SimProcess {
+  /** True while essaimd supervises the process. */
+  running = false
+  /** Undefined while there is no process. */
+  state: ManagerState | undefined
+  /** The member with its log. It stays when the process ends. */
+  member: SimManager | undefined
+  readonly #scene: ClusterScene
+  readonly #node: SimNode
+  readonly #hasAutolock: boolean
+  #listener: (state: ManagerState | undefined) => void = () => undefined
+  /** The managers in the configuration file. */
+  #managers: readonly string[] = []
+  #pid = 0
+
+  constructor(scene: ClusterScene, node: SimNode, hasAutolock: boolean) {
+    this.#scene = scene
+    this.#node = node
+    this.#hasAutolock = hasAutolock
+  }
+
+  onState(listener: (state: ManagerState | undefined) => void): () => void {
+    this.#listener = listener
+    return () => undefined
+  }
+
+  async start({ start }: ManagerConfiguration): Promise<void> {
+    this.#managers = start.kind === 'join' ? start.managers : []
+    this.running = true
+    if (this.state === undefined) this.#launch({ mode: 'restart' })
+  }
+
+  async stop(): Promise<void> {
+    this.running = false
+    this.kill(false)
+  }
+
+  async call(method: Method): Promise<never> {
+    if (method.path !== LocalManagerService.getIdentity.path) return {} as never
+    const { ca, certificate, privateKey } = credentialsOf(this.#node.certificate.role)
+    return { rootCaPem: ca, certificatePem: certificate, privateKeyPem: privateKey } as never
+  }
+
+  /** essaimd has ended. */
+  orphan(): void {
+    this.running = false
+    this.#listener = () => undefined
+  }
+
+  /** Ends the process. If it is supervised, it starts again. */
+  kill(power: boolean, next: RaftStart = { mode: 'restart' }): void {
+    this.#pid += 1
+    this.member?.crash(power)
+    this.state = undefined
+    if (this.running) this.#launch(next)
+  }
+
+  removeFiles(): void {
+    this.member = undefined
+  }
+
+  #launch(start: RaftStart): void {
+    const pid = this.#pid
+    const clock = this.#scene.clock.skewed(1, () => this.#pid === pid)
+    this.#update({ pid, phase: ManagerPhase.STARTING })
+    this.#live(clock, start, this.#managers).catch((error: unknown) => {
+      if (this.#pid === pid) this.#scene.checkers.found(`${this.#node.nodeId} does not start: ${String(error)}`)
+    })
+  }
+
+  async #live(clock: Clock, restart: RaftStart, managers: readonly string[]): Promise<void> {
+    await sleep(clock, this.#scene.random.below(300))
+    if (this.#node.certificate.isSealed) {
+      this.#update({ phase: ManagerPhase.LOCKED })
+      await sleep(clock, this.#scene.random.below(1_000))
+    }
+    this.#update({ phase: ManagerPhase.STARTING, certificateGeneration: 1 })
+    const isManager = this.#node.certificate.role === 'manager'
+    const start = isManager && (this.member ? restart : await this.#join(clock, managers))
+    if (!start || !this.member) {
+      this.#update({ phase: ManagerPhase.REMOVED })
+      return
+    }
+    const { member } = this
+    member.removed = false
+    await member.start(start)
+    this.#serve(clock, member, managers)
+  }
+
+  /** Resolves with false if the node is no manager any more. */
+  async #join(clock: Clock, managers: readonly string[]): Promise<RaftStart | false> {
+    const { nodeId } = this.#node
+    const place = { address: addressOf(nodeId), raftPort: 7946 }
+    const request = { ...place, previousRaftId: 0, featureLevel: FEATURE_LEVEL }
+    this.#update({ phase: ManagerPhase.JOINING })
+    for (; ; await sleep(clock, JOIN_RETRY_MS)) {
+      const reply = await this.#node.call(clock, managers, MembershipService.join, request).catch(() => undefined)
+      if (reply !== undefined) {
+        const { raftId, members, recoveredAtMs } = reply as JoinReply
+        this.member = new SimManager(this.#scene.around, { raftId, nodeId, ...place })
+        this.member.recoveredAtMs = recoveredAtMs
+        this.#scene.managers.set(nodeId, this.member)
+        this.#scene.raftNames.set(raftId, nodeId)
+        return { mode: 'join', peers: members.filter((member) => member.raftId !== raftId) }
+      }
+      if (await isManagerNoMore(this.#node.askStatus(clock, managers)).catch(() => false)) return false
+    }
+  }
+
+  #serve(clock: Clock, member: SimManager, otherAddresses: readonly string[]): void {
+    const { manager, recoveredAtMs } = member
+    if (manager === undefined) return
+    new RemovalWatch(
+      {
+        ...{ clock, logger: silentLogger, raft: manager.raft },
+        askStatus: (addresses) => this.#node.askStatus(clock, addresses),
+        onRemoved: () => {
+          member.removed = true
+          member.crash(false)
+        },
+      },
+      { recoveredAtMs, otherAddresses },
+    ).start()
+    clock.every(REPORT_MS, () => {
+      const leaderNodeId = manager.raft.status().leader?.nodeId ?? ''
+      if (member.removed) this.#update({ phase: ManagerPhase.REMOVED })
+      else if (leaderNodeId === '') this.#update({ leaderNodeId })
+      else this.#update({ phase: ManagerPhase.RUNNING, leaderNodeId, managers: manager.managers() })
+      if (this.state?.phase === ManagerPhase.RUNNING)
+        this.#node.certificate = { role: 'manager', isSealed: this.#hasAutolock }
+    })
+  }
+
+  #update(change: Partial<ManagerState>): void {
+    const before = this.state ?? ManagerState.fromPartial({})
+    this.state = { ...before, ...change }
+    if (JSON.stringify(before) !== JSON.stringify(this.state)) this.#listener(this.state)
+  }
+}
