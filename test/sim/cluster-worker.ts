@@ -267,7 +267,6 @@ function heartbeatsOf(clock: Clock, connect: ConnectDispatcher): Heartbeats {
   }
 }
 
-/** What a dead process waits for. */
-export function forever<T>(): Promise<T> {
+function forever<T>(): Promise<T> {
   return new Promise(() => undefined)
 }

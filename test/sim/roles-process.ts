@@ -5,9 +5,9 @@
 import { LocalManagerService, ManagerPhase, ManagerState } from '../../proto/gen/local.ts'
 import { MembershipService, type JoinReply } from '../../proto/gen/membership.ts'
 import { sleep, type Clock } from '../../src/base/clock.ts'
+import { hasCode } from '../../src/base/errors.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { silentLogger } from '../../src/base/logger.ts'
-import type { ManagerConfiguration } from '../../src/daemon/manager/configuration.ts'
 import { isManagerNoMore, RemovalWatch } from '../../src/daemon/manager/removal.ts'
 import type { RaftStart } from '../../src/manager/raft/contract.ts'
 import type { NodeRoleName } from '../../src/manager/rpc/identity.ts'
@@ -38,8 +38,6 @@ export class SimProcess {
   readonly #node: SimNode
   readonly #hasAutolock: boolean
   #listener: (state: ManagerState | undefined) => void = () => undefined
-  /** The managers in the configuration file. */
-  #managers: readonly string[] = []
   #pid = 0
 
   constructor(scene: ClusterScene, node: SimNode, hasAutolock: boolean) {
@@ -53,8 +51,7 @@ export class SimProcess {
     return () => undefined
   }
 
-  async start({ start }: ManagerConfiguration): Promise<void> {
-    this.#managers = start.kind === 'join' ? start.managers : []
+  async start(): Promise<void> {
     this.running = true
     if (this.state === undefined) this.#launch({ mode: 'restart' })
   }
@@ -92,12 +89,15 @@ export class SimProcess {
     const pid = this.#pid
     const clock = this.#scene.clock.skewed(1, () => this.#pid === pid)
     this.#update({ pid, phase: ManagerPhase.STARTING })
-    this.#live(clock, start, this.#managers).catch((error: unknown) => {
-      if (this.#pid === pid) this.#scene.checkers.found(`${this.#node.nodeId} does not start: ${String(error)}`)
+    this.#live(clock, start).catch((error: unknown) => {
+      if (this.#pid !== pid) return
+      if (!hasCode(error, 'raft-state-missing')) this.#scene.checkers.found(`a manager failed: ${String(error)}`)
+      this.kill(false)
+      this.removeFiles()
     })
   }
 
-  async #live(clock: Clock, restart: RaftStart, managers: readonly string[]): Promise<void> {
+  async #live(clock: Clock, restart: RaftStart): Promise<void> {
     await sleep(clock, this.#scene.random.below(300))
     if (this.#node.certificate.isSealed) {
       this.#update({ phase: ManagerPhase.LOCKED })
@@ -105,7 +105,7 @@ export class SimProcess {
     }
     this.#update({ phase: ManagerPhase.STARTING, certificateGeneration: 1 })
     const isManager = this.#node.certificate.role === 'manager'
-    const start = isManager && (this.member ? restart : await this.#join(clock, managers))
+    const start = isManager && (this.member ? restart : await this.#join(clock))
     if (!start || !this.member) {
       this.#update({ phase: ManagerPhase.REMOVED })
       return
@@ -113,16 +113,17 @@ export class SimProcess {
     const { member } = this
     member.removed = false
     await member.start(start)
-    this.#serve(clock, member, managers)
+    this.#serve(clock, member)
   }
 
   /** Resolves with false if the node is no manager any more. */
-  async #join(clock: Clock, managers: readonly string[]): Promise<RaftStart | false> {
+  async #join(clock: Clock): Promise<RaftStart | false> {
     const { nodeId } = this.#node
     const place = { address: addressOf(nodeId), raftPort: 7946 }
     const request = { ...place, previousRaftId: 0, featureLevel: FEATURE_LEVEL }
     this.#update({ phase: ManagerPhase.JOINING })
     for (; ; await sleep(clock, JOIN_RETRY_MS)) {
+      const managers = this.#otherManagers()
       const reply = await this.#node.call(clock, managers, MembershipService.join, request).catch(() => undefined)
       if (reply !== undefined) {
         const { raftId, members, recoveredAtMs } = reply as JoinReply
@@ -136,19 +137,20 @@ export class SimProcess {
     }
   }
 
-  #serve(clock: Clock, member: SimManager, otherAddresses: readonly string[]): void {
+  #serve(clock: Clock, member: SimManager): void {
     const { manager, recoveredAtMs } = member
     if (manager === undefined) return
     new RemovalWatch(
       {
         ...{ clock, logger: silentLogger, raft: manager.raft },
         askStatus: (addresses) => this.#node.askStatus(clock, addresses),
+        otherManagers: async () => this.#otherManagers(),
         onRemoved: () => {
           member.removed = true
           member.crash(false)
         },
       },
-      { recoveredAtMs, otherAddresses },
+      { recoveredAtMs },
     ).start()
     clock.every(REPORT_MS, () => {
       const leaderNodeId = manager.raft.status().leader?.nodeId ?? ''
@@ -158,6 +160,11 @@ export class SimProcess {
       if (this.state?.phase === ManagerPhase.RUNNING)
         this.#node.certificate = { role: 'manager', isSealed: this.#hasAutolock }
     })
+  }
+
+  #otherManagers(): readonly string[] {
+    const { record } = this.#node
+    return record.managers.filter(({ nodeId }) => nodeId !== record.nodeId).map(({ address }) => address)
   }
 
   #update(change: Partial<ManagerState>): void {

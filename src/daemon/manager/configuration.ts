@@ -10,6 +10,7 @@ import { ClusterSpec, type NodeAvailability } from '../../../proto/gen/objects.t
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 import { writeDurably } from '../../base/durable-file.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
+import { SwarmState } from '../node/record.ts'
 
 /** Creates the first manager of a new cluster. */
 export interface BootstrapRequest {
@@ -63,6 +64,16 @@ export async function writeManagerConfiguration(configuration: ManagerConfigurat
   const file = path.join(configuration.stateDir, CONFIGURATION_FILE)
   await writeDurably(file, `${JSON.stringify(configuration, undefined, 2)}\n`)
   return file
+}
+
+/**
+ * Returns the addresses of the other managers that essaimd knows now. Those in the configuration may all have been
+ * demoted since the process started.
+ */
+export async function otherManagersOf({ stateDir, start }: ManagerConfiguration): Promise<readonly string[]> {
+  const record = await new SwarmState(path.dirname(stateDir)).read()
+  if (record === undefined) return start.kind === 'join' ? start.managers : []
+  return record.managers.filter(({ nodeId }) => nodeId !== record.nodeId).map(({ address }) => address)
 }
 
 export function encodeSpec(spec: ClusterSpec): string {

@@ -17,6 +17,7 @@ import type { Member, RaftKeys, RaftStart } from '../../manager/raft/contract.ts
 import { callUnary, openManagerChannel } from '../../manager/rpc/index.ts'
 import { bootstrapCluster, FIRST_RAFT_ID } from './bootstrap.ts'
 import {
+  otherManagersOf,
   readMemberRecord,
   removeMemberRecord,
   writeMemberRecord,
@@ -83,13 +84,16 @@ export class GroupEntry {
     // The configuration says `restore` until the cluster works. So an interrupted restore starts again, because its log
     // may lack the first entries.
     if (start.kind === 'restore') return this.#restore(start)
+    // A demotion was interrupted after the new certificate was written.
+    if (this.#components.secrets.identity?.role === 'worker')
+      throw failedPrecondition('manager-no-more', 'this node has the certificate of a worker')
     const record = await readMemberRecord(stateDir)
     if (record) return this.#again(record)
     switch (start.kind) {
       case 'bootstrap':
         return this.#bootstrap(start)
       case 'join':
-        return this.#join(start.managers)
+        return this.#join()
     }
   }
 
@@ -150,9 +154,11 @@ export class GroupEntry {
     return { self: this.#self(raftId), keys, start: { mode: 'force-new-cluster' }, recoveredAtMs, restored: node }
   }
 
-  async #join(managers: readonly string[]): Promise<Entry> {
+  async #join(): Promise<Entry> {
     const keys = await this.#components.secrets.keysToJoin()
-    const reply = await this.#joinGroup(managers)
+    const reply = await this.#joinGroup()
+    // An interrupted demotion may have left the log of an earlier membership.
+    await rm(path.join(this.#options.configuration.stateDir, 'raft'), { recursive: true, force: true })
     await writeMemberRecord(this.#options.configuration.stateDir, {
       raftId: reply.raftId,
       recoveredAtMs: reply.recoveredAtMs,
@@ -169,12 +175,12 @@ export class GroupEntry {
   /**
    * Asks the managers until one adds this node, or essaimd stops the process. The last refusal is shown in the state.
    */
-  async #joinGroup(managers: readonly string[]): Promise<JoinReply> {
+  async #joinGroup(): Promise<JoinReply> {
     const { clock, board, logger } = this.#components
     board.update({ phase: ManagerPhase.JOINING })
     let pauseMs = JOIN_RETRY_MS
     for (;;) {
-      for (const address of managers) {
+      for (const address of await otherManagersOf(this.#options.configuration)) {
         try {
           return await this.#askToJoin(address)
         } catch (error) {

@@ -11,10 +11,11 @@ import { dataLoss, EssaimError, hasCode, messageOf, systemErrorCode, unavailable
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { ManagerPhase, type ManagerMetrics, type NodeCredentials as WireCredentials } from '../../../proto/gen/local.ts'
 import { MembershipService } from '../../../proto/gen/membership.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
-import { fetchCertificateStatus, RenewalLoop, roleNumber } from '../../manager/ca/index.ts'
+import { fetchCertificateStatus, isValidAt, RenewalLoop, roleNumber } from '../../manager/ca/index.ts'
 import { createManager, type Manager } from '../../manager/index.ts'
 import type { RaftEvents, RaftNode, RaftSettings, StateMachine } from '../../manager/raft/contract.ts'
 import { grpcRelay } from '../../manager/dispatcher/index.ts'
@@ -27,7 +28,7 @@ import {
 } from '../../manager/rpc/index.ts'
 import type { NodeIdentity } from '../../manager/rpc/identity.ts'
 import { backupKeyBytes, sealBackup } from '../../manager/backup/index.ts'
-import type { ManagerConfiguration } from './configuration.ts'
+import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
 import { HeapGrowth } from '../heap-growth.ts'
 import { listening } from '../listening.ts'
 import { GroupEntry, type Entry, type EntryOptions } from './group-entry.ts'
@@ -44,6 +45,8 @@ const LEAVE_TIMEOUT_MS = 15_000
  * leader.
  */
 const TRANSFER_TIMEOUT_MS = 2_500
+/** How long a process that could not start shows its error, before the next one tries again. */
+const RESTART_MS = 5_000
 
 export interface HostComponents {
   readonly clock: Clock
@@ -68,6 +71,7 @@ export class ManagerHost {
   readonly #components: HostComponents
   readonly #configuration: ManagerConfiguration
   readonly #secrets: ManagerSecrets
+  readonly #upkeep: ReconcileLoop
   readonly #stopping = new AbortController()
   readonly #heap = new HeapGrowth()
   #unlock: { readonly resolve: () => void } | undefined
@@ -84,6 +88,8 @@ export class ManagerHost {
     this.#forceNewCluster = options.forceNewCluster
     const { stateDir } = configuration
     this.#secrets = new ManagerSecrets(components, { stateDir, certificatesDir: this.certificatesDir })
+    this.#upkeep = new ReconcileLoop(components, {
+ failed: 'the keys on disk do not follow the cluster yet', round: () => this.#keepSecrets() })
   }
 
   get certificatesDir(): string {
@@ -98,12 +104,20 @@ export class ManagerHost {
       await this.#serve()
     } catch (error) {
       if (this.#stopping.signal.aborted) return
-      if (hasCode(error, 'manager-no-more')) {
-        this.#onRemoved()
-        return
-      }
-      this.#fail(error)
+      if (hasCode(error, 'manager-no-more')) this.#onRemoved()
+      else await this.#failToStart(error)
     }
+  }
+
+  /** Reports the error. If its cause can pass, such as a full disk, the process then ends and is started again. */
+  async #failToStart(error: unknown): Promise<void> {
+    const { clock, onFatal } = this.#components
+    this.#fail(error)
+    if (hasCode(error, 'raft-state-missing') && (await otherManagersOf(this.#configuration)).length > 0) {
+      // The last process ended between joining and receiving its first entry. The next one joins with a new id.
+      await removeMemberRecord(this.#configuration.stateDir)
+    } else if (isLasting(error)) return
+    clock.after(RESTART_MS, () => onFatal(error as Error))
   }
 
   #fail(error: unknown): void {
@@ -359,23 +373,25 @@ export class ManagerHost {
     manager.raft.onStateChange(update)
     manager.store.onCommit((commit) => {
       const kinds = new Set(commit.changes.map((change) => change.kind))
-      if (kinds.has('cluster')) this.#followCluster(manager)
+      if (kinds.has('cluster')) this.#upkeep.kick()
       if (kinds.has('cluster') || kinds.has('node')) update()
     })
     manager.onNodeRemoved((nodeId) => control.disconnect(nodeId))
     manager.onNodeDemoted((nodeId) => control.demote(nodeId))
     // The unlock key may have been rotated while this manager was down.
-    if (manager.store.view((view) => view.cluster())) this.#followCluster(manager)
+    this.#upkeep.kick()
     update()
   }
 
-  #followCluster(manager: Manager): void {
-    this.#secrets.sealLater(() => this.unlockKey(), manager.raft)
-    this.#secrets.followRootLater(() =>
-      this.#running?.manager === manager
-        ? (manager.store.view((view) => view.cluster()?.rootCa?.certificatePem) ?? '')
-        : undefined,
-    )
+  /** Keeps the files and the certificate up to date, also after a full disk or a change of the clock. */
+  async #keepSecrets(): Promise<void> {
+    if (!this.#running) return
+    const { manager, renewal } = this.#running
+    const cluster = manager.store.view((view) => view.cluster())
+    const certificate = this.#secrets.credentials?.current().certificate
+    if (!cluster || certificate === undefined) return
+    if (!isValidAt(certificate, this.#components.clock.wallMs())) renewal.renewNow()
+    await this.#secrets.follow(cluster, manager.raft)
   }
 
   #report(manager: Manager): void {
@@ -405,15 +421,15 @@ export class ManagerHost {
   }
 
   #watchRemoval(manager: Manager, { recoveredAtMs }: Entry, askStatus: AskStatus): RemovalWatch {
-    const { start } = this.#configuration
     return new RemovalWatch(
       {
         ...this.#components,
         raft: manager.raft,
         askStatus,
+        otherManagers: () => otherManagersOf(this.#configuration),
         onRemoved: () => this.#onRemoved(),
       },
-      { recoveredAtMs, otherAddresses: start.kind === 'join' ? start.managers : [] },
+      { recoveredAtMs },
     )
   }
 
@@ -444,6 +460,12 @@ export class ManagerHost {
       this.#components.logger.error({ error }, 'cannot stop the manager'),
     )
   }
+}
+
+/** Returns true for damaged or unsuitable data, on which every further start would fail too. */
+function isLasting(error: unknown): boolean {
+  if (!(error instanceof EssaimError) || error.code === 'port-not-available') return false
+  return error.class === 'data-loss' || error.class === 'failed-precondition'
 }
 
 function raftCredentials(credentials: NodeCredentials): {

@@ -28,6 +28,8 @@ export interface RemovalWatchComponents {
   readonly logger: Logger
   readonly raft: Pick<RaftNode, 'status'>
   readonly askStatus: AskStatus
+  /** Returns further managers to ask, which this one may not know as members. */
+  otherManagers(): Promise<readonly string[]>
   onRemoved(): void
 }
 
@@ -41,15 +43,14 @@ export interface RemovalWatchComponents {
  */
 export class RemovalWatch {
   readonly #components: RemovalWatchComponents
-  readonly #options: { readonly recoveredAtMs: number; readonly otherAddresses: readonly string[] }
+  readonly #options: { readonly recoveredAtMs: number }
   readonly #stopping = new AbortController()
   #timer: Timer | undefined
   #isAsking = false
 
-  /** @param options `otherAddresses`: managers to ask that are not known as members */
   constructor(
     components: RemovalWatchComponents,
-    options: { readonly recoveredAtMs: number; readonly otherAddresses: readonly string[] },
+    options: { readonly recoveredAtMs: number },
   ) {
     this.#components = components
     this.#options = options
@@ -72,16 +73,16 @@ export class RemovalWatch {
     const { leader, members, raftId } = this.#components.raft.status()
     const others = members.filter((member) => member.raftId !== raftId)
     const silent = others.filter((member) => !member.reachable).map(({ address }) => address)
-    const all = [...new Set([...others.map(({ address }) => address), ...this.#options.otherAddresses])]
     const isRemoved =
-      (leader === undefined && (await this.#isNoMember(all))) ||
+      (leader === undefined && (await this.#isNoMember(others.map(({ address }) => address)))) ||
       (await this.#isOfBefore(silent))
     if (isRemoved && !this.#stopping.signal.aborted) this.#components.onRemoved()
   }
 
-  async #isNoMember(addresses: readonly string[]): Promise<boolean> {
-    if (addresses.length === 0) return false
+  async #isNoMember(members: readonly string[]): Promise<boolean> {
     try {
+      const addresses = [...new Set([...members, ...(await this.#components.otherManagers())])]
+      if (addresses.length === 0) return false
       return await isManagerNoMore(this.#components.askStatus(addresses, this.#stopping.signal))
     } catch (error) {
       this.#components.logger.debug(

@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { createRequest } from '../../manager/ca/authority.ts'
-import { lifeOf, requestRenewal } from '../../manager/ca/index.ts'
+import { checkValidAt, isValidAt, requestRenewal } from '../../manager/ca/index.ts'
 import { issuingRoot, MIN_CERTIFICATE_LIFE_MS, trustRoot } from '../../manager/ca/issuance.ts'
 import { signerOf } from '../../manager/ca/service.ts'
 import type { Manager } from '../../manager/index.ts'
@@ -23,7 +23,7 @@ export interface ManagerRenewalComponents {
  * A node with an expired certificate cannot ask. If all managers were off for so long, no manager could renew. So a
  * manager with an expired certificate signs a short-lived one for itself, and uses it to ask the cluster. This gives it
  * no new rights: its log already contains the root's key. The other managers know it by its id, and decide whether it
- * is still a manager.
+ * is still a manager. The same helps a manager whose certificate is from the future, because its clock was wrong.
  */
 export async function nextCertificate(
   components: ManagerRenewalComponents,
@@ -32,10 +32,11 @@ export async function nextCertificate(
   signal: AbortSignal,
 ): Promise<NodeCredentials> {
   const { clock, manager } = components
-  const own = lifeOf(current.certificate).toMs <= clock.wallMs() ? await selfIssued(components, identity) : undefined
+  const own = isValidAt(current.certificate, clock.wallMs()) ? undefined : await selfIssued(components, identity)
   if (own) return own
   const addresses = manager.managers().managers.map(({ address }) => address)
   const issued = await requestRenewal(addresses, current, identity.clusterId, signal)
+  checkValidAt(issued.credentials.certificate, clock.wallMs())
   return issued.credentials
 }
 

@@ -6,6 +6,7 @@
 import { EssaimError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
+import type { Cluster } from '../../../proto/gen/objects.ts'
 import { CertificateFiles, decideRoot, identityOfPem } from '../../manager/ca/index.ts'
 import type { RaftKeys, RaftNode } from '../../manager/raft/contract.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../manager/rpc/index.ts'
@@ -29,6 +30,8 @@ export class ManagerSecrets {
   #keys: RaftKeys | undefined
   /** The unlock key with which the files are encrypted. '' if they are not. */
   #sealedWith = ''
+  /** A change of the unlock key has begun and not ended. */
+  #isSealing = false
 
   constructor(components: SecretsComponents, places: { readonly stateDir: string; readonly certificatesDir: string }) {
     this.#components = components
@@ -85,26 +88,19 @@ export class ManagerSecrets {
     return keys
   }
 
-  async renew(credentials: NodeCredentials): Promise<void> {
-    await this.#changes.run(() => this.#files.write(credentials, this.#sealedWith))
-    this.#take(credentials)
+  renew(credentials: NodeCredentials): Promise<void> {
+    return this.#changes.run(async () => {
+      await this.#files.write(credentials, this.#sealedWith)
+      this.#take(credentials)
+    })
   }
 
-  /** Encrypts the files with the cluster's unlock key. `unlockKey` is called when earlier changes are complete. */
-  sealLater(unlockKey: () => string, raft: RaftNode): void {
-    this.#changes
-      .run(() => this.#seal(unlockKey(), raft))
-      .catch((error: unknown) => this.#components.logger.error({ error }, 'cannot encrypt the keys on disk'))
-  }
-
-  /**
-   * Adopts the cluster's root CA. @param rootPem called when earlier changes are complete; returns undefined if the
-   * change is no longer needed
-   */
-  followRootLater(rootPem: () => string | undefined): void {
-    this.#changes
-      .run(() => this.#followRoot(rootPem()))
-      .catch((error: unknown) => this.#components.logger.error({ error }, 'cannot adopt the new root CA'))
+  /** Makes the files follow the cluster's unlock key and root CA. After a failure, the next call continues. */
+  follow({ unlockKey, rootCa }: Cluster, raft: RaftNode): Promise<void> {
+    return this.#changes.run(async () => {
+      await this.#seal(unlockKey, raft)
+      await this.#followRoot(rootCa?.certificatePem ?? '')
+    })
   }
 
   #take(credentials: NodeCredentials): void {
@@ -125,31 +121,31 @@ export class ManagerSecrets {
     if (!this.#keys || !credentials) return
     // Also continue a rewrite of the log that a crash interrupted.
     const unfinished = unlockKey !== '' && this.#keys.previous !== undefined
-    if (unlockKey === this.#sealedWith && !unfinished) return
+    if (unlockKey === this.#sealedWith && !unfinished && !this.#isSealing) return
+    this.#isSealing = true
     // Both unlock keys must open the log until the file with the certificate's key is changed too.
     await writeRaftKeys(this.#stateDir, this.#keys, this.#sealedWith, unlockKey)
     await this.#files.write(credentials, unlockKey)
-    if (unlockKey === '') {
-      await writeRaftKeys(this.#stateDir, this.#keys, '')
-    } else {
-      const { current, previous } = this.#keys
-      const next = unfinished ? current : newRaftKey()
-      await writeRaftKeys(this.#stateDir, { current: next, previous: previous ?? current }, unlockKey)
-      await raft.rotateKey(next)
-      this.#keys = { current: next }
-      await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
-    }
     this.#sealedWith = unlockKey
-    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk updated for the current unlock key')
+    if (unlockKey !== '') {
+      // Kept in memory at once: if the rewrite fails half-way, the next attempt must use the same two keys.
+      if (!unfinished) this.#keys = { current: newRaftKey(), previous: this.#keys.current }
+      await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
+      await raft.rotateKey(this.#keys.current)
+      this.#keys = { current: this.#keys.current }
+    }
+    await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
+    this.#isSealing = false
+    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk follow the unlock key of the swarm')
   }
 
   /**
    * Adopts the new root after a rotation. A rotation ends only when every manager, including this one, has a
    * certificate of the new root.
    */
-  async #followRoot(rootPem: string | undefined): Promise<void> {
+  async #followRoot(rootPem: string): Promise<void> {
     const credentials = this.#credentials?.current()
-    if (!credentials || rootPem === undefined) return
+    if (!credentials) return
     const decision = decideRoot(credentials, rootPem)
     if (decision === 'renew')
       this.#components.logger.warn({}, 'manager certificate was not issued by the root CA of the swarm')

@@ -4,7 +4,7 @@
  *
  * The process is detached: it has its own session and writes to a log file. So it survives a SIGKILL of essaimd, and is
  * found again by its local socket, which returns its pid. A manager in phase FAILED keeps running to report its error.
- * It is not restarted, because it would fail again. A process of another version transfers leadership and is replaced.
+ * It ends by itself if a new start may help. A process of another version transfers leadership and is replaced.
  */
 import type { ChildProcess } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, rmSync } from 'node:fs'

@@ -11,7 +11,7 @@ import type { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
-import { lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
+import { checkValidAt, lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
@@ -28,7 +28,7 @@ const MAX_STEPS = 20
  * may still have the manager role, and is refused. After this time, it means that the node was promoted again.
  */
 const LET_GO_MS = 10_000
-/** Pause after a failed renewal. Half of the certificate's life is still left then. */
+/** Shortest pause between routine renewals. To a node whose clock is far ahead, even a new certificate looks old. */
 const RENEWAL_RETRY_MS = 300_000
 
 export interface MembershipLoopComponents {
@@ -51,14 +51,16 @@ export class MembershipLoop {
   readonly #components: MembershipLoopComponents
   readonly #loop: ReconcileLoop
   #told: ClusterWord | undefined
-  /** The managers that the agent reported last. Empty if it has reported none since the last certificate. */
+  /** The managers that the agent reported last. Empty if the list that came with a certificate is newer. */
   #heardManagers: readonly KnownManager[] = []
   /** Process and number of the last certificate that was taken from the manager. */
   #takenCertificate = ''
+  #mayHaveManagerRemains = true
   #letGoAtMs: number | undefined
   /** Address of the twin that the last search found. */
   #twin: string | undefined
   #asking: AbortController | undefined
+  #askedAtMs = -Infinity
   #renewal = { certificate: '', dueMs: 0 }
 
   constructor(components: MembershipLoopComponents) {
@@ -126,18 +128,26 @@ export class MembershipLoop {
     }
   }
 
-  /** Stores a first or renewed certificate, and applies its role. Call this within the queue. */
+  /**
+   * Stores a first or renewed certificate, and applies its role. Call this within the queue.
+   * @param word the message that asked for this certificate
+   */
   async adopt(
     issued: IssuedIdentity,
     place: Omit<SwarmRecord, 'nodeId' | 'clusterId' | 'role' | 'managers'>,
+    word?: ClusterWord,
   ): Promise<void> {
-    const { membership } = this.#components
+    const { membership, supervisor } = this.#components
+    this.#mayHaveManagerRemains = true
+    // The manager's process writes the same files.
+    if (supervisor.running) await supervisor.stop({ transferLeadership: false })
     await membership.writeCredentials(issued.credentials)
     const managers = issuingManagers(issued, membership.record?.managers ?? [])
     const { nodeId, clusterId, role } = issued
     await membership.save({ ...place, nodeId, clusterId, role, managers })
+    this.#obeyed(word)
     this.#letGoAtMs = undefined
-    this.#heardManagers = []
+    if (word === undefined) this.#heardManagers = []
     membership.emit()
     await this.#settle()
     this.kick()
@@ -175,9 +185,10 @@ export class MembershipLoop {
       told: this.#told,
       hasNewManagers: this.#newManagers(record) !== undefined,
       manager: supervisor.running
-        ? { phase: state?.phase, hasNewCertificate: this.#certificateOfManager() !== this.#takenCertificate }
+        ? { phase: state?.phase, hasNewCertificate: this.#hasNewCertificate() }
         : undefined,
       isLetGo: this.isLetGo,
+      mayHaveManagerRemains: this.#mayHaveManagerRemains,
     }
   }
 
@@ -205,6 +216,7 @@ export class MembershipLoop {
       const { membership, supervisor, clock } = this.#components
       await supervisor.stop({ transferLeadership: false })
       await membership.state.removeManagerFiles()
+      this.#mayHaveManagerRemains = false
       if (record.role === 'manager') this.#letGoAtMs = clock.monotonicMs()
     },
     'take-certificate': async () => {
@@ -241,27 +253,34 @@ export class MembershipLoop {
     const word = this.#told
     this.#asking = new AbortController()
     const ended = AbortSignal.any([signal, this.#asking.signal])
+    this.#askedAtMs = clock.monotonicMs()
     let issued: IssuedIdentity
     try {
       issued = await requestRenewal(membership.otherManagers(), credentials, record.clusterId, ended)
     } catch (error) {
-      this.#renewal = { certificate: credentials.certificate, dueMs: clock.wallMs() + RENEWAL_RETRY_MS }
       if (ended.aborted) return
       throw error
     }
+    checkValidAt(issued.credentials.certificate, clock.wallMs())
     if (issued.role === 'manager' && clock.monotonicMs() - (this.#letGoAtMs ?? -LET_GO_MS) < LET_GO_MS)
       throw unavailable('role-not-written', 'the managers have not written the new role of this node yet')
     await queue.run(async () => {
       // The node may have left the swarm during the request.
       if (ended.aborted || membership.record?.nodeId !== issued.nodeId) return
-      this.#obeyed(word)
-      await this.adopt(issued, membership.record)
+      // A manager that was told an old role keeps running, with the certificate that it has.
+      if (issued.role === 'worker' || !this.#components.supervisor.running) await this.adopt(issued, membership.record, word)
+      else this.#obeyed(word)
     })
   }
 
   /** Discards a message that the new certificate has fulfilled. A later message still applies. */
   #obeyed(word: ClusterWord | undefined): void {
     if (this.#told === word) this.#told = undefined
+  }
+
+  #hasNewCertificate(): boolean {
+    const isUnlocked = (this.#components.supervisor.state?.certificateGeneration ?? 0) > 0
+    return isUnlocked && this.#certificateOfManager() !== this.#takenCertificate
   }
 
   #certificateOfManager(): string {
@@ -281,13 +300,12 @@ export class MembershipLoop {
   #isRenewalDue(): boolean {
     const { clock, random, membership } = this.#components
     const certificate = membership.credentials?.certificate
-    if (certificate === undefined) return false
-    const nowMs = clock.wallMs()
+    if (certificate === undefined || clock.monotonicMs() - this.#askedAtMs < RENEWAL_RETRY_MS) return false
     if (certificate !== this.#renewal.certificate) {
-      const delayMs = renewalDelayMs(lifeOf(certificate), nowMs, random.below(1_000) / 1_000)
-      this.#renewal = { certificate, dueMs: nowMs + delayMs }
+      // Counted from 1970, so that the date stays right if the clock is wrong now.
+      this.#renewal = { certificate, dueMs: renewalDelayMs(lifeOf(certificate), 0, random.below(1_000) / 1_000) }
     }
-    return nowMs >= this.#renewal.dueMs
+    return clock.wallMs() >= this.#renewal.dueMs
   }
 }
 

@@ -29,6 +29,8 @@ export interface NodeFacts {
   readonly manager: { readonly phase: ManagerPhase | undefined; readonly hasNewCertificate: boolean } | undefined
   /** The Raft group has removed this manager, and the certificate with its new role has not arrived yet. */
   readonly isLetGo: boolean
+  /** A process or a log may be left, because a demotion was interrupted by a crash or a failed write. */
+  readonly mayHaveManagerRemains: boolean
 }
 
 export type MembershipStep =
@@ -52,10 +54,11 @@ export function planMembership(facts: NodeFacts): MembershipStep | undefined {
   const { role, credentials, manager, isLetGo } = facts
   if (facts.twin !== 'none') return facts.twin === 'found' ? 'step-back' : undefined
   if (facts.hasMoved) return 'move'
-  if (manager !== undefined && (role === 'worker' || manager.phase === ManagerPhase.REMOVED)) return 'end-manager'
+  if (role === 'worker' && (manager !== undefined || facts.mayHaveManagerRemains)) return 'end-manager'
+  // Also from a manager that was removed or has failed: with autolock, only its process can read the node's key.
+  if (manager?.hasNewCertificate === true) return 'take-certificate'
+  if (manager?.phase === ManagerPhase.REMOVED) return 'end-manager'
   if (manager === undefined && role === 'manager' && !isLetGo) return 'start-manager'
-  if (manager?.phase === ManagerPhase.RUNNING && (manager.hasNewCertificate || credentials === undefined))
-    return 'take-certificate'
   if (facts.hasNewManagers) return 'remember-managers'
   return credentials === undefined ? undefined : planCertificate(facts, credentials)
 }

@@ -17,6 +17,8 @@ const SIGNING = { name: 'ECDSA', hash: 'SHA-256' } as const
 
 /** As in swarm, much longer than the lifetime of any node certificate. */
 const ROOT_LIFE_MS = 20 * 365 * 24 * 3_600_000
+/** A fixed date: a root that a leader with a wrong clock dated in the future would lock out every node. */
+const ROOT_BEGINNING = new Date('2000-01-01T00:00:00Z')
 /** Certificates are valid from an hour earlier, because the clock of a joining node may be slow. */
 const BACKDATE_MS = 3_600_000
 /** Limit for a certificate request. Those of Essaim have about 500 bytes. */
@@ -44,7 +46,7 @@ export async function createRoot(components: { readonly random: Random }, nowMs:
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     serialNumber: serialNumber(components.random),
     name: 'CN=swarm-ca',
-    notBefore: new Date(nowMs - BACKDATE_MS),
+    notBefore: ROOT_BEGINNING,
     notAfter: new Date(nowMs + ROOT_LIFE_MS),
     keys,
     signingAlgorithm: SIGNING,
@@ -112,7 +114,7 @@ export function checkPair(root: RootMaterial): void {
  * earlier of the two roots.
  */
 export async function crossSign(
-  components: { readonly random: Random; nowMs(): number },
+  components: { readonly random: Random },
   root: RootMaterial,
   nextPem: string,
 ): Promise<string> {
@@ -124,7 +126,7 @@ export async function crossSign(
     serialNumber: serialNumber(components.random),
     issuer: issuer.subjectName,
     subject: next.subjectName,
-    notBefore: new Date(components.nowMs() - BACKDATE_MS),
+    notBefore: ROOT_BEGINNING,
     notAfter: new Date(Math.min(next.notAfter.getTime(), issuer.notAfter.getTime())),
     publicKey: next.publicKey,
     signingKey,

@@ -12,7 +12,7 @@
  */
 export { decideRoot } from './client/root.ts'
 export { CertificateFiles, swarmLocked } from './client/certificate-files.ts'
-export { lifeOf, renewalDelayMs, RenewalLoop } from './client/renewal.ts'
+export { checkValidAt, isValidAt, lifeOf, renewalDelayMs, RenewalLoop } from './client/renewal.ts'
 export {
   fetchCertificateStatus,
   identityOfPem,

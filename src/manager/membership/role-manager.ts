@@ -45,7 +45,8 @@ class RoleManager extends RoundLoop {
       'set-role': async (step, signal) => {
         await store.update((view) => {
           const node = view.get('node', step.nodeId)
-          if (node && node.role !== step.role) view.update('node', { ...node, role: step.role })
+          // The leader that removed the member may have failed before it could write that to the node.
+          if (node && node.role !== step.role) view.update('node', { ...node, role: step.role, manager: undefined })
         }, signal)
       },
       transfer: (_step, signal) => raft.transferLeadership(undefined, signal),

@@ -1,6 +1,6 @@
 /** Decides when a certificate is renewed, and renews it. */
 import { X509Certificate } from 'node:crypto'
-import { messageOf } from '../../../base/errors.ts'
+import { failedPrecondition, messageOf } from '../../../base/errors.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
 import type { Random } from '../../../base/random.ts'
@@ -26,6 +26,25 @@ export function renewalDelayMs(
 export function lifeOf(certificatePem: string): { readonly fromMs: number; readonly toMs: number } {
   const certificate = new X509Certificate(certificatePem)
   return { fromMs: certificate.validFromDate.getTime(), toMs: certificate.validToDate.getTime() }
+}
+
+export function isValidAt(certificatePem: string, nowMs: number): boolean {
+  const { fromMs, toMs } = lifeOf(certificatePem)
+  return fromMs <= nowMs && nowMs < toMs
+}
+
+/**
+ * Checks a new certificate before it replaces the old one. A node that took a certificate from a leader with a wrong
+ * clock would be refused by everybody, and could not ask for another.
+ *
+ * @throws `clock-is-off`
+ */
+export function checkValidAt(certificatePem: string, nowMs: number): void {
+  if (isValidAt(certificatePem, nowMs)) return
+  throw failedPrecondition(
+    'clock-is-off',
+    `the new certificate of this node is not valid at ${new Date(nowMs).toISOString()}: set the clock of this machine or of the leader`,
+  )
 }
 
 export interface RenewalComponents {
@@ -75,14 +94,14 @@ export class RenewalLoop {
     else this.#begin(this.#stopping.signal)
   }
 
-  #schedule(): void {
+  #schedule(leastMs = 0): void {
     const { clock, random } = this.#components
     const delayMs = renewalDelayMs(
       lifeOf(this.#components.certificatePem()),
       clock.wallMs(),
       random.below(1_000) / 1_000,
     )
-    this.#arm(delayMs)
+    this.#arm(Math.max(delayMs, leastMs))
   }
 
   #arm(delayMs: number): void {
@@ -107,7 +126,8 @@ export class RenewalLoop {
     try {
       await this.#components.renew(signal)
       this.#retryMs = FIRST_RETRY_MS
-      if (!signal.aborted) this.#schedule()
+      // If this machine's clock is far ahead, the new certificate looks overdue too.
+      if (!signal.aborted) this.#schedule(FIRST_RETRY_MS)
     } catch (error) {
       if (signal.aborted) return
       this.#components.logger.warn({ error: messageOf(error), retryMs: this.#retryMs }, 'cannot renew the certificate')

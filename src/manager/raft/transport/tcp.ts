@@ -50,7 +50,7 @@ class TcpTransport implements Transport {
   readonly #links = new Map<number, PeerLink>()
   readonly #accepted = new Set<RaftSocket>()
   /** The newest accepted message connection of each peer. */
-  readonly #incoming = new Map<number, RaftSocket>()
+  readonly #incoming = new Map<number, { readonly socket: RaftSocket; readonly address: string }>()
   #credentials: RaftCredentials | undefined
   #events: TransportEvents | undefined
   #listener: RaftListener | undefined
@@ -220,7 +220,7 @@ class TcpTransport implements Transport {
   }
 
   #greet(socket: RaftSocket, hello: Hello, rest: Buffer): void {
-    const refusal = this.#strangerBy(socket, hello) ?? this.#recoveryBetween(socket, hello) ?? this.#mistakeIn(hello)
+    const refusal = this.#strangerBy(socket, hello) ?? this.#recoveryBetween(socket, hello) ?? this.#mistakeIn(hello) ?? this.#copyIn(hello)
     const peer = hello.self
     if (refusal !== undefined || peer === undefined) {
       this.#refuse(socket, refusal ?? 'the peer did not identify itself')
@@ -294,6 +294,16 @@ class TcpTransport implements Transport {
     return this.#credentials !== undefined && (this.#links.get(raftId)?.peer.nodeId ?? nodeId) !== nodeId
   }
 
+  /**
+   * Refuses a member at a new address while it still answers at its old one. One of the two is a copied machine, and
+   * together they could vote twice in a term. A member that has moved is accepted when its old connection is silent.
+   */
+  #copyIn({ self }: Hello): string | undefined {
+    const present = self && this.#incoming.get(self.raftId)
+    if (!present || present.address === self.address || !this.isReachable(self.raftId)) return undefined
+    return `member ${self.raftId} still answers at ${present.address}: this is a copy of its machine`
+  }
+
   #refuse(socket: RaftSocket, why: string): void {
     this.#complain(socket.remoteAddress ?? '', why)
     // After `endAsRemoved`, the socket is destroyed as soon as its last message is sent.
@@ -307,12 +317,12 @@ class TcpTransport implements Transport {
 
   #receiveMessages(socket: RaftSocket, peer: Member, reader: FrameReader, bodies: readonly Buffer[]): void {
     const previous = this.#incoming.get(peer.raftId)
-    this.#incoming.set(peer.raftId, socket)
-    previous?.destroy()
+    this.#incoming.set(peer.raftId, { socket, address: peer.address })
+    previous?.socket.destroy()
     const alive = this.#options.clock.every(SIGN_OF_LIFE_MS, () => socket.write(SIGN_OF_LIFE))
     socket.once('close', () => {
       alive.clear()
-      if (this.#incoming.get(peer.raftId) !== socket) return
+      if (this.#incoming.get(peer.raftId)?.socket !== socket) return
       this.#incoming.delete(peer.raftId)
       this.#events?.onUnreachable(peer.raftId)
     })
@@ -336,7 +346,7 @@ class TcpTransport implements Transport {
   }
 
   tellRemoved(raftId: number): void {
-    this.#incoming.get(raftId)?.write(framed(RaftFrame.encode({ messages: [], removed: true }).finish()))
+    this.#incoming.get(raftId)?.socket.write(framed(RaftFrame.encode({ messages: [], removed: true }).finish()))
   }
 }
 

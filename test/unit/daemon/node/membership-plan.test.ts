@@ -19,6 +19,7 @@ const worker: NodeFacts = {
   hasNewManagers: false,
   manager: undefined,
   isLetGo: false,
+  mayHaveManagerRemains: false,
 }
 const running = (phase: ManagerPhase | undefined, hasNewCertificate = false): NodeFacts['manager'] => ({
   phase,
@@ -69,7 +70,7 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ],
   [
     'an unlocked manager hands out its certificate',
-    { ...manager, credentials: undefined, manager: running(ManagerPhase.RUNNING) },
+    { ...manager, credentials: undefined, manager: running(ManagerPhase.RUNNING, true) },
     'take-certificate',
   ],
   [
@@ -79,6 +80,8 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ],
   ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'step-back'],
   ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
+  ['a manager that was demoted while it was locked hands it out before it ends', { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) }, 'take-certificate'],
+  ['a worker removes what an interrupted demotion left', { ...worker, mayHaveManagerRemains: true }, 'end-manager'],
   ['other managers are remembered', { ...worker, hasNewManagers: true }, 'remember-managers'],
   ['another address comes before everything else', { ...manager, hasMoved: true, hasNewManagers: true }, 'move'],
 ]
