@@ -64,10 +64,11 @@ part() {
     lint) npm run -s lint ;;
     generated) scripts/generate.sh --check ;;
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
-    sim) "$node" test/sim/main.ts --seeds 1..3 ;;
+    sim) "$node" test/sim/main.ts --seeds 1..3 && "$node" test/sim/main.ts --part roles --seeds 4..100 ;;
     build) "$node" scripts/build.ts ;;
     integration) find_files test/integration; run_apart ;;
     e2e) find_files test/e2e; run_apart ;;
+    chaos) find_files test/chaos; run_apart ;;
     escape) find_files test/escape; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # These tests take too long to run for every change. See HACKING.md.
@@ -78,7 +79,7 @@ part() {
 
 scripts/install-test-packages.sh
 scripts/install-modules.sh
-[ $# -gt 0 ] || set -- types lint generated unit sim build integration escape e2e
+[ $# -gt 0 ] || set -- types lint generated unit sim build integration escape e2e chaos
 failed=()
 for each in "$@"; do
   # Continue after a failed part, to report all failures. After a failed build, the other parts cannot run.

@@ -60,6 +60,8 @@ export interface CertificateStatus {
     | undefined;
   /** When this manager's Raft group was last recovered. See Hello in raft.proto. */
   readonly recoveredAtMs: number;
+  /** The node is no member of the Raft group, whatever its role. Earlier versions never set this. */
+  readonly outsideGroup: boolean;
 }
 
 function createBaseRootCaCertificate(): RootCaCertificate {
@@ -288,7 +290,7 @@ export const IssuedCertificate = {
 };
 
 function createBaseCertificateStatus(): CertificateStatus {
-  return { role: 0, rootCaPem: "", managers: undefined, recoveredAtMs: 0 };
+  return { role: 0, rootCaPem: "", managers: undefined, recoveredAtMs: 0, outsideGroup: false };
 }
 
 export const CertificateStatus = {
@@ -304,6 +306,9 @@ export const CertificateStatus = {
     }
     if (message.recoveredAtMs !== 0) {
       writer.uint32(32).uint64(message.recoveredAtMs);
+    }
+    if (message.outsideGroup !== false) {
+      writer.uint32(40).bool(message.outsideGroup);
     }
     return writer;
   },
@@ -343,6 +348,13 @@ export const CertificateStatus = {
 
           message.recoveredAtMs = safeInteger(reader.uint64() as unknown as number);
           continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.outsideGroup = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -363,6 +375,7 @@ export const CertificateStatus = {
       ? ManagerList.fromPartial(object.managers)
       : undefined;
     message.recoveredAtMs = object.recoveredAtMs ?? 0;
+    message.outsideGroup = object.outsideGroup ?? false;
     return message;
   },
 };

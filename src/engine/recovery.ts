@@ -5,7 +5,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { messageOf, systemErrorCode } from '../base/errors.ts'
-import { detachMount, isAlive, startsWithDaemon } from '../runtime/container/index.ts'
+import { detachMount, isAlive, signalProcess, startsWithDaemon } from '../runtime/container/index.ts'
 import { Container } from './container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from './context.ts'
 import { EXIT_UNKNOWN } from './end-watch.ts'
@@ -119,6 +119,10 @@ async function settle(
   if (context.exits.exitCode(container.id) !== undefined) return
   if (progress.process && isAlive(progress.process)) {
     await resume(context, health, container)
+    if (context.options.snapshots.hasLostLayers(container.id)) {
+      context.options.logger.warn({ container: container.id }, 'a layer of its image was damaged, so a container ends')
+      signalProcess(progress.process, 'SIGKILL')
+    }
     return
   }
   await lifecycle.ended(container, EXIT_UNKNOWN)

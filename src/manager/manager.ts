@@ -161,6 +161,7 @@ class ComposedManager implements Manager {
       logger,
       credentials,
       managers: () => this.managers(),
+      isMember: (id) => this.raft.status().members.some(({ nodeId }) => nodeId === id),
       recoveredAtMs,
       confirm: (signal) => this.raft.readIndex(signal),
     })

@@ -102,6 +102,8 @@ const STORED_FILES = [
   'worker/*',
   '{engine-id,network/*}',
   'containers/*/*.json*',
+]
+const IMAGE_FILES = [
   'image/{records,references}/*',
   'content/sha256/*',
   'overlay2/layers/*/*',
@@ -109,7 +111,9 @@ const STORED_FILES = [
 
 /** Flips one bit in a file of about every second kind. */
 const flipBits: Fault = ({ world, machine, random }) => {
-  for (const pattern of STORED_FILES.filter(() => random.below(2) === 0)) {
+  // There is no registry, so the first machine keeps a good copy of the image.
+  const patterns = machine === world.machines[0] ? STORED_FILES : [...STORED_FILES, ...IMAGE_FILES]
+  for (const pattern of patterns.filter(() => random.below(2) === 0)) {
     const files = globSync(pattern, { cwd: machine.files }).filter((name) => {
       const stat = lstatSync(join(machine.files, name), { throwIfNoEntry: false })
       return stat?.isFile() === true && stat.size > 0
@@ -122,7 +126,7 @@ const flipBits: Fault = ({ world, machine, random }) => {
     world.say(`${machine.name}: bit ${bit % 8} of byte ${bit >> 3} flips in ${name}`)
     flipBit(join(machine.files, name), bit)
     if (name.startsWith('swarm/raft/')) world.needRepair.add(machine)
-    if (/^(image|content|overlay2)\//.test(name)) world.inventory.allow(`image ${machine.name}:`, ABSENT)
+    if (IMAGE_FILES.includes(pattern)) world.inventory.allow(`image ${machine.name}:`, ABSENT)
   }
 }
 

@@ -102,17 +102,24 @@ const failingStart: Operation = async ({ world, random }) => {
   if (found) await world.command(machine, 'run', '--publish=80', '--workdir=/bin/busybox', found.Id)
 }
 
-const changeRole: Operation = ({ world, random, manager }) =>
-  world.managers.length > world.setting.managerCount
-    ? setRole(world, manager, pick(random, world.managers), 'demote')
-    : setRole(world, manager, pick(random, world.workers), 'promote')
+/** Returns a worker that no other user changes in this round. The operator looks after it afterwards. */
+function claimWorker({ world, random }: User): Machine | undefined {
+  const free = world.workers.filter((machine) => !world.needRepair.has(machine))
+  const machine = free[random.below(free.length)]
+  if (machine) world.needRepair.add(machine)
+  return machine
+}
 
-/** The operator adds the machine again after the round. */
-const removeNode: Operation = async ({ world, random, manager }) => {
-  if (world.workers.length === 0) return
-  const machine = pick(random, world.workers)
-  world.needRepair.add(machine)
-  await world.command(manager, 'node', 'rm', '--force', machine.name)
+const changeRole: Operation = async (user) => {
+  const { world, random, manager } = user
+  const isDemotion = world.managers.length > world.setting.managerCount
+  const machine = isDemotion ? pick(random, world.managers) : claimWorker(user)
+  if (machine) await setRole(world, manager, machine, isDemotion ? 'demote' : 'promote')
+}
+
+const removeNode: Operation = async (user) => {
+  const machine = claimWorker(user)
+  if (machine) await user.world.command(user.manager, 'node', 'rm', '--force', machine.name)
 }
 
 const toggleAutolock: Operation = async ({ world, manager }) => {

@@ -51,15 +51,16 @@ export async function operate(world: World, manager: Machine): Promise<void> {
   const nodes = await manager.get<readonly ListedNode[]>('/nodes')
   for (const { ID, Spec } of nodes)
     if (Spec.Availability === 'drain') await world.command(manager, 'node', 'update', '--availability=active', ID)
-  const managers = nodes.filter(({ Spec }) => Spec.Role === 'manager').map(nameOf)
-  for (const machine of world.needRepair) await repair(world, manager, machine, managers)
+  for (const machine of world.needRepair) await repair(world, manager, machine)
   for (const machine of world.machines) {
     for (const { Id, Labels } of await containersOf(machine))
       if (!(TASK_LABEL in Labels)) await machine.docker('rm', '--force', Id)
   }
 }
 
-async function repair(world: World, manager: Machine, machine: Machine, managers: readonly string[]): Promise<void> {
+async function repair(world: World, manager: Machine, machine: Machine): Promise<void> {
+  const nodes = await manager.get<readonly ListedNode[]>('/nodes')
+  const managers = nodes.filter(({ Spec }) => Spec.Role === 'manager').map(nameOf)
   const { LocalNodeState: state, Error: error, ControlAvailable: isManager } = await swarmInfo(machine)
   if (error.includes('was removed from')) await world.command(machine, 'swarm', 'leave', '--force')
   else if (state === 'inactive') await join(machine, manager, 'worker')

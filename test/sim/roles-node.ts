@@ -18,8 +18,8 @@ import type { WorkerComponents } from '../../src/worker/index.ts'
 import { addressOf, type Method } from './cluster-manager.ts'
 import type { ClusterScene } from './cluster-scene.ts'
 import { SimWorker } from './cluster-worker.ts'
-import { credentialsOf, SimProcess } from './roles-process.ts'
-import { ROOT_CERTIFICATE } from './root.ts'
+import { SimProcess } from './roles-process.ts'
+import { CREDENTIALS, ROOT_CERTIFICATE } from './root.ts'
 
 const CALL_TIMEOUT_MS = 10_000
 /** Long, so that crashes often come between two writes. */
@@ -102,7 +102,7 @@ export class SimNode {
     }
     const read = async (): Promise<NodeCredentials> => {
       if (this.certificate.isSealed) throw swarmLocked()
-      return credentialsOf(this.certificate.role)
+      return CREDENTIALS[this.certificate.role]
     }
     return {
       state: {
@@ -113,8 +113,8 @@ export class SimNode {
       certificates: {
         read,
         readRoot: () => ROOT_CERTIFICATE,
-        write: ({ privateKey }) =>
-          write(() => (this.certificate = { role: privateKey as NodeRoleName, isSealed: false })),
+        write: ({ certificate }) =>
+          write(() => (this.certificate = { role: certificate === CREDENTIALS.manager.certificate ? 'manager' : 'worker', isSealed: false })),
       },
     }
   }
@@ -124,7 +124,7 @@ export class SimNode {
     const status = await this.askStatus(clock, addresses)
     const role = roleName(status.role)
     const managers = status.managers?.managers.map(({ address }) => address) ?? []
-    return { nodeId: this.nodeId, clusterId: 'c1', role, credentials: credentialsOf(role), managers }
+    return { nodeId: this.nodeId, clusterId: 'c1', role, credentials: CREDENTIALS[role], managers }
   }
 
   askStatus(clock: Clock, addresses: readonly string[]): Promise<CertificateStatus> {

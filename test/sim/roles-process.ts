@@ -10,22 +10,13 @@ import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { isManagerNoMore, RemovalWatch } from '../../src/daemon/manager/removal.ts'
 import type { RaftStart } from '../../src/manager/raft/contract.ts'
-import type { NodeRoleName } from '../../src/manager/rpc/identity.ts'
-import type { NodeCredentials } from '../../src/manager/rpc/index.ts'
 import { addressOf, SimManager, type Method } from './cluster-manager.ts'
 import type { ClusterScene } from './cluster-scene.ts'
 import type { SimNode } from './roles-node.ts'
-import { ROOT_CERTIFICATE } from './root.ts'
+import { CREDENTIALS } from './root.ts'
 
 const REPORT_MS = 200
 const JOIN_RETRY_MS = 1_000
-
-/** All nodes have the same certificate. The place of the key holds the role. */
-export const credentialsOf = (role: NodeRoleName): NodeCredentials => ({
-  ca: ROOT_CERTIFICATE,
-  certificate: ROOT_CERTIFICATE,
-  privateKey: role,
-})
 
 export class SimProcess {
   /** True while essaimd supervises the process. */
@@ -63,7 +54,7 @@ export class SimProcess {
 
   async call(method: Method): Promise<never> {
     if (method.path !== LocalManagerService.getIdentity.path) return {} as never
-    const { ca, certificate, privateKey } = credentialsOf(this.#node.certificate.role)
+    const { ca, certificate, privateKey } = CREDENTIALS[this.#node.certificate.role]
     return { rootCaPem: ca, certificatePem: certificate, privateKeyPem: privateKey } as never
   }
 

@@ -148,7 +148,8 @@ class RolesRun {
       const trouble = this.#trouble(node)
       const { record, certificate, process, loop } = node
       const [managers, phase] = [record.managers.map(({ address }) => address), process.state?.phase]
-      const facts = JSON.stringify({ role: record.role, certificate, phase, managers, failure: loop?.failure })
+      const raft = process.member?.isStarted === true ? process.member.driver?.status() : undefined
+      const facts = JSON.stringify({ raft, role: record.role, certificate, phase, managers, failure: loop?.failure })
       if (trouble !== undefined) checkers.found(`${node.nodeId} ${trouble}: ${facts}`)
     }
   }

@@ -11,10 +11,10 @@ import { joinTimeout, type ManagerCounts } from '../node/refusals.ts'
 /** Short, because a user waits for the answer. */
 const INFO_TIMEOUT_MS = 2_000
 
-const SETTLED: readonly ManagerPhase[] = [ManagerPhase.RUNNING, ManagerPhase.FAILED, ManagerPhase.LOCKED]
+const SETTLED: readonly ManagerPhase[] = [ManagerPhase.RUNNING, ManagerPhase.FAILED, ManagerPhase.LOCKED, ManagerPhase.REMOVED]
 
 /**
- * Waits until the manager serves. Rejects with the manager's error, with `swarm-join-timeout` after `limitMs`, or with
+ * Waits until the manager serves, or finds that it was demoted. Rejects with the manager's error, with `swarm-join-timeout` after `limitMs`, or with
  * the reason of `stopping`.
  */
 export async function untilServing(

@@ -83,7 +83,9 @@ export class RemovalWatch {
     try {
       const addresses = [...new Set([...members, ...(await this.#components.otherManagers())])]
       if (addresses.length === 0) return false
-      return await isManagerNoMore(this.#components.askStatus(addresses, this.#stopping.signal))
+      const status = this.#components.askStatus(addresses, this.#stopping.signal)
+      // A node that was demoted and promoted again has the role of a manager, but must join anew.
+      return (await isManagerNoMore(status)) || (await status).outsideGroup
     } catch (error) {
       this.#components.logger.debug(
         { error: messageOf(error) },

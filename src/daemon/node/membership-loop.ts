@@ -11,7 +11,7 @@ import type { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
-import { checkValidAt, lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
+import { checkValidAt, identityOfPem, lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
@@ -61,7 +61,7 @@ export class MembershipLoop {
   #twin: string | undefined
   #asking: AbortController | undefined
   #askedAtMs = -Infinity
-  #renewal = { certificate: '', dueMs: 0 }
+  #certificate: { readonly pem: string; readonly role: SwarmRecord['role']; readonly dueMs: number } | undefined
 
   constructor(components: MembershipLoopComponents) {
     this.#components = components
@@ -179,7 +179,7 @@ export class MembershipLoop {
     return {
       role: record.role,
       credentials: membership.credentials,
-      isRenewalDue: this.#isRenewalDue(),
+      ...this.#certificateFacts(),
       hasMoved,
       twin: record.twin !== undefined ? 'recorded' : this.#twin !== undefined ? 'found' : 'none',
       told: this.#told,
@@ -297,15 +297,17 @@ export class MembershipLoop {
     return known.length === 0 || textOf(known) === textOf(record.managers) ? undefined : known
   }
 
-  #isRenewalDue(): boolean {
+  #certificateFacts(): Pick<NodeFacts, 'certifiedRole' | 'isRenewalDue'> {
     const { clock, random, membership } = this.#components
-    const certificate = membership.credentials?.certificate
-    if (certificate === undefined || clock.monotonicMs() - this.#askedAtMs < RENEWAL_RETRY_MS) return false
-    if (certificate !== this.#renewal.certificate) {
+    const pem = membership.credentials?.certificate
+    if (pem === undefined) return { certifiedRole: undefined, isRenewalDue: false }
+    if (pem !== this.#certificate?.pem) {
       // Counted from 1970, so that the date stays right if the clock is wrong now.
-      this.#renewal = { certificate, dueMs: renewalDelayMs(lifeOf(certificate), 0, random.below(1_000) / 1_000) }
+      const dueMs = renewalDelayMs(lifeOf(pem), 0, random.below(1_000) / 1_000)
+      this.#certificate = { pem, dueMs, role: identityOfPem(pem).role }
     }
-    return clock.wallMs() >= this.#renewal.dueMs
+    const mayAsk = clock.monotonicMs() - this.#askedAtMs >= RENEWAL_RETRY_MS
+    return { certifiedRole: this.#certificate.role, isRenewalDue: mayAsk && clock.wallMs() >= this.#certificate.dueMs }
   }
 }
 

@@ -12,8 +12,10 @@ export interface ClusterWord {
 }
 
 export interface NodeFacts {
-  /** The role in the certificate. */
+  /** The role in the node's record. */
   readonly role: 'worker' | 'manager'
+  /** The role in the certificate, if it is readable. It differs after a crash between the two writes. */
+  readonly certifiedRole: 'worker' | 'manager' | undefined
   /** Undefined while they are encrypted. The manager provides them once it is unlocked. */
   readonly credentials: NodeCredentials | undefined
   /** Ignored while a manager runs, because its process renews the certificate itself. */
@@ -72,6 +74,7 @@ function planCertificate(facts: NodeFacts, credentials: NodeCredentials): Member
   // The manager process reads a new root from its own store.
   if (manager !== undefined)
     return told?.renewNow === true && manager.phase === ManagerPhase.RUNNING ? 'renew-in-manager' : undefined
+  if (facts.certifiedRole !== role) return 'ask-certificate'
   const root = decideRoot(credentials, told?.rootCaPem ?? '')
   if (root === 'adopt') return 'adopt-root'
   return root === 'renew' || told?.renewNow === true || facts.isRenewalDue ? 'ask-certificate' : undefined

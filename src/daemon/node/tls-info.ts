@@ -4,8 +4,15 @@ import { tlsInfoOf } from '../../api/convert/tls-info.ts'
 import { issuerOf } from '../../base/certificate-chain.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 
+/** The node's loops ask every few seconds, and checking a signature takes about a millisecond. */
+const known = new WeakMap<NodeCredentials, NodeTlsInfo>()
+
 export function nodeTlsInfo(credentials: NodeCredentials | undefined): NodeTlsInfo | undefined {
-  if (credentials === undefined) return undefined
+  if (credentials && !known.has(credentials)) known.set(credentials, describe(credentials))
+  return credentials && known.get(credentials)
+}
+
+function describe(credentials: NodeCredentials): NodeTlsInfo {
   const {
     TrustRoot = '',
     CertIssuerSubject = '',

@@ -63,6 +63,8 @@ export interface SnapshotService {
   unmountRootfs(containerId: string): void
 
   isMounted(containerId: string): boolean
+  /** Returns whether the start of the daemon deleted a damaged layer of the container. An older mount lacks its files. */
+  hasLostLayers(containerId: string): boolean
 
   /** Returns the size of the container's writable folder in bytes (`docker ps --size`). */
   writableSize(containerId: string): Promise<number>

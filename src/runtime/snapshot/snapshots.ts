@@ -45,6 +45,7 @@ export class Snapshots implements SnapshotService {
   readonly #preparing = new Map<string, Promise<void>>()
   /** Running mounts off the main thread, by container id. */
   readonly #mounting = new Map<string, Promise<void>>()
+  readonly #withLostLayers = new Set<string>()
   readonly #initLayers = new Set<string>()
 
   constructor(options: SnapshotOptions) {
@@ -64,7 +65,12 @@ export class Snapshots implements SnapshotService {
       const record = readRecord(join(this.#folder, name, 'snapshot.json'))
       // A folder without a record stays. Preparing it again writes a new record and keeps the content.
       if (record !== undefined) this.#snapshots.set(name, this.#snapshot(name, record))
+      if (record?.chainIds.some((chainId) => !this.#layers.get(chainId))) this.#withLostLayers.add(name)
     }
+  }
+
+  hasLostLayers(containerId: string): boolean {
+    return this.#withLostLayers.has(containerId)
   }
 
   /** Yields the chain ids of all layers that containers use. */

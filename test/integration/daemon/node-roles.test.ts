@@ -1,10 +1,13 @@
 /** How nodes follow the role that the cluster has for them: real managers and agents, with a fake executor. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { closeSync, openSync, readdirSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { once } from 'node:events'
+import { closeSync, globSync, openSync, readdirSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { NodeRole, NodeState } from '../../../proto/gen/objects.ts'
+import { flipBit } from '../../kit/bit-rot.ts'
 import { TestSwarm, until, type TestNode } from '../manager/swarm-nodes.ts'
 
 const LIMIT = { timeout: 180_000 }
@@ -125,6 +128,30 @@ test('a manager with a damaged log says what to do, and a demotion and a promoti
     (status) => status.state === 'active' && status.managerState === undefined,
   )
   await one.setRole(id, NodeRole.MANAGER)
+  await serves(two, 3)
+})
+
+test('a manager without a log, as after a crash during its join, joins again by itself', LIMIT, async () => {
+  await two.stopDaemon()
+  rmSync(join(two.dataRoot, 'swarm/raft'), { recursive: true })
+  await two.start()
+  await serves(two, 3)
+})
+
+test('a manager whose port is taken says so, and starts once the port is free', LIMIT, async () => {
+  await two.stopDaemon()
+  const squatter = createServer((socket) => socket.destroy()).unref()
+  await once(squatter.listen(2377, two.address), 'listening')
+  await two.start()
+  await until('it says so', () => two.status(), ({ error }) => error.endsWith('address already in use'))
+  squatter.close()
+  await serves(two, 3)
+})
+
+test('a manager repairs flipped bits in its record, certificates and keys', LIMIT, async () => {
+  await two.stopDaemon()
+  for (const file of globSync(join(two.dataRoot, 'swarm/**/*.{json,crt,key}'))) flipBit(file, 80)
+  await two.start()
   await serves(two, 3)
 })
 

@@ -395,3 +395,17 @@ test('a member that was away follows a leader that has joined meanwhile', async 
   const back = await cluster.restart(3)
   assert.ok(await cluster.clock.runUntil(() => back.machine.values.includes('x'), 10_000))
 })
+
+test('a member that was down while the present leader joined can answer it, and catches up', async () => {
+  const cluster = new SimCluster({ seed: 3 })
+  await cluster.form(3)
+  cluster.crash(3, true)
+  await cluster.start(4, { mode: 'join', peers: [memberNumber(1)] })
+  await cluster.settle(cluster.driver(1).addLearner(memberNumber(4)), 30_000)
+  await cluster.settle(cluster.driver(1).promote(4), 30_000)
+  await cluster.settle(cluster.driver(1).propose(bytes('missed')), 30_000)
+  await cluster.settle(cluster.driver(1).transferLeadership(4), 30_000)
+  const returned = await cluster.restart(3)
+  await cluster.clock.run(10_000)
+  assert.deepEqual(returned.machine.values, ['missed'])
+})

@@ -330,6 +330,25 @@ test('a removed node is notified and its messages are dropped, although its cert
   assert.equal(a.received.length, 1)
 })
 
+test('a member is heard from a new address only when it no longer answers at the old one', async () => {
+  const { port, refusal, received } = await listening()
+  const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
+  const start = async (self: Member): Promise<Endpoint> => {
+    const endpoint = new Endpoint(self, createTcpTransport({ ...at, self, logger: silentLogger }))
+    open.push(endpoint)
+    await endpoint.start()
+    endpoint.transport.setPeers([memberAt(1, port)])
+    return endpoint
+  }
+  const [original] = await Promise.all([start(memberAt(2)), once(received, 'reachable')])
+  received.transport.setPeers([memberAt(2, original.port)])
+  await once(original, 'reachable')
+  await start({ ...memberAt(2), address: '127.0.0.2:2377' })
+  assert.match(JSON.stringify(await refusal), /member 2 still answers at 127.0.0.1:2377/)
+  const [moved] = await Promise.all([once(received, 'reachable'), original.transport.stop()])
+  assert.partialDeepStrictEqual(moved, [{ address: '127.0.0.2:2377' }])
+})
+
 test('a node that has claimed a free member id is not heard when another node gets it', async () => {
   const [a, b] = await connected({ name: 'over TLS', make: tlsTransports })
   b.transport.send([message('heartbeat', 1, { from: 2, term: 1 })])

@@ -20,6 +20,8 @@ export class Peers {
   /** The address that each peer reported, by Raft id. The leader replicates changes. */
   readonly #heardFrom = new Map<number, Member>()
   readonly #lastHeardMs = new Map<number, number>()
+  /** Admitted senders outside the configuration. A member that missed their joining must be able to answer them. */
+  readonly #guests = new Map<number, Member>()
   #silentTicks = 0
   #leaderlessTicks = 0
   #isAsking = false
@@ -38,6 +40,8 @@ export class Peers {
   update(): void {
     const { components, settings } = this.#host
     const peers = this.#known().map((member) => this.#reported(member) ?? member)
+    for (const { raftId } of peers) this.#guests.delete(raftId)
+    peers.push(...[...this.#guests.values()].map((guest) => this.#reported(guest) ?? guest))
     components.transport.setPeers(peers.filter((member) => member.raftId !== settings.self.raftId))
   }
 
@@ -73,6 +77,20 @@ export class Peers {
   heard(incoming: Message): void {
     remember(this.#lastHeardMs, incoming.from, this.#host.components.clock.monotonicMs())
     this.#refuseStranger(incoming)
+    this.#receiveGuest(incoming.from)
+  }
+
+  #receiveGuest(raftId: number): void {
+    const sender = this.#heardFrom.get(raftId)
+    if (sender === undefined || this.#isMember(raftId) || this.#guests.has(raftId) || !this.admits(raftId)) return
+    remember(this.#guests, raftId, sender)
+    this.update()
+  }
+
+  #dismissGuests(): void {
+    if (this.#guests.size === 0 || !this.#isMember(this.#host.core.leader)) return
+    this.#guests.clear()
+    this.update()
   }
 
   isReachable(raftId: number): boolean {
@@ -84,6 +102,7 @@ export class Peers {
 
   tick(): void {
     this.#leaderlessTicks = this.#host.core.leader === 0 ? this.#leaderlessTicks + 1 : 0
+    this.#dismissGuests()
     this.#followAddresses()
     this.#askWhetherRemoved()
   }

@@ -61,6 +61,9 @@ class MemoryTransport implements Transport {
   readonly #self: Member
   readonly #recoveredAtMs: number
   #events: TransportEvents | undefined
+  #peers: ReadonlySet<number> = new Set()
+  /** Senders that were reported with `onReachable`. */
+  readonly #greeted = new WeakSet<MemoryTransport>()
   #hasEnded = false
   #isSilent = false
   /** Callbacks that reject calls to this member when it ends. */
@@ -83,8 +86,9 @@ class MemoryTransport implements Transport {
     this.#events = undefined
   }
 
-  setPeers(): void {
-    // Every member can reach every other by its id.
+  /** As with TCP, messages to other members are dropped. */
+  setPeers(peers: readonly Member[]): void {
+    this.#peers = new Set(peers.map(({ raftId }) => raftId))
   }
 
   setCredentials(): void {
@@ -97,18 +101,22 @@ class MemoryTransport implements Transport {
 
   send(messages: readonly Message[]): void {
     for (const outgoing of messages) {
+      if (!this.#peers.has(outgoing.to)) continue
       for (const delay of this.#network.delays(this.#self.raftId, outgoing.to)) {
         this.#network.clock.after(delay, () => {
-          if (!this.#isSilent) this.#network.endpoint(outgoing.to)?.receive(outgoing, this.#recoveredAtMs)
+          if (!this.#isSilent) this.#network.endpoint(outgoing.to)?.receive(outgoing, this)
         })
       }
     }
   }
 
-  receive(incoming: Message, recoveredAtMs: number): void {
-    const group = groupOfPeer(this.#recoveredAtMs, recoveredAtMs)
-    if (group === 'same') this.#events?.onMessages([incoming])
-    else if (group === 'before') this.tellRemoved(incoming.from)
+  receive(incoming: Message, sender: MemoryTransport): void {
+    const group = groupOfPeer(this.#recoveredAtMs, sender.#recoveredAtMs)
+    if (group === 'before') this.tellRemoved(incoming.from)
+    if (group !== 'same') return
+    if (!this.#greeted.has(sender)) this.#events?.onReachable(sender.#self)
+    this.#greeted.add(sender)
+    this.#events?.onMessages([incoming])
   }
 
   async sendSnapshot(

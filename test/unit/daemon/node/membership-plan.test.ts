@@ -11,6 +11,7 @@ import {
 
 const worker: NodeFacts = {
   role: 'worker',
+  certifiedRole: 'worker',
   credentials: { ca: '', certificate: '', privateKey: '' },
   isRenewalDue: false,
   hasMoved: false,
@@ -25,7 +26,7 @@ const running = (phase: ManagerPhase | undefined, hasNewCertificate = false): No
   phase,
   hasNewCertificate,
 })
-const manager: NodeFacts = { ...worker, role: 'manager', manager: running(ManagerPhase.RUNNING) }
+const manager: NodeFacts = { ...worker, role: 'manager', certifiedRole: 'manager', manager: running(ManagerPhase.RUNNING) }
 const told = (role: ClusterWord['role'], renewNow = false): ClusterWord => ({ role, rootCaPem: '', renewNow })
 
 const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: MembershipStep | undefined])[] = [
@@ -82,6 +83,7 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
   ['a manager that was demoted while it was locked hands it out before it ends', { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) }, 'take-certificate'],
   ['a worker removes what an interrupted demotion left', { ...worker, mayHaveManagerRemains: true }, 'end-manager'],
+  ['a worker gives up the certificate of an interrupted promotion', { ...worker, certifiedRole: 'manager' }, 'ask-certificate'],
   ['other managers are remembered', { ...worker, hasNewManagers: true }, 'remember-managers'],
   ['another address comes before everything else', { ...manager, hasMoved: true, hasNewManagers: true }, 'move'],
 ]

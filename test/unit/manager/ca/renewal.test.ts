@@ -4,7 +4,7 @@ import { systemRandom } from '../../../../src/base/ids.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { createRequest, createRoot, rootSigner } from '../../../../src/manager/ca/authority.ts'
-import { RenewalLoop, renewalDelayMs } from '../../../../src/manager/ca/index.ts'
+import { checkValidAt, RenewalLoop, renewalDelayMs } from '../../../../src/manager/ca/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -78,4 +78,14 @@ describe('the renewal loop', () => {
     waiting.shift()?.()
     await loop.stop()
   })
+})
+
+test('a certificate from a leader whose clock is days off is refused', async () => {
+  const pem = await certificate(DAY_MS)
+  checkValidAt(pem, NOW_MS)
+  for (const days of [-2, 2]) assert.throws(() => checkValidAt(pem, NOW_MS + days * DAY_MS), { code: 'clock-is-off' })
+})
+
+test('a root that such a leader creates is valid for the other nodes', async () => {
+  checkValidAt((await createRoot({ random: systemRandom }, NOW_MS + 400 * DAY_MS)).certificatePem, NOW_MS)
 })
