@@ -153,7 +153,7 @@ export async function soon(world: World, check: () => Promise<unknown>): Promise
     if (outcome === undefined) return
     assert(outcome !== 'late', `after ${recoveryMs / 1000} s: ${last}`)
     last = outcome
-    if (attempt % 10 === 0) world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
+    if (attempt % 5 === 0) world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
     await delay(RETRY_MS)
   }
 }

@@ -87,6 +87,7 @@ export class SimNode {
     return new MembershipLoop({
       ...{ ...components, membership, queue, supervisor: this.process },
       addresses: { now, isOwn: true, hasMoved: async () => false, findTwin: async () => undefined },
+      stopForRestart: () => this.process.stop(),
       requestRenewal: (addresses) => this.#requestRenewal(components.clock, addresses),
       configuration: () =>
         managerConfigurationOf(OPTIONS, '', now, { kind: 'join', managers: membership.otherManagers() }),

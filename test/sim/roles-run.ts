@@ -11,7 +11,7 @@ import { ClusterScene } from './cluster-scene.ts'
 import type { RunResult } from './raft-run.ts'
 import { SimNode } from './roles-node.ts'
 
-const EVENTS = 14
+const EVENTS = 10
 const LONGEST_FAULT_MS = 4_000
 const SETTLING_LIMIT_MS = 120_000
 
@@ -42,7 +42,7 @@ class RolesRun {
   async go(): Promise<void> {
     const { clock, random, checkers } = this.scene
     await this.#form()
-    const recoveryAt = random.below(3 * EVENTS)
+    const recoveryAt = random.below(6 * EVENTS)
     for (let count = 0; count < EVENTS && checkers.violations.length === 0; count += 1) {
       if (count === recoveryAt) await this.#forceNewCluster()
       const [node, fault] = [this.scene.pick(this.#nodes), this.scene.pick(Object.entries(this.#faults))]
@@ -136,6 +136,12 @@ class RolesRun {
     survivor.process.kill(false, { mode: 'force-new-cluster' })
     await scene.clock.runUntil(() => survivor.process.state?.phase === ManagerPhase.RUNNING, 10_000)
     for (const node of this.#nodes) void node.start()
+    // The recovered manager must behave like any other when it is elected again.
+    await this.#changeRole(this.#nodes.find((node) => node !== survivor) ?? survivor)
+    await this.#settle()
+    const heal = this.#faults['cutOff']?.(survivor)
+    await scene.clock.run(LONGEST_FAULT_MS / 2)
+    heal?.()
   }
 
   async #settle(): Promise<void> {

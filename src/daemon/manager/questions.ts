@@ -10,6 +10,10 @@ import { joinTimeout, type ManagerCounts } from '../node/refusals.ts'
 
 /** Short, because a user waits for the answer. */
 const INFO_TIMEOUT_MS = 2_000
+/** A process that hangs must not delay its own restart for long. */
+const KEY_TIMEOUT_MS = 5_000
+/** essaimd holds the unlock key in memory for at most this time. */
+const RESTART_TIMEOUT_MS = 60_000
 
 const SETTLED: readonly ManagerPhase[] = [ManagerPhase.RUNNING, ManagerPhase.FAILED, ManagerPhase.LOCKED, ManagerPhase.REMOVED]
 
@@ -37,6 +41,27 @@ export async function untilServing(
   if (state.phase === ManagerPhase.FAILED) {
     throw new EssaimError({ class: 'internal', code: state.errorCode, message: state.error })
   }
+}
+
+/**
+ * Ends the manager's process for a planned restart. If it is unlocked, the next process is unlocked too.
+ * @returns `unlocked` resolves when that is done. It never rejects: after a failure, the manager asks for its key
+ */
+export async function stopForRestart(
+  supervisor: ManagerSupervisor,
+  options: { readonly transferLeadership: boolean },
+): Promise<{ readonly unlocked: Promise<void> }> {
+  const asked = supervisor.state && supervisor.call(LocalManagerService.getUnlockKey, {}, AbortSignal.timeout(KEY_TIMEOUT_MS))
+  const { unlockKey = '' } = (await asked?.catch(() => undefined)) ?? {}
+  await supervisor.stop(options)
+  const unlock = async (): Promise<void> => {
+    if (unlockKey === '') return
+    const limit = AbortSignal.timeout(RESTART_TIMEOUT_MS)
+    await supervisor.waitFor(({ phase }) => phase !== ManagerPhase.STARTING, limit)
+    await supervisor.call(LocalManagerService.unlock, { unlockKey })
+    await supervisor.waitFor(({ phase }) => phase !== ManagerPhase.LOCKED, limit)
+  }
+  return { unlocked: unlock().catch(() => undefined) }
 }
 
 /** Returns the manager's ids and its current certificate. */

@@ -39,6 +39,8 @@ export interface MembershipLoopComponents {
   readonly supervisor: Pick<ManagerSupervisor, 'running' | 'state' | 'onState' | 'start' | 'stop' | 'call'>
   readonly addresses: Pick<AddressWatch, 'hasMoved' | 'findTwin' | 'now' | 'isOwn'>
   readonly requestRenewal: typeof requestRenewal
+  /** Ends the manager's process, so that the next one starts unlocked. */
+  stopForRestart(): Promise<unknown>
   /** Runs the user's commands one after another. */
   readonly queue: SerialQueue
   /** Returns the configuration of a manager that continues with its log, or asks the other managers to add it. */
@@ -201,12 +203,12 @@ export class MembershipLoop {
       membership.emit()
     },
     move: async (record) => {
-      const { membership, supervisor, addresses, logger } = this.#components
+      const { membership, stopForRestart, addresses, logger } = this.#components
       const now = addresses.now
       if (JSON.stringify(now) !== JSON.stringify(addressesOf(record))) {
         logger.info({ before: record.advertise.host, now: now.advertise.host }, 'address of this node changed')
         // A running manager still listens on the old address.
-        await supervisor.stop({ transferLeadership: true })
+        await stopForRestart()
       }
       await membership.save({ ...record, ...placesOf(now), isAddressOwn: addresses.isOwn })
       membership.emit()

@@ -29,7 +29,7 @@ import {
   type ManagerConfiguration,
   type RestoreRequest,
 } from '../manager/configuration.ts'
-import { clusterSeenBy, identityOfManager, managerCounts, metricsOf, untilServing } from '../manager/questions.ts'
+import { clusterSeenBy, identityOfManager, managerCounts, metricsOf, stopForRestart, untilServing } from '../manager/questions.ts'
 import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import { AddressWatch } from './address-watch.ts'
@@ -108,6 +108,7 @@ export class SwarmNode {
       addresses: this.#addresses,
       queue: this.#queue,
       requestRenewal,
+      stopForRestart: () => stopForRestart(this.#supervisor, { transferLeadership: true }),
       configuration: (record) =>
         this.#managerConfiguration(addressesOf(record), { kind: 'join', managers: this.#membership.otherManagers() }),
     })
@@ -296,6 +297,9 @@ export class SwarmNode {
     if (!this.#membership.record) throw notInSwarm()
     if (this.#supervisor.state?.phase !== ManagerPhase.LOCKED) throw notLocked()
     await this.#supervisor.call(LocalManagerService.unlock, { unlockKey })
+    // The new phase may arrive later than the answer.
+    const limit = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(JOIN_TIMEOUT_MS)])
+    await this.#supervisor.waitFor(({ phase }) => phase !== ManagerPhase.LOCKED, limit)
     await untilServing(this.#supervisor, JOIN_TIMEOUT_MS, this.#stopping.signal)
   }
 
@@ -386,10 +390,11 @@ export class SwarmNode {
       advertiseAddr: request.advertiseAddr === '' ? joinHostPort(record.advertise) : request.advertiseAddr,
     }
     const addresses = ownAddresses(defaults, this.#options)
-    await this.#supervisor.stop({ transferLeadership: false })
+    const { unlocked } = await stopForRestart(this.#supervisor, { transferLeadership: false })
     await this.#supervisor.start(this.#managerConfiguration(addresses, { kind: 'join', managers: [] }), {
       forceNewCluster: true,
     })
+    await unlocked
     await untilServing(this.#supervisor, INIT_TIMEOUT_MS, this.#stopping.signal)
     await this.#membership.save({
       ...record,

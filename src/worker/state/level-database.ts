@@ -1,7 +1,15 @@
 /** Stores the agent's database on the disk with LevelDB. */
 import { chmod, rm } from 'node:fs/promises'
+import { crc32 } from 'node:zlib'
 import { ClassicLevel } from 'classic-level'
-import { messageOf, unavailable } from '../../base/errors.ts'
+import { dataLoss, messageOf, unavailable } from '../../base/errors.ts'
+
+/**
+ * Prefix of the key that holds the checksum of another key's value. classic-level does not let LevelDB verify its tables.
+ * Earlier versions ignore these keys.
+ */
+const CHECKSUM = 'crc:'
+const checksumOf = (value: Uint8Array): Buffer => Buffer.from(crc32(value).toString(36))
 
 export class LevelDatabase implements AgentDatabase {
   readonly #folder: string
@@ -29,12 +37,25 @@ export class LevelDatabase implements AgentDatabase {
     }
   }
 
-  iterator(): AsyncIterable<[string, Uint8Array]> {
-    return this.#level.iterator()
+  /** Yields nothing unless all values match their checksums. @throws `wrong-checksum` */
+  async *iterator(): AsyncIterable<[string, Uint8Array]> {
+    const entries = new Map(await this.#level.iterator().all())
+    for (const [key, checksum] of entries) {
+      if (!key.startsWith(CHECKSUM)) continue
+      const value = entries.get(key.slice(CHECKSUM.length))
+      if (value === undefined || !checksumOf(value).equals(checksum))
+        throw dataLoss('wrong-checksum', `a value in ${this.#folder} does not match its checksum`)
+      entries.delete(key)
+    }
+    yield* entries
   }
 
   batch(operations: Operation[], options: { readonly sync: boolean }): Promise<void> {
-    return this.#level.batch(operations, options)
+    const checksums = operations.map((operation): Operation => {
+      const key = `${CHECKSUM}${operation.key}`
+      return operation.type === 'del' ? { type: 'del', key } : { type: 'put', key, value: checksumOf(operation.value) }
+    })
+    return this.#level.batch([...operations, ...checksums], options)
   }
 
   /** Deletes the files instead of the keys. This also works on a full disk and with a damaged database. */
@@ -54,7 +75,7 @@ export class LevelDatabase implements AgentDatabase {
   isDamage(error: unknown): boolean {
     for (let each = error; each instanceof Error; each = each.cause) {
       const { code } = each as { readonly code?: unknown }
-      if (code === 'LEVEL_CORRUPTION') return true
+      if (code === 'LEVEL_CORRUPTION' || code === 'wrong-checksum') return true
       if (code === 'LEVEL_IO_ERROR' && /No such file|No space left/.test(each.message)) return true
     }
     return false

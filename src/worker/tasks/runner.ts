@@ -24,8 +24,8 @@ export interface RunnerComponents {
 }
 
 /**
- * Pauses between attempts to remove a container, which may fail because a mount is busy. After the last one, the
- * container stays until the process restarts.
+ * Pauses between attempts to remove a container, which may fail because a mount is busy. After the last one,
+ * `TaskSet` takes over.
  */
 const REMOVE_PAUSES_MS = [200, 1_000, 5_000, 30_000]
 
@@ -81,8 +81,8 @@ export class TaskRunner {
     await this.#loop
   }
 
-  /** Ends the task and removes its container, because the task no longer belongs to this node. */
-  async remove(): Promise<void> {
+  /** Ends a task that no longer belongs to this node. Resolves with false if its container could not be removed. */
+  async remove(): Promise<boolean> {
     const wasRunning = this.#status.state < TaskState.COMPLETE
     await this.close()
     const never = new AbortController().signal
@@ -98,7 +98,7 @@ export class TaskRunner {
       if (pauseMs > 0) await sleep(this.#components.clock, pauseMs)
       try {
         await this.#controller.remove()
-        return
+        return true
       } catch (error) {
         this.#components.logger.warn(
           { taskId: this.#task.id, error: messageOf(error) },
@@ -106,6 +106,7 @@ export class TaskRunner {
         )
       }
     }
+    return false
   }
 
   async #run(): Promise<void> {

@@ -1,15 +1,21 @@
 /** Manages the runners of all tasks on this node. */
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import type { Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Executor } from '../executor/contract.ts'
 import type { AttachmentTasks } from './attachment.ts'
 import { TaskRunner, type RunnerComponents } from './runner.ts'
+
+/** Pause until the next attempt to remove a container, for example while the disk is read-only. */
+const RETRY_MS = 30_000
 
 export class TaskSet {
   readonly #components: RunnerComponents
   readonly #executor: Executor
   readonly #runners = new Map<string, TaskRunner>()
   readonly #removals = new Map<string, Promise<void>>()
+  /** Tasks whose containers could not be removed yet. */
+  readonly #retries = new Map<string, Timer>()
   #leftoversRemoved = false
   #running = true
 
@@ -67,7 +73,7 @@ export class TaskSet {
     this.#runners.delete(taskId)
     this.#removals.set(
       taskId,
-      runner.remove().finally(() => this.#removals.delete(taskId)),
+      runner.remove().then((isRemoved) => { if (!isRemoved) this.#retryLater(taskId) }).finally(() => this.#removals.delete(taskId)),
     )
   }
 
@@ -75,14 +81,24 @@ export class TaskSet {
   async removeLeftovers(): Promise<void> {
     if (this.#leftoversRemoved) return
     this.#leftoversRemoved = true
-    for (const taskId of await this.#executor.leftovers()) {
-      if (!this.#running || this.#runners.has(taskId) || this.#removals.has(taskId)) continue
-      try {
-        await this.#executor.removeLeftover(taskId)
-      } catch (error) {
-        this.#components.logger.warn({ taskId, error: messageOf(error) }, 'cannot remove the leftovers of an old task')
-      }
+    for (const taskId of await this.#executor.leftovers()) await this.#removeLeftover(taskId)
+  }
+
+  async #removeLeftover(taskId: string): Promise<void> {
+    this.#retries.delete(taskId)
+    if (!this.#running || this.#runners.has(taskId) || this.#removals.has(taskId)) return
+    try {
+      await this.#executor.removeLeftover(taskId)
+    } catch (error) {
+      this.#components.logger.warn({ taskId, error: messageOf(error) }, 'cannot remove the leftovers of an old task')
+      this.#retryLater(taskId)
     }
+  }
+
+  #retryLater(taskId: string): void {
+    if (!this.#running) return
+    const timer = this.#components.clock.after(RETRY_MS, () => void this.#removeLeftover(taskId))
+    this.#retries.set(taskId, timer)
   }
 
   /** Returns the number of tasks that have not ended. */
@@ -102,6 +118,7 @@ export class TaskSet {
   /** Stops managing the tasks. Their containers keep running. */
   async close(): Promise<void> {
     this.#running = false
+    for (const timer of this.#retries.values()) timer.clear()
     await Promise.all([...this.#runners.values()].map((runner) => runner.close()))
   }
 }

@@ -6,7 +6,7 @@ import { closeSync, globSync, openSync, readdirSync, rmSync, writeFileSync, writ
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { NodeRole, NodeState } from '../../../proto/gen/objects.ts'
+import { ClusterSpec, NodeRole, NodeState } from '../../../proto/gen/objects.ts'
 import { flipBit } from '../../kit/bit-rot.ts'
 import { TestSwarm, until, type TestNode } from '../manager/swarm-nodes.ts'
 
@@ -222,4 +222,13 @@ test('a node uses and reports a changed address', LIMIT, async () => {
   } finally {
     execFileSync('ip', ['link', 'del', device])
   }
+})
+
+test('an unlocked manager with autolock recovers its cluster without asking for the key', LIMIT, async () => {
+  const alone = await swarm.add()
+  await alone.init({ spec: ClusterSpec.fromPartial({ autoLockManagers: true }) })
+  const key = await alone.swarm.unlockKey()
+  assert.notEqual(key, '')
+  await alone.init({ forceNewCluster: true })
+  assert.equal(await alone.swarm.unlockKey(), key)
 })

@@ -10,7 +10,7 @@ import { assignedTask } from '../../kit/manager-group.ts'
 
 const S = TaskState
 
-function setUp(behaviour: FakeBehaviour = {}): {
+function setUp(behaviour: FakeBehaviour = {}, clock = new ManualClock()): {
   readonly executor: FakeExecutor
   readonly tasks: TaskSet
   readonly reported: { readonly id: string; readonly status: TaskStatus }[]
@@ -20,7 +20,7 @@ function setUp(behaviour: FakeBehaviour = {}): {
   const executor = new FakeExecutor(behaviour)
   const tasks = new TaskSet(
     {
-      clock: new ManualClock(),
+      clock,
       logger: silentLogger,
       nodeId: 'w1',
       report: (id, status) => void reported.push({ id, status }),
@@ -139,6 +139,20 @@ test('unassigned containers are removed once, after the first complete set', asy
   other.put(assignedTask({ id: 'new', nodeId: 'w1' }))
   await other.removeLeftovers()
   assert.deepEqual(executor.containers, ['new'])
+})
+
+test('a container that cannot be removed for minutes is removed when the disk works again', async () => {
+  const clock = new ManualClock()
+  const { tasks, executor } = setUp({}, clock)
+  await executor.controller(() => assignedTask({ id: 'old', nodeId: 'w1' })).prepare(new AbortController().signal)
+  const remove = executor.removeLeftover.bind(executor)
+  executor.removeLeftover = () => Promise.reject(new Error('read-only file system'))
+  await tasks.removeLeftovers()
+  await clock.advance(300_000)
+  assert.deepEqual(executor.containers, ['old'])
+  executor.removeLeftover = remove
+  await clock.advance(60_000)
+  assert.deepEqual(executor.containers, [])
 })
 
 test('a manager that missed a status hears it again', async () => {
