@@ -43,7 +43,7 @@ export async function readRaftKeys(stateDir: string, unlockKey?: string): Promis
   const file = path.join(stateDir, FILE)
   const text = readWithSpare(file)
   if (text === undefined) return undefined
-  const { other, ...first } = JSON.parse(text) as KeyFile
+  const { other, ...first } = parseKeyFile(file, text)
   const plain = openAny(other ? [first, other] : [first], unlockKey)
   if (plain.length !== KEY_BYTES && plain.length !== 2 * KEY_BYTES) throw dataLoss('raft-keys', `${file} is damaged`)
   const current = new Uint8Array(plain.subarray(0, KEY_BYTES))
@@ -65,6 +65,15 @@ export async function writeRaftKeys(
     ...(otherUnlockKey === unlockKey ? {} : { other: copyFor(plain, otherUnlockKey) }),
   }
   await writeWithSpare(path.join(stateDir, FILE), JSON.stringify(content))
+}
+
+function parseKeyFile(file: string, text: string): KeyFile {
+  try {
+    return JSON.parse(text) as KeyFile
+  } catch {
+    // The parser's own message quotes the text, which is secret.
+    throw dataLoss('raft-keys', `${file} is damaged`)
+  }
 }
 
 function copyFor(plain: Buffer, unlockKey: string): KeyCopy {
