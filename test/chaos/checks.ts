@@ -34,7 +34,8 @@ async function tasksOn(machine: Machine): Promise<readonly string[]> {
 export async function watch(world: World, signal: AbortSignal): Promise<void> {
   const tasks = new Map<Machine, readonly string[]>()
   const watchMachine = async (machine: Machine): Promise<void> => {
-    for (; !signal.aborted; await delay(WATCH_PERIOD_MS)) {
+    while (!signal.aborted) {
+      await delay(WATCH_PERIOD_MS)
       if (machine.hasCrashed) assert.fail(`essaimd on ${machine.name} has ended: ${machine.log().slice(-1_500)}`)
       tasks.set(machine, await tasksOn(machine).catch(() => []))
       assertDistinct([...tasks.values()].flat(), 'a task has two containers')

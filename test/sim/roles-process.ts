@@ -113,7 +113,7 @@ export class SimProcess {
     const place = { address: addressOf(nodeId), raftPort: 7946 }
     const request = { ...place, previousRaftId: 0, featureLevel: FEATURE_LEVEL }
     this.#update({ phase: ManagerPhase.JOINING })
-    for (; ; await sleep(clock, JOIN_RETRY_MS)) {
+    for (;;) {
       const managers = this.#otherManagers()
       const reply = await this.#node.call(clock, managers, MembershipService.join, request).catch(() => undefined)
       if (reply !== undefined) {
@@ -125,6 +125,7 @@ export class SimProcess {
         return { mode: 'join', peers: members.filter((member) => member.raftId !== raftId) }
       }
       if (await isManagerNoMore(this.#node.askStatus(clock, managers)).catch(() => false)) return false
+      await sleep(clock, JOIN_RETRY_MS)
     }
   }
 
