@@ -103,11 +103,7 @@ const STORED_FILES = [
   '{engine-id,network/*}',
   'containers/*/*.json*',
 ]
-const IMAGE_FILES = [
-  'image/{records,references}/*',
-  'content/sha256/*',
-  'overlay2/layers/*/*',
-]
+const IMAGE_FILES = ['image/{records,references}/*', 'content/sha256/*', 'overlay2/layers/*/*']
 
 /** Flips one bit in a file of about every second kind. */
 const flipBits: Fault = ({ world, machine, random }) => {

@@ -40,7 +40,11 @@ export async function footprintOf(machine: Machine): Promise<Footprint> {
   assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
   // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
   const kernel = Object.entries(await snapshotOf(machine)).map(
-    ([kind, lines]) => [kind, lines.map((line) => line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#'))] as const,
+    ([kind, lines]) =>
+      [
+        kind,
+        lines.map((line) => line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')),
+      ] as const,
   )
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
 }

@@ -29,7 +29,10 @@ export class Ledger {
       for (const key of new Set([...before.keys(), ...facts.keys()])) {
         if (before.get(key) !== this.#allowed.get(key)) continue
         const [found, allowed] = [facts.get(key) ?? ABSENT, before.get(key) ?? [ABSENT]]
-        assert(allowed.includes(found), `an acknowledged change is lost: ${key} is ${found}, not ${allowed.join(' or ')}`)
+        assert(
+          allowed.includes(found),
+          `an acknowledged change is lost: ${key} is ${found}, not ${allowed.join(' or ')}`,
+        )
       }
     }
   }

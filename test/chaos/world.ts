@@ -98,5 +98,5 @@ export function pick<T>(random: Random, all: readonly T[]): T {
 /** Yields all items in random order, again and again. So even a short run sees many different ones. */
 export function* deck<T>(random: Random, all: readonly T[]): Generator<T, never> {
   assert(all.length > 0, 'an empty deck')
-  for (;;) for (const left = [...all]; left.length > 0; ) yield* left.splice(random.below(left.length), 1)
+  for (;;) for (const left = [...all]; left.length > 0;) yield* left.splice(random.below(left.length), 1)
 }

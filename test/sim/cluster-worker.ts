@@ -7,7 +7,13 @@ import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts
 import { sleep, type Clock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
-import { createWorker, type Executor, type NodeWorker, type TaskController, type WorkerComponents } from '../../src/worker/index.ts'
+import {
+  createWorker,
+  type Executor,
+  type NodeWorker,
+  type TaskController,
+  type WorkerComponents,
+} from '../../src/worker/index.ts'
 import type { ConnectDispatcher, DispatcherLink } from '../../src/worker/agent/connection.ts'
 import { HeartbeatLoop, type HeartbeatReport } from '../../src/worker/agent/heartbeat-loop.ts'
 import type { Heartbeats } from '../../src/worker/agent/heartbeats.ts'
@@ -66,15 +72,15 @@ export class SimWorker {
     const clock = place.machine.clock(time.skewed(clockRate(place.name), () => place.lives(life)))
     const connect = this.#connect()
     return {
-        plane: new FakePlane(),
-        credentials: { current: () => undefined, renew: () => undefined },
-        clock,
-        random: seededRandom(random.below(2 ** 31)),
-        logger: silentLogger,
-        executor: () => this.#executor(life, clock),
-        describeNode: () => Promise.resolve(this.#description()),
-        overrides: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
-}
+      plane: new FakePlane(),
+      credentials: { current: () => undefined, renew: () => undefined },
+      clock,
+      random: seededRandom(random.below(2 ** 31)),
+      logger: silentLogger,
+      executor: () => this.#executor(life, clock),
+      describeNode: () => Promise.resolve(this.#description()),
+      overrides: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
+    }
   }
 
   #description(): NodeDescription {

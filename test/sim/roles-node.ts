@@ -115,7 +115,13 @@ export class SimNode {
         read,
         readRoot: () => ROOT_CERTIFICATE,
         write: ({ certificate }) =>
-          write(() => (this.certificate = { role: certificate === CREDENTIALS.manager.certificate ? 'manager' : 'worker', isSealed: false })),
+          write(
+            () =>
+              (this.certificate = {
+                role: certificate === CREDENTIALS.manager.certificate ? 'manager' : 'worker',
+                isSealed: false,
+              }),
+          ),
       },
     }
   }

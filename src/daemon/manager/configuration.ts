@@ -110,13 +110,13 @@ export async function readMemberRecord(stateDir: string): Promise<MemberRecord |
   const text = readWithSpare(file)
   if (text === undefined) return undefined
   const parsed: unknown = JSON.parse(text)
-    if (typeof parsed === 'object' && parsed !== null && 'raftId' in parsed && typeof parsed.raftId === 'number') {
-      // Records of earlier versions do not have `recoveredAtMs`.
-      const recoveredAtMs =
-        'recoveredAtMs' in parsed && typeof parsed.recoveredAtMs === 'number' ? parsed.recoveredAtMs : 0
-      return { raftId: parsed.raftId, recoveredAtMs }
-    }
-    throw dataLoss('member-record', `${file} is damaged`)
+  if (typeof parsed === 'object' && parsed !== null && 'raftId' in parsed && typeof parsed.raftId === 'number') {
+    // Records of earlier versions do not have `recoveredAtMs`.
+    const recoveredAtMs =
+      'recoveredAtMs' in parsed && typeof parsed.recoveredAtMs === 'number' ? parsed.recoveredAtMs : 0
+    return { raftId: parsed.raftId, recoveredAtMs }
+  }
+  throw dataLoss('member-record', `${file} is damaged`)
 }
 
 export async function writeMemberRecord(stateDir: string, record: MemberRecord): Promise<void> {

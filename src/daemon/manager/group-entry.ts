@@ -205,9 +205,7 @@ export class GroupEntry {
     if (!credentials || !identity || !(refusal instanceof EssaimError) || refusal.class !== 'permission-denied') return
     const signal = AbortSignal.any([this.#stopping, AbortSignal.timeout(ADD_TIMEOUT_MS)])
     const status = fetchCertificateStatus([address], credentials.current(), identity.clusterId, signal)
-    const removed = await isManagerNoMore(status).catch(
-      () => false,
-    )
+    const removed = await isManagerNoMore(status).catch(() => false)
     if (removed) throw failedPrecondition('manager-no-more', 'this node is a worker in the cluster', { cause: refusal })
   }
 

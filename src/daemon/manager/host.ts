@@ -89,7 +89,9 @@ export class ManagerHost {
     const { stateDir } = configuration
     this.#secrets = new ManagerSecrets(components, { stateDir, certificatesDir: this.certificatesDir })
     this.#upkeep = new ReconcileLoop(components, {
- failed: 'the keys on disk do not follow the cluster yet', round: () => this.#keepSecrets() })
+      failed: 'the keys on disk do not follow the cluster yet',
+      round: () => this.#keepSecrets(),
+    })
   }
 
   get certificatesDir(): string {
@@ -294,7 +296,9 @@ export class ManagerHost {
     const control = this.#controlServer(manager, credentials, identity)
     const renewal = this.#renewalLoop(manager)
     await listening(this.#configuration.listen, () => control.start())
-    const removal = this.#watchRemoval(manager, entry, (addresses, signal) => fetchCertificateStatus(addresses, credentials.current(), identity.clusterId, signal))
+    const removal = this.#watchRemoval(manager, entry, (addresses, signal) =>
+      fetchCertificateStatus(addresses, credentials.current(), identity.clusterId, signal),
+    )
     this.#running = { manager, control, callers, renewal, removal }
     this.#components.localServer.add([manager.control], manager.leaderProxy)
     await listening({ host: this.#configuration.listen.host, port: this.#configuration.raftPort }, () =>
@@ -342,10 +346,12 @@ export class ManagerHost {
       certificatePem: () => this.#secrets.credentials?.current().certificate ?? '',
       renew: async (signal) => {
         const { credentials, identity } = this.#secrets
-        if (credentials && identity)
-          await this.#secrets.renew(
-            await nextCertificate({ clock, random, logger, manager }, credentials.current(), identity, signal),
-          )
+        if (!credentials || !identity) return
+        // Without a valid certificate, the first one is self-issued. It only serves to ask the cluster for the second.
+        for (let left = isValidAt(credentials.current().certificate, clock.wallMs()) ? 1 : 2; left > 0; left -= 1) {
+          const parts = { clock, random, logger, manager }
+          await this.#secrets.renew(await nextCertificate(parts, credentials.current(), identity, signal))
+        }
       },
     })
   }

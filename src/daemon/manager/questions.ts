@@ -15,7 +15,12 @@ const KEY_TIMEOUT_MS = 5_000
 /** essaimd holds the unlock key in memory for at most this time. */
 const RESTART_TIMEOUT_MS = 60_000
 
-const SETTLED: readonly ManagerPhase[] = [ManagerPhase.RUNNING, ManagerPhase.FAILED, ManagerPhase.LOCKED, ManagerPhase.REMOVED]
+const SETTLED: readonly ManagerPhase[] = [
+  ManagerPhase.RUNNING,
+  ManagerPhase.FAILED,
+  ManagerPhase.LOCKED,
+  ManagerPhase.REMOVED,
+]
 
 /**
  * Waits until the manager serves, or finds that it was demoted. Rejects with the manager's error, with `swarm-join-timeout` after `limitMs`, or with
@@ -51,7 +56,8 @@ export async function stopForRestart(
   supervisor: ManagerSupervisor,
   options: { readonly transferLeadership: boolean },
 ): Promise<{ readonly unlocked: Promise<void> }> {
-  const asked = supervisor.state && supervisor.call(LocalManagerService.getUnlockKey, {}, AbortSignal.timeout(KEY_TIMEOUT_MS))
+  const asked =
+    supervisor.state && supervisor.call(LocalManagerService.getUnlockKey, {}, AbortSignal.timeout(KEY_TIMEOUT_MS))
   const { unlockKey = '' } = (await asked?.catch(() => undefined)) ?? {}
   await supervisor.stop(options)
   const unlock = async (): Promise<void> => {

@@ -48,10 +48,7 @@ export class RemovalWatch {
   #timer: Timer | undefined
   #isAsking = false
 
-  constructor(
-    components: RemovalWatchComponents,
-    options: { readonly recoveredAtMs: number },
-  ) {
+  constructor(components: RemovalWatchComponents, options: { readonly recoveredAtMs: number }) {
     this.#components = components
     this.#options = options
   }
@@ -101,9 +98,7 @@ export class RemovalWatch {
    */
   async #isOfBefore(addresses: readonly string[]): Promise<boolean> {
     for (const address of addresses) {
-      const status = await this.#components.askStatus([address], this.#stopping.signal).catch(
-        () => undefined,
-      )
+      const status = await this.#components.askStatus([address], this.#stopping.signal).catch(() => undefined)
       if ((status?.recoveredAtMs ?? 0) <= this.#options.recoveredAtMs) continue
       this.#components.logger.warn({ address }, 'the cluster was recovered; found a manager of the new raft group')
       return true

@@ -60,7 +60,9 @@ export class AddressWatch {
     const { clock, findsTwin } = this.#components
     if (clock.monotonicMs() - this.#searchedAtMs < SEARCH_PAUSE_MS) return undefined
     const { nodeId, advertise } = record
-    const listed = record.managers.filter((manager) => manager.nodeId === nodeId).map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
+    const listed = record.managers
+      .filter((manager) => manager.nodeId === nodeId)
+      .map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
     const hosts = listed.filter((host) => host !== advertise.host)
     if (record.isAddressOwn === true && !this.#isOwn) hosts.push(advertise.host)
     for (const host of hosts) {

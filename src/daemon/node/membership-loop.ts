@@ -11,7 +11,14 @@ import type { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
-import { checkValidAt, identityOfPem, lifeOf, renewalDelayMs, type IssuedIdentity, type requestRenewal } from '../../manager/ca/index.ts'
+import {
+  checkValidAt,
+  identityOfPem,
+  lifeOf,
+  renewalDelayMs,
+  type IssuedIdentity,
+  type requestRenewal,
+} from '../../manager/ca/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
@@ -186,9 +193,7 @@ export class MembershipLoop {
       twin: record.twin !== undefined ? 'recorded' : this.#twin !== undefined ? 'found' : 'none',
       told: this.#told,
       hasNewManagers: this.#newManagers(record) !== undefined,
-      manager: supervisor.running
-        ? { phase: state?.phase, hasNewCertificate: this.#hasNewCertificate() }
-        : undefined,
+      manager: supervisor.running ? { phase: state?.phase, hasNewCertificate: this.#hasNewCertificate() } : undefined,
       isLetGo: this.isLetGo,
       mayHaveManagerRemains: this.#mayHaveManagerRemains,
     }
@@ -270,7 +275,8 @@ export class MembershipLoop {
       // The node may have left the swarm during the request.
       if (ended.aborted || membership.record?.nodeId !== issued.nodeId) return
       // A manager that was told an old role keeps running, with the certificate that it has.
-      if (issued.role === 'worker' || !this.#components.supervisor.running) await this.adopt(issued, membership.record, word)
+      if (issued.role === 'worker' || !this.#components.supervisor.running)
+        await this.adopt(issued, membership.record, word)
       else this.#obeyed(word)
     })
   }
@@ -294,7 +300,8 @@ export class MembershipLoop {
   #newManagers(record: SwarmRecord): readonly KnownManager[] | undefined {
     const { state } = this.#components.supervisor
     // The list of a manager without a leader may be out of date.
-    const own = state?.phase === ManagerPhase.RUNNING && state.leaderNodeId !== '' ? (state.managers?.managers ?? []) : []
+    const own =
+      state?.phase === ManagerPhase.RUNNING && state.leaderNodeId !== '' ? (state.managers?.managers ?? []) : []
     const known = own.length > 0 ? own : this.#heardManagers
     return known.length === 0 || textOf(known) === textOf(record.managers) ? undefined : known
   }

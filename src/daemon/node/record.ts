@@ -125,7 +125,8 @@ export class SwarmState {
   async removeManagerFiles(): Promise<void> {
     await removeWithSpare(path.join(this.dir, 'member.json'))
     await rm(path.join(this.dir, 'raft'), { recursive: true, force: true })
-    for (const name of ['raft-keys.json', 'manager.json', RESTORE_FILE]) await removeWithSpare(path.join(this.dir, name))
+    for (const name of ['raft-keys.json', 'manager.json', RESTORE_FILE])
+      await removeWithSpare(path.join(this.dir, name))
   }
 
   /**

@@ -21,7 +21,13 @@ import { SerialQueue } from '../../base/lifecycle.ts'
 import type { CertificateNotice } from '../../../proto/gen/dispatcher.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
-import { CertificateFiles, requestFirstCertificate, requestRenewal, roleName, swarmLocked } from '../../manager/ca/index.ts'
+import {
+  CertificateFiles,
+  requestFirstCertificate,
+  requestRenewal,
+  roleName,
+  swarmLocked,
+} from '../../manager/ca/index.ts'
 import { backupKeyBytes } from '../../manager/backup/index.ts'
 import {
   writeManagerConfiguration,
@@ -29,7 +35,14 @@ import {
   type ManagerConfiguration,
   type RestoreRequest,
 } from '../manager/configuration.ts'
-import { clusterSeenBy, identityOfManager, managerCounts, metricsOf, stopForRestart, untilServing } from '../manager/questions.ts'
+import {
+  clusterSeenBy,
+  identityOfManager,
+  managerCounts,
+  metricsOf,
+  stopForRestart,
+  untilServing,
+} from '../manager/questions.ts'
 import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import { AddressWatch } from './address-watch.ts'

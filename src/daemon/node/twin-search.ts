@@ -37,7 +37,13 @@ export class TwinSearch {
     const servername = randomUUID()
     this.#underWay.add(servername)
     const isNode = await new Promise<boolean>((resolve) => {
-      const socket = connect({ host, port: this.#port, servername, ca: rootCaPem, checkServerIdentity: () => undefined })
+      const socket = connect({
+        host,
+        port: this.#port,
+        servername,
+        ca: rootCaPem,
+        checkServerIdentity: () => undefined,
+      })
       const limit = AbortSignal.timeout(SILENCE_MS)
       const finish = (found: boolean): void => {
         resolve(found)

@@ -73,7 +73,12 @@ export class TaskSet {
     this.#runners.delete(taskId)
     this.#removals.set(
       taskId,
-      runner.remove().then((isRemoved) => { if (!isRemoved) this.#retryLater(taskId) }).finally(() => this.#removals.delete(taskId)),
+      runner
+        .remove()
+        .then((isRemoved) => {
+          if (!isRemoved) this.#retryLater(taskId)
+        })
+        .finally(() => this.#removals.delete(taskId)),
     )
   }
 

@@ -143,7 +143,11 @@ test('a manager whose port is taken says so, and starts once the port is free', 
   const squatter = createServer((socket) => socket.destroy()).unref()
   await once(squatter.listen(2377, two.address), 'listening')
   await two.start()
-  await until('it says so', () => two.status(), ({ error }) => error.endsWith('address already in use'))
+  await until(
+    'it says so',
+    () => two.status(),
+    ({ error }) => error.endsWith('address already in use'),
+  )
   squatter.close()
   await serves(two, 3)
 })

@@ -70,7 +70,13 @@ describe('the control port', () => {
           mount(CAService, {
             getRootCaCertificate: async () => ({ rootCaPem: LARGE_REPLY, timeMs: 0 }),
             issueCertificate: () => Promise.reject(new Error('not asked for here')),
-            getCertificateStatus: async () => ({ role: 0, rootCaPem: '', managers: undefined, recoveredAtMs: 0, outsideGroup: false }),
+            getCertificateStatus: async () => ({
+              role: 0,
+              rootCaPem: '',
+              managers: undefined,
+              recoveredAtMs: 0,
+              outsideGroup: false,
+            }),
           }),
         ],
         isRemoved: () => false,

@@ -3,7 +3,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { checkedJson, parseCheckedJson, readWithSpare, removeWithSpare, writeWithSpare } from '../../../src/base/checked-file.ts'
+import {
+  checkedJson,
+  parseCheckedJson,
+  readWithSpare,
+  removeWithSpare,
+  writeWithSpare,
+} from '../../../src/base/checked-file.ts'
 import { flipBit } from '../../kit/bit-rot.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'essaim-checked-'))

@@ -113,14 +113,17 @@ const damages: readonly (readonly [sentence: string, damage: (path: string) => P
       for (const name of await readdir(path)) if (name.startsWith('MANIFEST')) await rm(join(path, name))
     },
   ],
-  ['a bit has flipped in a table', async (path) => {
-    // Opening moves the log into a table.
-    const store = new AgentStore(path)
-    await store.open('w1')
-    await store.close()
-    const table = join(path, (await readdir(path)).find((name) => name.endsWith('.ldb')) ?? '')
-    flipBit(table, 8 * (await readFile(table)).indexOf('private'))
-  }],
+  [
+    'a bit has flipped in a table',
+    async (path) => {
+      // Opening moves the log into a table.
+      const store = new AgentStore(path)
+      await store.open('w1')
+      await store.close()
+      const table = join(path, (await readdir(path)).find((name) => name.endsWith('.ldb')) ?? '')
+      flipBit(table, 8 * (await readFile(table)).indexOf('private'))
+    },
+  ],
 ]
 for (const [sentence, damage] of damages) {
   test(`a damaged database is recreated: ${sentence}`, async (context) => {

@@ -10,7 +10,10 @@ import { assignedTask } from '../../kit/manager-group.ts'
 
 const S = TaskState
 
-function setUp(behaviour: FakeBehaviour = {}, clock = new ManualClock()): {
+function setUp(
+  behaviour: FakeBehaviour = {},
+  clock = new ManualClock(),
+): {
   readonly executor: FakeExecutor
   readonly tasks: TaskSet
   readonly reported: { readonly id: string; readonly status: TaskStatus }[]

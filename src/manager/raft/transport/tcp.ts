@@ -220,7 +220,11 @@ class TcpTransport implements Transport {
   }
 
   #greet(socket: RaftSocket, hello: Hello, rest: Buffer): void {
-    const refusal = this.#strangerBy(socket, hello) ?? this.#recoveryBetween(socket, hello) ?? this.#mistakeIn(hello) ?? this.#copyIn(hello)
+    const refusal =
+      this.#strangerBy(socket, hello) ??
+      this.#recoveryBetween(socket, hello) ??
+      this.#mistakeIn(hello) ??
+      this.#copyIn(hello)
     const peer = hello.self
     if (refusal !== undefined || peer === undefined) {
       this.#refuse(socket, refusal ?? 'the peer did not identify itself')

@@ -26,7 +26,12 @@ const running = (phase: ManagerPhase | undefined, hasNewCertificate = false): No
   phase,
   hasNewCertificate,
 })
-const manager: NodeFacts = { ...worker, role: 'manager', certifiedRole: 'manager', manager: running(ManagerPhase.RUNNING) }
+const manager: NodeFacts = {
+  ...worker,
+  role: 'manager',
+  certifiedRole: 'manager',
+  manager: running(ManagerPhase.RUNNING),
+}
 const told = (role: ClusterWord['role'], renewNow = false): ClusterWord => ({ role, rootCaPem: '', renewNow })
 
 const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: MembershipStep | undefined])[] = [
@@ -81,9 +86,17 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ],
   ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'step-back'],
   ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
-  ['a manager that was demoted while it was locked hands it out before it ends', { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) }, 'take-certificate'],
+  [
+    'a manager that was demoted while it was locked hands it out before it ends',
+    { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) },
+    'take-certificate',
+  ],
   ['a worker removes what an interrupted demotion left', { ...worker, mayHaveManagerRemains: true }, 'end-manager'],
-  ['a worker gives up the certificate of an interrupted promotion', { ...worker, certifiedRole: 'manager' }, 'ask-certificate'],
+  [
+    'a worker gives up the certificate of an interrupted promotion',
+    { ...worker, certifiedRole: 'manager' },
+    'ask-certificate',
+  ],
   ['other managers are remembered', { ...worker, hasNewManagers: true }, 'remember-managers'],
   ['another address comes before everything else', { ...manager, hasMoved: true, hasNewManagers: true }, 'move'],
 ]
