@@ -21,6 +21,21 @@ export async function untilAborted<T>(work: Promise<T>, signal: AbortSignal | un
   }
 }
 
+/**
+ * Runs a task for each item at the same time. The first error aborts the signal of the others. It is thrown when all
+ * tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
+ */
+export async function allOrNone<T>(
+  items: Iterable<T>,
+  signal: AbortSignal | undefined,
+  task: (item: T, signal: AbortSignal) => Promise<unknown>,
+): Promise<void> {
+  const failure = new AbortController()
+  const either = signal === undefined ? failure.signal : AbortSignal.any([failure.signal, signal])
+  await Promise.all([...items].map((item) => task(item, either).catch((error: unknown) => failure.abort(error))))
+  failure.signal.throwIfAborted()
+}
+
 /** Runs tasks one after another, in the order in which they were added. */
 export class SerialQueue {
   #tail: Promise<unknown> = Promise.resolve()

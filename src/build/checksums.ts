@@ -6,14 +6,14 @@
  * safe: a checksum is computed after the transfer that wrote the file, and only a later build writes to the folder
  * again.
  */
-import { createHash, hash } from 'node:crypto'
-import { createReadStream, type Stats } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { createHash } from 'node:crypto'
+import { closeSync, openSync, type Stats } from 'node:fs'
+import { readAt } from '../runtime/tree/index.ts'
 
 /** Each entry takes about 200 bytes. Beyond this limit, the oldest entry is removed. */
 const MAX_ENTRIES = 100_000
 /** Larger files are read in parts. */
-const WHOLE_BYTES = 256 << 10
+const PART_BYTES = 256 << 10
 
 const checksums = new Map<string, { readonly stamp: string; readonly checksum: string }>()
 
@@ -26,15 +26,21 @@ export async function checksumOf(path: string, stats: Stats): Promise<string> {
   const checksum = await computed(path, stats.size)
   checksums.delete(key)
   checksums.set(key, { stamp, checksum })
-  const [oldest] = checksums.keys()
-  if (checksums.size > MAX_ENTRIES && oldest !== undefined) checksums.delete(oldest)
+  if (checksums.size > MAX_ENTRIES) checksums.delete(checksums.keys().next().value ?? '')
   return checksum
 }
 
 async function computed(path: string, size: number): Promise<string> {
-  if (size <= WHOLE_BYTES) return hash('sha256', await readFile(path))
-  const parts = createHash('sha256')
-  for await (const chunk of createReadStream(path, { highWaterMark: 1 << 20 }) as AsyncIterable<Buffer>)
-    parts.update(chunk)
-  return parts.digest('hex')
+  const hash = createHash('sha256')
+  const buffer = Buffer.allocUnsafe(Math.min(size, PART_BYTES))
+  const fd = openSync(path, 'r')
+  try {
+    for (let position = 0, length = 1; position < size && length > 0; position += length) {
+      length = await readAt(fd, buffer, position)
+      hash.update(buffer.subarray(0, length))
+    }
+  } finally {
+    closeSync(fd)
+  }
+  return hash.digest('hex')
 }

@@ -6,8 +6,8 @@ import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument, resourceExhausted, systemErrorCode } from '../base/errors.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
-import { extract, resolveWithin, walk } from '../runtime/snapshot/index.ts'
-import { readTextInRoot } from '../runtime/tree/index.ts'
+import { extract, resolveWithin } from '../runtime/snapshot/index.ts'
+import { readTextInRoot, walk } from '../runtime/tree/index.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { ContextSource } from './contract.ts'
 import { isArchive } from './copy.ts'
@@ -170,7 +170,7 @@ async function leaveOut(folder: string): Promise<void> {
   const rules = new IgnoreRules(text)
   const gone: string[] = []
   const kept: string[] = []
-  await walk(folder, '', (path) => {
+  await walk(folder, (path) => {
     const name = path.slice(1)
     if (rules.excludes(name)) gone.push(name)
     else kept.push(name)

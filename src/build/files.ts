@@ -1,11 +1,13 @@
 /** Finds the files that COPY, ADD and mounts read, by name or pattern, and computes a hash of their content. */
-import { createHash, type Hash } from 'node:crypto'
-import { lstatSync, readdirSync, readlinkSync } from 'node:fs'
+import { createHash, hash } from 'node:crypto'
+import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
 import { basename, dirname, join, relative } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
-import { resolveWithin, walk } from '../runtime/snapshot/index.ts'
+import { resolveWithin } from '../runtime/snapshot/index.ts'
+import { ENTRIES_AT_ONCE, walk } from '../runtime/tree/index.ts'
 import { checksumOf } from './checksums.ts'
 
 /** One file or folder that an instruction names. */
@@ -100,58 +102,51 @@ async function sourceAt(root: string, path: string, options: SourceOptions): Pro
   const isFolder = stats.isDirectory()
   if (!isFolder && !stats.isFile())
     throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
-  const hash = createHash('sha256')
-  if (options.parents) return await withParents(root, relative(root, real), isFolder, hash, options)
-  if (!isFolder) {
-    hash.update(await describe('', real, options))
-    return { folder: dirname(real), names: [basename(real)], isFolder, name: basename(path), hash: hash.digest('hex') }
-  }
-  const names = await namesBelow(real, '', options.excluded)
-  await addAll(hash, real, names, options)
-  return { folder: real, names, isFolder, name: '', hash: hash.digest('hex') }
+  if (options.parents) return await withParents(root, relative(root, real), isFolder, options)
+  if (isFolder) return await folderSource(real, await entriesIn(real, '', options.excluded), options)
+  const described = await describe(real, { name: '', stats }, options)
+  return { folder: dirname(real), names: [basename(real)], isFolder, name: basename(path), hash: hash('sha256', described) }
 }
 
-async function withParents(
-  root: string,
-  path: string,
-  isFolder: boolean,
-  hash: Hash,
-  options: SourceOptions,
-): Promise<Source> {
-  const parts = path.split('/')
-  const above = parts.map((_part, index) => parts.slice(0, index + 1).join('/'))
-  const names = [...above, ...(isFolder ? await namesBelow(root, path, options.excluded) : [])]
-  await addAll(hash, root, names, options)
-  // Files also count as a folder here, because their parent folders are copied with them.
-  return { folder: root, names, isFolder: true, name: '', hash: hash.digest('hex') }
+interface Entry {
+  readonly name: string
+  readonly stats: Stats
 }
 
-async function namesBelow(root: string, path: string, excluded: readonly string[]): Promise<readonly string[]> {
-  const names: string[] = []
-  const rules = new IgnoreRules(excluded.join('\n'))
-  await walk(root, path === '' ? '' : `/${path}`, (found, stats) => {
-    const name = found.slice(1)
-    const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
-    if (isCopied && !rules.excludes(path === '' ? name : name.slice(path.length + 1))) names.push(name)
+async function withParents(root: string, path: string, isFolder: boolean, options: SourceOptions): Promise<Source> {
+  const above = path.split('/').map((_part, index, parts) => {
+    const name = parts.slice(0, index + 1).join('/')
+    return { name, stats: lstatSync(join(root, name)) }
   })
-  return names.sort()
+  const below = isFolder ? await entriesIn(root, path, options.excluded) : []
+  // Files also count as a folder here, because their parent folders are copied with them.
+  return await folderSource(root, [...above, ...below], options)
 }
 
-/** Number of files that are read at the same time. */
-const BATCH = 32
+async function entriesIn(root: string, path: string, excluded: readonly string[]): Promise<readonly Entry[]> {
+  const entries: Entry[] = []
+  const rules = excluded.length === 0 ? undefined : new IgnoreRules(excluded.join('\n'))
+  await walk(join(root, path), (found, stats) => {
+    const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
+    if (isCopied && rules?.excludes(found.slice(1)) !== true)
+      entries.push({ name: path === '' ? found.slice(1) : path + found, stats })
+  })
+  return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
+}
 
-async function addAll(hash: Hash, folder: string, names: readonly string[], options: SourceOptions): Promise<void> {
-  for (let at = 0; at < names.length; at += BATCH) {
+async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<Source> {
+  const all = createHash('sha256')
+  for (let at = 0; at < entries.length; at += ENTRIES_AT_ONCE) {
+    await setImmediate()
     options.signal.throwIfAborted()
-    const batch = names.slice(at, at + BATCH).map((name) => ({ name, path: join(folder, name) }))
-    for (const text of await Promise.all(batch.map(({ name, path }) => describe(name, path, options))))
-      hash.update(text)
+    const batch = entries.slice(at, at + ENTRIES_AT_ONCE)
+    all.update((await Promise.all(batch.map((entry) => describe(`${folder}/${entry.name}`, entry, options)))).join(''))
   }
+  return { folder, names: entries.map(({ name }) => name), isFolder: true, name: '', hash: all.digest('hex') }
 }
 
 /** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
-async function describe(name: string, path: string, { owners }: SourceOptions): Promise<string> {
-  const stats = lstatSync(path)
+async function describe(path: string, { name, stats }: Entry, { owners }: SourceOptions): Promise<string> {
   return JSON.stringify([
     name,
     stats.mode,

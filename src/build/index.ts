@@ -85,7 +85,7 @@ class ImageBuilder implements Builder {
       await mkdir(join(scratch, 'context'))
       return await runBuild({ ...this.#options, caches: this.#caches }, { ...run, scratch })
     } finally {
-      await rm(scratch, { recursive: true, force: true })
+      this.#options.images.discard(scratch)
     }
   }
 

@@ -156,7 +156,7 @@ export class StageRun {
     try {
       await change(tree.folder)
       signal.throwIfAborted()
-      this.#become(await images.addStep(step, await tree.changes(), signal), step)
+      this.#become(await images.addStep(step, tree.changes(), signal), step)
     } finally {
       tree.close()
     }
@@ -249,7 +249,7 @@ export class StageRun {
             rootfs,
             requests.map(({ target }) => target),
           )
-        return await images.addStep(step, await this.#context.snapshots.layerTar(containerId), signal)
+        return await images.addStep(step, this.#context.snapshots.changedFolder(containerId, request.remove), signal)
       })
       this.#become(id, step)
     } finally {

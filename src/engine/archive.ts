@@ -15,9 +15,9 @@ import {
   resourceExhausted,
   systemErrorCode,
 } from '../base/errors.ts'
-import { extractInto, tarOf } from '../runtime/snapshot/index.ts'
+import { entryTar, extractInto } from '../runtime/snapshot/index.ts'
 import { resolveUser } from '../runtime/spec/index.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, readLink, type Owner } from '../runtime/tree/index.ts'
+import { OPEN_PATH, openInRoot, readLink, statInRoot, toBytes, type Owner } from '../runtime/tree/index.ts'
 import type { Container } from './container.ts'
 import { remappingOf, type EngineContext } from './context.ts'
 import type { PathStat } from './contract.ts'
@@ -42,22 +42,11 @@ function follows(path: string): boolean {
   return path.endsWith('/') || path.endsWith('/.') || path === '.'
 }
 
-function statAt(
-  seen: FilesView,
-  asked: string,
-  container: Container,
-): { readonly facts: Stats; readonly link: string } {
-  let fd: number
+function openAsked(seen: FilesView, asked: string, container: Container): number {
   try {
-    fd = openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_PATH : OPEN_PATH | O_NOFOLLOW)
+    return openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_PATH : OPEN_PATH | O_NOFOLLOW)
   } catch (cause) {
     return missing(asked, container, cause)
-  }
-  try {
-    const facts = fstatSync(fd)
-    return { facts, link: facts.isSymbolicLink() ? targetOf(seen, fd) : '' }
-  } finally {
-    closeSync(fd)
   }
 }
 
@@ -82,20 +71,25 @@ function targetOf(seen: FilesView, link: number): string {
 export async function statArchive(context: EngineContext, container: Container, path: string): Promise<PathStat> {
   const seen = await openView(context, container, path)
   try {
-    return statIn(seen, path, container)
+    const fd = openAsked(seen, path, container)
+    try {
+ return statOf(seen, path, fd)
+ } finally {
+ closeSync(fd)
+ }
   } finally {
     seen.release()
   }
 }
 
-function statIn(seen: FilesView, path: string, container: Container): PathStat {
-  const { facts, link } = statAt(seen, path, container)
+function statOf(seen: FilesView, path: string, fd: number): PathStat {
+  const facts = fstatSync(fd)
   return {
     name: posix.basename(posix.join('/', path)) || '/',
     size: facts.size,
     mode: goMode(facts),
     mtime: facts.mtime.toISOString(),
-    linkTarget: link,
+    linkTarget: facts.isSymbolicLink() ? targetOf(seen, fd) : '',
   }
 }
 
@@ -121,49 +115,34 @@ export async function getArchive(
   path: string,
 ): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
   const seen = await openView(context, container, path)
+  let fd: number | undefined
   try {
-    const stat = statIn(seen, path, container)
-    const archive = archiveOf(seen, path, container, remappingOf(context, container)?.namespacePath)
-    archive.once('close', () => seen.release())
+    // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
+    fd = openAsked(seen, path, container)
+    const stat = statOf(seen, path, fd)
+    const skipped = kernelDevices(seen)
     context.events.container(container, 'archive-path')
-    return { stat, archive }
+    const archive = entryTar(fd, toBytes(nameInArchive(path)), {
+      owner: remappingOf(context, container)?.ownerInside,
+      enters: ({ dev }) => !skipped.includes(dev),
+    })
+    return { stat, archive: archive.once('close', () => seen.release()) }
   } catch (error) {
+    if (fd !== undefined) closeSync(fd)
     seen.release()
     throw error
   }
 }
 
-function archiveOf(seen: FilesView, path: string, container: Container, userNamespace: string | undefined): Readable {
-  const whole = follows(path) || seen.path === '/'
-  const inside = whole && isFolder(seen)
-  let folder: number
-  try {
-    folder = openInRoot(seen.rootFd, inside ? seen.path : posix.dirname(seen.path), OPEN_FOLDER)
-  } catch (cause) {
-    return missing(path, container, cause)
-  }
-  const asked = posix.basename(posix.join('/', path))
-  const entry = inside ? '.' : posix.basename(seen.path)
-  // Renames the entries and the targets of hard links. `S` keeps the targets of symbolic links, which belong to the
-  // container.
-  const transform =
-    entry === '.' && !path.endsWith('/.') && asked !== ''
-      ? ['--transform', `s,^\\.,${asked.replaceAll(/[,\\&]/g, '\\$&')},S`]
-      : []
-  try {
-    return tarOf(`/proc/self/fd/${folder}`, transform, [entry], Buffer.alloc(0), userNamespace)
-  } finally {
-    closeSync(folder)
-  }
+/** Returns the name that Docker's clients expect: `b` for `/a/b/`, `.` for `/a/b/.`, and none for `/`. */
+function nameInArchive(path: string): string {
+  return posix.basename(path) === '.' ? '.' : posix.basename(posix.join('/', path))
 }
 
-function isFolder(seen: FilesView): boolean {
-  try {
-    closeSync(openInRoot(seen.rootFd, seen.path, OPEN_FOLDER))
-    return true
-  } catch {
-    return false
-  }
+/** Returns the device numbers of the kernel's filesystems in a running container. Their folders are copied empty. */
+function kernelDevices({ rootFd }: FilesView): readonly number[] {
+  const own = fstatSync(rootFd).dev
+  return ['/proc', '/sys', '/dev'].flatMap((path) => statInRoot(rootFd, path)?.dev ?? []).filter((dev) => dev !== own)
 }
 
 export async function putArchive(
@@ -178,7 +157,7 @@ export async function putArchive(
   try {
     if (!seen.writable) throw permissionDenied('read-only', 'container rootfs is marked read-only')
     closeSync(openTarget(seen, path, container))
-    await extractInto(archive, seen.rootFd, Buffer.from(seen.path).toString('latin1'), {
+    await extractInto(archive, seen.rootFd, toBytes(seen.path), {
       noOverwriteDirNonDir: options.noOverwriteDirNonDir,
       owner: ownerMapping(context, container, options),
       signal,

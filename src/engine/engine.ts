@@ -401,7 +401,7 @@ export class Engine implements ContainerEngine {
   exportFilesystem(reference: string): Promise<Readable> {
     const container = this.#get(reference)
     this.#context.events.container(container, 'export')
-    return this.#options.snapshots.exportTar(container.id, remappingOf(this.#context, container)?.namespacePath)
+    return this.#options.snapshots.exportTar(container.id, remappingOf(this.#context, container)?.ownerInside)
   }
 
   async putArchive(

@@ -1,19 +1,21 @@
 /**
  * Builds and file operations: how long an engine takes to move and pack files.
  *
- * Peer: dockerd 20.10, driven by the same client in the same run; the two take turns. The files are random, so they do
- * not compress. Builds use a context of 4,900 small files, 125 MB in all, that has not changed since the last build.
+ * Peers: dockerd 20.10 and 26.1, driven by the same client in the same run. The engines take turns. There are two kinds
+ * of data: one large file of random bytes, and a folder of small files that compress to about a half. An engine never
+ * has the layer that it is asked to commit, import, load or pull.
  *
- *     npm run bench -- files [--json] [--rounds 3] [--megabytes 200] [--only NAME] [--alone]
+ *     scripts/install-test-packages.sh bench
+ *     npm run bench -- files [--json] [--rounds 3] [--megabytes 200] [--files 5000] [--only REGEXP] [--alone]
  */
 import { randomBytes } from 'node:crypto'
-import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { DOCKER, runCommand } from '../kit/cluster.ts'
-import { startPair, type BenchEngine } from './kit/engines.ts'
-import { alternate, rowsOf, timed } from './kit/rounds.ts'
-import { print, type Row } from './kit/rows.ts'
+import { DOCKER, eventually, runCommand } from '../kit/cluster.ts'
+import { DOCKERD_26, startPair, type BenchEngine } from './kit/engines.ts'
+import { alternate, rowsOf, timed, untilAllRest } from './kit/rounds.ts'
+import { print } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
   options: {
@@ -21,101 +23,153 @@ const { values: options } = parseArgs({
     alone: { type: 'boolean' },
     rounds: { type: 'string', default: '3' },
     megabytes: { type: 'string', default: '200' },
-    /** Part of an operation's name. */
+    files: { type: 'string', default: '5000' },
+    /** Matches the names of the operations to run. */
     only: { type: 'string', default: '' },
   },
 })
 
 /** scripts/install-test-packages.sh puts buildx there. */
 const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
-const CONTEXT_FILES = 4_900
-const CONTEXT_FILE_BYTES = 26_000
+const SMALL_FILE_BYTES = 26_000
 const FILES_A_FOLDER = 100
+/** Each engine has a registry on its own host. */
+const PUSHED = '127.0.0.1:5000/pushed'
 
+if (!options.alone && !existsSync(DOCKERD_26))
+  throw new Error('dockerd 26.1 is missing: run scripts/install-test-packages.sh bench')
 await using pair = await startPair({ peer: !options.alone })
-const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer]
+const engines = options.alone ? [pair.ours] : [pair.ours, pair.peer, await pair.addDockerd26()]
 const { folder } = pair
 const megabytes = Number(options.megabytes)
 
 const context = join(folder, 'context')
-for (let index = 0; index < CONTEXT_FILES; index += 1) {
+for (let index = 0; index < Number(options.files); index += 1) {
   const below = join(context, `folder-${Math.floor(index / FILES_A_FOLDER)}`)
   mkdirSync(below, { recursive: true })
-  writeFileSync(join(below, `file-${index}`), randomBytes(CONTEXT_FILE_BYTES))
+  writeFileSync(join(below, `file-${index}`), randomBytes(SMALL_FILE_BYTES / 2).toString('hex'))
 }
 writeFileSync(join(context, 'Dockerfile'), `FROM ${pair.image}\nCOPY . /context/\n`)
 const large = join(folder, 'large')
-writeFileSync(large, Buffer.concat(Array.from({ length: megabytes }, () => randomBytes(1 << 20))))
+for (let written = 0; written < megabytes; written += 1) appendFileSync(large, randomBytes(1 << 20))
 const config = join(folder, 'docker-config')
 mkdirSync(config)
 if (existsSync(PLUGINS)) symlinkSync(PLUGINS, join(config, 'cli-plugins'))
+/** Receives what comes out of an engine. It is removed after each measurement. */
+const out = join(folder, 'out')
 
-/** Each engine has a file of its own for what comes out of it. */
-const outOf = (engine: BenchEngine): string => join(folder, `out-${engine.kind}`)
-
-async function build(engine: BenchEngine, buildkit: boolean): Promise<void> {
-  const { status, stderr } = await runCommand(
-    DOCKER,
-    ['-H', `unix://${engine.socket}`, ...(buildkit ? ['buildx'] : []), 'build', '--tag', 'context', context],
-    { env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: buildkit ? '1' : '0' } },
-  )
+async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic'): Promise<void> {
+  const command = builder === 'BuildKit' ? ['buildx', 'build'] : ['build']
+  const { status, stderr } = await runCommand(DOCKER, ['-H', `unix://${engine.socket}`, ...command, '-t', 'context', context], {
+    env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
+  })
   if (status !== 0) throw new Error(`${engine.kind}: ${stderr}`)
 }
 
-interface Operation {
-  readonly name: string
-  /** Not measured; before each round. */
-  readonly prepare?: (engine: BenchEngine) => Promise<unknown>
-  readonly run: (engine: BenchEngine) => Promise<unknown>
+type Action = (engine: BenchEngine) => Promise<unknown>
+
+/** Returns an action that runs only the first time for each engine. */
+function once(action: Action): Action {
+  const done = new Set<BenchEngine>()
+  return async (engine) => {
+    if (!done.has(engine)) await action(engine)
+    done.add(engine)
+  }
 }
 
-const logs = `yes 0123456789012345678901234567890123456789012345678901234567890123456789 | head -c ${megabytes << 20}`
-const OPERATIONS: readonly Operation[] = [
-  { name: 'build without changes, BuildKit', run: (engine) => build(engine, true) },
-  { name: 'build without changes, classic', run: (engine) => build(engine, false) },
-  { name: 'cp into a container', run: (engine) => engine.docker('cp', large, 'box:/large') },
-  { name: 'cp out of a container', run: (engine) => engine.docker('cp', 'box:/large', outOf(engine)) },
-  { name: 'commit', run: (engine) => engine.docker('commit', 'box', 'committed') },
-  { name: 'export', run: (engine) => engine.docker('export', '--output', `${outOf(engine)}.export`, 'box') },
-  { name: 'import', run: (engine) => engine.docker('import', `${outOf(engine)}.export`, 'imported') },
-  { name: 'save', run: (engine) => engine.docker('save', '--output', `${outOf(engine)}.save`, 'committed') },
-  {
-    name: 'load',
-    prepare: (engine) => engine.docker('rmi', '--force', 'committed'),
-    run: (engine) => engine.docker('load', '--input', `${outOf(engine)}.save`),
-  },
-  {
-    name: 'write logs',
-    prepare: (engine) => engine.tryDocker('rm', '--force', 'logs'),
-    run: async (engine) => {
-      const options = ['--detach', '--name', 'logs', '--log-opt', 'max-size=2g']
-      await engine.docker('run', ...options, pair.image, 'sh', '-c', logs)
-      await engine.docker('wait', 'logs')
-    },
-  },
-  {
-    name: 'read logs',
-    run: async (engine) => {
-      const { status } = await runCommand('sh', ['-c', `${DOCKER} -H unix://${engine.socket} logs logs >/dev/null`])
-      if (status !== 0) throw new Error(`${engine.kind}: docker logs ended with ${status}`)
-    },
-  },
-]
-
-for (const engine of engines) {
-  await engine.docker('run', '--detach', '--name', 'box', '--stop-signal', 'SIGKILL', pair.image, 'sleep', '1000000')
-  await engine.docker('cp', large, 'box:/large')
-  await build(engine, true)
-  await build(engine, false)
-}
-const rows: Row[] = []
-for (const { name, prepare, run } of OPERATIONS) {
-  if (!name.includes(options.only)) continue
-  const rounds = await alternate(engines, Number(options.rounds), async (engine) => {
-    await prepare?.(engine)
-    return await timed(engine, () => run(engine))
+const docker = (...args: readonly string[]): Action => (engine) => engine.docker(...args)
+/** Removes something that may not exist. */
+const remove = (...args: readonly string[]): Action => (engine) => engine.tryDocker(...args, '--force')
+const container = (name: string, files: string): Action =>
+  once(async (engine) => {
+    await engine.docker('run', '--detach', '--name', name, '--network', 'none', pair.image, 'sleep', '1000000')
+    await engine.docker('cp', files, `${name}:/data`)
   })
-  rows.push(...rowsOf(name, rounds))
+const [withLarge, withSmall] = [container('large', large), container('small', context)]
+const removeData = (name: string): Action => docker('exec', name, 'busybox', 'rm', '-r', '/data')
+const built = once((engine) => build(engine, 'BuildKit'))
+const archiveOf = (engine: BenchEngine, kind: string): string => join(folder, `${kind}-${engine.kind}.tar`)
+
+const registry = once(async ({ host }) => {
+  const file = join(host.stateDir, 'registry.yml')
+  const storage = { filesystem: { rootdirectory: join(host.stateDir, 'registry') } }
+  writeFileSync(file, JSON.stringify({ version: '0.1', storage, http: { addr: '127.0.0.1:5000' } }))
+  const logFile = join(host.stateDir, 'registry.log')
+  host.spawn(['docker-registry', 'serve', file], { logFile })
+  await eventually('the registry', async () => (await runCommand('grep', ['listening on', logFile])).status === 0)
+})
+
+/** Makes an image of the small files that the registry does not have. */
+async function newImage(engine: BenchEngine): Promise<void> {
+  await engine.tryDocker('rmi', PUSHED)
+  await engine.docker('exec', 'small', 'sh', '-c', 'echo >>/changed')
+  await engine.docker('commit', 'small', PUSHED)
 }
-print(rows)
-rmSync(context, { recursive: true })
+
+async function writeLogs(engine: BenchEngine): Promise<void> {
+  const script = `yes ${'0123456789'.repeat(7)} | head -c ${megabytes * 2 ** 20}`
+  await engine.docker('run', '--detach', '--name', 'logs', '--log-opt', 'max-size=20g', pair.image, 'sh', '-c', script)
+  await engine.docker('wait', 'logs')
+}
+
+async function readLogs(engine: BenchEngine): Promise<void> {
+  const { status } = await runCommand('sh', ['-c', `${DOCKER} -H unix://${engine.socket} logs logs >/dev/null`])
+  if (status !== 0) throw new Error(`${engine.kind}: docker logs ended with ${status}`)
+}
+
+/** Returns an action that creates an image or container unless an earlier operation has left it. */
+const unlessThere = (name: string, ...actions: readonly Action[]): Action => async (engine) => {
+  if ((await engine.tryDocker('inspect', name)).status !== 0) for (const action of actions) await action(engine)
+}
+const committed = unlessThere('committed', withLarge, docker('commit', 'large', 'committed'))
+
+/** The actions of one round. Only the last one is measured. */
+const OPERATIONS: Readonly<Record<string, readonly Action[]>> = {
+  'rebuild without changes, BuildKit': [built, (engine) => build(engine, 'BuildKit')],
+  'rebuild without changes, classic': [once((engine) => build(engine, 'classic')), (engine) => build(engine, 'classic')],
+  'rebuild after one change, BuildKit': [
+    built,
+    async () => appendFileSync(join(context, 'changed'), '.'),
+    (engine) => build(engine, 'BuildKit'),
+  ],
+  'cp in, large file': [withLarge, removeData('large'), docker('cp', large, 'large:/data')],
+  'cp out, large file': [withLarge, docker('cp', 'large:/data', out)],
+  commit: [withLarge, remove('rmi', 'committed'), docker('commit', 'large', 'committed')],
+  export: [withLarge, docker('export', '--output', out, 'large')],
+  import: [
+    withLarge,
+    once((engine) => engine.docker('export', '--output', archiveOf(engine, 'export'), 'large')),
+    remove('rmi', 'imported'),
+    (engine) => engine.docker('import', archiveOf(engine, 'export'), 'imported'),
+  ],
+  save: [committed, docker('save', '--output', out, 'committed')],
+  load: [
+    committed,
+    once((engine) => engine.docker('save', '--output', archiveOf(engine, 'save'), 'committed')),
+    docker('rmi', 'committed'),
+    (engine) => engine.docker('load', '--input', archiveOf(engine, 'save')),
+  ],
+  'cp in, small files': [withSmall, removeData('small'), docker('cp', context, 'small:/data')],
+  'cp out, small files': [withSmall, docker('cp', 'small:/data', out)],
+  push: [withSmall, registry, newImage, docker('push', PUSHED)],
+  pull: [
+    unlessThere(PUSHED, withSmall, registry, newImage, docker('push', PUSHED)),
+    docker('rmi', PUSHED),
+    docker('pull', PUSHED),
+  ],
+  'write logs': [remove('rm', 'logs'), writeLogs],
+  'read logs': [unlessThere('logs', writeLogs), readLogs],
+}
+
+for (const [name, actions] of Object.entries(OPERATIONS)) {
+  if (!new RegExp(options.only).test(name)) continue
+  const { ours, peer, secondPeer } = await alternate(engines, Number(options.rounds), async (engine) => {
+    for (const prepare of actions.slice(0, -1)) await prepare(engine)
+    await untilAllRest(engines)
+    const measured = await timed(engine, async () => await actions.at(-1)?.(engine))
+    rmSync(out, { recursive: true, force: true })
+    return measured
+  })
+  if (secondPeer === undefined) print(rowsOf(name, { ours, peer }))
+  else print([...rowsOf(`${name} (20.10)`, { ours, peer }), ...rowsOf(`${name} (26.1)`, { ours, peer: secondPeer })])
+}

@@ -2,12 +2,13 @@
  * Sends the files of a built image to the client, as a folder or an archive: `docker build --output DIRECTORY`.
  * file-sync.ts is the opposite direction.
  */
-import { createReadStream, readdirSync, readlinkSync, type Stats } from 'node:fs'
+import { createReadStream, readlinkSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
 import protobuf from 'protobufjs/minimal.js'
 import { BytesMessage, Packet, Packet_Type } from '../../../proto/gen/buildkit_session.ts'
 import { failedPrecondition } from '../../base/errors.ts'
-import { tarOf, walk } from '../../runtime/snapshot/index.ts'
+import { folderTar } from '../../runtime/snapshot/index.ts'
+import { walk } from '../../runtime/tree/index.ts'
 import { MODE } from './file-sync.ts'
 import type { Session, SessionCall } from './session.ts'
 
@@ -69,11 +70,10 @@ interface Entry {
  */
 async function entriesOf(folder: string): Promise<readonly Entry[]> {
   const entries: Entry[] = []
-  await walk(folder, '', (path, stats) => {
+  await walk(folder, (path, stats) => {
     if (stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()) entries.push({ path: path.slice(1), stats })
   })
-  const keyOf = ({ path }: Entry): string => path.replaceAll('/', '\0')
-  return entries.sort((a, b) => Buffer.compare(Buffer.from(keyOf(a)), Buffer.from(keyOf(b))))
+  return entries
 }
 
 async function* announcements(folder: string, entries: readonly Entry[]): AsyncGenerator<Uint8Array> {
@@ -106,6 +106,6 @@ async function* contentOf(path: string, id: number): AsyncGenerator<Uint8Array> 
 }
 
 async function* archiveOf(folder: string): AsyncGenerator<Uint8Array> {
-  for await (const data of tarOf(folder, [], readdirSync(folder).sort(), Buffer.alloc(0)) as AsyncIterable<Buffer>)
+  for await (const data of folderTar(folder) as AsyncIterable<Buffer>)
     yield BytesMessage.encode({ data }).finish()
 }

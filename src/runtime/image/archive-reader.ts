@@ -1,11 +1,12 @@
 /**
  * Reads an archive of images once, from start to end. Keeps its JSON documents in memory and stores all other files in
- * the content store.
+ * the content store. Large uncompressed layers are unpacked at the same time.
  */
 import type { Readable } from 'node:stream'
 import { posix } from 'node:path'
 import { invalidArgument } from '../../base/errors.ts'
-import { decompress } from '../snapshot/compression.ts'
+import { decompress, detectCompression, LONGEST_MAGIC } from '../snapshot/compression.ts'
+import type { LayerStore, PreparedLayer } from '../snapshot/layer-store.ts'
 import { TarParser, type TarHeader } from '../snapshot/tar/parser.ts'
 import { LONGEST_DOCUMENT, type ContentStore, type Ingest } from './content-store.ts'
 import type { Lease } from './image-store.ts'
@@ -21,6 +22,10 @@ export interface ImageArchive {
   document(name: string): Buffer | undefined
   /** Returns the file at a path, or undefined. Follows links. */
   file(path: string): ArchivedFile | undefined
+  /** Hands over the layer with this diff id, if it is unpacked already. */
+  takeLayer(diffId: string): PreparedLayer | undefined
+  /** Deletes the layers that were not taken. */
+  close(): Promise<void>
 }
 
 /** An archive with more files than this is refused. */
@@ -32,6 +37,9 @@ const MOST_NAME_CHARACTERS = 16 << 20
 /** Maximum number of links that are followed to find a file. */
 const LONGEST_LINK_CHAIN = 16
 
+/** Files from this size on are probably layers. The manifest that says so comes last. */
+const LAYER_BYTES = 1 << 20
+
 const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'repositories'])
 
 /**
@@ -42,11 +50,12 @@ const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'reposit
 export async function readImageArchive(options: {
   readonly archive: Readable
   readonly content: ContentStore
+  readonly layers: LayerStore
   readonly lease: Lease
   readonly signal?: AbortSignal | undefined
 }): Promise<ImageArchive> {
   const { stream } = await decompress(options.archive)
-  const reader = new ArchiveReader(options.content, options.lease)
+  const reader = new ArchiveReader(options.content, options.layers, options.lease)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       options.signal?.throwIfAborted()
@@ -54,7 +63,7 @@ export async function readImageArchive(options: {
     }
     reader.finish()
   } catch (error) {
-    await reader.abort()
+    await reader.close()
     throw error
   }
   return reader
@@ -63,11 +72,22 @@ export async function readImageArchive(options: {
 type Sink =
   | { readonly kind: 'skip' }
   | { readonly kind: 'document'; readonly path: string; readonly parts: Buffer[] }
-  | { readonly kind: 'blob'; readonly path: string; readonly ingest: Ingest; readonly expected: string | undefined }
+  | BlobSink
+
+interface BlobSink {
+  readonly kind: 'blob'
+  readonly path: string
+  readonly size: number
+  readonly ingest: Ingest
+  readonly expected: string | undefined
+  unpacking?: Promise<PreparedLayer | undefined>
+}
 
 class ArchiveReader implements ImageArchive {
   readonly #content: ContentStore
+  readonly #layers: LayerStore
   readonly #lease: Lease
+  readonly #prepared = new Map<string, PreparedLayer>()
   readonly #parser = new TarParser(MOST_FILES)
   readonly #documents = new Map<string, Buffer>()
   readonly #files = new Map<string, ArchivedFile>()
@@ -75,7 +95,8 @@ class ArchiveReader implements ImageArchive {
   #sink: Sink = { kind: 'skip' }
   #characters = 0
 
-  constructor(content: ContentStore, lease: Lease) {
+  constructor(content: ContentStore, layers: LayerStore, lease: Lease) {
+    this.#layers = layers
     this.#content = content
     this.#lease = lease
   }
@@ -107,9 +128,18 @@ class ArchiveReader implements ImageArchive {
     if (!this.#parser.complete) throw invalidArgument('bad-archive', 'unexpected EOF')
   }
 
-  async abort(): Promise<void> {
-    if (this.#sink.kind === 'blob') await this.#sink.ingest.abort()
-    this.#sink = { kind: 'skip' }
+  takeLayer(diffId: string): PreparedLayer | undefined {
+    const layer = this.#prepared.get(diffId)
+    this.#prepared.delete(diffId)
+    return layer
+  }
+
+  async close(): Promise<void> {
+    if (this.#sink.kind === 'blob') {
+      await this.#sink.ingest.abort()
+      await this.#sink.unpacking
+    }
+    for (const { folder } of this.#prepared.values()) this.#layers.moveAway(folder)
   }
 
   async #begin(header: TarHeader): Promise<void> {
@@ -137,22 +167,35 @@ class ArchiveReader implements ImageArchive {
         return { kind: 'skip' }
       }
     }
-    return { kind: 'blob', path, ingest: await this.#content.ingest(), expected }
+    return { kind: 'blob', path, size, ingest: await this.#content.ingest(), expected }
   }
 
   async #data(chunk: Buffer): Promise<void> {
     if (this.#sink.kind === 'document') this.#sink.parts.push(Buffer.from(chunk))
-    else if (this.#sink.kind === 'blob') await this.#sink.ingest.write(chunk)
+    if (this.#sink.kind !== 'blob') return
+    const { ingest, size } = this.#sink
+    // The digest of an uncompressed layer is its diff id, so it needs no second hash.
+    if (ingest.size === 0 && size >= LAYER_BYTES && chunk.length >= LONGEST_MAGIC && detectCompression(chunk) === 'none')
+      // After an error, the file is unpacked again if it really is a layer. That reports the error.
+      this.#sink.unpacking = this.#layers.prepare(() => ingest.follow(), { diffId: undefined }).catch(() => undefined)
+    await ingest.write(chunk)
   }
 
   async #end(): Promise<void> {
     const sink = this.#sink
-    this.#sink = { kind: 'skip' }
     if (sink.kind === 'document') this.#documents.set(sink.path, Buffer.concat(sink.parts))
-    if (sink.kind !== 'blob') return
+    if (sink.kind === 'blob') await this.#endBlob(sink)
+    this.#sink = { kind: 'skip' }
+  }
+
+  async #endBlob({ path, ingest, expected, unpacking }: BlobSink): Promise<void> {
     // `finish` pins the blob right before it gets its name, so that it cannot be collected in between.
-    const stored = await sink.ingest.finish(sink.expected, (digest) => this.#lease.blob(digest))
-    this.#files.set(sink.path, stored)
+    const stored = await ingest.finish(expected, (digest) => this.#lease.blob(digest))
+    this.#files.set(path, stored)
+    const layer = await unpacking
+    if (layer === undefined) return
+    if (this.#prepared.has(stored.digest)) this.#layers.moveAway(layer.folder)
+    else this.#prepared.set(stored.digest, layer)
   }
 }
 

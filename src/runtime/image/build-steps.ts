@@ -4,7 +4,6 @@
  * There is no separate build cache. A step is identified by its parent, the text in its history and the resulting
  * config. The image's record says that it was built on this node. The image's own claims are not trusted.
  */
-import type { Readable } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
 import type { ImageConfig, OciPlatform } from '../../engine-api/images.ts'
 import type { BuildCacheRecord } from '../../engine-api/system.ts'
@@ -14,7 +13,7 @@ import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
 import type { StoredImage } from './records.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
-import type { Place } from '../snapshot/contract.ts'
+import type { ChangedFolder, Place } from '../snapshot/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -33,7 +32,7 @@ export interface BuildStep {
 /** Image operations that `docker build` needs. */
 export interface BuildImages {
   /** @returns the new image's id. @throws resource-exhausted `no-space`; not-found `no-such-image` */
-  addStep(step: BuildStep, layer: Readable | undefined, signal: AbortSignal): Promise<string>
+  addStep(step: BuildStep, layer: ChangedFolder | undefined, signal: AbortSignal): Promise<string>
   /**
    * Finds the newest image that this step would create again. Searches the steps built on this node from the same
    * parent, then the layers of the images in `sources`.
@@ -58,6 +57,8 @@ export interface BuildImages {
    * folder.
    */
   openOver(folder: string): Promise<ImageTree>
+  /** Moves a folder of the data root away at once, and deletes it in the background. */
+  discard(folder: string): void
 }
 
 export class BuildSteps implements BuildImages {
@@ -80,7 +81,7 @@ export class BuildSteps implements BuildImages {
     return pruneSteps(this.#store, wanted, this.#usersOf)
   }
 
-  addStep(step: BuildStep, layer: Readable | undefined, signal: AbortSignal): Promise<string> {
+  addStep(step: BuildStep, layer: ChangedFolder | undefined, signal: AbortSignal): Promise<string> {
     return commitLayer(this.#store, {
       ...step,
       layer,
@@ -142,6 +143,10 @@ export class BuildSteps implements BuildImages {
 
   openForContainer(imageId: string): Promise<ImageTree> {
     return openImageTree(this.#store, imageId, false, this.#place)
+  }
+
+  discard(folder: string): void {
+    this.#store.layers.moveAway(folder)
   }
 
   openOver(folder: string): Promise<ImageTree> {

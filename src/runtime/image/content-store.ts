@@ -9,13 +9,18 @@ import { createReadStream, readdirSync, renameSync, statSync, type ReadStream } 
 import { mkdir, open, readFile, readdir, rename, rm, unlink, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
-import { dataLoss, internalError, notFound, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
+import { canceled, dataLoss, internalError, notFound, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
 import { digestHex, sha256Digest } from '../snapshot/chain.ts'
 import { syncFolder } from '../../base/durable-file.ts'
+import { FileWriter, startWriteback } from '../tree/index.ts'
 import { isDigest } from './reference.ts'
 
 /** Maximum size of manifests and configs, which are read into memory. Larger ones are refused, as in Docker. */
 export const LONGEST_DOCUMENT = 8 << 20
+
+const READ_BYTES = 512 << 10
+/** A blob goes to the disk in parts of this size while it is received. */
+const WRITEBACK_BYTES = 4 << 20
 
 export class ContentStore {
   readonly #blobs: string
@@ -50,7 +55,7 @@ export class ContentStore {
   }
 
   open(digest: string, start = 0): ReadStream {
-    return createReadStream(this.path(digest), { start, highWaterMark: 256 << 10 })
+    return createReadStream(this.path(digest), { start, highWaterMark: READ_BYTES })
   }
 
   /** Opens a blob and calls `onBytes` with the length of each chunk that is read. */
@@ -122,7 +127,7 @@ export class ContentStore {
   async ingest(): Promise<Ingest> {
     this.#serial += 1
     const path = join(this.#ingest, `${process.pid}-${this.#serial}`)
-    return new Ingest(path, await open(path, 'wx', 0o640), (digest) => this.path(digest))
+    return new Ingest(path, await open(path, 'wx+', 0o640), (digest) => this.path(digest))
   }
 
   /** Makes the names of finished blobs durable. Call it before a record refers to them. */
@@ -176,36 +181,86 @@ export class Ingest {
   readonly #hash: Hash = createHash('sha256')
   #size = 0
   #closed = false
+  readonly #writer: FileWriter
+  /** Number of bytes that are in the file, and of those that are on their way to the disk. */
+  #written = 0
+  #writtenBack = 0
+  /** Resolves at the next write, and when the file is closed. */
+  #progress = Promise.withResolvers<undefined>()
+  /** Resolves with the path of the finished blob, or with undefined after an abort. */
+  readonly #outcome = Promise.withResolvers<string | undefined>()
 
   constructor(path: string, file: FileHandle, target: (digest: string) => string) {
     this.#path = path
     this.#file = file
     this.#target = target
+    this.#writer = new FileWriter(file.fd, (size) => this.#onWritten(size))
   }
 
   get size(): number {
     return this.#size
   }
 
-  /** @throws resource-exhausted `no-space` */
+  /** Adds a chunk, which must not change afterwards. @throws resource-exhausted `no-space` */
   async write(chunk: Buffer): Promise<void> {
-    let written = 0
     try {
-      while (written < chunk.length) written += (await this.#file.write(chunk, written)).bytesWritten
+      await this.#writer.add(chunk)
     } catch (error) {
-      throw systemErrorCode(error) === 'ENOSPC'
-        ? resourceExhausted('no-space', `write ${this.#path}: no space left on device`, { cause: error })
-        : error
+      throw this.#explained(error)
     }
     this.#hash.update(chunk)
     this.#size += chunk.length
   }
 
   /**
+   * Reads the blob from its start while it is still received. A slow reader does not delay the writer. The stream ends
+   * only when the blob is verified, and fails with canceled `blob-aborted` otherwise.
+   *
+   * @param onBytes called with the length of each chunk
+   */
+  follow(onBytes: (count: number) => void = () => undefined): Readable {
+    return Readable.from(counted(this.#chunks(), onBytes), { objectMode: false })
+  }
+
+  async *#chunks(): AsyncGenerator<Buffer> {
+    let start = 0
+    while (!this.#closed) {
+      if (start === this.#written) {
+        await this.#progress.promise
+        continue
+      }
+      const chunk = Buffer.allocUnsafe(Math.min(this.#written - start, READ_BYTES))
+      const { bytesRead } = await this.#file.read(chunk, 0, chunk.length, start)
+      if (bytesRead === 0) throw dataLoss('damaged-blob', `${this.#path} was truncated`)
+      start += bytesRead
+      yield chunk.subarray(0, bytesRead)
+    }
+    const path = await this.#outcome.promise
+    if (path === undefined) throw canceled('blob-aborted', 'the transfer of the blob was aborted')
+    yield* createReadStream(path, { start, highWaterMark: READ_BYTES }) as AsyncIterable<Buffer>
+  }
+
+  async #onWritten(size: number): Promise<void> {
+    this.#written = size
+    this.#progress.resolve(undefined)
+    this.#progress = Promise.withResolvers()
+    // Only complete parts: a page that is still filled would be written twice.
+    const [start, end] = [this.#writtenBack, size - (size % WRITEBACK_BYTES)]
+    this.#writtenBack = end
+    if (end > start) await startWriteback(this.#file.fd, start, end - start)
+  }
+
+  #explained(error: unknown): unknown {
+    return systemErrorCode(error) === 'ENOSPC'
+      ? resourceExhausted('no-space', `write ${this.#path}: no space left on device`, { cause: error })
+      : error
+  }
+
+  /**
    * Verifies the blob and gives it its name.
    *
    * @param pin called with the digest just before the blob gets its name
-   * @throws data-loss `wrong-digest` when the digest is not `expected`
+   * @throws data-loss `wrong-digest` when the digest is not `expected`; resource-exhausted `no-space`
    */
   async finish(
     expected?: string,
@@ -220,18 +275,21 @@ export class Ingest {
     }
     if (this.#closed) throw internalError('ingest-closed', 'the blob was finished already')
     try {
+      await this.#writer.flush()
       await this.#file.datasync()
       await this.#close()
       pin?.(digest)
       await rename(this.#path, this.#target(digest))
     } catch (error) {
       await this.abort()
-      throw error
+      throw this.#explained(error)
     }
+    this.#outcome.resolve(this.#target(digest))
     return { digest, size: this.#size }
   }
 
   async abort(): Promise<void> {
+    this.#outcome.resolve(undefined)
     await this.#close()
     await unlink(this.#path).catch(() => undefined)
   }
@@ -239,6 +297,8 @@ export class Ingest {
   async #close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
+    this.#progress.resolve(undefined)
+    await this.#writer.settle()
     await this.#file.close()
   }
 }

@@ -161,7 +161,7 @@ export class Images implements ImageService {
   }
 
   async commit(options: CommitOptions): Promise<string> {
-    const layer = await this.#snapshots.layerTar(options.containerId)
+    const layer = this.#snapshots.changedFolder(options.containerId)
     const id = await commitImage(this.#store, { ...options, layer, platform: this.#machine })
     this.#emit('create', id, id)
     return id

@@ -55,19 +55,22 @@ interface Candidate {
 /** Loads all images of an archive. After an error, only images that were already complete remain. */
 export async function loadImages(store: ImageStore, options: LoadOptions): Promise<readonly LoadedImage[]> {
   const lease = store.lease()
+  let archive: ImageArchive | undefined
   try {
-    const archive = await readImageArchive({
+    archive = await readImageArchive({
       archive: options.archive,
       content: store.content,
+      layers: store.layers,
       lease,
       signal: options.signal,
     })
     const candidates = await selectCandidates(store, archive, options)
     const loaded: LoadedImage[] = []
-    for (const candidate of candidates) loaded.push(await loadOne(store, candidate, lease, options))
+    for (const candidate of candidates) loaded.push(await loadOne(store, archive, candidate, lease, options))
     return loaded
   } finally {
     lease.release()
+    await archive?.close()
     await store.collect()
   }
 }
@@ -93,6 +96,7 @@ async function selectCandidates(
 
 async function loadOne(
   store: ImageStore,
+  archive: ImageArchive,
   candidate: Candidate,
   lease: Lease,
   options: LoadOptions,
@@ -111,12 +115,14 @@ async function loadOne(
       status: 'Loading layer',
       total: blob.size,
     })
-    await store.layers.unpack({
-      parent: chains[index - 1] ?? '',
-      diffId,
-      open: () => store.content.openMetered(blob.digest, (count) => meter.advance(count)),
-      ...(options.signal === undefined ? {} : { signal: options.signal }),
-    })
+    const [parent, prepared] = [chains[index - 1] ?? '', blob.digest === diffId ? archive.takeLayer(diffId) : undefined]
+    if (prepared === undefined) {
+      const open = (): Readable => store.content.openMetered(blob.digest, (count) => meter.advance(count))
+      await store.layers.unpack({ parent, diffId, open, signal: options.signal })
+    } else {
+      await store.layers.add(prepared, parent, diffId)
+      meter.advance(blob.size)
+    }
   }
   const form =
     candidate.form === undefined

@@ -4,11 +4,11 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
 import { chainOf, chainsOf } from '../snapshot/chain.ts'
-import type { Layer } from '../snapshot/layer-store.ts'
-import { TarParser } from '../snapshot/tar/parser.ts'
+import type { ChangedFolder } from '../snapshot/contract.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
-import { MEDIA, type HistoryEntry, type ImageDocument } from './manifest.ts'
+import type { HistoryEntry, ImageDocument } from './manifest.ts'
+import { storeLayer } from './new-layer.ts'
 import { parseReference, withDefaultTag, type ImageReference } from './reference.ts'
 
 export interface ImportRequest {
@@ -27,7 +27,7 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
   const config = applyChanges({}, request.changes)
   const lease = store.lease()
   try {
-    const { layer, blob } = await storeLayer(store, lease, '', request.rootfs, request.signal)
+    const { diffId, blob } = await storeLayer(store, lease, '', request.rootfs, request.signal)
     const created = nowText(store)
     const document: ImageDocument = {
       architecture: request.platform.architecture,
@@ -37,7 +37,7 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
       created,
       history: [{ created, comment: request.message }],
       os: request.platform.os,
-      rootfs: { type: 'layers', diff_ids: [layer.diffId] },
+      rootfs: { type: 'layers', diff_ids: [diffId] },
     }
     return await record(store, lease, document, [blob], { names, parent: '' })
   } finally {
@@ -47,8 +47,7 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
 }
 
 export interface CommitRequest extends CommitOptions {
-  /** Tar archive of the container's writable layer. */
-  readonly layer: Readable
+  readonly layer: ChangedFolder
   /** Used when the container has no image. */
   readonly platform: OciPlatform
 }
@@ -73,7 +72,7 @@ export interface LayerRequest {
   readonly containerId?: string
   readonly names?: readonly ImageReference[]
   /** New layer. Without `layer` and `present`, only the config changes. */
-  readonly layer?: Readable | undefined
+  readonly layer?: ChangedFolder | undefined
   /** A layer that this node already has, used instead of `layer`. */
   readonly present?: { readonly diffId: string; readonly blob: OciDescriptor | undefined } | undefined
   /** Creation time; now by default. */
@@ -131,7 +130,7 @@ async function topLayer(
   }
   if (layer === undefined) return undefined
   const stored = await storeLayer(store, lease, below, layer, signal)
-  return stored.empty ? undefined : { diffId: stored.layer.diffId, blob: stored.blob }
+  return stored.isEmpty ? undefined : stored
 }
 
 function committedDocument(
@@ -163,36 +162,6 @@ function committedDocument(
       type: 'layers',
       diff_ids: [...(parent?.rootfs.diff_ids ?? []), ...(diffId === undefined ? [] : [diffId])],
     },
-  }
-}
-
-/** Unpacks an archive as a layer and stores its uncompressed bytes as a blob, in one pass. */
-async function storeLayer(
-  store: ImageStore,
-  lease: Lease,
-  parent: string,
-  archive: Readable,
-  signal: AbortSignal | undefined,
-): Promise<{ readonly layer: Layer; readonly blob: OciDescriptor; readonly empty: boolean }> {
-  const ingest = await store.content.ingest()
-  const parser = new TarParser()
-  try {
-    const layer = await store.layers.unpack({
-      parent,
-      diffId: undefined,
-      open: () => archive,
-      tap: async (chunk) => {
-        if (!parser.seenEntry) parser.feed(chunk)
-        await ingest.write(chunk)
-      },
-      onDiffId: (diffId) => lease.chain(chainOf(parent, diffId)),
-      ...(signal === undefined ? {} : { signal }),
-    })
-    const { digest, size } = await ingest.finish(layer.diffId, lease.blob)
-    return { layer, blob: { mediaType: MEDIA.ociLayer, digest, size }, empty: !parser.seenEntry }
-  } catch (error) {
-    await ingest.abort()
-    throw error
   }
 }
 

@@ -6,16 +6,14 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Readable } from 'node:stream'
-import { layerTar } from '../snapshot/archive.ts'
-import type { Place } from '../snapshot/contract.ts'
+import type { ChangedFolder, Place } from '../snapshot/contract.ts'
 import { mountOverlay, unmountOverlay } from '../snapshot/overlay-mount.ts'
 import type { ImageStore } from './image-store.ts'
 
 export interface ImageTree {
   readonly folder: string
-  /** Returns the changed files as a layer. The layer is empty for a read-only tree. */
-  changes(): Promise<Readable>
+  /** Unmounts the tree and returns its changes, to make a layer of them. */
+  changes(): ChangedFolder
   /** Unmounts and deletes the tree. It can be called twice. */
   close(): void
 }
@@ -87,7 +85,10 @@ export async function openTree(
   let open = true
   return {
     folder,
-    changes: () => layerTar(upper),
+    changes: () => {
+ unmountOverlay(folder)
+ return { upperDir: upper, isAbandoned: true }
+ },
     close: () => {
       if (!open) return
       open = false

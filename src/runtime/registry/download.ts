@@ -29,6 +29,8 @@ export interface DownloadOptions {
   readonly signal: AbortSignal | undefined
   /** Called before a retry with the delay in seconds. */
   readonly onRetry: (seconds: number) => void
+  /** Called before the first byte, so that the caller can read the blob while it arrives. */
+  readonly onStart?: (ingest: Ingest) => void
   readonly onVerifying: () => void
 }
 
@@ -39,6 +41,7 @@ export interface DownloadOptions {
 export async function downloadBlob(options: DownloadOptions): Promise<void> {
   const ingest = await options.content.ingest()
   try {
+    options.onStart?.(ingest)
     await receiveAll(ingest, options)
     options.onVerifying()
     await ingest.finish(options.descriptor.digest)

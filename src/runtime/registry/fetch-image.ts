@@ -1,15 +1,17 @@
 /**
- * Fetches an image from a registry or another node: manifest, config and layers. Layers are downloaded in parallel and
- * unpacked in order.
+ * Fetches an image from a registry or another node: manifest, config and layers. Layers are downloaded in parallel,
+ * and each is unpacked while it arrives.
  *
  * All content is verified against the digest that refers to it, starting with the target.
  */
+import type { Readable } from 'node:stream'
 import pLimit, { type LimitFunction } from 'p-limit'
 import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
+import { allOrNone, KeyedQueue } from '../../base/lifecycle.ts'
+import { chainOf, chainsOf } from '../snapshot/chain.ts'
 import { withAttestations } from '../image/attestations.ts'
-import { chainsOf } from '../snapshot/chain.ts'
+import type { Ingest } from '../image/content-store.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
 import {
   MEDIA,
@@ -45,6 +47,19 @@ export interface FetchRequest {
   /** The repository, if the source is a registry. */
   readonly repository?: string
 }
+
+/** One layer of a running fetch. */
+interface LayerFetch {
+  readonly request: FetchRequest
+  readonly blob: OciDescriptor
+  readonly parent: string
+  readonly diffId: string
+  readonly unpacks: LimitFunction
+  readonly signal: AbortSignal
+}
+
+/** Number of layers of one image that are unpacked at once. Each keeps a thread of libuv's pool and a tar busy. */
+const UNPACKS_AT_ONCE = 3
 
 export class ImageFetcher {
   readonly #store: ImageStore
@@ -161,94 +176,82 @@ export class ImageFetcher {
     lease: Lease,
   ): Promise<void> {
     const chains = chainsOf(document.rootfs.diff_ids)
-    const failure = new AbortController()
-    const signal = AbortSignal.any([
-      failure.signal,
-      ...(request.context.signal === undefined ? [] : [request.context.signal]),
-    ])
-    const downloads = layers.map((layer, index) =>
-      this.#download({ ...request, context: { ...request.context, signal } }, layer, chains[index] ?? '', lease),
-    )
-    try {
-      for (const [index, download] of downloads.entries()) {
-        const isNew = await download
-        const layer = layers[index]
-        if (layer !== undefined && isNew)
-          await this.#unpack(
-            request,
-            layer,
-            { parent: chains[index - 1] ?? '', diffId: document.rootfs.diff_ids[index] ?? '' },
-            signal,
-          )
-      }
-    } catch (error) {
-      // Wait for the other downloads to stop: nothing may be written after the lease is released.
-      failure.abort(error)
-      await Promise.allSettled(downloads)
-      throw error
-    }
+    for (const chainId of chains) lease.chain(chainId)
+    for (const { digest } of layers) lease.blob(digest)
+    const unpacks = pLimit(UNPACKS_AT_ONCE)
+    await allOrNone(layers.entries(), request.context.signal, ([index, blob], signal) => {
+      const [parent = '', diffId = ''] = [chains[index - 1], document.rootfs.diff_ids[index]]
+      return this.#layer({ request, blob, parent, diffId, unpacks, signal })
+    })
   }
 
-  /**
-   * Downloads a layer's blob if it is missing.
-   *
-   * @returns false when the layer is already downloaded and unpacked
-   */
-  async #download(request: FetchRequest, layer: OciDescriptor, chainId: string, lease: Lease): Promise<boolean> {
-    const { progress, signal } = request.context
-    const id = shortDigest(layer.digest)
-    lease.blob(layer.digest)
-    lease.chain(chainId)
-    const { content, clock } = this.#store
-    const say = (status: string): void => progress({ status, progressDetail: {}, id })
-    if (content.has(layer.digest) && this.#store.layers.get(chainId) !== undefined) {
-      say('Already exists')
-      return false
+  async #layer(layer: LayerFetch): Promise<void> {
+    const { content, layers } = this.#store
+    const { blob, parent, diffId, signal } = layer
+    if (content.has(blob.digest) && layers.get(chainOf(parent, diffId)) !== undefined) {
+      say(layer, 'Already exists')
+      return
     }
-    say('Pulling fs layer')
-    const meter = new ProgressMeter({ sink: progress, clock, id, status: 'Downloading', total: layer.size })
-    await this.#blobs.run(layer.digest, async () => {
-      if (content.has(layer.digest)) return
+    say(layer, 'Pulling fs layer')
+    // Clients show one bar for each layer, so that of unpacking appears after the download.
+    let meter: ProgressMeter | undefined
+    let unpackedBytes = 0
+    const advance = (count: number): void => {
+      unpackedBytes += count
+      meter?.advance(count)
+    }
+    const unpack = (open: () => Readable): Promise<unknown> =>
+      layer.unpacks(() => layers.unpack({ parent, diffId, open, signal }))
+    let unpacking: Promise<unknown> | undefined
+    let settled: Promise<unknown> | undefined
+    try {
+      // An error of the download comes first, because it explains an error of unpacking.
+      await this.#download(layer, (ingest) => {
+        unpacking = unpack(() => ingest.follow(advance))
+        settled = unpacking.catch(() => undefined)
+      })
+      meter = this.#meter(layer, 'Extracting')
+      if (unpackedBytes > 0) meter.advance(unpackedBytes)
+      await (unpacking ?? unpack(() => content.openMetered(blob.digest, advance)))
+    } finally {
+      await settled
+    }
+    say(layer, 'Pull complete')
+  }
+
+  /** Downloads a layer's blob if it is missing. */
+  async #download(layer: LayerFetch, onStart: (ingest: Ingest) => void): Promise<void> {
+    const { content, clock } = this.#store
+    const { request, blob, signal } = layer
+    await this.#blobs.run(blob.digest, async () => {
+      if (content.has(blob.digest)) return
       await this.#downloads(async () => {
-        signal?.throwIfAborted()
+        signal.throwIfAborted()
         await downloadBlob({
           attempts: this.#registry.downloadAttempts,
           content,
-          descriptor: layer,
-          open: request.source.blob(layer),
-          meter,
+          descriptor: blob,
+          open: request.source.blob(blob),
+          meter: this.#meter(layer, 'Downloading'),
           clock,
           signal,
-          onRetry: (seconds) => say(`Retrying in ${seconds} second${seconds === 1 ? '' : 's'}`),
-          onVerifying: () => say('Verifying Checksum'),
+          onStart,
+          onRetry: (seconds) => say(layer, `Retrying in ${seconds} second${seconds === 1 ? '' : 's'}`),
+          onVerifying: () => say(layer, 'Verifying Checksum'),
         })
       })
     })
-    say('Download complete')
-    return true
+    say(layer, 'Download complete')
   }
 
-  async #unpack(
-    request: FetchRequest,
-    layer: OciDescriptor,
-    place: { readonly parent: string; readonly diffId: string },
-    signal: AbortSignal,
-  ): Promise<void> {
-    const id = shortDigest(layer.digest)
-    const meter = new ProgressMeter({
-      sink: request.context.progress,
-      clock: this.#store.clock,
-      id,
-      status: 'Extracting',
-      total: layer.size,
-    })
-    await this.#store.layers.unpack({
-      ...place,
-      open: () => this.#store.content.openMetered(layer.digest, (count) => meter.advance(count)),
-      signal,
-    })
-    request.context.progress({ status: 'Pull complete', progressDetail: {}, id })
+  #meter({ request, blob }: LayerFetch, status: string): ProgressMeter {
+    const id = shortDigest(blob.digest)
+    return new ProgressMeter({ sink: request.context.progress, clock: this.#store.clock, id, status, total: blob.size })
   }
+}
+
+function say({ request, blob }: LayerFetch, status: string): void {
+  request.context.progress({ status, progressDetail: {}, id: shortDigest(blob.digest) })
 }
 
 /**

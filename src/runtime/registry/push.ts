@@ -2,8 +2,7 @@
  * Pushes an image to a registry: first the missing layers, then config and manifest. Source: OCI distribution
  * specification, "Push".
  */
-import { pipeline, type Readable } from 'node:stream'
-import { createGzip } from 'node:zlib'
+import type { Readable } from 'node:stream'
 import pLimit from 'p-limit'
 import type { OciDescriptor } from '../../engine-api/images.ts'
 import { EssaimError, notFound, unavailable } from '../../base/errors.ts'
@@ -14,6 +13,7 @@ import { ProgressMeter, shortDigest } from '../image/progress.ts'
 import type { ImageForm, StoredImage } from '../image/records.ts'
 import { DEFAULT_DOMAIN, canonicalName, type ImageReference } from '../image/reference.ts'
 import type { TransferContext } from '../image/transfers.ts'
+import { gzip } from '../snapshot/compression.ts'
 import { headerText, pullScope, pushScope, type RegistryClient } from './client.ts'
 
 export interface PushTarget {
@@ -89,9 +89,7 @@ async function compressed(store: ImageStore, layer: OciDescriptor, lease: Lease)
   lease.blob(layer.digest)
   const ingest = await store.content.ingest()
   try {
-    // The loop throws errors of the file.
-    const zipped = pipeline(store.content.open(layer.digest), createGzip(), () => undefined)
-    for await (const chunk of zipped as AsyncIterable<Buffer>) await ingest.write(chunk)
+    for await (const chunk of gzip(store.content.open(layer.digest))) await ingest.write(chunk)
     const { digest, size } = await ingest.finish(undefined, lease.blob)
     return { mediaType: `${MEDIA.ociLayer}+gzip`, digest, size }
   } catch (error) {

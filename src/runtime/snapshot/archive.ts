@@ -1,98 +1,184 @@
-/** Packs folders as tar archives with GNU tar: whole root filesystems, and writable layers. */
-import { spawn } from 'node:child_process'
-import { readdir } from 'node:fs/promises'
-import { PassThrough, type Readable } from 'node:stream'
-import { internalError } from '../../base/errors.ts'
-import { isWhiteout, walk } from './changes.ts'
-import { isOpaque } from './linux/syscalls.ts'
+/**
+ * Packs trees as tar archives: root filesystems, parts of them, and writable layers.
+ *
+ * A container may change the tree meanwhile. Header and content of an entry come from one descriptor, so they belong to
+ * the same file. A file that shrinks is filled with zeros, and one that grows is cut.
+ */
+import { closeSync, fstatSync, openSync, type Stats } from 'node:fs'
+import { Readable } from 'node:stream'
+import { invalidArgument } from '../../base/errors.ts'
+import {
+  entriesBelow, identityOf, keptAttributes, OPEN_FOLDER, openContent, PATH_MAX, readAt, readLink, toText,
+  type Owner, type TreeEntry,
+} from '../tree/index.ts'
+import { isOpaque, isWhiteout } from './changes.ts'
+import { TAR_END, tarHeader, tarPadding, type TarMember } from './tar/writer.ts'
 import { OPAQUE_MARK, WHITEOUT_PREFIX } from './whiteouts.ts'
-import { tarHeader } from './tar/writer.ts'
-import { join } from 'node:path'
 
-const COMMON = [
-  '--numeric-owner',
-  '--format=pax',
-  '--pax-option=delete=atime,delete=ctime',
-  '--xattrs',
-  '--xattrs-include=security.capability',
-  '--xattrs-include=user.*',
-]
+export interface PackOptions {
+  /** Maps the owner of a file to its owner in the archive. */
+  readonly owner?: ((owner: Owner) => Owner) | undefined
+  /** Decides whether the content of a folder is packed. */
+  readonly enters?: (folder: Stats) => boolean
+}
+
+interface LayerOptions extends PackOptions {
+  /** Converts the whiteouts of overlayfs to those of the OCI image specification. */
+  readonly isLayer?: boolean
+  readonly onEntry?: ((entry: TreeEntry, member: TarMember | undefined) => void) | undefined
+}
+
+/** Large chunks need few system calls, here and in the client. */
+const CHUNK_BYTES = 512 << 10
+/** Memory for the first paths of files with hard links. Beyond it, further links are packed as copies. */
+const MAX_LINK_BYTES = 64 << 20
+const LINK_OVERHEAD_BYTES = 100
 
 /**
- * Packs everything in a folder.
+ * Packs everything in a folder, except sockets. The stream fails with the system's error, or with invalid-argument
+ * `tree-too-deep`.
  *
- * @param userNamespace path of a user namespace; the archive has the owners that are seen there
+ * @param folder a path that only the host can change
  */
-export async function folderTar(folder: string, userNamespace?: string): Promise<Readable> {
-  const names = (await readdir(folder)).sort()
-  return tarOf(folder, ['--sort=name'], names, Buffer.alloc(0), userNamespace)
+export function folderTar(folder: string, options: PackOptions = {}): Readable {
+  return pack(openSync(folder, OPEN_FOLDER), entriesBelow, options)
 }
 
 /**
- * Returns the command for tar. In a user namespace, tar runs as its root user and sees the owners as that user does.
- */
-function tarWithin(userNamespace: string | undefined, args: readonly string[]): readonly [string, readonly string[]] {
-  return userNamespace === undefined ? ['tar', args] : ['nsenter', [`--user=${userNamespace}`, '--', 'tar', ...args]]
-}
-
-/** Packs a writable folder as a layer: first the whiteouts in OCI form, then the added and changed files. */
-export async function layerTar(upperDir: string): Promise<Readable> {
-  const names: string[] = []
-  const deletions: string[] = []
-  await walk(upperDir, '', (path, stats) => {
-    const relative = path.slice(1)
-    const slash = relative.lastIndexOf('/')
-    if (isWhiteout(stats))
-      deletions.push(`${relative.slice(0, slash + 1)}${WHITEOUT_PREFIX}${relative.slice(slash + 1)}`)
-    else if (!stats.isSocket()) names.push(relative)
-    if (stats.isDirectory() && isOpaque(join(upperDir, relative))) deletions.push(`${relative}/${OPAQUE_MARK}`)
-  })
-  const head = deletions.sort().map((path) => tarHeader({ path, type: 'file', size: 0, mode: 0o600, mtimeSeconds: 0 }))
-  return tarOf(upperDir, ['--no-recursion'], names.sort(), Buffer.concat(head))
-}
-
-/**
- * Packs entries of a folder. If tar fails, the stream fails as well, so that an archive is never silently incomplete.
+ * Packs the upper folder of an overlayfs as a layer.
  *
- * @param folder a path, or `/proc/self/fd/N` for an open folder, which may be closed when this function has returned
+ * @param onEntry called with each entry, and with what the archive has of it
  */
-export function tarOf(
-  folder: string,
-  options: readonly string[],
-  names: readonly string[],
-  head: Buffer,
-  userNamespace?: string,
-): Readable {
-  const [program, args] = tarWithin(userNamespace, [
-    '--create',
-    '--file=-',
-    ...COMMON,
-    ...options,
-    '--null',
-    '--verbatim-files-from',
-    '--files-from=-',
-  ])
-  const tar = spawn(program, args, {
-    // tar changes to this folder before it enters the namespace, whose root user may have no access to the path.
-    cwd: folder,
-    stdio: ['pipe', 'pipe', 'pipe'],
-    env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
-  })
-  const result = new PassThrough()
-  let complaint = ''
-  tar.stderr.on('data', (chunk: Buffer) => {
-    complaint = (complaint + chunk.toString()).slice(0, 2_000)
-  })
-  tar.stdin.on('error', () => undefined)
-  tar.stdin.end(names.map((name) => `${name}\0`).join(''))
-  if (head.length > 0) result.write(head)
-  tar.stdout.pipe(result, { end: false })
-  tar.once('error', (error) => result.destroy(error))
-  tar.once('close', (code) => {
-    // Status 1 means that a file changed while it was read. This is normal for a running container.
-    if (code === 0 || code === 1) result.end()
-    else result.destroy(internalError('tar-failed', `cannot read the filesystem: ${complaint.split('\n', 1)[0] ?? ''}`))
-  })
-  result.once('close', () => tar.kill('SIGKILL'))
-  return result
+export function layerTar(upperDir: string, onEntry?: LayerOptions['onEntry']): Readable {
+  return pack(openSync(upperDir, OPEN_FOLDER), entriesBelow, { isLayer: true, onEntry })
+}
+
+/**
+ * Packs one file, or one folder with its content.
+ *
+ * @param fd a descriptor (OPEN_PATH), which the stream closes
+ * @param name its name in the archive, as a byte string
+ */
+export function entryTar(fd: number, name: string, options: PackOptions): Readable {
+  async function* entries(): AsyncGenerator<TreeEntry> {
+    const stats = fstatSync(fd)
+    yield { path: name, fd, stats }
+    if (stats.isDirectory() && options.enters?.(stats) !== false) yield* entriesBelow(fd, `${name}/`, options.enters)
+  }
+  return pack(fd, entries, options)
+}
+
+function pack(fd: number, entries: (fd: number) => AsyncIterable<TreeEntry>, options: LayerOptions): Readable {
+  const chunks = new Packer(options).pack(entries(fd))
+  // The stream closes only after the generator has ended.
+  return Readable.from(chunks, { objectMode: false }).once('close', () => closeSync(fd))
+}
+
+class Packer {
+  readonly #options: LayerOptions
+  /** First paths of files with several hard links, by identity. */
+  readonly #firstPaths = new Map<string, string>()
+  #linkBytes = 0
+  readonly #full: Buffer[] = []
+  #chunk = Buffer.allocUnsafe(CHUNK_BYTES)
+  #used = 0
+
+  constructor(options: LayerOptions) {
+    this.#options = options
+  }
+
+  async *pack(entries: AsyncIterable<TreeEntry>): AsyncGenerator<Buffer> {
+    for await (const entry of entries) {
+      const member = this.#memberOf(entry)
+      this.#options.onEntry?.(entry, member)
+      if (member === undefined) continue
+      this.#append(tarHeader(member))
+      if (member.size > 0) yield* this.#content(entry.fd, member.size)
+      if (this.#options.isLayer && member.type === 'folder' && isOpaque(entry.fd))
+        this.#append(tarHeader(mark(`${entry.path}/${OPAQUE_MARK}`)))
+      if (this.#full.length > 0) yield* this.#full.splice(0)
+    }
+    this.#append(TAR_END)
+    yield* this.#full
+    if (this.#used > 0) yield this.#chunk.subarray(0, this.#used)
+  }
+
+  #memberOf(entry: TreeEntry): TarMember | undefined {
+    const { path, fd, stats } = entry
+    if (path.length >= PATH_MAX)
+      throw invalidArgument('tree-too-deep', `cannot pack ${toText(path.slice(0, 100))}…: the path is too long`)
+    if (stats.isSocket()) return undefined
+    if (this.#options.isLayer && isWhiteout(stats)) {
+      const name = path.lastIndexOf('/') + 1
+      return mark(path.slice(0, name) + WHITEOUT_PREFIX + path.slice(name))
+    }
+    const first = this.#firstPath(entry)
+    const type = first === undefined ? typeOf(stats) : 'hardlink'
+    return {
+      path,
+      type,
+      size: type === 'file' ? stats.size : 0,
+      mode: stats.mode & 0o7777,
+      mtimeSeconds: Math.floor(stats.mtimeMs / 1000),
+      owner: this.#options.owner?.(stats) ?? stats,
+      linkPath: first ?? (type === 'symlink' ? readLink(fd).toString('latin1') : ''),
+      device: stats.rdev,
+      attributes: type === 'file' || type === 'folder' ? keptAttributes(fd) : [],
+    }
+  }
+
+  /** Returns the path under which the archive has this file already. */
+  #firstPath({ path, fd, stats }: TreeEntry): string | undefined {
+    if (stats.nlink < 2 || !stats.isFile()) return undefined
+    const identity = identityOf(fd)
+    const first = this.#firstPaths.get(identity)
+    if (first === undefined && this.#linkBytes < MAX_LINK_BYTES) {
+      this.#firstPaths.set(identity, path)
+      this.#linkBytes += path.length + LINK_OVERHEAD_BYTES
+    }
+    return first
+  }
+
+  /** Reads a file directly into the chunks. */
+  async *#content(entry: number, size: number): AsyncGenerator<Buffer> {
+    const fd = openContent(entry)
+    try {
+      for (let position = 0; position < size; ) {
+        const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + size - position))
+        const length = (await readAt(fd, space, position)) || space.fill(0).length
+        position += length
+        this.#advance(length)
+        if (this.#full.length > 0) yield* this.#full.splice(0)
+      }
+    } finally {
+      closeSync(fd)
+    }
+    this.#append(tarPadding(size))
+  }
+
+  #append(bytes: Buffer): void {
+    for (let at = 0; at < bytes.length; ) {
+      const length = bytes.copy(this.#chunk, this.#used, at)
+      at += length
+      this.#advance(length)
+    }
+  }
+
+  #advance(length: number): void {
+    this.#used += length
+    if (this.#used < CHUNK_BYTES) return
+    this.#full.push(this.#chunk)
+    this.#chunk = Buffer.allocUnsafe(CHUNK_BYTES)
+    this.#used = 0
+  }
+}
+
+const mark = (path: string): TarMember => ({ path, type: 'file', size: 0, mode: 0o600, mtimeSeconds: 0 })
+
+function typeOf(stats: Stats): TarMember['type'] {
+  if (stats.isFile()) return 'file'
+  if (stats.isDirectory()) return 'folder'
+  if (stats.isSymbolicLink()) return 'symlink'
+  if (stats.isFIFO()) return 'pipe'
+  return stats.isBlockDevice() ? 'block-device' : 'character-device'
 }

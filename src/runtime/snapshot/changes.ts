@@ -3,11 +3,10 @@
  * below.
  */
 import { lstatSync, readdirSync, type Stats } from 'node:fs'
-import { lstat, readdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { systemErrorCode } from '../../base/errors.ts'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
-import { isOpaque } from './linux/syscalls.ts'
+import { getAttribute, toBytes, walk, within, withRoot } from '../tree/index.ts'
+import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0
 const ADDED = 1
@@ -16,6 +15,11 @@ const DELETED = 2
 /** Returns whether a file is overlayfs' mark for a deleted file. */
 export function isWhiteout(stats: Stats): boolean {
   return stats.isCharacterDevice() && stats.rdev === 0
+}
+
+/** Returns whether an open folder hides what lower layers have in it. */
+export function isOpaque(folder: number): boolean {
+  return getAttribute(folder, OPAQUE) === 'y'
 }
 
 /**
@@ -41,7 +45,7 @@ function lookIn(lower: string, parts: readonly string[]): Stats | undefined | 'g
     if (isWhiteout(stats)) return undefined
     if (index === parts.length - 1) return stats
     if (!stats.isDirectory()) return undefined
-    hidesRest ||= isOpaque(here)
+    hidesRest ||= withRoot(here, isOpaque)
   }
   return 'go-on'
 }
@@ -61,12 +65,12 @@ export async function readChanges(
   const kinds = new Map<string, 0 | 1 | 2>()
   /** Folders that replaced a lower folder, and the folders in them. */
   const replaced = new Set<string>()
-  await walk(upperDir, '', (path, stats) => {
+  await walk(upperDir, (path, stats, fd) => {
     const kind = kindOf(path, stats, lowerDirs)
-    if (stats.isDirectory() && (replaced.has(dirname(path)) || isOpaque(join(upperDir, path)))) {
+    if (stats.isDirectory() && (replaced.has(dirname(path)) || isOpaque(fd))) {
       replaced.add(path)
       for (const name of lowerNames(lowerDirs, path))
-        if (lstatSync(join(upperDir, path, name), { throwIfNoEntry: false }) === undefined)
+        if (lstatSync(within(fd, toBytes(name)), { throwIfNoEntry: false }) === undefined)
           kinds.set(`${path}/${name}`, DELETED)
     }
     if (kind === undefined) return
@@ -88,35 +92,11 @@ function kindOf(path: string, stats: Stats, lowerDirs: readonly string[]): 0 | 1
   return untouched ? undefined : MODIFIED
 }
 
-/** Visits everything in a folder, parents first. The paths start with a slash. */
-export async function walk(root: string, path: string, visit: (path: string, stats: Stats) => void): Promise<void> {
-  let names: readonly string[]
-  try {
-    names = await readdir(join(root, path))
-  } catch (error) {
-    // The folder was deleted or replaced after it was listed. For the root, the caller handles the error.
-    if (path !== '' && ['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return
-    throw error
-  }
-  for (const name of names) {
-    const child = `${path}/${name}`
-    let stats: Stats
-    try {
-      stats = await lstat(join(root, child))
-    } catch {
-      // A running container has deleted the file after it was listed.
-      continue
-    }
-    visit(child, stats)
-    if (stats.isDirectory()) await walk(root, child, visit)
-  }
-}
-
 /** Returns the size of all files in a folder in bytes. A file with several hard links counts once. */
 export async function treeSize(root: string): Promise<number> {
   const seen = new Set<number>()
   let total = 0
-  await walk(root, '', (_path, stats) => {
+  await walk(root, (_path, stats) => {
     if (stats.isDirectory() || isWhiteout(stats)) return
     if (stats.nlink > 1) {
       if (seen.has(stats.ino)) return

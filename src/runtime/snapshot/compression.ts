@@ -1,10 +1,12 @@
 /**
  * Detects the compression of a stream by its first bytes and decompresses it. Uses Node's zlib for gzip and zstd, and
- * Debian's tools for bzip2 and xz.
+ * Debian's tools for bzip2 and xz. Compresses with gzip.
  */
 import { spawn } from 'node:child_process'
 import { Readable, Transform, pipeline } from 'node:stream'
-import { createGunzip, createZstdDecompress } from 'node:zlib'
+import { promisify } from 'node:util'
+import { constants, crc32, createGunzip, createZstdDecompress, deflateRaw } from 'node:zlib'
+import pLimit from 'p-limit'
 import { invalidArgument } from '../../base/errors.ts'
 
 export type Compression = 'none' | 'gzip' | 'zstd' | 'bzip2' | 'xz'
@@ -16,8 +18,11 @@ const MAGIC: readonly (readonly [Exclude<Compression, 'none'>, Buffer])[] = [
   ['xz', Buffer.from([0xfd, 0x37, 0x7a, 0x58, 0x5a, 0x00])],
 ]
 
+/** Each chunk of output is a call on libuv's pool. With zlib's default of 16 KiB, the calls cost more than the work. */
+const CHUNK_BYTES = 1 << 20
+
 /** Maximum number of bytes that `detectCompression` needs. */
-const LONGEST_MAGIC = 6
+export const LONGEST_MAGIC = 6
 
 export function detectCompression(head: Uint8Array): Compression {
   return MAGIC.find(([, magic]) => magic.equals(head.subarray(0, magic.length)))?.[0] ?? 'none'
@@ -53,9 +58,9 @@ export async function decompress(
     case 'none':
       return { stream, compression }
     case 'gzip':
-      return { stream: through(stream, createGunzip(), compression, limit), compression }
+      return { stream: through(stream, createGunzip({ chunkSize: CHUNK_BYTES }), compression, limit), compression }
     case 'zstd':
-      return { stream: through(stream, createZstdDecompress(), compression, limit), compression }
+      return { stream: through(stream, createZstdDecompress({ chunkSize: CHUNK_BYTES }), compression, limit), compression }
     default:
       return { stream: throughTool(stream, compression, limit), compression }
   }
@@ -155,4 +160,38 @@ function nextBytes(source: Readable): Promise<void> {
     }
     for (const event of events) source.once(event, wake)
   })
+}
+
+/** Deflate, no name, no time, unknown system. Source: RFC 1952. */
+const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff])
+const LAST_EMPTY_BLOCK = Buffer.from([3, 0])
+const WINDOW_BYTES = 32 << 10
+/** All streams together leave one thread of libuv's pool free for file operations. */
+const DEFLATING_THREADS = Math.max(1, (Number(process.env['UV_THREADPOOL_SIZE']) || 4) - 1)
+const deflating = pLimit(DEFLATING_THREADS)
+
+/**
+ * Compresses the chunks of a stream on several cores, as pigz does. Each chunk ends at a byte boundary and has the end
+ * of the previous one as its dictionary, so together they are one ordinary gzip stream. The same chunks always give the
+ * same bytes.
+ */
+export async function* gzip(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  const parts: Promise<Buffer>[] = [Promise.resolve(GZIP_HEADER)]
+  let [checksum, size] = [0, 0]
+  let dictionary: Buffer = Buffer.alloc(0)
+  for await (const chunk of chunks) {
+    const options = { dictionary, finishFlush: constants.Z_SYNC_FLUSH, chunkSize: CHUNK_BYTES }
+    const part = deflating(() => promisify(deflateRaw)(chunk, options))
+    // The error is thrown when it is this part's turn.
+    part.catch(() => undefined)
+    parts.push(part)
+    dictionary = chunk.subarray(-WINDOW_BYTES)
+    checksum = crc32(chunk, checksum)
+    size += chunk.length
+    for (const oldest of parts.splice(0, parts.length - DEFLATING_THREADS)) yield await oldest
+  }
+  const trailer = Buffer.alloc(8)
+  trailer.writeUInt32LE(checksum, 0)
+  trailer.writeUInt32LE(size % 2 ** 32, 4)
+  yield* [...(await Promise.all(parts)), LAST_EMPTY_BLOCK, trailer]
 }

@@ -8,6 +8,7 @@
  */
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
+import type { Owner } from '../tree/index.ts'
 
 /** Paths of a container's root filesystem. They are absolute and never change. */
 export interface Rootfs {
@@ -23,6 +24,13 @@ export interface Rootfs {
 
 /** Returns the path where a folder is visible with other file owners. */
 export type Place = (path: string) => string
+
+/** The upper folder of an overlayfs. */
+export interface ChangedFolder {
+  readonly upperDir: string
+  /** Whether nothing uses the folder any more. It is then moved into the layer instead of copied. */
+  readonly isAbandoned: boolean
+}
 
 export interface SnapshotService {
   /**
@@ -78,13 +86,16 @@ export interface SnapshotService {
   /**
    * Packs the whole root filesystem as a tar archive. Mounts it while the archive is read, if necessary.
    *
-   * @param userNamespace path of the user namespace that the root filesystem is mounted for; the archive has the owners
-   * that are seen there
+   * @param owner maps the owners in the container's own mount to those that the container sees
    */
-  exportTar(containerId: string, userNamespace?: string): Promise<Readable>
+  exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable>
 
-  /** Packs the writable folder as a layer, with whiteouts in the form of the OCI image specification. */
-  layerTar(containerId: string): Promise<Readable>
+  /**
+   * Returns the writable folder, to make a layer of it.
+   *
+   * @param isLastUse whether the container has ended and is removed next
+   */
+  changedFolder(containerId: string, isLastUse?: boolean): ChangedFolder
 
   /**
    * Unmounts and deletes the root filesystem. The folder disappears at once, and its content is deleted in the

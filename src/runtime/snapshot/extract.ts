@@ -32,6 +32,10 @@ type TarProcess = ChildProcessByStdio<Writable, null, Readable>
  * archive.
  */
 const FULL = /No space left on device|Disk quota exceeded|Wrote only \d+ of \d+ bytes/
+/** By default, tar reads and writes only 10 KiB at a time. */
+const RECORDS = ['--record-size=256K', '--read-full-records']
+/** This much may wait for tar, so that it works while the next bytes are received and hashed. */
+const QUEUED_BYTES = 2 << 20
 /** tar prints this warning and continues. It never explains a failure. */
 const REMARK = /: Removing leading `/
 /** Only this many characters of tar's messages are kept. */
@@ -57,7 +61,7 @@ export async function extract(request: ExtractRequest): Promise<void> {
       // tar stops reading at the end mark, but the remaining bytes are still passed to `tap`. If tar has failed,
       // `outcome` throws here.
       if (!tar.stdin.writable) await outcome
-      else if (!tar.stdin.write(chunk)) await drained(tar.stdin)
+      else if (!tar.stdin.write(chunk) && tar.stdin.writableLength > QUEUED_BYTES) await drained(tar.stdin)
     }
     if (parser.missingPadding > 0) {
       const end = Buffer.concat([Buffer.alloc(parser.missingPadding), TAR_END])
@@ -81,7 +85,7 @@ export async function extract(request: ExtractRequest): Promise<void> {
 function startTar({ folder, options }: ExtractRequest): TarProcess {
   return spawn(
     'tar',
-    ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions', ...options],
+    ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions', ...RECORDS, ...options],
     {
       stdio: ['pipe', 'ignore', 'pipe'],
       // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.

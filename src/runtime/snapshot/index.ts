@@ -9,8 +9,8 @@
  * overlayfs accepts. Remove a layer only when neither an image nor `usedChains()` refers to it.
  */
 export type { Rootfs, SnapshotService } from './contract.ts'
-export { tarOf } from './archive.ts'
-export { treeSize, walk } from './changes.ts'
+export { entryTar, folderTar } from './archive.ts'
+export { treeSize } from './changes.ts'
 export { decompress, detectCompression } from './compression.ts'
 export { extract } from './extract.ts'
 export { extractInto, type ExtractIntoOptions } from './extract-into.ts'

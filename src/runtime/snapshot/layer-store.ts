@@ -24,7 +24,7 @@ import { deleteTree } from '../tree/index.ts'
 import { chainOf, digestHex } from './chain.ts'
 import { syncFilesystem } from './linux/syscalls.ts'
 import { mountPointsBelow, unmountOverlay } from './overlay-mount.ts'
-import { unpackLayer } from './unpack.ts'
+import { unpackLayer, type UnpackRequest, type UnpackResult } from './unpack.ts'
 
 export interface Layer {
   readonly chainId: string
@@ -44,14 +44,16 @@ interface LayerRecord extends Layer {
 
 export interface UnpackOptions {
   readonly parent: string
-  /** Digest of the uncompressed archive. Undefined for an import, which computes it. */
-  readonly diffId: string | undefined
+  /** Digest of the uncompressed archive. */
+  readonly diffId: string
   /** Opens the archive. Called only when the layer does not exist yet. */
   readonly open: () => Readable
-  readonly tap?: (chunk: Buffer) => Promise<void>
-  /** Called before the layer becomes visible, so that the caller can protect it from deletion. */
-  readonly onDiffId?: (diffId: string) => void
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The files of a layer that is not visible yet. Pass it to `add`, or its folder to `moveAway`. */
+export interface PreparedLayer extends UnpackResult {
+  readonly folder: string
 }
 
 /** Syncing the whole filesystem is slow. It starts when no new layer has been added for this long. */
@@ -130,10 +132,44 @@ export class LayerStore {
   }
 
   /** Returns the layer and unpacks it if necessary. Calls for the same layer run one after the other. */
-  async unpack(options: UnpackOptions): Promise<Layer> {
-    if (options.diffId === undefined) return await this.#unpackNow(options)
-    const chainId = chainOf(options.parent, options.diffId)
-    return await this.#unpacking.run(chainId, async () => this.#layers.get(chainId) ?? (await this.#unpackNow(options)))
+  async unpack({ parent, diffId, open, signal }: UnpackOptions): Promise<Layer> {
+    const chainId = chainOf(parent, diffId)
+    return await this.#unpacking.run(
+      chainId,
+      async () => this.#layers.get(chainId) ?? (await this.add(await this.prepare(open, { diffId, signal }), parent, diffId)),
+    )
+  }
+
+  /** Unpacks an archive whose digest or parent may not be known yet. */
+  prepare(open: () => Readable, options: Omit<UnpackRequest, 'archive' | 'folder'>): Promise<PreparedLayer> {
+    return this.prepareWith((folder) => unpackLayer({ ...options, archive: open(), folder }))
+  }
+
+  /** Prepares a layer with a function that fills or replaces an empty folder. */
+  async prepareWith(fill: (diff: string) => Promise<UnpackResult>): Promise<PreparedLayer> {
+    const folder = await this.scratchFolder()
+    try {
+      const diff = join(folder, 'diff')
+      await mkdir(diff)
+      // This is the mode of the root folder when the image has no entry for it. `chmod` ignores the umask.
+      await chmod(diff, 0o755)
+      return { ...(await fill(diff)), folder }
+    } catch (error) {
+      await rm(folder, { recursive: true, force: true })
+      throw error
+    }
+  }
+
+  /** Makes a prepared layer visible. The caller has verified its digest and protects it from deletion. */
+  async add({ folder, size }: PreparedLayer, parent: string, diffId: string): Promise<Layer> {
+    const chainId = chainOf(parent, diffId)
+    try {
+      // Another call may be adding the same layer.
+      return await this.#registering.run(chainId, () => this.#register(folder, { chainId, diffId, parent, size }))
+    } catch (error) {
+      await rm(folder, { recursive: true, force: true })
+      throw error
+    }
   }
 
   /**
@@ -165,32 +201,6 @@ export class LayerStore {
   /** Creates a folder for unfinished work. When the work is complete, the folder is renamed to its final path. */
   async scratchFolder(): Promise<string> {
     return await mkdtemp(join(this.#root, 'unfinished', 'new-'))
-  }
-
-  async #unpackNow(options: UnpackOptions): Promise<Layer> {
-    const scratch = await this.scratchFolder()
-    try {
-      const diff = join(scratch, 'diff')
-      await mkdir(diff)
-      // This is the mode of the root folder when the image has no entry for it. `chmod` ignores the umask.
-      await chmod(diff, 0o755)
-      const unpacked = await unpackLayer({
-        archive: options.open(),
-        folder: diff,
-        diffId: options.diffId,
-        ...(options.tap === undefined ? {} : { tap: options.tap }),
-        ...(options.signal === undefined ? {} : { signal: options.signal }),
-      })
-      options.onDiffId?.(unpacked.diffId)
-      const chainId = chainOf(options.parent, unpacked.diffId)
-      // The chain id of an import is only known now. Another call may be registering the same layer.
-      return await this.#registering.run(chainId, () =>
-        this.#register(scratch, { chainId, diffId: unpacked.diffId, parent: options.parent, size: unpacked.size }),
-      )
-    } catch (error) {
-      await rm(scratch, { recursive: true, force: true })
-      throw error
-    }
   }
 
   /** Moves the folder to its final path, or deletes it when the layer exists already. */

@@ -6,10 +6,11 @@ import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { folderTar, layerTar } from './archive.ts'
+import type { Owner } from '../tree/index.ts'
+import { folderTar } from './archive.ts'
 import { digestHex } from './chain.ts'
 import { readChanges, treeSize } from './changes.ts'
-import type { Place, Rootfs, SnapshotService } from './contract.ts'
+import type { ChangedFolder, Place, Rootfs, SnapshotService } from './contract.ts'
 import { fillInitLayer } from './init-layer.ts'
 import type { LayerStore } from './layer-store.ts'
 import { spreadSubfolders } from './linux/spreading.ts'
@@ -192,15 +193,15 @@ export class Snapshots implements SnapshotService {
     return await this.#whileThere(containerId, () => readChanges(rootfs.upperDir, rootfs.lowerDirs))
   }
 
-  async exportTar(containerId: string, userNamespace?: string): Promise<Readable> {
+  async exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable> {
     const { rootfs, chainIds } = this.#need(containerId)
-    if (isMountPoint(rootfs.merged)) return await folderTar(rootfs.merged, userNamespace)
+    if (isMountPoint(rootfs.merged)) return folderTar(rootfs.merged, { owner })
     // Use a separate read-only mount. If the container starts in the meantime, it makes its own mount.
     const view = await this.#layers.scratchFolder()
     const lower = [rootfs.upperDir, `init/${initName(chainIds)}/diff`, ...this.#shortLower(chainIds)]
     mountOverlay({ lower, base: this.#layers.root, target: view })
     try {
-      const archive = await folderTar(view)
+      const archive = folderTar(view)
       archive.once('close', () => this.#endView(view))
       return archive
     } catch (error) {
@@ -209,8 +210,9 @@ export class Snapshots implements SnapshotService {
     }
   }
 
-  async layerTar(containerId: string): Promise<Readable> {
-    return await layerTar(this.#need(containerId).rootfs.upperDir)
+  changedFolder(containerId: string, isLastUse = false): ChangedFolder {
+    if (isLastUse) this.unmountRootfs(containerId)
+    return { upperDir: this.#need(containerId).rootfs.upperDir, isAbandoned: isLastUse }
   }
 
   remove(containerId: string): Promise<void> {

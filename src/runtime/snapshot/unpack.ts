@@ -11,15 +11,15 @@ export interface UnpackRequest {
   readonly archive: Readable
   /** An empty folder. */
   readonly folder: string
-  /** Expected digest of the uncompressed archive; undefined when it is not known yet. */
+  /** Expected digest of the uncompressed archive; undefined when the caller computes it. */
   readonly diffId: string | undefined
   /** Called with each chunk of uncompressed bytes. */
-  readonly tap?: (chunk: Buffer) => Promise<void>
-  readonly signal?: AbortSignal
+  readonly tap?: ((chunk: Buffer) => Promise<void>) | undefined
+  readonly signal?: AbortSignal | undefined
 }
 
 export interface UnpackResult {
-  readonly diffId: string
+  readonly isEmpty: boolean
   /** Size of the content of all files in bytes, as Docker counts a layer's size. */
   readonly size: number
 }
@@ -57,7 +57,7 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
     options: LAYER_OPTIONS,
     complaint: 'failed to register layer: ',
     tap: (chunk) => {
-      hash.update(chunk)
+      if (request.diffId !== undefined) hash.update(chunk)
       return request.tap?.(chunk)
     },
     onEntry: (header) => scan.take(header),
@@ -66,15 +66,17 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
   const diffId = `sha256:${hash.digest('hex')}`
   if (request.diffId !== undefined && request.diffId !== diffId) throw wrongDiffId(request.diffId, diffId)
   await applyWhiteouts(request.folder, scan.whiteouts, request.signal)
-  return { diffId, size: scan.size }
+  return { isEmpty: scan.isEmpty, size: scan.size }
 }
 
 class LayerScan {
   readonly whiteouts: Whiteout[] = []
   size = 0
+  isEmpty = true
   #characters = 0
 
   take({ path, type, size }: TarHeader): void {
+    this.isEmpty = false
     const whiteout = whiteoutOf(path)
     if (whiteout === undefined) {
       if (type === 'file') this.size += size

@@ -9,24 +9,19 @@ import {
   closeSync,
   constants,
   fstatSync,
-  ftruncateSync,
   lstatSync,
   mkdirSync,
   openSync,
-  read,
-  readSync,
   symlinkSync,
   unlinkSync,
-  write,
-  writeSync,
   type Stats,
 } from 'node:fs'
-import { promisify } from 'node:util'
 import { conflict, invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { copyAttributes, type AttributeOptions } from './attributes.ts'
+import { copyAttributes, identityOf, type AttributeOptions } from './attributes.ts'
+import { copyContent, openContent } from './content.ts'
 import { entriesOf, toBytes, toText, within } from './names.ts'
 import { removeEntry } from './remove.ts'
-import { linkFile, makeNode, nextData, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink } from './syscalls.ts'
+import { linkFile, makeNode, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink } from './syscalls.ts'
 
 export type { Owner } from './attributes.ts'
 
@@ -41,10 +36,7 @@ export interface CopyOptions extends AttributeOptions {
   readonly signal?: AbortSignal
 }
 
-const { O_RDONLY, O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, O_NONBLOCK, S_IFMT } = constants
-const COPY_BYTES = 1 << 20
-/** Files up to this size are copied on the main thread, because waiting for another thread would take longer. */
-const SMALL_BYTES = 64 << 10
+const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT } = constants
 /** Maximum depth of folders. A path has at most 4,096 bytes, and each level keeps two descriptors open. */
 const MAX_DEPTH = 2_048
 
@@ -162,7 +154,7 @@ class TreeCopy {
   async #copyFile(source: number, facts: Stats, target: Buffer, path: string): Promise<void> {
     const identity = facts.nlink > 1 ? identityOf(source) : undefined
     if (identity !== undefined && this.#linkToFirstCopy(identity, target)) return
-    const from = openSync(`/proc/self/fd/${source}`, O_RDONLY | O_NONBLOCK)
+    const from = openContent(source)
     try {
       const to = openSync(target, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
       try {
@@ -215,12 +207,6 @@ function selectionOf(paths: readonly string[]): Selection {
   return { chosen, leading }
 }
 
-/** Returns a unique id of an open file. Uses bigint, because overlayfs' inode numbers need all 64 bits. */
-function identityOf(fd: number): string {
-  const { dev, ino } = fstatSync(fd, { bigint: true })
-  return `${dev}:${ino}`
-}
-
 /**
  * Creates a folder.
  *
@@ -235,29 +221,3 @@ function makeFolder(path: Buffer): boolean {
     throw error
   }
 }
-
-/** Copies the first `size` bytes. Skips holes. */
-async function copyContent(from: number, to: number, size: number, signal: AbortSignal | undefined): Promise<void> {
-  const isSmall = size <= SMALL_BYTES
-  const buffer = Buffer.allocUnsafe(Math.min(size, COPY_BYTES))
-  let end = 0
-  for (let part = nextData(from, 0); part !== undefined && part.start < size; part = nextData(from, end)) {
-    signal?.throwIfAborted()
-    const wanted = Math.min(part.end, size) - part.start
-    const chunk = buffer.subarray(0, wanted)
-    const length = isSmall ? readSync(from, chunk, 0, chunk.length, part.start) : await readAt(from, chunk, part.start)
-    if (length === 0) break
-    end = part.start + length
-    for (let left = chunk.subarray(0, length); left.length > 0;) {
-      const at = end - left.length
-      left = left.subarray(isSmall ? writeSync(to, left, 0, left.length, at) : await writeAt(to, left, at))
-    }
-  }
-  if (end < size) ftruncateSync(to, size)
-}
-
-const readAt = async (fd: number, chunk: Buffer, at: number): Promise<number> =>
-  (await promisify(read)(fd, chunk, 0, chunk.length, at)).bytesRead
-
-const writeAt = async (fd: number, chunk: Buffer, at: number): Promise<number> =>
-  (await promisify(write)(fd, chunk, 0, chunk.length, at)).bytesWritten

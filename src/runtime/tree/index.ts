@@ -11,10 +11,12 @@
  * open.
  */
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
-export { copyAttributes } from './attributes.ts'
-export { toText, within } from './names.ts'
+export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes } from './attributes.ts'
+export { FileWriter, openContent, readAt } from './content.ts'
+export { ENTRIES_AT_ONCE, toBytes, toText, within } from './names.ts'
 export { removeEntry } from './remove.ts'
-export { linkFile, makeNode, OPEN_FOLDER, OPEN_PATH, openInRoot, readLink, setAttribute } from './syscalls.ts'
+export { attributeNames, getAttribute, linkFile, makeNode, OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, readLink, setAttribute, startWriteback } from './syscalls.ts'
+export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'
 export {
   isEmptyFolder,
   makeFolderInRoot,

@@ -5,10 +5,16 @@
 import { opendirSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 
-export const toBytes = (text: string): string => Buffer.from(text).toString('latin1')
+/** After this many entries of a tree, other work can run. They take a few milliseconds. */
+export const ENTRIES_AT_ONCE = 32
+
+/** Most names are ASCII and need no conversion. */
+const NOT_ASCII = /[^ -~]/
+
+export const toBytes = (text: string): string => (NOT_ASCII.test(text) ? Buffer.from(text).toString('latin1') : text)
 
 /** Converts a byte string to text, for messages. */
-export const toText = (bytes: string): string => Buffer.from(bytes, 'latin1').toString()
+export const toText = (bytes: string): string => (NOT_ASCII.test(bytes) ? Buffer.from(bytes, 'latin1').toString() : bytes)
 
 /** Returns the path of an entry in an open folder. It replaces the two arguments of openat(2). */
 export const within = (folder: number, name: string): Buffer => Buffer.from(`/proc/self/fd/${folder}/${name}`, 'latin1')
@@ -20,8 +26,8 @@ export const within = (folder: number, name: string): Buffer => Buffer.from(`/pr
 export async function* entriesOf(folder: number): AsyncGenerator<string> {
   const entries = opendirSync(`/proc/self/fd/${folder}`, { encoding: 'latin1' })
   try {
-    for (let entry = entries.readSync(); entry !== null; entry = entries.readSync()) {
-      await setImmediate()
+    for (let entry = entries.readSync(), count = 0; entry !== null; entry = entries.readSync(), count += 1) {
+      if (count % ENTRIES_AT_ONCE === 0) await setImmediate()
       yield entry.name
     }
   } finally {

@@ -1,5 +1,5 @@
-/** Provides system calls that Node lacks and that take descriptors instead of paths. All are short and synchronous. */
-import { getSystemErrorName } from 'node:util'
+/** Provides system calls that Node lacks and that take descriptors instead of paths. Short ones are synchronous. */
+import { getSystemErrorName, promisify } from 'node:util'
 import koffi from 'koffi'
 
 const libc = koffi.load(null)
@@ -10,10 +10,19 @@ const cMknod = libc.func('int mknod(const void *path, unsigned int mode, unsigne
 const cUtimensat = libc.func('int utimensat(int folder, const char *path, const int64_t *times, int flags)')
 const cLseek = libc.func('int64_t lseek(int fd, int64_t offset, int whence)')
 const cListxattr = libc.func('intptr_t listxattr(const char *path, _Out_ uint8_t *names, size_t size)')
-const cGetxattr = libc.func('intptr_t getxattr(const char *path, const char *name, _Out_ uint8_t *value, size_t size)')
+const cGetxattr = libc.func('intptr_t getxattr(const char *path, const void *name, _Out_ uint8_t *value, size_t size)')
 const cSetxattr = libc.func(
-  'int setxattr(const char *path, const char *name, const uint8_t *value, size_t size, int flags)',
+  'int setxattr(const char *path, const void *name, const uint8_t *value, size_t size, int flags)',
 )
+
+/** Declares a function that runs on libuv's pool. Its `errno` is lost with the other thread. */
+const onPool = (declaration: string): ((...values: unknown[]) => Promise<number>) =>
+  promisify(libc.func(declaration).async) as (...values: unknown[]) => Promise<number>
+const cCopyFileRange = onPool(
+  'intptr_t copy_file_range(int from, int64_t *fromOffset, int to, int64_t *toOffset, size_t size, unsigned int flags)',
+)
+const cSendfile = onPool('intptr_t sendfile(int to, int from, int64_t *offset, size_t size)')
+const cSyncFileRange = onPool('int sync_file_range(int fd, int64_t offset, int64_t size, unsigned int flags)')
 
 /** The number is the same on every architecture. */
 const SYS_OPENAT2 = 437
@@ -24,9 +33,11 @@ const O_PATH = 0o10000000
 const O_DIRECTORY = 0o200000
 const AT_FDCWD = -100
 const AT_SYMLINK_FOLLOW = 0x400
+const SYNC_FILE_RANGE_WRITE = 2
+const SEEK_SET = 0
 const SEEK_DATA = 3
 const SEEK_HOLE = 4
-const PATH_MAX = 4_096
+export const PATH_MAX = 4_096
 const SECOND_NS = 1_000_000_000n
 /** XATTR_LIST_MAX and XATTR_SIZE_MAX of Linux. */
 const MAX_ATTRIBUTE_BYTES = 65_536
@@ -125,35 +136,51 @@ export function nextData(fd: number, offset: number): { readonly start: number; 
   return { start, end: Number(cLseek(fd, start, SEEK_HOLE)) }
 }
 
-/** Returns the names of an open file's extended attributes. Returns none when the filesystem does not support them. */
+/**
+ * Copies bytes to the same offset of another file, inside the kernel. On XFS and Btrfs, the files then share their
+ * blocks (a reflink).
+ *
+ * @returns the number of bytes; 0 if the kernel cannot copy them, and reading and writing must find out why
+ */
+export async function copyRange(from: number, to: number, offset: number, size: number): Promise<number> {
+  const copied = await cCopyFileRange(from, [offset], to, [offset], size, 0)
+  if (copied > 0) return copied
+  // Between different kinds of filesystems, only sendfile(2) works.
+  return Number(cLseek(to, offset, SEEK_SET)) < 0 ? 0 : Math.max(0, await cSendfile(to, from, [offset], size))
+}
+
+/** Starts to write a part of a file to the disk, so that a later sync has less to wait for. That sync reports errors. */
+export async function startWriteback(fd: number, offset: number, size: number): Promise<void> {
+  await cSyncFileRange(fd, offset, size, SYNC_FILE_RANGE_WRITE)
+}
+
+/** Returns the names of an open file's extended attributes as byte strings; none if the filesystem has no support. */
 export function attributeNames(fd: number): readonly string[] {
   const path = `/proc/self/fd/${fd}`
   // Most files have no attributes. This check needs no buffer.
   if (Number(cListxattr(path, null, 0)) <= 0) return []
-  const names = Buffer.alloc(MAX_ATTRIBUTE_BYTES)
+  const names = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
   const length = Number(cListxattr(path, names, names.length))
-  return length <= 0 ? [] : names.toString('utf8', 0, length - 1).split('\0')
+  return length <= 0 ? [] : names.toString('latin1', 0, length - 1).split('\0')
 }
 
 /**
  * Sets an extended attribute of an open file. Does nothing when the filesystem does not support it.
  *
+ * @param name name as a byte string
  * @param value value as a byte string
  * @throws the system's error
  */
 export function setAttribute(fd: number, name: string, value: string): void {
   const bytes = Buffer.from(value, 'latin1')
-  if (cSetxattr(`/proc/self/fd/${fd}`, name, bytes, bytes.length, 0) === 0) return
+  if (cSetxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), bytes, bytes.length, 0) === 0) return
   const error = failure('setxattr', name)
   if (error.code !== 'ENOTSUP' && error.code !== 'EOPNOTSUPP') throw error
 }
 
-/**
- * Copies an extended attribute between open files. Does nothing when it was removed or the target's filesystem does not
- * support it.
- */
-export function copyAttribute(from: number, to: number, name: string): void {
-  const value = Buffer.alloc(MAX_ATTRIBUTE_BYTES)
-  const length = Number(cGetxattr(`/proc/self/fd/${from}`, name, value, value.length))
-  if (length >= 0) setAttribute(to, name, value.toString('latin1', 0, length))
+/** Returns an extended attribute of an open file as a byte string, or undefined when there is none. */
+export function getAttribute(fd: number, name: string): string | undefined {
+  const value = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
+  const length = Number(cGetxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), value, value.length))
+  return length < 0 ? undefined : value.toString('latin1', 0, length)
 }

@@ -15,6 +15,7 @@ import { getSystemErrorName } from 'node:util'
 import { failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
 import { mountFilesystem } from '../container/index.ts'
 import { mountPointsBelow } from '../snapshot/index.ts'
+import type { Owner } from '../tree/index.ts'
 import type { IdRange } from './subordinate-ids.ts'
 
 const MS_BIND = 0x1000
@@ -155,10 +156,19 @@ export class Remapping {
    *
    * @throws invalid-argument `id-not-mapped`
    */
-  owner({ uid, gid }: { readonly uid: number; readonly gid: number }): { readonly uid: number; readonly gid: number } {
+  owner({ uid, gid }: Owner): Owner {
     return { uid: hostId(uid, this.uids), gid: hostId(gid, this.gids) }
   }
+
+  /** Returns the ids that a container sees for ids of the host. */
+  readonly ownerInside = ({ uid, gid }: Owner): Owner => ({ uid: insideId(uid, this.uids), gid: insideId(gid, this.gids) })
 }
+
+/** The kernel shows ids that are not mapped as this one. */
+const OVERFLOW_ID = 65_534
+
+const insideId = (id: number, { first, count }: IdRange): number =>
+  id >= first && id < first + count ? id - first : OVERFLOW_ID
 
 function hostId(id: number, { first, count }: IdRange): number {
   if (id >= count)

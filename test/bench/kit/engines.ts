@@ -28,14 +28,23 @@ const CPU_ROOT = '/sys/fs/cgroup/cpuacct'
 const IMAGE = 'bench:1'
 const NEWLINE = 10
 
+/** `scripts/install-test-packages.sh bench` unpacks dockerd 26.1 and containerd of Debian 13 here. */
+export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
+
+const COMMANDS = {
+  essaimd: [join(process.env['ESSAIM_ROOT'] ?? ROOT, 'bin/essaimd')],
+  dockerd: ['/usr/sbin/dockerd'],
+  dockerd26: ['env', `PATH=${DOCKERD_26}/sbin:${DOCKERD_26}/bin:${process.env['PATH']}`, 'dockerd'],
+}
+
 export class BenchEngine {
-  readonly kind: 'essaimd' | 'dockerd'
+  readonly kind: keyof typeof COMMANDS
   readonly host: Host
   readonly socket: string
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 4 })
   #daemon: ChildProcess | undefined
 
-  constructor(kind: 'essaimd' | 'dockerd', host: Host, socket: string) {
+  constructor(kind: BenchEngine['kind'], host: Host, socket: string) {
     this.kind = kind
     this.host = host
     this.socket = socket
@@ -57,7 +66,7 @@ export class BenchEngine {
     // Nobody answers there: registries and their names are refused at once instead of waited for.
     writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
     const command = [
-      this.kind === 'essaimd' ? join(process.env['ESSAIM_ROOT'] ?? ROOT, 'bin/essaimd') : '/usr/sbin/dockerd',
+      ...COMMANDS[this.kind],
       ...roots,
       '--cgroup-parent',
       host.cgroup,
@@ -147,6 +156,8 @@ export interface BenchPair extends AsyncDisposable {
   readonly folder: string
   /** A further essaimd, on a host of its own, with the image. */
   addEssaimd(): Promise<BenchEngine>
+  /** The same with dockerd 26.1. */
+  addDockerd26(): Promise<BenchEngine>
 }
 
 /** Both engines, each with the image; everything goes at the end of the block. */
@@ -193,6 +204,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
       image: IMAGE,
       folder,
       addEssaimd: () => add('essaimd', archive),
+      addDockerd26: () => add('dockerd26', archive),
       [Symbol.asyncDispose]: dispose,
     }
   } catch (error) {

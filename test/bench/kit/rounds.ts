@@ -12,6 +12,7 @@ export interface Measured {
 export interface Rounds {
   readonly ours: readonly Measured[]
   readonly peer: readonly Measured[]
+  readonly secondPeer?: readonly Measured[] | undefined
 }
 
 const REST_MS = 100
@@ -20,7 +21,7 @@ const REST_SHARE = 0.05
 const LONGEST_REST_MS = 5_000
 
 /** What one engine still tidies up would be the other's loss. */
-async function untilAllRest(engines: readonly BenchEngine[]): Promise<void> {
+export async function untilAllRest(engines: readonly BenchEngine[]): Promise<void> {
   const used = (): number => engines.reduce((sum, engine) => sum + engine.cpuSeconds(), 0)
   for (let waitedMs = 0; waitedMs < LONGEST_REST_MS; waitedMs += REST_MS) {
     const before = used()
@@ -37,7 +38,7 @@ export async function timed(engine: BenchEngine, task: () => Promise<unknown>): 
   return { seconds: (performance.now() - started) / 1000, cpuSeconds: engine.cpuSeconds() - cpu }
 }
 
-/** @param engines ours first, then the peer, if any */
+/** @param engines ours first, then up to two peers */
 export async function alternate(
   engines: readonly BenchEngine[],
   rounds: number,
@@ -50,8 +51,8 @@ export async function alternate(
       measured[index]?.push(await measure(engine, round))
     }
   }
-  const [ours = [], peer = []] = measured
-  return { ours, peer }
+  const [ours = [], peer = [], secondPeer] = measured
+  return { ours, peer, secondPeer }
 }
 
 export function rowsOf(name: string, { ours, peer }: Rounds): readonly Row[] {

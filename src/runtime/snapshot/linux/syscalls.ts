@@ -29,9 +29,6 @@ const cMknod = libc.func('int mknod(const char *path, unsigned int mode, unsigne
 const cLsetxattr = libc.func(
   'int lsetxattr(const char *path, const char *name, const char *value, size_t size, int flags)',
 )
-const cLgetxattr = libc.func(
-  'intptr_t lgetxattr(const char *path, const char *name, _Out_ uint8_t *value, size_t size)',
-)
 const cSyncfs = libc.func('int syncfs(int fd)')
 
 function systemError(syscall: string, path: string): NodeJS.ErrnoException {
@@ -78,16 +75,11 @@ export function makeWhiteout(path: string): void {
   if (cMknod(path, S_IFCHR, 0) !== 0) throw systemError('mknod', path)
 }
 
-const OPAQUE = 'trusted.overlay.opaque'
+export const OPAQUE = 'trusted.overlay.opaque'
 
 /** Hides everything that lower layers have in this folder. */
 export function makeOpaque(path: string): void {
   if (cLsetxattr(path, OPAQUE, 'y', 1, 0) !== 0) throw systemError('lsetxattr', path)
-}
-
-export function isOpaque(path: string): boolean {
-  const value = new Uint8Array(1)
-  return cLgetxattr(path, OPAQUE, value, 1) === 1 && value[0] === 0x79
 }
 
 /** Calls syncfs(2) off the main thread for the filesystem that contains `folder`. */

@@ -80,7 +80,7 @@ interface Overrides {
 export type NameEncoding = 'utf8' | 'latin1'
 
 /** GNU tar and Go write extended attributes as pax records with this prefix. */
-const ATTRIBUTE_PREFIX = 'SCHILY.xattr.'
+export const ATTRIBUTE_PREFIX = 'SCHILY.xattr.'
 
 export class TarParser {
   #state: State = 'header'

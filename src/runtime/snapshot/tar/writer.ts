@@ -1,75 +1,101 @@
 /**
- * Creates headers for the tar archives that this project writes itself: plain files, folders and whiteouts. Uses pax
- * format where ustar is too small.
+ * Creates tar headers. As in Docker, times are whole seconds, and an entry has a pax header only when ustar cannot
+ * describe it.
+ *
+ * Source: POSIX.1-2017 "pax".
  */
+import { ATTRIBUTE_PREFIX } from './parser.ts'
 
+const TYPE_FLAGS = {
+  file: '0', hardlink: '1', symlink: '2', 'character-device': '3', 'block-device': '4', folder: '5', pipe: '6', pax: 'x',
+} as const
+
+/** An entry of an archive. All texts are byte strings. */
 export interface TarMember {
   readonly path: string
-  readonly type: 'file' | 'folder'
+  readonly type: keyof typeof TYPE_FLAGS
   readonly size: number
   readonly mode: number
   /** Seconds since the epoch. */
   readonly mtimeSeconds: number
+  /** root by default. */
+  readonly owner?: { readonly uid: number; readonly gid: number }
+  readonly linkPath?: string
+  /** Device number, as stat(2) returns it. */
+  readonly device?: number
+  /** Names and values of extended attributes. */
+  readonly attributes?: readonly (readonly [string, string])[]
 }
 
 const BLOCK = 512
+const NAME_BYTES = 100
 
 /** Two blocks of zeros, which end an archive. */
 export const TAR_END: Buffer = Buffer.alloc(2 * BLOCK)
 
 /** Returns the zeros that fill the last block. */
 export function tarPadding(size: number): Buffer {
-  return Buffer.alloc((BLOCK - (size % BLOCK)) % BLOCK)
+  return TAR_END.subarray(0, (BLOCK - (size % BLOCK)) % BLOCK)
 }
 
-/** Returns a member's header. A pax header comes first when the path or size does not fit into ustar. */
+/** Returns a member's header, after a pax header if it needs one. */
 export function tarHeader(member: TarMember): Buffer {
-  const path = member.type === 'folder' ? `${member.path}/` : member.path
-  const records: string[] = []
-  if (Buffer.byteLength(path) > 100) records.push(paxRecord('path', path))
-  if (member.size >= 8 ** 11) records.push(paxRecord('size', String(member.size)))
-  const plain = block({ ...member, path }, member.type === 'folder' ? '5' : '0')
-  if (records.length === 0) return plain
-  const content = Buffer.from(records.join(''))
-  const extension = block(
-    { path: 'PaxHeaders/entry', type: 'file', size: content.length, mode: 0o644, mtimeSeconds: 0 },
-    'x',
-  )
-  return Buffer.concat([extension, content, tarPadding(content.length), plain])
+  const { type, owner, device = 0 } = member
+  const header = new Header()
+  header.text('path', 0, type === 'folder' ? `${member.path}/` : member.path)
+  header.octal(100, 8, member.mode)
+  header.number('uid', 108, 8, owner?.uid ?? 0)
+  header.number('gid', 116, 8, owner?.gid ?? 0)
+  header.number('size', 124, 12, member.size)
+  header.number('mtime', 136, 12, member.mtimeSeconds)
+  header.text('linkpath', 157, member.linkPath ?? '')
+  // As glibc's major(3) and minor(3).
+  header.octal(329, 8, (device >>> 8) & 0xfff)
+  header.octal(337, 8, (device & 0xff) | ((device >>> 12) & 0xfff00))
+  // A key cannot contain an equals sign.
+  for (const [name, value] of member.attributes ?? []) if (!name.includes('=')) header.record(ATTRIBUTE_PREFIX + name, value)
+  return header.finish(TYPE_FLAGS[type])
 }
 
-/** Returns a pax record. Its length includes the digits of the length itself. */
-function paxRecord(key: string, value: string): string {
-  const body = ` ${key}=${value}\n`
-  let length = Buffer.byteLength(body)
-  while (String(length).length + Buffer.byteLength(body) !== length)
-    length = String(length).length + Buffer.byteLength(body)
-  return `${length}${body}`
-}
+/** A ustar block, and pax records for the values that do not fit into it. */
+class Header {
+  readonly #block = Buffer.allocUnsafe(BLOCK).fill(0)
+  #records = ''
 
-function block(member: TarMember, typeFlag: string): Buffer {
-  const header = Buffer.alloc(BLOCK)
-  Buffer.from(member.path).copy(header, 0, 0, 100)
-  octal(header, 100, 8, member.mode)
-  octal(header, 108, 8, 0)
-  octal(header, 116, 8, 0)
-  octal(header, 124, 12, member.size >= 8 ** 11 ? 0 : member.size)
-  octal(header, 136, 12, member.mtimeSeconds)
-  header.write('        ', 148, 'latin1')
-  header.write(typeFlag, 156, 'latin1')
-  header.write('ustar\u000000', 257, 'latin1')
-  let sum = 0
-  for (const byte of header) sum += byte
-  header.write(`${sum.toString(8).padStart(6, '0')}\u0000 `, 148, 'latin1')
-  return header
-}
+  text(key: string, start: number, value: string): void {
+    this.#block.write(value, start, NAME_BYTES, 'latin1')
+    if (value.length > NAME_BYTES) this.record(key, value)
+  }
 
-function octal(header: Buffer, start: number, length: number, value: number): void {
-  header.write(
-    `${Math.max(0, Math.floor(value))
-      .toString(8)
-      .padStart(length - 1, '0')}\0`,
-    start,
-    'latin1',
-  )
+  number(key: string, start: number, length: number, value: number): void {
+    const isOutOfRange = value < 0 || value >= 8 ** (length - 1)
+    this.octal(start, length, isOutOfRange ? 0 : value)
+    if (isOutOfRange) this.record(key, String(value))
+  }
+
+  octal(start: number, length: number, value: number): void {
+    for (let at = start + length - 2, rest = value; at >= start; at -= 1, rest = Math.floor(rest / 8))
+      this.#block[at] = 0x30 + (rest % 8)
+  }
+
+  /** Adds a pax record. Its length includes the digits of the length itself. */
+  record(key: string, value: string): void {
+    const body = ` ${key}=${value}\n`
+    let length = body.length
+    while (String(length).length + body.length !== length) length = String(length).length + body.length
+    this.#records += `${length}${body}`
+  }
+
+  finish(typeFlag: string): Buffer {
+    const block = this.#block
+    // The checksum counts its own field as spaces.
+    block.write(`        ${typeFlag}`, 148, 'latin1')
+    block.write('ustar\u000000', 257, 'latin1')
+    this.octal(148, 7, block.reduce((sum, byte) => sum + byte, 0))
+    block[154] = 0
+    const size = this.#records.length
+    if (size === 0) return block
+    const pax = tarHeader({ path: 'PaxHeaders/entry', type: 'pax', size, mode: 0o644, mtimeSeconds: 0 })
+    return Buffer.concat([pax, Buffer.from(this.#records, 'latin1'), tarPadding(size), block])
+  }
 }

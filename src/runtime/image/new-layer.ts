@@ -1,0 +1,86 @@
+/** Stores a layer that is made on this node: its files for containers, and its uncompressed archive as a blob. */
+import { rename } from 'node:fs/promises'
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import type { OciDescriptor } from '../../engine-api/images.ts'
+import { layerTar } from '../snapshot/archive.ts'
+import { chainOf } from '../snapshot/chain.ts'
+import type { ChangedFolder } from '../snapshot/contract.ts'
+import type { LayerStore, PreparedLayer } from '../snapshot/layer-store.ts'
+import { WHITEOUT_PREFIX } from '../snapshot/whiteouts.ts'
+import { attributeNames, type TreeEntry } from '../tree/index.ts'
+import type { Ingest } from './content-store.ts'
+import type { ImageStore, Lease } from './image-store.ts'
+import { MEDIA } from './manifest.ts'
+
+export interface NewLayer {
+  readonly diffId: string
+  readonly blob: OciDescriptor
+  readonly isEmpty: boolean
+}
+
+/**
+ * Stores an archive or a folder as a layer. Each byte is read and hashed once.
+ *
+ * @param parent chain id of the layer below; '' for none
+ */
+export async function storeLayer(
+  { content, layers }: ImageStore,
+  lease: Lease,
+  parent: string,
+  source: Readable | ChangedFolder,
+  signal: AbortSignal | undefined,
+): Promise<NewLayer> {
+  const ingest = await content.ingest()
+  let prepared: PreparedLayer | undefined
+  try {
+    const unpacking = { diffId: undefined, tap: (chunk: Buffer) => ingest.write(chunk), signal }
+    if (source instanceof Readable) prepared = await layers.prepare(() => source, unpacking)
+    else if (source.isAbandoned) prepared = await adopt(layers, source.upperDir, ingest, signal)
+    else prepared = await layers.prepare(() => layerTar(source.upperDir), unpacking)
+    const { digest, size } = await ingest.finish(undefined, lease.blob)
+    prepared ??= await layers.prepare(() => content.open(digest), { diffId: digest, signal })
+    lease.chain(chainOf(parent, digest))
+    await layers.add(prepared, parent, digest)
+    return { diffId: digest, blob: { mediaType: MEDIA.ociLayer, digest, size }, isEmpty: prepared.isEmpty }
+  } catch (error) {
+    await ingest.abort()
+    if (prepared !== undefined) layers.moveAway(prepared.folder)
+    throw error
+  }
+}
+
+/**
+ * Packs a folder and keeps the folder itself as the layer's files, which saves unpacking them.
+ *
+ * @returns undefined if the archive must be unpacked after all, because other nodes would get different files from it
+ */
+async function adopt(
+  layers: LayerStore,
+  upperDir: string,
+  ingest: Ingest,
+  signal: AbortSignal | undefined,
+): Promise<PreparedLayer | undefined> {
+  const found = { size: 0, isEmpty: true, isExact: true }
+  const prepared = await layers.prepareWith(async (diff) => {
+    await rename(upperDir, diff)
+    const archive = layerTar(diff, (entry, member) => {
+      found.size += member?.size ?? 0
+      found.isEmpty = false
+      found.isExact &&= member !== undefined && survivesPacking(entry)
+    })
+    for await (const chunk of archive as AsyncIterable<Buffer>) {
+      signal?.throwIfAborted()
+      await ingest.write(chunk)
+    }
+    return found
+  })
+  if (found.isExact) return prepared
+  layers.moveAway(prepared.folder)
+  return undefined
+}
+
+/** Archives have no access control lists, and some names mean a deletion in them. */
+function survivesPacking({ path, fd }: TreeEntry): boolean {
+  return !posix.basename(path).startsWith(WHITEOUT_PREFIX) && !attributeNames(fd).some((name) => name.startsWith('system.'))
+}
