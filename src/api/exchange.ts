@@ -1,10 +1,10 @@
 /** One request and its response, on a plain or an upgraded connection. Implements `RouteContext`. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
+import { Duplex, Readable, type Writable } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
-import { drained } from '../base/streams.ts'
+import { countMoved, drained } from '../base/streams.ts'
 import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
 import { replyOfError } from './status.ts'
 
@@ -13,6 +13,9 @@ const MAX_JSON_BODY_BYTES = 16 * 1024 * 1024
 
 /** If a client reads slowly, `write` waits once this many bytes of progress lines are queued. */
 const STREAM_HIGH_WATER_BYTES = 256 * 1024
+
+/** This much of a request's body may wait for its route. Beyond it, the client waits. */
+const BODY_BYTES = 512 << 10
 
 export interface ExchangeInput {
   readonly request: IncomingMessage
@@ -48,7 +51,7 @@ export class Exchange implements RouteContext {
   #text: Promise<string> | undefined
   /** The body, once `text` has read it. */
   #bytes: Buffer | undefined
-  #bodyStream: PassThrough | undefined
+  #bodyStream: Readable | undefined
   #answered: 'no' | 'whole' | 'json-stream' | 'stream' | 'hijacked' = 'no'
 
   constructor(input: ExchangeInput) {
@@ -76,10 +79,10 @@ export class Exchange implements RouteContext {
   }
 
   /** Ends the body if the client sends nothing for `stallMs`. The whole transfer has no time limit. */
-  #watched(body: PassThrough): PassThrough {
+  #watched(body: Readable): Readable {
     const { request, limits } = this.#input
     request.setTimeout(limits.stallMs, () => {
-      if (body.writableEnded) return
+      if (request.readableEnded) return
       // Data is waiting to be read, so the delay is ours and not the client's. Start the time limit again.
       if (body.readableLength > 0) request.setTimeout(limits.stallMs)
       else body.destroy(deadlineExceeded('body-stalled', 'timed out waiting for more of the request body'))
@@ -338,9 +341,22 @@ function exitCodeOf(thrown: unknown): { readonly code?: number } {
  * Returns the request's body as a separate stream. A route can destroy it without closing the connection, so that the
  * client still gets a response.
  */
-function detachedBody(request: IncomingMessage): PassThrough {
-  const body = new PassThrough()
-  request.pipe(body)
+function detachedBody(request: IncomingMessage): Readable {
+  const body = new Readable({ highWaterMark: BODY_BYTES, read: () => void request.resume() })
+  // Clients send 32 KiB at a time. Passing on all chunks of one turn of the event loop together saves most of the work.
+  const chunks: Buffer[] = []
+  const passOn = (): void => {
+    const joined = Buffer.concat(chunks.splice(0))
+    countMoved(joined.length)
+    if (joined.length > 0 && !body.destroyed && !body.push(joined)) request.pause()
+  }
+  request.on('data', (chunk: Buffer) => {
+    if (chunks.push(chunk) === 1) setImmediate(passOn)
+  })
+  request.once('end', () => {
+    passOn()
+    body.push(null)
+  })
   request.once('close', () => {
     if (!request.readableEnded)
       body.destroy(unavailable('body-cut', 'the client closed the connection in the middle of the request body'))

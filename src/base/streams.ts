@@ -33,3 +33,21 @@ export async function readAtMost(stream: AsyncIterable<Buffer>, maxBytes: number
   }
   return Buffer.concat(chunks)
 }
+
+/** Listeners hear of transfers once for this many bytes. */
+const BULK_BYTES = 4 << 20
+const bulkListeners = new Set<() => void>()
+let movedBytes = 0
+
+/** Counts bytes of files or archives that pass through this process. */
+export function countMoved(bytes: number): void {
+  movedBytes += bytes
+  if (movedBytes < BULK_BYTES) return
+  movedBytes = 0
+  for (const listener of bulkListeners) listener()
+}
+
+/** Calls the listener again and again while this process moves many bytes. */
+export function onBulkTransfer(listener: () => void): void {
+  bulkListeners.add(listener)
+}

@@ -21,6 +21,7 @@
 import { flushCompileCache } from 'node:module'
 import { setFlagsFromString } from 'node:v8'
 import type { Clock } from '../base/clock.ts'
+import { onBulkTransfer } from '../base/streams.ts'
 import type { StateMachine } from '../manager/raft/contract.ts'
 import type { Store } from '../manager/store/index.ts'
 
@@ -40,9 +41,26 @@ export const BOUNDED = '--no-optimize-for-size --heap-growing-percent=25 --exter
 /** By then, a new node has joined its cluster and started its first tasks. */
 const STARTED_MS = 60_000
 
-/** Saves memory in a process that has little to do after its start. */
-export function keepSmallOnceStarted(clock: Clock): void {
-  clock.after(STARTED_MS, () => setFlag(SMALL))
+/**
+ * For transfers of files, whose buffers die young. V8 collects young objects when new buffers reach twice this capacity,
+ * so they never cause a collection of the whole heap. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
+ */
+const TRANSFER = '--no-optimize-for-size --scavenger-max-new-space-capacity-mb=4'
+
+/** Saves memory in a process that has little to do after its start, except while it transfers files. */
+export function keepSmallOnceStarted(clock: Clock, turn: (flag: string) => void = setFlag): void {
+  let isTransferring = false
+  const rest = (): void => {
+    isTransferring = false
+    turn(SMALL)
+  }
+  let timer = clock.after(STARTED_MS, rest)
+  onBulkTransfer(() => {
+    if (!isTransferring) turn(TRANSFER)
+    isTransferring = true
+    timer.clear()
+    timer = clock.after(STARTED_MS, rest)
+  })
 }
 
 /**

@@ -12,6 +12,7 @@ import { Readable } from 'node:stream'
 import { canceled, dataLoss, internalError, notFound, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
 import { digestHex, sha256Digest } from '../snapshot/chain.ts'
 import { syncFolder } from '../../base/durable-file.ts'
+import { countMoved } from '../../base/streams.ts'
 import { FileWriter, startWriteback } from '../tree/index.ts'
 import { isDigest } from './reference.ts'
 
@@ -55,6 +56,7 @@ export class ContentStore {
   }
 
   open(digest: string, start = 0): ReadStream {
+    countMoved(this.size(digest) ?? 0)
     return createReadStream(this.path(digest), { start, highWaterMark: READ_BYTES })
   }
 

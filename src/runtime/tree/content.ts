@@ -1,6 +1,7 @@
 /** Reads, writes and copies the content of open files. Large amounts move on libuv's pool, off the main thread. */
 import { constants, ftruncateSync, openSync, read, readSync, writev, writevSync } from 'node:fs'
 import { promisify } from 'node:util'
+import { countMoved } from '../../base/streams.ts'
 import { copyRange, nextData } from './syscalls.ts'
 
 /** Up to this size, bytes move on the main thread, because waiting for another thread would take longer. */
@@ -19,11 +20,13 @@ export const openContent = (fd: number): number =>
 
 /** Reads into a buffer. @returns the number of bytes; 0 at the end of the file */
 export async function readAt(fd: number, buffer: Buffer, position: number): Promise<number> {
+  countMoved(buffer.length)
   if (buffer.length <= SMALL_BYTES) return readSync(fd, buffer, 0, buffer.length, position)
   return (await readLater(fd, buffer, 0, buffer.length, position)).bytesRead
 }
 
 async function writeAt(fd: number, chunks: readonly Buffer[], bytes: number, position: number): Promise<void> {
+  countMoved(bytes)
   const written =
     bytes <= SMALL_BYTES ? writevSync(fd, chunks, position) : (await writeLater(fd, chunks, position)).bytesWritten
   // A write is short when the disk becomes full. The next one reports the error.
