@@ -7,7 +7,7 @@ declare -A packages=(
   [crun]=crun [runc]=runc [conmon]=conmon [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
   [haproxy]=haproxy [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
-  [pebble]=pebble [knotd]=knot [socat]=socat
+  [pebble]=pebble [knotd]=knot [socat]=socat [ssh-add]=openssh-client
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )
@@ -18,21 +18,25 @@ declare -A packages=(
 )
 # Additional package for `npm run test:systems`.
 [ "${1:-}" != systems ] || packages+=([debootstrap]=debootstrap)
-# Debian 12 has no packages for buildx and Compose 2, but those of Debian 13 work. They are installed in a separate
-# folder, so that only their tests use them.
-install_plugin() {
-  local name=$1 plugins=/usr/local/lib/essaim-tests/cli-plugins state
-  [ ! -x "$plugins/$name" ] || return 0
-  echo "installing $name"
+# from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a
+# separate folder, so that only tests use them.
+from_debian_13() {
+  local path=$1 target=/usr/local/lib/essaim-tests/$2 state
+  shift 2
+  [ ! -e "$target" ] || return 0
+  echo "installing $*"
   state=$(mktemp -d)
-  mkdir -p "$state"/{lists,cache}/partial "$state/cache/archives/partial" $plugins
+  mkdir -p "$state"/{lists,cache}/partial "$state/cache/archives/partial" "$(dirname "$target")"
   echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >"$state/sources.list"
   local options=(-qq -o Dir::Etc::SourceList="$state/sources.list" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$state/lists" -o Dir::Cache="$state/cache" -o APT::Sandbox::User=root)
-  (cd "$state" && apt-get "${options[@]}" update && apt-get "${options[@]}" download "$name" && dpkg-deb -x "$name"_*.deb files && cp "files/usr/libexec/docker/cli-plugins/$name" $plugins/) ||
-    echo "$name could not be installed: tests of it are skipped" >&2
+  (cd "$state" && apt-get "${options[@]}" update && apt-get "${options[@]}" download "$@" && for deb in *.deb; do dpkg-deb -x "$deb" files; done && mv "files/$path" "$target") ||
+    echo "$* could not be installed: tests of it are skipped" >&2
   rm -rf "$state"
 }
-[ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do install_plugin $name; done
+# Debian 12 has no packages for buildx and Compose 2.
+[ "${1:-}" = vagrant ] || for name in docker-buildx docker-compose; do from_debian_13 usr/libexec/docker/cli-plugins/$name cli-plugins/$name $name; done
+# dockerd 26.1 for `npm run bench -- files`.
+[ "${1:-}" != bench ] || from_debian_13 usr dockerd-26/usr docker.io containerd
 missing=()
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")

@@ -54,6 +54,10 @@ export interface GetSecretResponse {
   readonly data: Buffer;
 }
 
+export interface CheckAgentRequest {
+  readonly id: string;
+}
+
 function createBasePacket(): Packet {
   return { type: 0, stat: Buffer.alloc(0), id: 0, data: Buffer.alloc(0) };
 }
@@ -364,6 +368,51 @@ export const GetSecretResponse = {
   fromPartial(object: DeepPartial<GetSecretResponse>): GetSecretResponse {
     const message = createBaseGetSecretResponse() as any;
     message.data = object.data ?? Buffer.alloc(0);
+    return message;
+  },
+};
+
+function createBaseCheckAgentRequest(): CheckAgentRequest {
+  return { id: "" };
+}
+
+export const CheckAgentRequest = {
+  encode(message: CheckAgentRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): CheckAgentRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCheckAgentRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<CheckAgentRequest>): CheckAgentRequest {
+    return CheckAgentRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<CheckAgentRequest>): CheckAgentRequest {
+    const message = createBaseCheckAgentRequest() as any;
+    message.id = object.id ?? "";
     return message;
   },
 };

@@ -73,7 +73,7 @@ export class Exchange implements RouteContext {
 
   get bodyStream(): Readable {
     this.#bodyStream ??= this.#bytes
-      ? new PassThrough().end(this.#bytes)
+      ? Readable.from(this.#bytes, { objectMode: false })
       : this.#watched(detachedBody(this.#input.request))
     return this.#bodyStream
   }

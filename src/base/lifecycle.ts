@@ -24,15 +24,21 @@ export async function untilAborted<T>(work: Promise<T>, signal: AbortSignal | un
 /**
  * Runs a task for each item at the same time. The first error aborts the signal of the others. It is thrown when all
  * tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
+ *
+ * @param turns limits the number of running tasks; waiting ones do not start after an error
  */
 export async function allOrNone<T>(
   items: Iterable<T>,
   signal: AbortSignal | undefined,
   task: (item: T, signal: AbortSignal) => Promise<unknown>,
+  turns = new Semaphore(Number.POSITIVE_INFINITY),
 ): Promise<void> {
   const failure = new AbortController()
   const either = signal === undefined ? failure.signal : AbortSignal.any([failure.signal, signal])
-  await Promise.all([...items].map((item) => task(item, either).catch((error: unknown) => failure.abort(error))))
+  const run = async (item: T): Promise<void> => {
+    if (!failure.signal.aborted) await task(item, either).catch((error: unknown) => failure.abort(error))
+  }
+  await Promise.all([...items].map((item) => turns.run(() => run(item))))
   failure.signal.throwIfAborted()
 }
 

@@ -1,7 +1,9 @@
 /** Runs one build: from its Dockerfile to the tagged image. */
+import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
+import { allOrNone, Semaphore } from '../base/lifecycle.ts'
 import type { AuthConfig, ImageConfig, OciPlatform } from '../engine-api/images.ts'
 import {
   BuildArguments,
@@ -26,6 +28,19 @@ import type { BuildParts, BuildRun, BuildServices } from './parts.ts'
 
 /** Docker adds this variable to images without a PATH. */
 const DEFAULT_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+
+/** Further stages wait. Commands often wait for downloads, so more stages than cores are useful. */
+const MAX_STAGES_AT_ONCE = 8
+
+interface StageResult {
+  readonly imageId: string
+  readonly config: ImageConfig
+}
+
+/** A running stage. Its signal also aborts when another stage fails. */
+interface Running extends Pick<BuildParts, 'reporter' | 'signal'> {
+  readonly index: number
+}
 
 export async function runBuild(services: BuildServices, run: BuildRun): Promise<string> {
   const { request, signal, scratch } = run
@@ -102,11 +117,14 @@ class Build {
   readonly #dockerfile: Dockerfile
   readonly #arguments: BuildArguments
   readonly #context: BuildContext
-  /** The folder with the context's files. `whole` is false if it holds only some of them. */
-  #files: { readonly folder: string; readonly whole: boolean } | undefined
+  /** Folders with the files of the context that the Dockerfile names, and with all files. */
+  #namedFiles: string | undefined
+  #allFiles: Promise<string> | undefined
   readonly #scratch: string
-  /** Results of the finished stages, by stage index. */
-  readonly #results = new Map<number, { readonly imageId: string; readonly config: ImageConfig }>()
+  /** The stages that have started, by index. */
+  readonly #results = new Map<number, Promise<StageResult>>()
+  /** Base images by platform and name. Stages with the same base share one pull. */
+  readonly #images = new Map<string, Promise<StageResult>>()
   readonly #trees = new Map<string, Promise<ImageTree>>()
 
   constructor(
@@ -139,9 +157,12 @@ class Build {
     for (const index of needed) this.#expect(index)
     for (const step of globals) await reporter.begin(step)
     const paths = contextPaths(needed.flatMap((index) => this.#dockerfile.stages[index]?.instructions ?? []))
-    if (paths?.length !== 0) this.#files = { folder: await this.#context.files(paths), whole: paths === undefined }
-    for (const index of needed) await this.#stage(index)
-    const { imageId } = this.#results.get(target) ?? { imageId: '' }
+    if (paths === undefined) await this.#wholeContext()
+    else if (paths.length > 0) this.#namedFiles = await this.#context.files(paths)
+    // Stages start in order and wait only for earlier ones, so the limit cannot block them.
+    const turns = new Semaphore(Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE))
+    await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), turns)
+    const { imageId } = await this.#result(target, this.#parts.signal)
     if (imageId === '') throw invalidArgument('no-image', 'No image was generated. Is your Dockerfile empty?')
     const unused = this.#arguments.unused()
     if (unused.length > 0) await reporter.warn(`One or more build-args [${unused.join(' ')}] were not consumed`)
@@ -163,38 +184,46 @@ class Build {
       )
   }
 
-  async #stage(index: number): Promise<void> {
+  /** Returns the result of a stage. Runs the stage if it has not started. */
+  #result(index: number, signal: AbortSignal): Promise<StageResult> {
+    const result = this.#results.get(index) ?? this.#parts.reporter.stage((reporter) => this.#stage({ index, reporter, signal }))
+    this.#results.set(index, result)
+    return result
+  }
+
+  async #stage(running: Running): Promise<StageResult> {
+    const { index, reporter, signal } = running
     const stage = this.#dockerfile.stages[index]
-    if (stage === undefined || this.#results.has(index)) return
-    const { reporter } = this.#parts
+    assert(stage !== undefined)
     await reporter.begin(stage.from)
-    this.#arguments.beginStage()
     const run = new StageRun(
       {
         ...this.#parts,
+        reporter,
+        signal,
         escape: this.#dockerfile.escape,
-        arguments: this.#arguments,
-        treeOf: (from, forContainer) => this.#treeOf(from, index, forContainer ?? false),
+        arguments: this.#arguments.forStage(),
+        treeOf: (from, forContainer) => this.#treeOf(from, running, forContainer ?? false),
         scratch: this.#scratch,
       },
-      await this.#base(stage, index),
+      await this.#base(stage, running),
     )
-    await this.#trigger(run)
+    await this.#trigger(run, running)
     await reporter.done(run.imageId)
     for (const instruction of stage.instructions) {
       await reporter.begin(instruction)
       await run.carryOut(instruction)
       await reporter.done(run.imageId)
     }
-    this.#results.set(index, { imageId: run.imageId, config: run.config })
     if (run.imageId !== '') await reporter.stageMade(run.imageId)
+    return { imageId: run.imageId, config: run.config }
   }
 
   /** Runs the ONBUILD instructions of the base image. */
-  async #trigger(run: StageRun): Promise<void> {
+  async #trigger(run: StageRun, { reporter }: Running): Promise<void> {
     const triggers = run.dropTriggers()
     if (triggers.length === 0) return
-    await this.#parts.reporter.triggers(triggers.length)
+    await reporter.triggers(triggers.length)
     const instructions = triggers.flatMap((trigger) => {
       const { lines, escape } = readLines(trigger)
       return lines.map((line) => readInstruction(line, escape))
@@ -204,15 +233,11 @@ class Build {
   }
 
   /** Fetches the whole context. ONBUILD instructions may need files that the Dockerfile does not name. */
-  async #wholeContext(): Promise<string> {
-    if (this.#files?.whole !== true) this.#files = { folder: await this.#context.files(), whole: true }
-    return this.#files.folder
+  #wholeContext(): Promise<string> {
+    return (this.#allFiles ??= this.#context.files())
   }
 
-  async #base(
-    { from }: Stage,
-    index: number,
-  ): Promise<{ readonly imageId: string; readonly config: ImageConfig; readonly platform: OciPlatform }> {
+  async #base({ from }: Stage, running: Running): Promise<StageResult & { readonly platform: OciPlatform }> {
     const { escape, stages } = this.#dockerfile
     const expand = (word: string): string => expandWord(word, escape, (name) => this.#arguments.global(name))
     const name = expand(from.base)
@@ -220,23 +245,27 @@ class Build {
     const asked = expand(from.platform) || this.#parts.request.platform
     const platform = asked === '' ? machine : parsePlatform(asked, machine)
     if (name === '') throw invalidArgument('no-base', `base name (${from.base}) should not be blank`)
-    const earlier = stageNamed(stages, name, index, false)
-    if (earlier !== undefined) {
-      const { imageId, config } = this.#results.get(earlier) ?? { imageId: '', config: {} }
-      return { imageId, config, platform }
-    }
+    const earlier = stageNamed(stages, name, running.index, false)
+    if (earlier !== undefined) return { ...(await this.#result(earlier, running.signal)), platform }
     if (name === 'scratch') return { imageId: '', config: { Env: [DEFAULT_PATH] }, platform }
-    const { id, config } = await this.#image(name, asked)
+    const { imageId, config } = await this.#image(name, asked, running)
     const env = config.Env ?? []
     return {
-      imageId: id,
+      imageId,
       config: env.some((entry) => entry.startsWith('PATH=')) ? config : { ...config, Env: [...env, DEFAULT_PATH] },
       platform,
     }
   }
 
-  async #image(name: string, platform: string): Promise<{ readonly id: string; readonly config: ImageConfig }> {
-    const { library, request, reporter, signal, holds } = this.#parts
+  #image(name: string, platform: string, running: Running): Promise<StageResult> {
+    const key = `${platform} ${name}`
+    const image = this.#images.get(key) ?? this.#fetch(name, platform, running)
+    this.#images.set(key, image)
+    return image
+  }
+
+  async #fetch(name: string, platform: string, { reporter, signal }: Running): Promise<StageResult> {
+    const { library, request, holds } = this.#parts
     let writing = 0
     const image = await library.ensure(name, {
       policy: request.pull ? 'always' : 'missing',
@@ -251,20 +280,19 @@ class Build {
       ...(platform === '' ? {} : { platform }),
     })
     holds.add(image.id)
-    return { id: image.id, config: image.config }
+    return { imageId: image.id, config: image.config }
   }
 
   /** Returns the folder from which an instruction reads: the context, another stage or an image. */
-  async #treeOf(from: string, index: number, forContainer: boolean): Promise<string> {
-    if (from === '') return this.#files?.folder ?? (await this.#wholeContext())
-    const earlier = stageNamed(this.#dockerfile.stages, from, index, true)
+  async #treeOf(from: string, running: Running, forContainer: boolean): Promise<string> {
+    if (from === '') return await (this.#allFiles ?? this.#namedFiles ?? this.#wholeContext())
+    const earlier = stageNamed(this.#dockerfile.stages, from, running.index, true)
     if (earlier !== undefined && !this.#results.has(earlier)) {
       // Only an ONBUILD instruction names this stage, so it was not among the needed stages.
       await this.#wholeContext()
-      this.#expect(earlier)
-      await this.#stage(earlier)
+      if (!this.#results.has(earlier)) this.#expect(earlier)
     }
-    const imageId = earlier === undefined ? await this.#foreign(from) : (this.#results.get(earlier)?.imageId ?? '')
+    const { imageId } = await (earlier === undefined ? this.#foreign(from, running) : this.#result(earlier, running.signal))
     const { images } = this.#parts
     const remapped = forContainer && images.remapped
     const key = remapped ? `${imageId} for containers` : imageId
@@ -274,11 +302,11 @@ class Build {
     return (await tree).folder
   }
 
-  async #foreign(name: string): Promise<string> {
+  async #foreign(name: string, running: Running): Promise<StageResult> {
     try {
-      return (await this.#image(name, this.#parts.request.platform)).id
+      return await this.#image(name, this.#parts.request.platform, running)
     } catch (cause) {
-      this.#parts.signal.throwIfAborted()
+      running.signal.throwIfAborted()
       throw invalidArgument('bad-source', `invalid from flag value ${name}: ${messageOf(cause)}`, { cause })
     }
   }

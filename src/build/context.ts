@@ -11,6 +11,7 @@ import { readTextInRoot, walk } from '../runtime/tree/index.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { ContextSource } from './contract.ts'
 import { isArchive } from './copy.ts'
+import { keepSources } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
 
 export interface ContextOptions {
@@ -55,7 +56,7 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
     const releases: (() => void)[] = []
     const files = async (paths?: readonly string[]): Promise<string> => {
       const folder = await folderFor(source, paths, options, releases)
-      await source.receive(folder, paths, signal)
+      keepSources(folder, await source.receive(folder, paths, signal))
       return folder
     }
     const close = (): void => {

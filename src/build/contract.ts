@@ -1,5 +1,5 @@
 /** Types of a build request, and the builder's interface. */
-import type { Readable } from 'node:stream'
+import type { Duplex, Readable } from 'node:stream'
 import type { HostConfig } from '../engine-api/containers.ts'
 import type { AuthConfig } from '../engine-api/images.ts'
 import type { BuildCacheRecord } from '../engine-api/system.ts'
@@ -40,7 +40,12 @@ export interface BuildRequest {
    * secrets.
    */
   readonly secret?: (id: string, signal: AbortSignal) => Promise<Uint8Array | undefined>
+  /** Returns an agent of `--ssh`, like `secret`. */
+  readonly sshAgent?: (id: string, signal: AbortSignal) => Promise<SshAgent | undefined>
 }
+
+/** Joins a connection to an SSH agent, until one of them ends. */
+export type SshAgent = (connection: Duplex, signal: AbortSignal) => Promise<void>
 
 export interface ContextSource {
   /** Returns the text of the Dockerfile. @param scratch an empty folder */
@@ -53,8 +58,9 @@ export interface ContextSource {
    * Fills a folder with files of the context, and removes all others.
    * @param folder empty, or as an earlier call with the same key and paths left it
    * @param paths the needed paths, which may be patterns; undefined for all
+   * @returns a version of the folder's content, which changes whenever the content does
    */
-  receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<void>
+  receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string>
 }
 
 export interface BuildCachePrune {

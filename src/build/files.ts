@@ -35,6 +35,20 @@ export interface SourceOptions {
   readonly signal: AbortSignal
 }
 
+/** Limits for the sources that stay in memory: the last contexts, and the names in each (some 60 bytes a name). */
+const KEPT_CONTEXTS = 4
+const KEPT_NAMES = 100_000
+
+const kept = new Map<string, { readonly version: string; readonly sources: Map<string, Source>; names: number }>()
+
+/** Lets `findSources` reuse its results for a context, until this is called with another version of it. */
+export function keepSources(root: string, version: string): void {
+  const before = kept.get(root)
+  kept.delete(root)
+  kept.set(root, before?.version === version ? before : { version, sources: new Map(), names: 0 })
+  for (const oldest of [...kept.keys()].slice(0, -KEPT_CONTEXTS)) kept.delete(oldest)
+}
+
 /**
  * Finds all files that match the patterns. @param root a tree that nobody changes during the call. @throws
  * invalid-argument `no-such-source`, with Docker's message
@@ -46,7 +60,7 @@ export async function findSources(
 ): Promise<readonly Source[]> {
   const sources: Source[] = []
   for (const pattern of patterns)
-    for (const path of matching(root, pattern, options.instruction)) sources.push(await sourceAt(root, path, options))
+    for (const path of matching(root, pattern, options.instruction)) sources.push(await keptSourceAt(root, path, options))
   if (sources.length === 0)
     throw invalidArgument('no-such-source', `${options.instruction} failed: no source files were specified`)
   return sources
@@ -89,6 +103,17 @@ function partsOf(pattern: string, instruction: string): readonly string[] {
 function entriesOf(root: string, path: string): readonly string[] {
   const folder = resolveWithin(root, path)
   return folder !== undefined && lstatSync(folder).isDirectory() ? readdirSync(folder).sort() : []
+}
+
+async function keptSourceAt(root: string, path: string, options: SourceOptions): Promise<Source> {
+  const context = kept.get(root)
+  const key = JSON.stringify([path, options.excluded, options.parents, options.owners])
+  const source = context?.sources.get(key) ?? (await sourceAt(root, path, options))
+  if (context?.sources.has(key) === false && context.names + source.names.length < KEPT_NAMES) {
+    context.sources.set(key, source)
+    context.names += source.names.length + 1
+  }
+  return source
 }
 
 async function sourceAt(root: string, path: string, options: SourceOptions): Promise<Source> {

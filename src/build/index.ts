@@ -16,6 +16,7 @@ import { unavailable } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import type { BuildCacheRecord } from '../engine-api/system.ts'
 import type { ImageTree, ImageUser } from '../runtime/image/index.ts'
+import { removeTree } from '../runtime/tree/index.ts'
 import { runBuild } from './build.ts'
 import type { BuildRun, BuildServices } from './parts.ts'
 import { CacheFolders } from './cache-folders.ts'
@@ -47,6 +48,7 @@ class ImageBuilder implements Builder {
   /** Temporary folders of running builds. Emptied at start. */
   readonly #scratch: string
   readonly #running = new Set<Running>()
+  #removing = Promise.resolve()
 
   constructor(options: BuilderOptions) {
     this.#options = options
@@ -64,6 +66,7 @@ class ImageBuilder implements Builder {
     for (const { end } of this.#running)
       end.abort(unavailable('daemon-stops', 'Build cancelled: the daemon is stopping'))
     await Promise.allSettled([...this.#running].map(({ done }) => done))
+    await this.#removing
   }
 
   async build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string> {
@@ -83,10 +86,21 @@ class ImageBuilder implements Builder {
     const scratch = await mkdtemp(join(this.#scratch, 'build-'))
     try {
       await mkdir(join(scratch, 'context'))
-      return await runBuild({ ...this.#options, caches: this.#caches }, { ...run, scratch })
-    } finally {
-      this.#options.images.discard(scratch)
+      const id = await runBuild({ ...this.#options, caches: this.#caches }, { ...run, scratch })
+      // The client does not wait for the removal of its context, only for that of the build before.
+      const before = this.#removing
+      this.#removing = before.then(() => this.#remove(scratch))
+      await before
+      return id
+    } catch (error) {
+      await this.#remove(scratch)
+      throw error
     }
+  }
+
+  /** Removes the folder of a build. If that fails, the next start removes it. */
+  async #remove(scratch: string): Promise<void> {
+    await removeTree(scratch).catch(() => undefined)
   }
 
   open(imageId: string): Promise<ImageTree> {

@@ -16,6 +16,7 @@ export type BuildOutput = (message: ProgressMessage) => Promise<void>
 const shownId = (imageId: string): string => shortId(imageId.replace(/^sha256:/, ''))
 
 export class Printer implements BuildReporter {
+  readonly stagesAtOnce = 1
   readonly #write: BuildOutput
   #step = 0
   #steps = 0
@@ -25,6 +26,10 @@ export class Printer implements BuildReporter {
 
   constructor(write: BuildOutput) {
     this.#write = write
+  }
+
+  stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T> {
+    return run(this)
   }
 
   expect(steps: readonly Instruction[]): void {

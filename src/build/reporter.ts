@@ -7,6 +7,10 @@ import type { Instruction } from '../runtime/dockerfile/index.ts'
 
 /** Methods that return a promise resolve when the client can take more. */
 export interface BuildReporter {
+  /** Number of stages whose progress the client can show at the same time. */
+  readonly stagesAtOnce: number
+  /** Runs a stage with a reporter for its steps. */
+  stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T>
   /**
    * Announces steps that will run. `begin` reports the start of each. @param stage name of the stage; '' if there is
    * only one stage, or before the first

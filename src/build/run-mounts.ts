@@ -10,6 +10,7 @@ import { OPEN_FOLDER, openInRoot, withRoot } from '../runtime/tree/index.ts'
 import { invalidArgument, notImplemented } from '../base/errors.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { BuildRequest } from './contract.ts'
+import { serveAgent } from './ssh-socket.ts'
 
 export interface MountParts {
   readonly request: BuildRequest
@@ -17,18 +18,22 @@ export interface MountParts {
   readonly caches: CacheFolders
   /** Returns the tree of a stage or an image. '' means the context. */
   readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
+  /** A folder that is removed after the build. */
+  readonly scratch: string
   readonly signal: AbortSignal
 }
 
 export interface PreparedMounts {
   readonly mounts: readonly Mount[]
   readonly memoryFiles: readonly MemoryFile[]
+  /** Path of the first SSH agent in the container. */
+  readonly agentSocket: string | undefined
   release(): void
 }
 
 /**
- * Prepares mounts and secrets. @throws invalid-argument `no-such-source`, `no-such-secret`; not-implemented
- * `needs-session`; the signal's reason if aborted while waiting for a cache
+ * Prepares mounts and secrets. @throws invalid-argument `no-such-source`, `no-such-secret`, `no-such-agent`;
+ * not-implemented `needs-session`; the signal's reason if aborted while waiting for a cache
  */
 export async function prepareMounts(requests: readonly RunMount[], parts: MountParts): Promise<PreparedMounts> {
   const releases: (() => void)[] = []
@@ -36,13 +41,16 @@ export async function prepareMounts(requests: readonly RunMount[], parts: MountP
     for (const each of releases.splice(0).reverse()) each()
   }
   try {
-    const mounts: Mount[] = []
+    const prepared = new Map<RunMount, Mount | undefined>()
     const memoryFiles: MemoryFile[] = []
-    for (const requested of requests) {
+    // All steps lock caches in the same order, so that two of them never wait for each other.
+    for (const requested of requests.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
       if (requested.type === 'secret') memoryFiles.push(...(await secretFile(requested, parts)))
-      else mounts.push(await prepare(requested, parts, releases))
+      else if (requested.type === 'ssh') prepared.set(requested, await agentMount(requested, parts, releases))
+      else prepared.set(requested, await prepare(requested, parts, releases))
     }
-    return { mounts, memoryFiles, release }
+    const agentSocket = requests.find((each) => each.type === 'ssh' && prepared.get(each) !== undefined)?.target
+    return { mounts: requests.flatMap((each) => prepared.get(each) ?? []), memoryFiles, agentSocket, release }
   } catch (error) {
     release()
     throw error
@@ -62,6 +70,24 @@ async function secretFile(
   if (data !== undefined) return [{ target, data, uid, gid, mode }]
   if (required) throw invalidArgument('no-such-secret', `secret ${id}: not found (--secret id=${id},src=FILE gives it)`)
   return []
+}
+
+async function agentMount(
+  requested: RunMount,
+  { request, scratch, signal }: MountParts,
+  releases: (() => void)[],
+): Promise<Mount | undefined> {
+  const { id, target, required } = requested
+  if (request.sshAgent === undefined)
+    throw notImplemented('needs-session', '--mount=type=ssh needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1')
+  const agent = await request.sshAgent(id, signal)
+  if (agent === undefined) {
+    if (required) throw invalidArgument('no-such-agent', `no SSH key "${id}" forwarded from the client (--ssh ${id} gives it)`)
+    return undefined
+  }
+  const { path, close } = await serveAgent(agent, scratch, requested)
+  releases.push(close)
+  return { Type: 'bind', Source: path, Target: target }
 }
 
 async function prepare(

@@ -1,6 +1,5 @@
 /** Executes the instructions of one stage. Each changes the current image. */
-import { createHash } from 'node:crypto'
-import { writeFileSync } from 'node:fs'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
 import type { Mount } from '../engine-api/containers.ts'
@@ -212,9 +211,7 @@ export class StageRun {
     const command = commandWords(instruction.command, this.#config)
     if (command.length === 0) throw invalidArgument('no-command', 'RUN requires at least one argument')
     const { shown, hidden } = this.#context.arguments.visible(this.#config.Env ?? [])
-    const requests = instruction.mounts
-      .map((mount) => readMount(this.#expand(mount)))
-      .map((mount) => ({ ...mount, target: joinedPath(this.#config.WorkingDir ?? '/', mount.target) }))
+    const requests = this.#mountsOf(instruction)
     const values = shown.map(([name, value]) => `${name}=${value}`)
     const flags = [
       ...(instruction.network === '' ? [] : [`--network=${instruction.network}`]),
@@ -226,13 +223,13 @@ export class StageRun {
     if (await this.#isCached(step)) return
     if (this.#imageId === '')
       throw invalidArgument('no-base', 'RUN cannot execute anything: the image is still empty after FROM scratch')
-    const prepared = await prepareMounts(requests, this.#context)
     const script = this.#scriptMount(instruction)
+    const prepared = await prepareMounts(requests, this.#context)
     try {
       const ran = {
         imageId: this.#imageId,
         command: script === undefined ? command : [script.Target ?? ''],
-        env: [...values, ...hidden.map(([name, value]) => `${name}=${value}`)],
+        env: [...values, ...hidden.map(([name, value]) => `${name}=${value}`), ...this.#agentVariable(prepared.agentSocket)],
         container: {
           ...request.container,
           ...(['', 'default'].includes(instruction.network) ? {} : { NetworkMode: instruction.network }),
@@ -255,6 +252,20 @@ export class StageRun {
     } finally {
       prepared.release()
     }
+  }
+
+  #mountsOf(instruction: Run): readonly RunMount[] {
+    const mounts: RunMount[] = []
+    for (const text of instruction.mounts) {
+      const mount = readMount(this.#expand(text), mounts.filter(({ type }) => type === 'ssh').length)
+      mounts.push({ ...mount, target: joinedPath(this.#config.WorkingDir ?? '/', mount.target) })
+    }
+    return mounts
+  }
+
+  /** Tells ssh where the agent is, unless the Dockerfile does. */
+  #agentVariable(socket: string | undefined): readonly string[] {
+    return socket === undefined || this.#lookup('SSH_AUTH_SOCK') !== undefined ? [] : [`SSH_AUTH_SOCK=${socket}`]
   }
 
   /**
@@ -284,7 +295,7 @@ export class StageRun {
   /** Mounts a here-document that starts with its own interpreter line as an executable file. */
   #scriptMount({ script }: Run): Mount | undefined {
     if (script === undefined) return undefined
-    const file = join(this.#context.scratch, `script-${digestOf(script.content)}`)
+    const file = join(mkdtempSync(join(this.#context.scratch, 'script-')), 'script')
     writeFileSync(file, script.content, { mode: 0o755 })
     return { Type: 'bind', Source: file, Target: `/dev/pipes/${script.name}`, ReadOnly: true }
   }
@@ -312,5 +323,3 @@ function modeOf(text: string): string {
     )
   return text
 }
-
-const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex').slice(0, 16)

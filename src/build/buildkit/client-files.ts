@@ -1,18 +1,19 @@
-/** Reads what a build needs from the client's session: Dockerfile, context, secrets and credentials. */
+/** Reads what a build needs from the client's session: Dockerfile, context, secrets, SSH agents and credentials. */
 import { mkdir } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import {
-  BytesMessage,
+  BytesMessage, CheckAgentRequest,
   CredentialsRequest,
   CredentialsResponse,
   GetSecretRequest,
   GetSecretResponse,
 } from '../../../proto/gen/buildkit_session.ts'
-import { EssaimError, notImplemented } from '../../base/errors.ts'
+import { EssaimError, hasCode, notImplemented } from '../../base/errors.ts'
 import { ignorePatterns } from '../../engine-api/dockerignore.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
-import type { BuildRequest, ContextSource } from '../contract.ts'
+import type { BuildRequest, ContextSource, SshAgent } from '../contract.ts'
 import { receiveFolder } from './file-sync.ts'
 import type { Attributes } from './request.ts'
 import type { Session } from './session.ts'
@@ -55,7 +56,7 @@ export class ClientFiles implements ContextSource {
         `${name}.dockerignore`,
         ...(basename(name) === 'Dockerfile' ? [join(dirname(name), 'dockerfile')] : []),
       ]
-      const bytes = await receiveFolder(this.#session, { folder: 'dockerfile', paths, destination: definition, signal })
+      const { bytes } = await receiveFolder(this.#session, { folder: 'dockerfile', paths, destination: definition, signal })
       status('transferring dockerfile:', bytes, true)
       this.#dockerfile =
         readTextInRoot(definition, name) || readTextInRoot(definition, join(dirname(name), 'dockerfile'))
@@ -64,10 +65,10 @@ export class ClientFiles implements ContextSource {
     return this.#dockerfile
   }
 
-  async receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<void> {
-    await this.#trace.within('[internal] load build context', async (status) => {
+  async receive(folder: string, paths: readonly string[] | undefined, signal: AbortSignal): Promise<string> {
+    return await this.#trace.within('[internal] load build context', async (status) => {
       const progress = (bytes: number): void => status('transferring context:', bytes, false)
-      const bytes = await receiveFolder(this.#session, {
+      const { bytes, version } = await receiveFolder(this.#session, {
         folder: 'context',
         ...(paths === undefined ? {} : { paths }),
         excluded: ignorePatterns(this.#ignored),
@@ -77,13 +78,14 @@ export class ClientFiles implements ContextSource {
         signal,
       })
       status('transferring context:', bytes, true)
+      return version
     })
   }
 
   #ignoreList(folder: string, signal: AbortSignal): Promise<string> {
     return this.#trace.within('[internal] load .dockerignore', async (status) => {
       await mkdir(folder)
-      const bytes = await receiveFolder(this.#session, {
+      const { bytes } = await receiveFolder(this.#session, {
         folder: 'context',
         paths: ['.dockerignore'],
         destination: folder,
@@ -123,6 +125,31 @@ export async function secretOf(session: Session, id: string, signal: AbortSignal
     session.ask('/moby.buildkit.secrets.v1.Secrets/GetSecret', GetSecretRequest.encode({ id }).finish(), signal),
   )
   return answer === undefined ? undefined : GetSecretResponse.decode(answer).data
+}
+
+const SSH = '/moby.sshforward.v1.SSH'
+
+/** Returns an SSH agent of the client, or undefined if it has none with this id. Source: BuildKit, session/sshforward. */
+export async function sshAgentOf(session: Session, id: string, signal: AbortSignal): Promise<SshAgent | undefined> {
+  try {
+    await session.ask(`${SSH}/CheckAgent`, CheckAgentRequest.encode({ id }).finish(), signal)
+  } catch (error) {
+    if (hasCode(error, 'session-refused')) return undefined
+    throw error
+  }
+  return async (connection, gone) => {
+    const call = session.open(`${SSH}/ForwardAgent`, { 'buildkit.ssh.id': [id] }, gone)
+    async function* requests(): AsyncGenerator<Uint8Array> {
+      // Answers may still come after the last request.
+      for await (const data of connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>)
+        yield BytesMessage.encode({ data }).finish()
+      call.end()
+    }
+    async function* answers(): AsyncGenerator<Buffer> {
+      for await (const message of call.messages) yield BytesMessage.decode(message).data
+    }
+    await Promise.all([call.sendAll(requests()), pipeline(answers, connection)])
+  }
 }
 
 /** Returns the client's credentials for a registry. A secret without a user name is an identity token. */

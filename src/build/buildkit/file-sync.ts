@@ -7,21 +7,22 @@
  */
 import {
   chmodSync,
-  linkSync,
+  closeSync, linkSync,
   lutimesSync,
   mkdirSync,
-  readFileSync,
+  openSync, readFileSync,
   renameSync,
   rmSync,
   symlinkSync,
-  unlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { open, readdir, rm, type FileHandle } from 'node:fs/promises'
+import { readdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import protobuf from 'protobufjs/minimal.js'
 import { Packet, Packet_Type } from '../../../proto/gen/buildkit_session.ts'
 import { internalError, invalidArgument, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
+import { newLocalId } from '../../base/ids.ts'
+import { FileWriter } from '../../runtime/tree/index.ts'
 import type { CallMetadata, Session, SessionCall } from './session.ts'
 
 export interface FolderRequest {
@@ -66,25 +67,47 @@ export const MODE = {
 } as const
 const has = (mode: number, bit: number): boolean => Math.floor(mode / bit) % 2 === 1
 
+/** An empty name, `.`, `..` or a zero byte. */
+const BAD_PATH = /(?:^|\/)\.{0,2}(?:\/|$)|\0/
+/** Progress is reported once for this many bytes. */
+const PROGRESS_BYTES = 1 << 20
+/** Clients send four files at a time. A transfer with more open files than this fails. */
+const MAX_OPEN_FILES = 64
+
+export interface Received {
+  readonly bytes: number
+  /** Changes whenever the content of the destination does. */
+  readonly version: string
+}
+
+/** What a transfer has left in its destination. */
+interface Noted {
+  readonly boot: string
+  readonly version?: string
+  readonly entries: readonly FileStat[]
+}
+
 /**
  * Receives the client's folder into the destination. Removes files that the client no longer has.
- * @returns the number of bytes received. @throws invalid-argument `bad-context`; resource-exhausted `no-space`;
+ * @throws invalid-argument `bad-context`; resource-exhausted `no-space`;
  * not-found for a folder that the client does not share
  */
-export async function receiveFolder(session: Session, request: FolderRequest): Promise<number> {
+export async function receiveFolder(session: Session, request: FolderRequest): Promise<Received> {
   const metadata = encoded({
     'dir-name': [request.folder],
     ...(request.paths === undefined ? {} : { followpaths: request.paths }),
     ...(request.excluded === undefined ? {} : { 'exclude-patterns': request.excluded }),
   })
-  const kept = request.keep === true ? await takeEntries(request.destination) : new Map<string, FileStat>()
+  const noted = request.keep === true ? await takeEntries(request.destination) : undefined
   const call = session.open('/moby.filesync.v1.FileSync/DiffCopy', metadata, request.signal)
-  const receiver = new Receiver(call, request, kept)
+  const receiver = new Receiver(call, request, new Map(noted?.entries.map((entry) => [entry.path, entry])))
   try {
-    for await (const message of call.messages) await receiver.take(Packet.decode(message))
+    for await (const batch of call.batches) await receiver.take(batch)
     const bytes = await receiver.finish()
-    if (request.keep === true) noteEntries(request.destination, receiver.entries)
-    return bytes
+    const version = (receiver.hasChanged ? undefined : noted?.version) ?? newLocalId()
+    if (request.keep === true)
+      noteEntries(request.destination, version === noted?.version ? undefined : { boot: bootId(), version, entries: receiver.entries })
+    return { bytes, version }
   } catch (cause) {
     throw systemErrorCode(cause) === 'ENOSPC'
       ? resourceExhausted('no-space', `write ${request.destination}: no space left on device`, { cause })
@@ -100,25 +123,26 @@ const entriesFile = (destination: string): string => `${destination}.entries.jso
 const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
 
 /**
- * Returns the list that an earlier transfer saved, and removes it. If this transfer is interrupted, the next one starts
- * with an empty folder.
+ * Returns the list that an earlier transfer saved, and sets it aside. If this transfer is interrupted, the next one
+ * starts with an empty folder.
  */
-async function takeEntries(destination: string): Promise<Map<string, FileStat>> {
+async function takeEntries(destination: string): Promise<Noted | undefined> {
   const file = entriesFile(destination)
   try {
-    const noted = JSON.parse(readFileSync(file, 'utf8')) as { boot: string; entries: readonly FileStat[] }
-    unlinkSync(file)
-    if (noted.boot === bootId()) return new Map(noted.entries.map((entry) => [entry.path, entry]))
+    const noted = JSON.parse(readFileSync(file, 'utf8')) as Noted
+    renameSync(file, `${file}.new`)
+    if (noted.boot === bootId()) return noted
   } catch {
     // This is the first transfer, or the last one was interrupted.
   }
   for (const name of await readdir(destination)) await rm(join(destination, name), { recursive: true, force: true })
-  return new Map()
+  return undefined
 }
 
-function noteEntries(destination: string, entries: readonly FileStat[]): void {
+/** Saves a new list. Without one, puts the old list back. */
+function noteEntries(destination: string, noted: Noted | undefined): void {
   const file = entriesFile(destination)
-  writeFileSync(`${file}.new`, JSON.stringify({ boot: bootId(), entries }), { mode: 0o600 })
+  if (noted !== undefined) writeFileSync(`${file}.new`, JSON.stringify(noted), { mode: 0o600 })
   renameSync(`${file}.new`, file)
 }
 
@@ -144,9 +168,11 @@ class Receiver {
   readonly #kept: Map<string, FileStat>
   /** All entries that the destination will hold at the end. */
   readonly entries: FileStat[] = []
+  hasChanged = false
   /** Number of announced entries. */
   #count = 0
   #bytes = 0
+  #reportedBytes = 0
   #announced = false
   #finished = false
   /** Folders announced so far. The first is the destination itself. */
@@ -155,7 +181,8 @@ class Receiver {
   /** Hard links. They are created after all files are complete. */
   readonly #links: { readonly path: string; readonly original: string }[] = []
   /** Files whose content is still arriving, by entry number. */
-  readonly #expected = new Map<number, { readonly stat: FileStat; handle?: FileHandle }>()
+  readonly #expected = new Map<number, FileStat>()
+  readonly #open = new Map<number, { readonly fd: number; readonly writer: FileWriter }>()
 
   constructor(call: SessionCall, request: FolderRequest, kept: Map<string, FileStat>) {
     this.#call = call
@@ -163,12 +190,15 @@ class Receiver {
     this.#kept = kept
   }
 
-  async take({ type, stat, id, data }: Packet): Promise<void> {
+  async take(messages: readonly Buffer[]): Promise<void> {
+    for (const message of messages) {
+ const { type, stat, id, data } = Packet.decode(message)
     if (type === Packet_Type.STAT && stat.length > 0) this.#add(readStat(stat))
     else if (type === Packet_Type.STAT) this.#announced = true
     else if (type === Packet_Type.DATA) await this.#write(id, data)
     else if (type === Packet_Type.ERROR)
       throw invalidArgument('bad-context', `the client could not send ${this.#request.folder}: ${data.toString()}`)
+    }
     if (!this.#announced || this.#finished || this.#expected.size > 0) return
     this.#finished = true
     this.#call.send(packet({ type: Packet_Type.FINISHED }))
@@ -178,6 +208,7 @@ class Receiver {
   async finish(): Promise<number> {
     if (!this.#finished)
       throw internalError('transfer-cut', `the client interrupted the transfer of ${this.#request.folder}`)
+    this.hasChanged ||= this.#kept.size > 0
     // Remove files that the client no longer has. If the parent folder was removed or replaced, they are already gone.
     for (const path of this.#kept.keys())
       if (this.#folders.has(dirname(path)))
@@ -190,7 +221,10 @@ class Receiver {
   }
 
   async close(): Promise<void> {
-    for (const { handle } of this.#expected.values()) await handle?.close()
+    for (const { fd, writer } of this.#open.values()) {
+ await writer.settle()
+ closeSync(fd)
+ }
   }
 
   #add(stat: FileStat): void {
@@ -199,18 +233,10 @@ class Receiver {
     const { path, mode, linkName } = stat
     const bad = (why: string): Error =>
       invalidArgument('bad-context', `the client sent ${JSON.stringify(path)}, ${why}`)
-    if (
-      path === '' ||
-      path !== join('.', path) ||
-      path === '.' ||
-      path === '..' ||
-      path.startsWith('../') ||
-      path.startsWith('/') ||
-      path.includes('\0')
-    )
-      throw bad('which is not a path inside the folder')
+    if (BAD_PATH.test(path))
+      throw bad('which is no path within a folder')
     if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
-    const target = join(this.#request.destination, path)
+    const target = `${this.#request.destination}/${path}`
     const isThere = this.#isKept(stat)
     this.entries.push(stat)
     if (has(mode, MODE.folder)) {
@@ -228,7 +254,7 @@ class Receiver {
     } else {
       this.#files.add(path)
       if (isThere) return
-      this.#expected.set(id, { stat })
+      this.#expected.set(id, stat)
       this.#call.send(packet({ type: Packet_Type.REQUEST, id }))
     }
   }
@@ -236,17 +262,14 @@ class Receiver {
   /** Returns whether the entry already exists from an earlier transfer. Removes it if it has changed. */
   #isKept(stat: FileStat): boolean {
     const kept = this.#kept.get(stat.path)
+    const isSame = kept?.mode === stat.mode && kept.size === stat.size && kept.modifiedNs === stat.modifiedNs && kept.linkName === stat.linkName
+    this.hasChanged ||= !isSame
     if (kept === undefined) return false
     this.#kept.delete(stat.path)
     const isFolder = has(kept.mode, MODE.folder)
     if (isFolder && has(stat.mode, MODE.folder)) return true
     // Always create hard links again: the file they name may have been replaced.
     const isHardLink = stat.linkName !== '' && !has(stat.mode, MODE.link)
-    const isSame =
-      kept.mode === stat.mode &&
-      kept.size === stat.size &&
-      kept.modifiedNs === stat.modifiedNs &&
-      kept.linkName === stat.linkName
     if (isSame && !isHardLink) return true
     rmSync(join(this.#request.destination, stat.path), { recursive: true, force: true })
     return false
@@ -254,18 +277,31 @@ class Receiver {
 
   /** Writes a part of a file. An empty part ends the file. */
   async #write(id: number, data: Buffer): Promise<void> {
-    const file = this.#expected.get(id)
-    if (file === undefined) throw invalidArgument('bad-context', `the client sent file ${id}, which was not asked for`)
-    file.handle ??= await open(join(this.#request.destination, file.stat.path), 'wx', 0o600)
+    const stat = this.#expected.get(id)
+    if (stat === undefined) throw invalidArgument('bad-context', `the client sent file ${id}, which was not asked for`)
+    const { fd, writer } = this.#open.get(id) ?? this.#create(id, stat)
     if (data.length > 0) {
-      for (let at = 0; at < data.length;) at += (await file.handle.write(data, at)).bytesWritten
+      await writer.add(data)
       this.#bytes += data.length
+      if (this.#bytes - this.#reportedBytes < PROGRESS_BYTES) return
+      this.#reportedBytes = this.#bytes
       this.#request.progress?.(this.#bytes)
       return
     }
+    await writer.flush()
     this.#expected.delete(id)
-    await file.handle.close()
-    this.#dress(file.stat)
+    this.#open.delete(id)
+    closeSync(fd)
+    this.#dress(stat)
+  }
+
+  #create(id: number, { path }: FileStat): { readonly fd: number; readonly writer: FileWriter } {
+    if (this.#open.size === MAX_OPEN_FILES)
+      throw invalidArgument('bad-context', `the client sends more than ${MAX_OPEN_FILES} files at the same time`)
+    const fd = openSync(join(this.#request.destination, path), 'wx', 0o600)
+    const file = { fd, writer: new FileWriter(fd) }
+    this.#open.set(id, file)
+    return file
   }
 
   /** Sets mode and modification time. The owner is root, as in every build context. */
@@ -288,10 +324,16 @@ export function readStat(bytes: Uint8Array): FileStat {
     const tag = reader.uint32()
     if (tag >>> 3 === 1) stat.path = reader.string()
     else if (tag >>> 3 === 2) stat.mode = reader.uint32()
-    else if (tag >>> 3 === 5) stat.size = Number(reader.int64())
-    else if (tag >>> 3 === 6) stat.modifiedNs = Number(reader.int64())
+    else if (tag >>> 3 === 5) stat.size = int64Of(reader)
+    else if (tag >>> 3 === 6) stat.modifiedNs = int64Of(reader)
     else if (tag >>> 3 === 7) stat.linkName = reader.string()
     else reader.skipType(tag & 7)
   }
   return stat
+}
+
+/** Reads a 64-bit integer. `Number` would convert protobufjs' object through its decimal text, which is slow. */
+function int64Of(reader: protobuf.Reader): number {
+  const value = reader.int64() as protobuf.Long | number
+  return typeof value === 'number' ? value : value.high * 2 ** 32 + (value.low >>> 0)
 }

@@ -10,7 +10,7 @@ import type { BuildRequest } from '../contract.ts'
 export type Attributes = Readonly<Record<string, string>>
 
 /** The parts of a build request that do not come from the client's session. */
-export type AskedBuild = Omit<BuildRequest, 'context' | 'credentials' | 'secret'>
+export type AskedBuild = Omit<BuildRequest, 'context' | 'credentials' | 'secret' | 'sshAgent'>
 
 /** Attributes that are ignored: they describe build records or cache keys, or repeat other attributes. */
 const WITHOUT_EFFECT =

@@ -33,7 +33,7 @@ import {
 } from '../../base/errors.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
-import { ClientFiles, contextOf, credentialsOf, secretOf } from './client-files.ts'
+import { ClientFiles, contextOf, credentialsOf, secretOf, sshAgentOf } from './client-files.ts'
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
 import { Registry } from './registry.ts'
@@ -200,6 +200,7 @@ export class BuildkitServer {
           context: contextOf(attributes, session, files, signal),
           credentials: (registry, abort) => credentialsOf(session, registry, abort),
           secret: (name, abort) => secretOf(session, name, abort),
+ sshAgent: (name, abort) => sshAgentOf(session, name, abort),
         },
         trace,
         signal,
@@ -211,7 +212,7 @@ export class BuildkitServer {
       const line =
         error instanceof EssaimError && typeof error.facts['line'] === 'number'
           ? error.facts['line']
-          : (trace.step?.line ?? 0)
+          : (trace.failedStep?.line ?? 0)
       throw failure(await trace.fail(error), { ...files.shown, line })
     }
   }

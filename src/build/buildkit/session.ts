@@ -66,6 +66,8 @@ export interface SessionCall {
   end(): void
   /** The client's messages, until it ends the call. @throws the error of the client's status */
   readonly messages: AsyncIterable<Buffer>
+  /** Instead of `messages`: those that arrived together, which is faster for thousands of them. */
+  readonly batches: AsyncIterable<readonly Buffer[]>
 }
 
 /** Flow-control window: bytes that the client may send before we confirm them. */
@@ -140,13 +142,15 @@ export class Session {
       if (headers['grpc-status'] !== undefined) status = headers
     }
     stream.on('response', take).on('trailers', take)
+    const batches = read(stream, () => status, path, signal)
     return {
       send: (message) => void stream.write(framed(message)),
       sendAll: async (messages) => {
         for await (const message of messages) if (!stream.write(framed(message))) await drained(stream)
       },
       end: () => void stream.end(),
-      messages: read(stream, () => status, path, signal),
+      messages: oneByOne(batches),
+      batches,
     }
   }
 }
@@ -171,15 +175,19 @@ async function drained(stream: ClientHttp2Stream): Promise<void> {
   }
 }
 
+async function* oneByOne(batches: AsyncIterable<readonly Buffer[]>): AsyncGenerator<Buffer> {
+  for await (const batch of batches) yield* batch
+}
+
 async function* read(
   stream: ClientHttp2Stream,
   ending: () => IncomingHttpHeaders,
   path: string,
   signal: AbortSignal,
-): AsyncGenerator<Buffer> {
+): AsyncGenerator<readonly Buffer[]> {
   const reader = new MessageReader()
   try {
-    for await (const chunk of stream as AsyncIterable<Buffer>) yield* reader.take(chunk)
+    for await (const chunk of stream as AsyncIterable<Buffer>) yield reader.take(chunk)
   } catch (cause) {
     signal.throwIfAborted()
     throw unavailable('session-closed', `the client's session ended during ${path}`, { cause })

@@ -29,41 +29,62 @@ export type TraceReader = (response: StatusResponse) => Promise<void>
  */
 const MAX_KEPT = 1_000
 
-export class Trace implements BuildReporter {
-  readonly #clock: Clock
-  readonly #readers = new Set<TraceReader>()
-  #kept: StatusResponse[] | undefined = []
-  readonly #vertices = new Map<Instruction, Vertex>()
+/** What the traces of a build and of its stages share. */
+class Shared {
+  readonly readers = new Set<TraceReader>()
+  kept: StatusResponse[] | undefined = []
+  readonly vertices = new Map<Instruction, Vertex>()
   /** Names of the stages so far. A stage based on another stage has no image to fetch. */
-  readonly #stages = new Set<string>()
+  readonly stages = new Set<string>()
+  failedStep: Instruction | undefined
+  ending: AbortSignal | undefined
+  /** Microseconds since the epoch. */
+  lastUs = 0
+}
+
+export class Trace implements BuildReporter {
+  readonly stagesAtOnce = Number.POSITIVE_INFINITY
+  readonly #clock: Clock
+  readonly #shared: Shared
   #step: Instruction | undefined
   #current: Vertex | undefined
-  #ending: AbortSignal | undefined
   #cached = false
-  /** Microseconds since the epoch. */
-  #lastUs = 0
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, shared = new Shared()) {
     this.#clock = clock
+    this.#shared = shared
   }
 
   /** Sends all kept and later messages to the reader. @returns a function that ends this */
   async read(reader: TraceReader): Promise<() => void> {
-    const kept = this.#kept ?? []
-    this.#kept = undefined
-    this.#readers.add(reader)
+    const kept = this.#shared.kept ?? []
+    this.#shared.kept = undefined
+    this.#shared.readers.add(reader)
     for (const response of kept) await reader(response)
-    return () => void this.#readers.delete(reader)
+    return () => void this.#shared.readers.delete(reader)
   }
 
   /** Sets the signal that ends waiting for clients. Until it aborts, a client that does not read delays its build. */
   waitUntil(signal: AbortSignal): void {
-    this.#ending = signal
+    this.#shared.ending = signal
   }
 
-  /** The current instruction. After a failure, the instruction that failed. */
-  get step(): Instruction | undefined {
-    return this.#step
+  /** The instruction that failed first. */
+  get failedStep(): Instruction | undefined {
+    return this.#shared.failedStep
+  }
+
+  async stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T> {
+    const trace = new Trace(this.#clock, this.#shared)
+    try {
+      return await run(trace)
+    } catch (error) {
+      const isCause = this.#shared.failedStep === undefined && this.#shared.ending?.aborted !== true
+      this.#shared.failedStep ??= trace.#step
+      // Clients show a step with this message as CANCELED.
+      await trace.fail(isCause ? error : new Error('context canceled'))
+      throw error
+    }
   }
 
   /** Reports work that belongs to no instruction. It may happen during one. */
@@ -97,20 +118,20 @@ export class Trace implements BuildReporter {
     const shown = steps.filter((step) => this.#isShown(step))
     const prefix = stage === '' ? '' : `${stage} `
     for (const [index, step] of shown.entries())
-      this.#vertices.set(step, this.#vertex(`[${prefix}${index + 1}/${shown.length}] ${titleOf(step)}`))
-    if (stage !== '') this.#stages.add(stage)
-    void this.#tell({ vertexes: shown.flatMap((step) => this.#vertices.get(step) ?? []) })
+      this.#shared.vertices.set(step, this.#vertex(`[${prefix}${index + 1}/${shown.length}] ${titleOf(step)}`))
+    if (stage !== '') this.#shared.stages.add(stage)
+    void this.#tell({ vertexes: shown.flatMap((step) => this.#shared.vertices.get(step) ?? []) })
   }
 
   #isShown(step: Instruction): boolean {
-    if (step.is === 'FROM') return step.base !== 'scratch' && !this.#stages.has(step.base.toLowerCase())
+    if (step.is === 'FROM') return step.base !== 'scratch' && !this.#shared.stages.has(step.base.toLowerCase())
     return ['RUN', 'COPY', 'ADD', 'WORKDIR'].includes(step.is)
   }
 
   async begin(step: Instruction): Promise<void> {
     this.#step = step
     this.#cached = false
-    const vertex = this.#vertices.get(step)
+    const vertex = this.#shared.vertices.get(step)
     if (vertex !== undefined) await this.#start(vertex)
   }
 
@@ -148,7 +169,7 @@ export class Trace implements BuildReporter {
   }
 
   async warn(text: string): Promise<void> {
-    const vertex = this.#current ?? [...this.#vertices.values()][0]
+    const vertex = this.#current ?? [...this.#shared.vertices.values()][0]
     if (vertex !== undefined)
       await this.#tell({
         warnings: [VertexWarning.fromPartial({ vertex: vertex.digest, level: 1, short: Buffer.from(text) })],
@@ -160,7 +181,6 @@ export class Trace implements BuildReporter {
   }
 
   async built(imageId: string): Promise<void> {
-    this.#step = undefined
     await this.#start(this.#vertex('exporting to image'))
     await this.#status({ id: `writing image ${imageId}`, started: this.#now(), completed: this.#now() })
   }
@@ -214,18 +234,18 @@ export class Trace implements BuildReporter {
 
   async #tell(told: Partial<StatusResponse>): Promise<void> {
     const response = { vertexes: [], statuses: [], logs: [], warnings: [], ...told }
-    this.#kept?.push(response)
-    if ((this.#kept?.length ?? 0) > MAX_KEPT) this.#kept?.shift()
-    const taken = Promise.all([...this.#readers].map((reader) => reader(response)))
-    await untilAborted(taken, this.#ending).catch((error: unknown) => {
-      if (this.#ending?.aborted !== true) throw error
+    this.#shared.kept?.push(response)
+    if ((this.#shared.kept?.length ?? 0) > MAX_KEPT) this.#shared.kept?.shift()
+    const taken = Promise.all([...this.#shared.readers].map((reader) => reader(response)))
+    await untilAborted(taken, this.#shared.ending).catch((error: unknown) => {
+      if (this.#shared.ending?.aborted !== true) throw error
     })
   }
 
   /** Returns the time, always later than the one before: clients sort vertices by it. */
   #now(): Timestamp {
-    this.#lastUs = Math.max(this.#clock.wallMs() * 1_000, this.#lastUs + 1)
-    return { seconds: Math.floor(this.#lastUs / 1e6), nanos: Math.floor(this.#lastUs % 1e6) * 1_000 }
+    this.#shared.lastUs = Math.max(this.#clock.wallMs() * 1_000, this.#shared.lastUs + 1)
+    return { seconds: Math.floor(this.#shared.lastUs / 1e6), nanos: Math.floor(this.#shared.lastUs % 1e6) * 1_000 }
   }
 }
 

@@ -21,12 +21,14 @@ export interface ArgumentValues {
 export class BuildArguments {
   readonly #given: ReadonlyMap<string, string>
   readonly #platform: ReadonlyMap<string, string>
-  readonly #globals = new Map<string, string | undefined>()
-  /** Arguments of the current stage. */
-  #declared = new Map<string, string | undefined>()
-  readonly #used = new Set<string>()
+  readonly #globals: Map<string, string | undefined>
+  /** Arguments of one stage. */
+  readonly #declared = new Map<string, string | undefined>()
+  readonly #used: Set<string>
 
-  constructor({ given, platform }: ArgumentValues) {
+  constructor({ given, platform }: ArgumentValues, build?: BuildArguments) {
+    this.#globals = build === undefined ? new Map<string, string>() : build.#globals
+    this.#used = build === undefined ? new Set() : build.#used
     this.#given = new Map(Object.entries(given).filter((entry): entry is [string, string] => entry[1] !== null))
     this.#platform = new Map(Object.entries(platform))
   }
@@ -42,8 +44,9 @@ export class BuildArguments {
     return this.#globals.get(name) ?? this.#platform.get(name)
   }
 
-  beginStage(): void {
-    this.#declared = new Map()
+  /** Returns the arguments of a new stage. It shares the global ones, and has declared none yet. */
+  forStage(): BuildArguments {
+    return new BuildArguments({ given: Object.fromEntries(this.#given), platform: Object.fromEntries(this.#platform) }, this)
   }
 
   /** Handles an ARG in a stage. Without a value of its own it takes the global one. */

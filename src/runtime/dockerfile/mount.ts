@@ -2,13 +2,13 @@
 import { invalidArgument, notImplemented } from '../../base/errors.ts'
 
 export interface RunMount {
-  readonly type: 'bind' | 'cache' | 'tmpfs' | 'secret'
+  readonly type: 'bind' | 'cache' | 'tmpfs' | 'secret' | 'ssh'
   readonly target: string
   /** Stage or image; '' for the build context. */
   readonly from: string
   readonly source: string
   readonly readOnly: boolean
-  /** Name of a cache or secret. */
+  /** Name of a cache, secret or SSH agent. */
   readonly id: string
   readonly sharing: 'shared' | 'private' | 'locked'
   readonly mode: number
@@ -16,7 +16,7 @@ export interface RunMount {
   readonly gid: number
   /** Maximum size of a tmpfs in bytes; 0 for no limit. */
   readonly size: number
-  /** Whether the step fails when the secret is missing. */
+  /** Whether the step fails when the secret or agent is missing. */
   readonly required: boolean
 }
 
@@ -25,7 +25,9 @@ const KEYS: Readonly<Record<RunMount['type'], readonly string[]>> = {
   cache: ['target', 'id', 'sharing', 'mode', 'uid', 'gid', 'readonly'],
   tmpfs: ['target', 'size'],
   secret: ['target', 'id', 'required', 'mode', 'uid', 'gid'],
+  ssh: ['target', 'id', 'required', 'mode', 'uid', 'gid'],
 }
+const MODES: Partial<Record<RunMount['type'], string>> = { secret: '0400', ssh: '0600' }
 const OTHER_NAMES: Readonly<Record<string, string>> = {
   dst: 'target',
   destination: 'target',
@@ -41,9 +43,10 @@ const bad = (message: string): Error => invalidArgument('bad-instruction', messa
  * Parses the value of a `--mount` flag.
  *
  * @param text value with its variables expanded
- * @throws invalid-argument `bad-instruction`; not-implemented `no-ssh-mount`, `no-secret-env`
+ * @param index position among the instruction's mounts of type ssh
+ * @throws invalid-argument `bad-instruction`; not-implemented `no-secret-env`
  */
-export function readMount(text: string): RunMount {
+export function readMount(text: string, index = 0): RunMount {
   const given = new Map(
     text.split(',').map((part) => {
       const [name = '', value = 'true'] = part.split(/=(.*)/s, 2)
@@ -51,11 +54,6 @@ export function readMount(text: string): RunMount {
     }),
   )
   const type = given.get('type') ?? 'bind'
-  if (type === 'ssh')
-    throw notImplemented(
-      'no-ssh-mount',
-      '--mount=type=ssh is not supported: give a key as a secret (--mount=type=secret)',
-    )
   if (!isKnown(type)) throw bad(`invalid mount type "${type}" (allowed: ${Object.keys(KEYS).join(', ')})`)
   if (type === 'secret' && given.has('env'))
     throw notImplemented(
@@ -67,7 +65,7 @@ export function readMount(text: string): RunMount {
       throw bad(`unexpected key '${name}' in '${text}' (a ${type} mount takes ${KEYS[type].join(', ')})`)
   }
   const target =
-    given.get('target') ?? (type === 'secret' && given.has('id') ? `/run/secrets/${given.get('id') ?? ''}` : '')
+    given.get('target') ?? defaultTarget(type, given.get('id'), index)
   if (target === '') throw bad(`--mount=${text} needs a target`)
   const sharing = given.get('sharing') ?? 'shared'
   if (sharing !== 'shared' && sharing !== 'private' && sharing !== 'locked')
@@ -80,14 +78,24 @@ export function readMount(text: string): RunMount {
     readOnly: given.has('readwrite')
       ? given.get('readwrite') === 'false'
       : (given.get('readonly') ?? String(type === 'bind')) === 'true',
-    id: given.get('id') ?? (type === 'secret' ? target.replace(/^.*\//, '') : target),
+    id: given.get('id') ?? defaultId(type, target),
     sharing,
-    mode: Number.parseInt(numeric(given, 'mode', type === 'secret' ? '0400' : '0755'), 8),
+    mode: Number.parseInt(numeric(given, 'mode', MODES[type] ?? '0755'), 8),
     uid: Number(numeric(given, 'uid', '0')),
     gid: Number(numeric(given, 'gid', '0')),
     size: sizeOf(given.get('size') ?? '0'),
     required: given.get('required') === 'true',
   }
+}
+
+function defaultTarget(type: RunMount['type'], id: string | undefined, index: number): string {
+  if (type === 'ssh') return `/run/buildkit/ssh_agent.${index}`
+  return type === 'secret' && id !== undefined ? `/run/secrets/${id}` : ''
+}
+
+function defaultId(type: RunMount['type'], target: string): string {
+  if (type === 'ssh') return 'default'
+  return type === 'secret' ? target.replace(/^.*\//, '') : target
 }
 
 function numeric(given: ReadonlyMap<string, string>, name: string, fallback: string): string {

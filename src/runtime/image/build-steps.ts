@@ -57,8 +57,6 @@ export interface BuildImages {
    * folder.
    */
   openOver(folder: string): Promise<ImageTree>
-  /** Moves a folder of the data root away at once, and deletes it in the background. */
-  discard(folder: string): void
 }
 
 export class BuildSteps implements BuildImages {
@@ -143,10 +141,6 @@ export class BuildSteps implements BuildImages {
 
   openForContainer(imageId: string): Promise<ImageTree> {
     return openImageTree(this.#store, imageId, false, this.#place)
-  }
-
-  discard(folder: string): void {
-    this.#store.layers.moveAway(folder)
   }
 
   openOver(folder: string): Promise<ImageTree> {

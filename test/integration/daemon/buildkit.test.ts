@@ -1,14 +1,14 @@
 /** `docker build` as buildx does it, on a real daemon: what it prints, what it makes, and what it is refused. */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFileSync, spawn } from 'node:child_process'
+import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { DOCKER, DOCKER_20_10, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
-/** scripts/install-test-packages.sh puts it there. */
-const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
+/** scripts/install-test-packages.sh puts it there. The variable selects the folder of another buildx. */
+const PLUGINS = process.env['ESSAIM_TEST_PLUGINS'] ?? '/usr/local/lib/essaim-tests/cli-plugins'
 
 describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 'docker-buildx is not there' }, () => {
   const machine = new Machine('k')
@@ -192,5 +192,61 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.match(await docker('buildx', 'du'), /^Reclaimable:\s+\d/m)
     await docker('buildx', 'prune', '-af')
     assert.match(await docker('buildx', 'du'), /^Total:\s+0B$/m)
+  })
+
+  test('a command signs with a key that stays with the client', async () => {
+    const key = join(machine.folder, 'key')
+    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
+    const context = contextOf({
+      'root/key.pub': readFileSync(`${key}.pub`, 'utf8'),
+      Dockerfile: `FROM box:1
+        COPY root /
+        RUN --mount=type=ssh,id=other echo "other: [$SSH_AUTH_SOCK]"
+        USER 7
+        RUN --mount=type=ssh,required,uid=7 /usr/bin/ssh-add -T /key.pub && stat -c '%n %a %u' $SSH_AUTH_SOCK`,
+    })
+    const libraries = execFileSync('ldd', ['/usr/bin/ssh-add'], { encoding: 'utf8' }).match(/\/\S+/g) ?? []
+    for (const file of ['/usr/bin/ssh-add', ...libraries]) {
+      mkdirSync(join(context, 'root', dirname(file)), { recursive: true })
+      copyFileSync(file, join(context, 'root', file))
+    }
+    const said = await build('--ssh', `default=${key}`, '-t', 'signed', context)
+    assert.match(said, /other: \[\]/)
+    assert.match(said, /\/run\/buildkit\/ssh_agent\.0 600 7/)
+    const traces = 'echo "[$SSH_AUTH_SOCK]" /run/buildki*'
+    assert.equal(await docker('run', '--rm', '--network', 'none', 'signed', 'sh', '-c', traces), '[] /run/buildki*')
+    assert.match(await refusal('--no-cache', '--network', 'none', context), /no SSH key "default" forwarded/)
+  })
+
+  /** Returns an instruction that ends only if another stage runs at the same time. */
+  const meeting = (own: string, other: string): string =>
+    `RUN --mount=type=cache,target=/m echo >/m/${own}; until [ -e /m/${other} ]; do sleep 0.1; done`
+  const JOINED = 'FROM box:1\nCOPY --from=a /a /\nCOPY --from=b /b /'
+
+  test('independent stages run at the same time, each with its own arguments', async () => {
+    const stage = (own: string, other: string): string =>
+      `FROM box:1 AS ${own}\nARG WHO=${own}\n${meeting(own, other)}\nRUN echo $WHO >/${own}\n`
+    await build('-t', 'met', contextOf({ Dockerfile: stage('a', 'b') + stage('b', 'a') + JOINED }))
+    assert.equal(await docker('run', '--rm', '--network', 'none', 'met', 'cat', '/a', '/b'), 'a\nb')
+  })
+
+  test('a stage that fails ends the others, and the error names its line', async () => {
+    const Dockerfile = `FROM box:1 AS a\n${meeting('c', 'never')}\nFROM box:1 AS b\n${meeting('d', 'c')}; exit 3\n${JOINED}`
+    const said = await refusal('--network', 'none', contextOf({ Dockerfile }))
+    for (const expected of [/CANCELED/, /^Dockerfile:4$/m, /exit code: 3/]) assert.match(said, expected)
+    assert.equal(await docker('ps', '--all', '--quiet'), '')
+  })
+
+  test('each kind of change in a kept context gives another image', async () => {
+    const context = contextOf({ Dockerfile: 'FROM scratch\nCOPY . /', 'd/a': '1', 'd/b': '1' })
+    const image = (): Promise<string> => docker('buildx', 'build', '--quiet', context)
+    const ids = [await image(), await image()]
+    writeFileSync(join(context, 'd/a'), '2')
+    ids.push(await image())
+    chmodSync(join(context, 'd'), 0o700)
+    ids.push(await image())
+    rmSync(join(context, 'd'), { recursive: true })
+    ids.push(await image())
+    assert.deepEqual(ids.map((id) => ids.indexOf(id)), [0, 0, 2, 3, 4])
   })
 })

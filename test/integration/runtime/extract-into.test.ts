@@ -1,12 +1,15 @@
-/** Archives that are unpacked straight into a container's folder, compared with what GNU tar makes of them. */
+/** Archives that are packed from a container's folder or unpacked straight into it, compared with GNU tar. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
-import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
-import { extractInto, type ExtractIntoOptions } from '../../../src/runtime/snapshot/index.ts'
+import { extractInto, folderTar, type ExtractIntoOptions } from '../../../src/runtime/snapshot/index.ts'
+import { eventually } from '../../kit/cluster.ts'
 import { RAW_END, rawMember } from '../../kit/raw-tar.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'essaim-extract-into-'))
@@ -130,4 +133,65 @@ test('an archive that ends within a file is refused, and a signal ends the trans
   await assert.rejects(unpack(Readable.from([whole.subarray(0, 50_000)]), container, '/'), { code: 'bad-archive' })
   const signal = AbortSignal.abort(new Error('gone'))
   await assert.rejects(unpack(Readable.from([whole]), container, '/', { signal }), /gone/)
+})
+
+for (const [kind, swap] of [['a link', 'ln -s secret open'], ['another folder', 'mv secret open']] as const) {
+  test(`a parent that is exchanged for ${kind} gets neither files nor permissions`, async () => {
+    const container = newFolder(`parent-${kind}`)
+    shell('mkdir -p secret/inner; chmod 700 secret/inner', container)
+    async function* archive(): AsyncGenerator<Buffer> {
+      for (const name of ['open/', 'open/inner/', 'last/']) yield rawMember({ name, type: '5', mode: 0o777 })
+      await eventually('the folders', async () => existsSync(join(container, 'last')))
+      shell(`mv open moved; ${swap}`, container)
+      yield Buffer.concat([rawMember({ name: 'open/inner/file' }), RAW_END])
+    }
+    await assert.rejects(unpack(Readable.from(archive()), container, '/'), { code: 'replaced-meanwhile' })
+    assert.equal(shell('stat -c %a open/inner; ls open/inner', container), '700\n')
+  })
+}
+
+test('GNU tar restores a packed tree', async () => {
+  const [source, copy] = [newFolder('packed'), newFolder('packed-copy')]
+  const long = 'long'.repeat(40)
+  shell(
+    `mkdir -p a/${long} empty; head -c 3000001 /dev/urandom > a/large; echo x > a/${long}/x; ln a/${long}/x same
+     ln -s ${long} a/link; mkfifo pipe; mknod disk b 259 70000; chown 3000000:34 same; chmod 4750 same
+     printf y > "$(printf '\\377raw')"; setfattr -n user.note -v 0x00ff0a a/large empty
+     find . -exec touch -h -d '2011-02-03 04:05:06' {} +; touch -d 1960-01-01 old`,
+    source,
+  )
+  const input = await buffer(folderTar(source))
+  execFileSync('tar', ['-xp', '--xattrs', '--warning=no-timestamp'], { cwd: copy, input })
+  assert.equal(describeTree(copy), describeTree(source))
+  assert.equal(shell('stat -c "%h %t:%T" same disk', copy), '2 0:0\n1 103:11170\n')
+})
+
+test('a time with a fraction needs no pax header', async () => {
+  const source = newFolder('fraction')
+  shell("touch -d '2011-02-03 04:05:06.5' file", source)
+  assert.equal((await buffer(folderTar(source))).length, 512 + RAW_END.length)
+})
+
+test('a tree that changes while it is packed gives a valid archive with nothing from outside', async () => {
+  const source = newFolder('changing')
+  const outside = newFolder('changing-outside')
+  shell(`mkdir a b; truncate -s 20M a/large; echo own > a/x; touch b/x gone; echo secret > ${outside}/x`, source)
+  const archive = folderTar(source)
+  await once(archive, 'readable')
+  shell(`: > a/large; rm gone; for each in a b; do mv $each moved-$each; ln -s ${outside} $each; done`, source)
+  const input = await buffer(archive)
+  assert.equal(execFileSync('tar', ['-t'], { input, encoding: 'utf8' }), 'a/\na/large\na/x\nb\n')
+  assert.ok(input.includes('own\n') && !input.includes('secret'))
+})
+
+test('an archive that is not read to its end leaves nothing open', async () => {
+  const source = newFolder('left')
+  shell('mkdir -p a/b; truncate -s 20M a/b/large', source)
+  const before = readdirSync('/proc/self/fd')
+  for (const reads of [false, true]) {
+    const archive = folderTar(source)
+    if (reads) await once(archive, 'readable')
+    await once(archive.destroy(), 'close')
+    assert.deepEqual(readdirSync('/proc/self/fd'), before)
+  }
 })

@@ -68,7 +68,7 @@ async function receive(
   await using client = await clientSession(serve)
   return {
     destination,
-    bytes: await receiveFolder(client.session, {
+    ...await receiveFolder(client.session, {
       folder: 'context',
       destination,
       signal: new AbortController().signal,

@@ -179,8 +179,7 @@ test('an ARG applies from its line to the end of its stage; build arguments and 
     hidden: [['http_proxy', 'p']],
   })
   assert.deepEqual(build.unused(), ['NEVER'])
-  build.beginStage()
-  assert.deepEqual(build.visible([]).shown, [])
+  assert.deepEqual(build.forStage().visible([]).shown, [])
 })
 
 describe('mounts of RUN', () => {
@@ -201,7 +200,6 @@ describe('mounts of RUN', () => {
     assert.deepEqual([placed.id, placed.target, placed.required, placed.mode], ['b', '/x/b', true, 0o440])
   })
   for (const [text, message] of [
-    ['type=ssh', '--mount=type=ssh is not supported: give a key as a secret (--mount=type=secret)'],
     [
       'type=secret,id=x,env=X',
       'env of a secret is not supported, because it would be stored on disk; read the mounted file instead',
@@ -212,7 +210,7 @@ describe('mounts of RUN', () => {
       'type=tmpfs,target=/a,from=b',
       "unexpected key 'from' in 'type=tmpfs,target=/a,from=b' (a tmpfs mount takes target, size)",
     ],
-    ['type=odd,target=/a', 'invalid mount type "odd" (allowed: bind, cache, tmpfs, secret)'],
+    ['type=odd,target=/a', 'invalid mount type "odd" (allowed: bind, cache, tmpfs, secret, ssh)'],
   ] as const)
     test(`${text} is refused`, () => assert.throws(() => readMount(text), { message }))
 })
