@@ -2,7 +2,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex, Readable, type Writable } from 'node:stream'
-import type { Clock } from '../base/clock.ts'
+import type { Clock, Timer } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
 import { countMoved, drained } from '../base/streams.ts'
 import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
@@ -14,8 +14,10 @@ const MAX_JSON_BODY_BYTES = 16 * 1024 * 1024
 /** If a client reads slowly, `write` waits once this many bytes of progress lines are queued. */
 const STREAM_HIGH_WATER_BYTES = 256 * 1024
 
-/** This much of a request's body may wait for its route. Beyond it, the client waits. */
-const BODY_BYTES = 512 << 10
+/** A body is passed on in chunks of this size. When two of them wait for the route, the client waits. */
+const BODY_BYTES = 256 << 10
+/** Fewer bytes are passed on after this time. */
+const BODY_DELAY_MS = 5
 
 export interface ExchangeInput {
   readonly request: IncomingMessage
@@ -72,9 +74,7 @@ export class Exchange implements RouteContext {
   }
 
   get bodyStream(): Readable {
-    this.#bodyStream ??= this.#bytes
-      ? Readable.from(this.#bytes, { objectMode: false })
-      : this.#watched(detachedBody(this.#input.request))
+    this.#bodyStream ??= this.#bytes ? Readable.from(this.#bytes, { objectMode: false }) : this.#watched(detachedBody(this.#input.request, this.#input.clock))
     return this.#bodyStream
   }
 
@@ -341,17 +341,23 @@ function exitCodeOf(thrown: unknown): { readonly code?: number } {
  * Returns the request's body as a separate stream. A route can destroy it without closing the connection, so that the
  * client still gets a response.
  */
-function detachedBody(request: IncomingMessage): Readable {
-  const body = new Readable({ highWaterMark: BODY_BYTES, read: () => void request.resume() })
-  // Clients send 32 KiB at a time. Passing on all chunks of one turn of the event loop together saves most of the work.
+function detachedBody(request: IncomingMessage, clock: Clock): Readable {
+  const body = new Readable({ highWaterMark: 2 * BODY_BYTES, read: () => void request.resume() })
+  // Clients send at most 32 KiB at a time. Passing on many chunks together saves most of the work.
   const chunks: Buffer[] = []
+  let bytes = 0
+  let timer: Timer | undefined
   const passOn = (): void => {
     const joined = Buffer.concat(chunks.splice(0))
+    bytes = 0
+    timer?.clear()
     countMoved(joined.length)
     if (joined.length > 0 && !body.destroyed && !body.push(joined)) request.pause()
   }
   request.on('data', (chunk: Buffer) => {
-    if (chunks.push(chunk) === 1) setImmediate(passOn)
+    bytes += chunk.length
+    if (chunks.push(chunk) === 1) timer = clock.after(BODY_DELAY_MS, passOn)
+    if (bytes >= BODY_BYTES) passOn()
   })
   request.once('end', () => {
     passOn()

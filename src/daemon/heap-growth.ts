@@ -42,10 +42,10 @@ export const BOUNDED = '--no-optimize-for-size --heap-growing-percent=25 --exter
 const STARTED_MS = 60_000
 
 /**
- * For transfers of files, whose buffers die young. V8 collects young objects when new buffers reach twice this capacity,
- * so they never cause a collection of the whole heap. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
+ * For transfers of files, whose buffers die young. V8 collects young objects when new buffers reach twice the capacity.
+ * Until then they count as growth of the heap. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
  */
-const TRANSFER = '--no-optimize-for-size --scavenger-max-new-space-capacity-mb=4'
+const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
 
 /** Saves memory in a process that has little to do after its start, except while it transfers files. */
 export function keepSmallOnceStarted(clock: Clock, turn: (flag: string) => void = setFlag): void {

@@ -91,7 +91,9 @@ class Header {
     // The checksum counts its own field as spaces.
     block.write(`        ${typeFlag}`, 148, 'latin1')
     block.write('ustar\u000000', 257, 'latin1')
-    this.octal(148, 7, block.reduce((sum, byte) => sum + byte, 0))
+    let sum = 0
+    for (let at = 0; at < BLOCK; at += 1) sum += block[at] ?? 0
+    this.octal(148, 7, sum)
     block[154] = 0
     const size = this.#records.length
     if (size === 0) return block
