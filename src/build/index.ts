@@ -16,7 +16,7 @@ import { unavailable } from '../base/errors.ts'
 import { newLocalId } from '../base/ids.ts'
 import type { BuildCacheRecord } from '../engine-api/system.ts'
 import type { ImageTree, ImageUser } from '../runtime/image/index.ts'
-import { removeTree } from '../runtime/tree/index.ts'
+import { deleteTree } from '../runtime/tree/index.ts'
 import { runBuild } from './build.ts'
 import type { BuildRun, BuildServices } from './parts.ts'
 import { CacheFolders } from './cache-folders.ts'
@@ -100,7 +100,7 @@ class ImageBuilder implements Builder {
 
   /** Removes the folder of a build. If that fails, the next start removes it. */
   async #remove(scratch: string): Promise<void> {
-    await removeTree(scratch).catch(() => undefined)
+    await deleteTree(scratch).catch(() => undefined)
   }
 
   open(imageId: string): Promise<ImageTree> {

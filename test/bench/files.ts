@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { DOCKER, eventually, runCommand } from '../kit/cluster.ts'
 import { DOCKERD_26, startPair, type BenchEngine } from './kit/engines.ts'
-import { alternate, rowsOf, timed, untilAllRest } from './kit/rounds.ts'
+import { alternate, rowsOf, timed, type Measured } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
@@ -55,7 +55,7 @@ for (let written = 0; written < megabytes; written += 1) appendFileSync(large, r
 const config = join(folder, 'docker-config')
 mkdirSync(config)
 if (existsSync(PLUGINS)) symlinkSync(PLUGINS, join(config, 'cli-plugins'))
-/** Receives what comes out of an engine. It is removed after each measurement. */
+/** Receives what comes out of an engine. It is removed before each measurement. */
 const out = join(folder, 'out')
 
 async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic'): Promise<void> {
@@ -163,13 +163,12 @@ const OPERATIONS: Readonly<Record<string, readonly Action[]>> = {
 
 for (const [name, actions] of Object.entries(OPERATIONS)) {
   if (!new RegExp(options.only).test(name)) continue
-  const { ours, peer, secondPeer } = await alternate(engines, Number(options.rounds), async (engine) => {
-    for (const prepare of actions.slice(0, -1)) await prepare(engine)
-    await untilAllRest(engines)
-    const measured = await timed(engine, async () => await actions.at(-1)?.(engine))
+  const prepare = async (engine: BenchEngine): Promise<void> => {
     rmSync(out, { recursive: true, force: true })
-    return measured
-  })
+    for (const action of actions.slice(0, -1)) await action(engine)
+  }
+  const measure = (engine: BenchEngine): Promise<Measured> => timed(engine, async () => await actions.at(-1)?.(engine))
+  const { ours, peer, secondPeer } = await alternate(engines, Number(options.rounds), measure, prepare)
   if (secondPeer === undefined) print(rowsOf(name, { ours, peer }))
   else print([...rowsOf(`${name} (20.10)`, { ours, peer }), ...rowsOf(`${name} (26.1)`, { ours, peer: secondPeer })])
 }

@@ -234,7 +234,7 @@ class Receiver {
     const bad = (why: string): Error =>
       invalidArgument('bad-context', `the client sent ${JSON.stringify(path)}, ${why}`)
     if (BAD_PATH.test(path))
-      throw bad('which is no path within a folder')
+      throw bad('which is not a path inside the folder')
     if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
     const target = `${this.#request.destination}/${path}`
     const isThere = this.#isKept(stat)

@@ -5,16 +5,13 @@
  * would write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
  */
 import {
-  chmodSync,
-  chownSync,
   closeSync,
   constants,
-  fchmodSync, fchownSync, fstatSync, futimesSync,
+  fstatSync,
   lstatSync,
   mkdirSync,
   openSync,
   symlinkSync,
-  utimesSync,
 } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
@@ -22,7 +19,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import {
   ENTRIES_AT_ONCE, FileWriter, KEPT_ATTRIBUTE, linkFile,
   makeNode,
-  OPEN_PATH,
+  ON_FILE, ON_PATH, OPEN_PATH,
   removeEntry,
   setAttribute,
   toText,
@@ -211,14 +208,6 @@ class EntryWriter {
     }
     calls.utimes(fd, mtime, mtime)
   }
-}
-
-const ON_FILE = { chown: fchownSync, chmod: fchmodSync, utimes: futimesSync }
-/** The same for descriptors that were opened with OPEN_PATH. The way through /proc is slower. */
-const ON_PATH: typeof ON_FILE = {
-  chown: (fd, uid, gid) => chownSync(`/proc/self/fd/${fd}`, uid, gid),
-  chmod: (fd, mode) => chmodSync(`/proc/self/fd/${fd}`, mode),
-  utimes: (fd, accessed, modified) => utimesSync(`/proc/self/fd/${fd}`, accessed, modified),
 }
 
 /** Splits the path or the link of an entry. */

@@ -11,7 +11,7 @@
  * are unpacked again from their blobs, which are always synced.
  */
 import { mkdirSync, readFileSync, readdirSync, renameSync, symlinkSync, unlinkSync, writeFileSync } from 'node:fs'
-import { chmod, mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../base/checked-file.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -155,7 +155,7 @@ export class LayerStore {
       await chmod(diff, 0o755)
       return { ...(await fill(diff)), folder }
     } catch (error) {
-      await rm(folder, { recursive: true, force: true })
+      await deleteTree(folder)
       throw error
     }
   }
@@ -167,7 +167,7 @@ export class LayerStore {
       // Another call may be adding the same layer.
       return await this.#registering.run(chainId, () => this.#register(folder, { chainId, diffId, parent, size }))
     } catch (error) {
-      await rm(folder, { recursive: true, force: true })
+      await deleteTree(folder)
       throw error
     }
   }

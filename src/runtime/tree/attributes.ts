@@ -1,5 +1,5 @@
 /** Copies owner, permissions, times and extended attributes between open files. */
-import { chmodSync, chownSync, fstatSync, type Stats } from 'node:fs'
+import { chmodSync, chownSync, fchmodSync, fchownSync, fstatSync, futimesSync, utimesSync, type Stats } from 'node:fs'
 import { attributeNames, getAttribute, setAttribute, setTimes } from './syscalls.ts'
 
 export interface Owner {
@@ -20,6 +20,15 @@ export interface AttributeOptions {
  */
 export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.)/
 
+/** Calls that change a file which is open for reading or writing. */
+export const ON_FILE = { chown: fchownSync, chmod: fchmodSync, utimes: futimesSync }
+/** The same for descriptors that were opened with OPEN_PATH. The way through /proc is slower. */
+export const ON_PATH: typeof ON_FILE = {
+  chown: (fd, uid, gid) => chownSync(`/proc/self/fd/${fd}`, uid, gid),
+  chmod: (fd, mode) => chmodSync(`/proc/self/fd/${fd}`, mode),
+  utimes: (fd, accessed, modified) => utimesSync(`/proc/self/fd/${fd}`, accessed, modified),
+}
+
 /** Returns the names and values of those extended attributes of an open file that are kept, as byte strings. */
 export function keptAttributes(fd: number): readonly (readonly [string, string])[] {
   return attributeNames(fd).toSorted().flatMap((name) => {
@@ -37,16 +46,17 @@ export function identityOf(fd: number): string {
 /**
  * Copies the attributes of an open file to another one.
  *
+ * @param to a regular file must be open for writing; for others, OPEN_PATH is enough
  * @param facts the result of `fstat` for `from`
  * @throws the system's error
  */
 export function copyAttributes(from: number, to: number, facts: Stats, options: AttributeOptions = {}): void {
-  const target = `/proc/self/fd/${to}`
+  const calls = facts.isFile() ? ON_FILE : ON_PATH
   const owner = options.owner?.({ uid: facts.uid, gid: facts.gid }) ?? facts
-  chownSync(target, owner.uid, owner.gid)
+  calls.chown(to, owner.uid, owner.gid)
   if (!facts.isSymbolicLink()) {
     // After the owner: changing the owner clears the setuid bit and capabilities.
-    chmodSync(target, options.mode ?? facts.mode & 0o7777)
+    calls.chmod(to, options.mode ?? facts.mode & 0o7777)
     for (const [name, value] of keptAttributes(from)) setAttribute(to, name, value)
   }
   const { atimeNs, mtimeNs } = fstatSync(from, { bigint: true })

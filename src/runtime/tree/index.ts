@@ -11,10 +11,10 @@
  * open.
  */
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
-export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes } from './attributes.ts'
+export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { ENTRIES_AT_ONCE, toBytes, toText, within } from './names.ts'
-export { removeEntry, removeTree } from './remove.ts'
+export { removeEntry } from './remove.ts'
 export { attributeNames, getAttribute, linkFile, makeNode, OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, readLink, setAttribute, startWriteback } from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'
 export {

@@ -1,25 +1,14 @@
 /** Removes an entry of an open folder with its content, even while a container changes the folder. */
 import { closeSync, constants, lstatSync, openSync, rmdirSync, unlinkSync } from 'node:fs'
 import { unlink } from 'node:fs/promises'
-import { basename, dirname } from 'node:path'
 import { systemErrorCode } from '../../base/errors.ts'
-import { entriesOf, toBytes, within } from './names.ts'
+import { entriesOf, within } from './names.ts'
 import { OPEN_FOLDER } from './syscalls.ts'
 
 /** Maximum number of attempts when a container keeps creating new entries. */
 const MAX_ATTEMPTS = 8
 /** Larger files are removed off the main thread: freeing a gigabyte takes some tenths of a second. */
 const SMALL_BYTES = 1 << 20
-
-/** Removes a folder with its content. @param path a path whose parent only the host can change */
-export async function removeTree(path: string): Promise<void> {
-  const parent = openSync(dirname(path), OPEN_FOLDER)
-  try {
-    await removeEntry(parent, toBytes(basename(path)))
-  } finally {
-    closeSync(parent)
-  }
-}
 
 /**
  * Removes an entry. Removes a link itself, never its target. Does nothing when the entry does not exist.

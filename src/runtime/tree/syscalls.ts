@@ -8,6 +8,8 @@ const cLinkat = libc.func('int linkat(int from, const char *source, int to, cons
 const cReadlinkat = libc.func('intptr_t readlinkat(int fd, const char *path, _Out_ uint8_t *target, size_t size)')
 const cMknod = libc.func('int mknod(const void *path, unsigned int mode, unsigned long device)')
 const cUtimensat = libc.func('int utimensat(int folder, const char *path, const int64_t *times, int flags)')
+const cFutimens = libc.func('int futimens(int fd, const int64_t *times)')
+const cFlistxattr = libc.func('intptr_t flistxattr(int fd, void *names, size_t size)')
 const cLseek = libc.func('int64_t lseek(int fd, int64_t offset, int whence)')
 const cListxattr = libc.func('intptr_t listxattr(const char *path, _Out_ uint8_t *names, size_t size)')
 const cGetxattr = libc.func('intptr_t getxattr(const char *path, const void *name, _Out_ uint8_t *value, size_t size)')
@@ -117,7 +119,8 @@ export function setTimes(fd: number, accessedNs: bigint, changedNs: bigint): voi
     const rest = ((ns % SECOND_NS) + SECOND_NS) % SECOND_NS
     return [(ns - rest) / SECOND_NS, rest]
   })
-  if (cUtimensat(AT_FDCWD, `/proc/self/fd/${fd}`, new BigInt64Array(times), 0) !== 0)
+  // The first call is faster, but refuses descriptors that were opened with OPEN_PATH.
+  if (cFutimens(fd, times) !== 0 && cUtimensat(AT_FDCWD, `/proc/self/fd/${fd}`, times, 0) !== 0)
     throw failure('utimensat', `descriptor ${fd}`)
 }
 
@@ -157,8 +160,8 @@ export async function startWriteback(fd: number, offset: number, size: number): 
 /** Returns the names of an open file's extended attributes as byte strings; none if the filesystem has no support. */
 export function attributeNames(fd: number): readonly string[] {
   const path = `/proc/self/fd/${fd}`
-  // Most files have no attributes. This check needs no buffer.
-  if (Number(cListxattr(path, null, 0)) <= 0) return []
+  // Most files have no attributes. These checks need no buffer. The first is faster, but fails with OPEN_PATH.
+  if (cFlistxattr(fd, null, 0) === 0 || Number(cListxattr(path, null, 0)) <= 0) return []
   const names = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
   const length = Number(cListxattr(path, names, names.length))
   return length <= 0 ? [] : names.toString('latin1', 0, length - 1).split('\0')

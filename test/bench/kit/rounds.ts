@@ -21,7 +21,7 @@ const REST_SHARE = 0.05
 const LONGEST_REST_MS = 5_000
 
 /** What one engine still tidies up would be the other's loss. */
-export async function untilAllRest(engines: readonly BenchEngine[]): Promise<void> {
+async function untilAllRest(engines: readonly BenchEngine[]): Promise<void> {
   const used = (): number => engines.reduce((sum, engine) => sum + engine.cpuSeconds(), 0)
   for (let waitedMs = 0; waitedMs < LONGEST_REST_MS; waitedMs += REST_MS) {
     const before = used()
@@ -43,10 +43,12 @@ export async function alternate(
   engines: readonly BenchEngine[],
   rounds: number,
   measure: (engine: BenchEngine, round: number) => Promise<Measured>,
+  prepare?: (engine: BenchEngine) => Promise<void>,
 ): Promise<Rounds> {
   const measured = engines.map((): Measured[] => [])
   for (let round = 0; round < rounds; round += 1) {
     for (const [index, engine] of engines.entries()) {
+      await prepare?.(engine)
       await untilAllRest(engines)
       measured[index]?.push(await measure(engine, round))
     }

@@ -322,6 +322,35 @@ test('several builds make the same layer at once', async () => {
   for (const { status, stderr } of await Promise.all(builds)) assert.equal(status, 0, stderr)
 })
 
+test('a built image has the same files as after it was saved and loaded', async () => {
+  const context = contextOf({
+    large: 'x'.repeat(3 << 20),
+    Dockerfile: `FROM box:1
+      COPY large /t/
+      RUN mkdir /t/d; touch /t/d/old /t/gone /t/hidden; ln /t/large /t/same
+      RUN rm -r /t/d /t/gone; mkdir /t/d; touch /t/d/new
+      RUN touch /t/.wh.hidden`,
+  })
+  await docker('build', '--network', 'none', '-t', 'travels', context)
+  const files = (): Promise<string> => run('travels', "ls -A /t /t/d; stat -c '%s %h %a %Y' /t/large")
+  const built = await files()
+  assert.match(built, /^\/t:\nd\nlarge\nsame\n\n\/t\/d:\nnew\n3145728 2 /)
+  await docker('save', '--output', join(context, 'saved'), 'travels')
+  await docker('rmi', 'travels')
+  assert.match(await docker('load', '--input', join(context, 'saved')), /travels/)
+  assert.equal(await files(), built)
+})
+
+test("docker cp of the root copies files and volumes, but not the kernel's filesystems", async () => {
+  const id = await docker('run', '-d', '--network', 'none', '-v', `${contextOf({ a: '1' })}:/v`, 'box:1', 'sleep', '1000')
+  for (const [from, to] of [['/', contextOf({})], ['/', join(contextOf({}), 'new')], ['/.', join(contextOf({}), 'new')]] as const) {
+    await docker('cp', `${id}:${from}`, to)
+    assert.deepEqual(['v', 'proc', 'sys', 'dev'].map((name) => readdirSync(join(to, name))), [['a'], [], [], []])
+    assert.ok(readdirSync(join(to, 'bin')).includes('sh'))
+  }
+  await docker('rm', '--force', id)
+})
+
 describe('an interrupted build', () => {
   /** Starts one, and resolves when its command runs. */
   async function begun(): Promise<ChildProcess> {

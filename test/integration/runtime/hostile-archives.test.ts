@@ -23,6 +23,7 @@ import { EssaimError } from '../../../src/base/errors.ts'
 import { seededRandom } from '../../../src/base/random.ts'
 import { unpackLayer } from '../../../src/runtime/snapshot/unpack.ts'
 import { createWorkplace, openStore } from './images-fixture.ts'
+import { eventually } from '../../kit/cluster.ts'
 import { mutated, paxRecords, rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 5)
@@ -257,6 +258,14 @@ describe('a forged image archive', () => {
       assert.deepEqual(store.images.list({ filters: new Map() }), [])
     })
   }
+  test('leaves nothing of large files that were unpacked in vain', async () => {
+    const store = await openStore(place, 'in-vain')
+    const data = rawTar({ name: 'large', data: Buffer.alloc(2 << 20) })
+    const archive = rawTar({ name: 'a', data }, { name: 'b', data }, { name: 'c', data: Buffer.alloc(2 << 20, 1) }, ...parts({}))
+    await assert.rejects(store.images.load(Readable.from([archive.subarray(0, 3 << 20)]), {}), { code: 'bad-archive' })
+    assert.deepEqual(await store.images.load(Readable.from([archive]), {}), ['hostile:1'])
+    await eventually('their deletion', async () => readdirSync(join(store.dataRoot, 'overlay2/unfinished')).length === 0)
+  })
   test('does not affect a valid archive', async () => {
     const store = await openStore(place, 'honest')
     assert.deepEqual(await store.images.load(Readable.from([rawTar(...parts({}))]), {}), ['hostile:1'])

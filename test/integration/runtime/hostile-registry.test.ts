@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { readdirSync, writeFileSync } from 'node:fs'
+import { globSync, readdirSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -15,6 +15,7 @@ import type { EssaimError } from '../../../src/base/errors.ts'
 import { MEDIA } from '../../../src/runtime/image/manifest.ts'
 import { RegistryConnections } from '../../../src/runtime/registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS } from '../../../src/runtime/registry/index.ts'
+import { eventually } from '../../kit/cluster.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
 import { createWorkplace, openStore } from './images-fixture.ts'
 
@@ -226,3 +227,26 @@ test('a list of tags without end is refused', async () => {
     { code: 'document-too-long' },
   )
 })
+
+for (const lies of [false, true]) {
+  test(`a layer is unpacked while it arrives, and ${lies ? 'deleted if its end is wrong' : 'kept at its end'}`, async () => {
+    const large = rawTar({ name: 'first' }, { name: 'large', data: Buffer.alloc(4 << 20) })
+    const its = Buffer.from(config.toString().replace(digestOf(layer), digestOf(large)))
+    const layers = [descriptor(MEDIA.ociLayer, large)]
+    const held = Promise.withResolvers<ServerResponse>()
+    answers = {
+      [MANIFEST]: send(JSON.stringify({ ...manifest, config: descriptor(MEDIA.ociConfig, its), layers })),
+      [`/v2/x/blobs/${digestOf(its)}`]: send(its),
+      [`/v2/x/blobs/${digestOf(large)}`]: held.resolve,
+    }
+    const store = await openStore(place, `arriving-${lies}`)
+    const has = (folder: string): boolean => globSync(`${store.dataRoot}/overlay2/${folder}/*/diff/first`).length > 0
+    const pulling = store.images.pull(`${registry}/x:1`, {})
+    const response = await held.promise
+    response.write(large.subarray(0, -1))
+    await eventually('the first file', async () => has('unfinished'))
+    response.end(Buffer.from([lies ? 1 : 0]))
+    await (lies ? assert.rejects(pulling, /verification failed/) : pulling)
+    assert.deepEqual([has('unfinished'), has('layers')], [false, !lies])
+  })
+}

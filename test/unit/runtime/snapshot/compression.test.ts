@@ -4,7 +4,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
-import { decompress } from '../../../../src/runtime/snapshot/compression.ts'
+import { decompress, gzip } from '../../../../src/runtime/snapshot/compression.ts'
 
 const zeros = Buffer.alloc(16 << 20)
 const bombs: Readonly<Record<string, Buffer>> = {
@@ -26,3 +26,11 @@ for (const [name, bomb] of Object.entries(bombs)) {
     assert.deepEqual(await buffer(stream), zeros)
   })
 }
+
+test('GNU gzip reads what is compressed in parallel', async () => {
+  for (const sizes of [[], [1], [100_000, 7, 40_000, 300_000, 1, 65_536]]) {
+    const chunks = sizes.map((size) => Buffer.alloc(size, `a text that refers to earlier chunks ${size}`))
+    const input = await buffer(gzip(Readable.from(chunks)))
+    assert.ok(execFileSync('gzip', ['-d'], { input }).equals(Buffer.concat(chunks)))
+  }
+})
