@@ -74,7 +74,9 @@ export class Exchange implements RouteContext {
   }
 
   get bodyStream(): Readable {
-    this.#bodyStream ??= this.#bytes ? Readable.from(this.#bytes, { objectMode: false }) : this.#watched(detachedBody(this.#input.request, this.#input.clock))
+    this.#bodyStream ??= this.#bytes
+      ? Readable.from(this.#bytes, { objectMode: false })
+      : this.#watched(detachedBody(this.#input.request, this.#input.clock))
     return this.#bodyStream
   }
 

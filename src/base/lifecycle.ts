@@ -1,3 +1,5 @@
+import pLimit from 'p-limit'
+
 /** A component that can be started and stopped. Calling either method a second time changes nothing. */
 export interface Service {
   start(): Promise<void>
@@ -25,20 +27,20 @@ export async function untilAborted<T>(work: Promise<T>, signal: AbortSignal | un
  * Runs a task for each item at the same time. The first error aborts the signal of the others. It is thrown when all
  * tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
  *
- * @param turns limits the number of running tasks; waiting ones do not start after an error
+ * @param atOnce limits the number of running tasks; waiting ones do not start after an error
  */
 export async function allOrNone<T>(
   items: Iterable<T>,
   signal: AbortSignal | undefined,
   task: (item: T, signal: AbortSignal) => Promise<unknown>,
-  turns = new Semaphore(Number.POSITIVE_INFINITY),
+  atOnce = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   const failure = new AbortController()
   const either = signal === undefined ? failure.signal : AbortSignal.any([failure.signal, signal])
   const run = async (item: T): Promise<void> => {
     if (!failure.signal.aborted) await task(item, either).catch((error: unknown) => failure.abort(error))
   }
-  await Promise.all([...items].map((item) => turns.run(() => run(item))))
+  await pLimit(atOnce).map(items, run)
   failure.signal.throwIfAborted()
 }
 

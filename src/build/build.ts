@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
-import { allOrNone, Semaphore } from '../base/lifecycle.ts'
+import { allOrNone } from '../base/lifecycle.ts'
 import type { AuthConfig, ImageConfig, OciPlatform } from '../engine-api/images.ts'
 import {
   BuildArguments,
@@ -160,8 +160,8 @@ class Build {
     if (paths === undefined) await this.#wholeContext()
     else if (paths.length > 0) this.#namedFiles = await this.#context.files(paths)
     // Stages start in order and wait only for earlier ones, so the limit cannot block them.
-    const turns = new Semaphore(Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE))
-    await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), turns)
+    const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
+    await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
     const { imageId } = await this.#result(target, this.#parts.signal)
     if (imageId === '') throw invalidArgument('no-image', 'No image was generated. Is your Dockerfile empty?')
     const unused = this.#arguments.unused()
@@ -186,7 +186,8 @@ class Build {
 
   /** Returns the result of a stage. Runs the stage if it has not started. */
   #result(index: number, signal: AbortSignal): Promise<StageResult> {
-    const result = this.#results.get(index) ?? this.#parts.reporter.stage((reporter) => this.#stage({ index, reporter, signal }))
+    const result =
+      this.#results.get(index) ?? this.#parts.reporter.stage((reporter) => this.#stage({ index, reporter, signal }))
     this.#results.set(index, result)
     return result
   }
@@ -292,7 +293,9 @@ class Build {
       await this.#wholeContext()
       if (!this.#results.has(earlier)) this.#expect(earlier)
     }
-    const { imageId } = await (earlier === undefined ? this.#foreign(from, running) : this.#result(earlier, running.signal))
+    const { imageId } = await (earlier === undefined
+      ? this.#foreign(from, running)
+      : this.#result(earlier, running.signal))
     const { images } = this.#parts
     const remapped = forContainer && images.remapped
     const key = remapped ? `${imageId} for containers` : imageId

@@ -60,7 +60,8 @@ export async function findSources(
 ): Promise<readonly Source[]> {
   const sources: Source[] = []
   for (const pattern of patterns)
-    for (const path of matching(root, pattern, options.instruction)) sources.push(await keptSourceAt(root, path, options))
+    for (const path of matching(root, pattern, options.instruction))
+      sources.push(await keptSourceAt(root, path, options))
   if (sources.length === 0)
     throw invalidArgument('no-such-source', `${options.instruction} failed: no source files were specified`)
   return sources
@@ -130,7 +131,13 @@ async function sourceAt(root: string, path: string, options: SourceOptions): Pro
   if (options.parents) return await withParents(root, relative(root, real), isFolder, options)
   if (isFolder) return await folderSource(real, await entriesIn(real, '', options.excluded), options)
   const described = await describe(real, { name: '', stats }, options)
-  return { folder: dirname(real), names: [basename(real)], isFolder, name: basename(path), hash: hash('sha256', described) }
+  return {
+    folder: dirname(real),
+    names: [basename(real)],
+    isFolder,
+    name: basename(path),
+    hash: hash('sha256', described),
+  }
 }
 
 interface Entry {

@@ -82,7 +82,8 @@ async function agentMount(
     throw notImplemented('needs-session', '--mount=type=ssh needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1')
   const agent = await request.sshAgent(id, signal)
   if (agent === undefined) {
-    if (required) throw invalidArgument('no-such-agent', `no SSH key "${id}" forwarded from the client (--ssh ${id} gives it)`)
+    if (required)
+      throw invalidArgument('no-such-agent', `no SSH key "${id}" forwarded from the client (--ssh ${id} gives it)`)
     return undefined
   }
   const { path, close } = await serveAgent(agent, scratch, requested)

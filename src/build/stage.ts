@@ -229,7 +229,11 @@ export class StageRun {
       const ran = {
         imageId: this.#imageId,
         command: script === undefined ? command : [script.Target ?? ''],
-        env: [...values, ...hidden.map(([name, value]) => `${name}=${value}`), ...this.#agentVariable(prepared.agentSocket)],
+        env: [
+          ...values,
+          ...hidden.map(([name, value]) => `${name}=${value}`),
+          ...this.#agentVariable(prepared.agentSocket),
+        ],
         container: {
           ...request.container,
           ...(['', 'default'].includes(instruction.network) ? {} : { NetworkMode: instruction.network }),

@@ -73,10 +73,10 @@ export async function statArchive(context: EngineContext, container: Container, 
   try {
     const fd = openAsked(seen, path, container)
     try {
- return statOf(seen, path, fd)
- } finally {
- closeSync(fd)
- }
+      return statOf(seen, path, fd)
+    } finally {
+      closeSync(fd)
+    }
   } finally {
     seen.release()
   }

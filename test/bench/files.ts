@@ -60,9 +60,13 @@ const out = join(folder, 'out')
 
 async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic'): Promise<void> {
   const command = builder === 'BuildKit' ? ['buildx', 'build'] : ['build']
-  const { status, stderr } = await runCommand(DOCKER, ['-H', `unix://${engine.socket}`, ...command, '-t', 'context', context], {
-    env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
-  })
+  const { status, stderr } = await runCommand(
+    DOCKER,
+    ['-H', `unix://${engine.socket}`, ...command, '-t', 'context', context],
+    {
+      env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
+    },
+  )
   if (status !== 0) throw new Error(`${engine.kind}: ${stderr}`)
 }
 
@@ -77,9 +81,15 @@ function once(action: Action): Action {
   }
 }
 
-const docker = (...args: readonly string[]): Action => (engine) => engine.docker(...args)
+const docker =
+  (...args: readonly string[]): Action =>
+  (engine) =>
+    engine.docker(...args)
 /** Removes something that may not exist. */
-const remove = (...args: readonly string[]): Action => (engine) => engine.tryDocker(...args, '--force')
+const remove =
+  (...args: readonly string[]): Action =>
+  (engine) =>
+    engine.tryDocker(...args, '--force')
 const container = (name: string, files: string): Action =>
   once(async (engine) => {
     await engine.docker('run', '--detach', '--name', name, '--network', 'none', pair.image, 'sleep', '1000000')
@@ -118,15 +128,20 @@ async function readLogs(engine: BenchEngine): Promise<void> {
 }
 
 /** Returns an action that creates an image or container unless an earlier operation has left it. */
-const unlessThere = (name: string, ...actions: readonly Action[]): Action => async (engine) => {
-  if ((await engine.tryDocker('inspect', name)).status !== 0) for (const action of actions) await action(engine)
-}
+const unlessThere =
+  (name: string, ...actions: readonly Action[]): Action =>
+  async (engine) => {
+    if ((await engine.tryDocker('inspect', name)).status !== 0) for (const action of actions) await action(engine)
+  }
 const committed = unlessThere('committed', withLarge, docker('commit', 'large', 'committed'))
 
 /** The actions of one round. Only the last one is measured. */
 const OPERATIONS: Readonly<Record<string, readonly Action[]>> = {
   'rebuild without changes, BuildKit': [built, (engine) => build(engine, 'BuildKit')],
-  'rebuild without changes, classic': [once((engine) => build(engine, 'classic')), (engine) => build(engine, 'classic')],
+  'rebuild without changes, classic': [
+    once((engine) => build(engine, 'classic')),
+    (engine) => build(engine, 'classic'),
+  ],
   'rebuild after one change, BuildKit': [
     built,
     async () => appendFileSync(join(context, 'changed'), '.'),

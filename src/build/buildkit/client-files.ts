@@ -4,7 +4,8 @@ import { basename, dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import {
-  BytesMessage, CheckAgentRequest,
+  BytesMessage,
+  CheckAgentRequest,
   CredentialsRequest,
   CredentialsResponse,
   GetSecretRequest,
@@ -56,7 +57,12 @@ export class ClientFiles implements ContextSource {
         `${name}.dockerignore`,
         ...(basename(name) === 'Dockerfile' ? [join(dirname(name), 'dockerfile')] : []),
       ]
-      const { bytes } = await receiveFolder(this.#session, { folder: 'dockerfile', paths, destination: definition, signal })
+      const { bytes } = await receiveFolder(this.#session, {
+        folder: 'dockerfile',
+        paths,
+        destination: definition,
+        signal,
+      })
       status('transferring dockerfile:', bytes, true)
       this.#dockerfile =
         readTextInRoot(definition, name) || readTextInRoot(definition, join(dirname(name), 'dockerfile'))

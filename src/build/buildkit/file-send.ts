@@ -106,6 +106,5 @@ async function* contentOf(path: string, id: number): AsyncGenerator<Uint8Array> 
 }
 
 async function* archiveOf(folder: string): AsyncGenerator<Uint8Array> {
-  for await (const data of folderTar(folder) as AsyncIterable<Buffer>)
-    yield BytesMessage.encode({ data }).finish()
+  for await (const data of folderTar(folder) as AsyncIterable<Buffer>) yield BytesMessage.encode({ data }).finish()
 }

@@ -7,10 +7,12 @@
  */
 import {
   chmodSync,
-  closeSync, linkSync,
+  closeSync,
+  linkSync,
   lutimesSync,
   mkdirSync,
-  openSync, readFileSync,
+  openSync,
+  readFileSync,
   renameSync,
   rmSync,
   symlinkSync,
@@ -106,7 +108,10 @@ export async function receiveFolder(session: Session, request: FolderRequest): P
     const bytes = await receiver.finish()
     const version = (receiver.hasChanged ? undefined : noted?.version) ?? newLocalId()
     if (request.keep === true)
-      noteEntries(request.destination, version === noted?.version ? undefined : { boot: bootId(), version, entries: receiver.entries })
+      noteEntries(
+        request.destination,
+        version === noted?.version ? undefined : { boot: bootId(), version, entries: receiver.entries },
+      )
     return { bytes, version }
   } catch (cause) {
     throw systemErrorCode(cause) === 'ENOSPC'
@@ -192,12 +197,12 @@ class Receiver {
 
   async take(messages: readonly Buffer[]): Promise<void> {
     for (const message of messages) {
- const { type, stat, id, data } = Packet.decode(message)
-    if (type === Packet_Type.STAT && stat.length > 0) this.#add(readStat(stat))
-    else if (type === Packet_Type.STAT) this.#announced = true
-    else if (type === Packet_Type.DATA) await this.#write(id, data)
-    else if (type === Packet_Type.ERROR)
-      throw invalidArgument('bad-context', `the client could not send ${this.#request.folder}: ${data.toString()}`)
+      const { type, stat, id, data } = Packet.decode(message)
+      if (type === Packet_Type.STAT && stat.length > 0) this.#add(readStat(stat))
+      else if (type === Packet_Type.STAT) this.#announced = true
+      else if (type === Packet_Type.DATA) await this.#write(id, data)
+      else if (type === Packet_Type.ERROR)
+        throw invalidArgument('bad-context', `the client could not send ${this.#request.folder}: ${data.toString()}`)
     }
     if (!this.#announced || this.#finished || this.#expected.size > 0) return
     this.#finished = true
@@ -222,9 +227,9 @@ class Receiver {
 
   async close(): Promise<void> {
     for (const { fd, writer } of this.#open.values()) {
- await writer.settle()
- closeSync(fd)
- }
+      await writer.settle()
+      closeSync(fd)
+    }
   }
 
   #add(stat: FileStat): void {
@@ -233,8 +238,7 @@ class Receiver {
     const { path, mode, linkName } = stat
     const bad = (why: string): Error =>
       invalidArgument('bad-context', `the client sent ${JSON.stringify(path)}, ${why}`)
-    if (BAD_PATH.test(path))
-      throw bad('which is not a path inside the folder')
+    if (BAD_PATH.test(path)) throw bad('which is not a path inside the folder')
     if (!this.#folders.has(dirname(path))) throw bad('whose folder it did not send')
     const target = `${this.#request.destination}/${path}`
     const isThere = this.#isKept(stat)
@@ -262,7 +266,11 @@ class Receiver {
   /** Returns whether the entry already exists from an earlier transfer. Removes it if it has changed. */
   #isKept(stat: FileStat): boolean {
     const kept = this.#kept.get(stat.path)
-    const isSame = kept?.mode === stat.mode && kept.size === stat.size && kept.modifiedNs === stat.modifiedNs && kept.linkName === stat.linkName
+    const isSame =
+      kept?.mode === stat.mode &&
+      kept.size === stat.size &&
+      kept.modifiedNs === stat.modifiedNs &&
+      kept.linkName === stat.linkName
     this.hasChanged ||= !isSame
     if (kept === undefined) return false
     this.#kept.delete(stat.path)

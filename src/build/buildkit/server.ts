@@ -200,7 +200,7 @@ export class BuildkitServer {
           context: contextOf(attributes, session, files, signal),
           credentials: (registry, abort) => credentialsOf(session, registry, abort),
           secret: (name, abort) => secretOf(session, name, abort),
- sshAgent: (name, abort) => sshAgentOf(session, name, abort),
+          sshAgent: (name, abort) => sshAgentOf(session, name, abort),
         },
         trace,
         signal,

@@ -46,7 +46,10 @@ export class BuildArguments {
 
   /** Returns the arguments of a new stage. It shares the global ones, and has declared none yet. */
   forStage(): BuildArguments {
-    return new BuildArguments({ given: Object.fromEntries(this.#given), platform: Object.fromEntries(this.#platform) }, this)
+    return new BuildArguments(
+      { given: Object.fromEntries(this.#given), platform: Object.fromEntries(this.#platform) },
+      this,
+    )
   }
 
   /** Handles an ARG in a stage. Without a value of its own it takes the global one. */

@@ -64,8 +64,7 @@ export function readMount(text: string, index = 0): RunMount {
     if (name !== 'type' && name !== 'readwrite' && !KEYS[type].includes(name))
       throw bad(`unexpected key '${name}' in '${text}' (a ${type} mount takes ${KEYS[type].join(', ')})`)
   }
-  const target =
-    given.get('target') ?? defaultTarget(type, given.get('id'), index)
+  const target = given.get('target') ?? defaultTarget(type, given.get('id'), index)
   if (target === '') throw bad(`--mount=${text} needs a target`)
   const sharing = given.get('sharing') ?? 'shared'
   if (sharing !== 'shared' && sharing !== 'private' && sharing !== 'locked')

@@ -70,9 +70,7 @@ export async function readImageArchive(options: {
 }
 
 type Sink =
-  | { readonly kind: 'skip' }
-  | { readonly kind: 'document'; readonly path: string; readonly parts: Buffer[] }
-  | BlobSink
+  { readonly kind: 'skip' } | { readonly kind: 'document'; readonly path: string; readonly parts: Buffer[] } | BlobSink
 
 interface BlobSink {
   readonly kind: 'blob'
@@ -175,7 +173,12 @@ class ArchiveReader implements ImageArchive {
     if (this.#sink.kind !== 'blob') return
     const { ingest, size } = this.#sink
     // The digest of an uncompressed layer is its diff id, so it needs no second hash.
-    if (ingest.size === 0 && size >= LAYER_BYTES && chunk.length >= LONGEST_MAGIC && detectCompression(chunk) === 'none')
+    if (
+      ingest.size === 0 &&
+      size >= LAYER_BYTES &&
+      chunk.length >= LONGEST_MAGIC &&
+      detectCompression(chunk) === 'none'
+    )
       // After an error, the file is unpacked again if it really is a layer. That reports the error.
       this.#sink.unpacking = this.#layers.prepare(() => ingest.follow(), { diffId: undefined }).catch(() => undefined)
     await ingest.write(chunk)

@@ -82,5 +82,7 @@ async function adopt(
 
 /** Archives have no access control lists, and some names mean a deletion in them. */
 function survivesPacking({ path, fd }: TreeEntry): boolean {
-  return !posix.basename(path).startsWith(WHITEOUT_PREFIX) && !attributeNames(fd).some((name) => name.startsWith('system.'))
+  return (
+    !posix.basename(path).startsWith(WHITEOUT_PREFIX) && !attributeNames(fd).some((name) => name.startsWith('system.'))
+  )
 }

@@ -86,9 +86,9 @@ export async function openTree(
   return {
     folder,
     changes: () => {
- unmountOverlay(folder)
- return { upperDir: upper, isAbandoned: true }
- },
+      unmountOverlay(folder)
+      return { upperDir: upper, isAbandoned: true }
+    },
     close: () => {
       if (!open) return
       open = false

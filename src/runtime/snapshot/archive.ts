@@ -8,8 +8,17 @@ import { closeSync, fstatSync, openSync, type Stats } from 'node:fs'
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import {
-  entriesBelow, identityOf, keptAttributes, OPEN_FOLDER, openContent, PATH_MAX, readAt, readLink, toText,
-  type Owner, type TreeEntry,
+  entriesBelow,
+  identityOf,
+  keptAttributes,
+  OPEN_FOLDER,
+  openContent,
+  PATH_MAX,
+  readAt,
+  readLink,
+  toText,
+  type Owner,
+  type TreeEntry,
 } from '../tree/index.ts'
 import { isOpaque, isWhiteout } from './changes.ts'
 import { TAR_END, tarHeader, tarPadding, type TarMember } from './tar/writer.ts'
@@ -143,7 +152,7 @@ class Packer {
   async *#content(entry: number, size: number): AsyncGenerator<Buffer> {
     const fd = openContent(entry)
     try {
-      for (let position = 0; position < size; ) {
+      for (let position = 0; position < size;) {
         const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + size - position))
         const length = (await readAt(fd, space, position)) || space.fill(0).length
         position += length
@@ -157,7 +166,7 @@ class Packer {
   }
 
   #append(bytes: Buffer): void {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const length = bytes.copy(this.#chunk, this.#used, at)
       at += length
       this.#advance(length)

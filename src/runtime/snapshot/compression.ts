@@ -60,7 +60,10 @@ export async function decompress(
     case 'gzip':
       return { stream: through(stream, createGunzip({ chunkSize: CHUNK_BYTES }), compression, limit), compression }
     case 'zstd':
-      return { stream: through(stream, createZstdDecompress({ chunkSize: CHUNK_BYTES }), compression, limit), compression }
+      return {
+        stream: through(stream, createZstdDecompress({ chunkSize: CHUNK_BYTES }), compression, limit),
+        compression,
+      }
     default:
       return { stream: throughTool(stream, compression, limit), compression }
   }

@@ -4,22 +4,19 @@
  * `extract` is only safe for folders that no other process writes to. It would need a copy afterwards, and `docker cp`
  * would write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
  */
-import {
-  closeSync,
-  constants,
-  fstatSync,
-  lstatSync,
-  mkdirSync,
-  openSync,
-  symlinkSync,
-} from 'node:fs'
+import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { invalidArgument } from '../../base/errors.ts'
 import {
-  ENTRIES_AT_ONCE, FileWriter, KEPT_ATTRIBUTE, linkFile,
+  ENTRIES_AT_ONCE,
+  FileWriter,
+  KEPT_ATTRIBUTE,
+  linkFile,
   makeNode,
-  ON_FILE, ON_PATH, OPEN_PATH,
+  ON_FILE,
+  ON_PATH,
+  OPEN_PATH,
   removeEntry,
   setAttribute,
   toText,

@@ -85,7 +85,15 @@ export async function extract(request: ExtractRequest): Promise<void> {
 function startTar({ folder, options }: ExtractRequest): TarProcess {
   return spawn(
     'tar',
-    ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions', ...RECORDS, ...options],
+    [
+      '--extract',
+      '--file=-',
+      `--directory=${folder}`,
+      '--numeric-owner',
+      '--preserve-permissions',
+      ...RECORDS,
+      ...options,
+    ],
     {
       stdio: ['pipe', 'ignore', 'pipe'],
       // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.

@@ -136,7 +136,8 @@ export class LayerStore {
     const chainId = chainOf(parent, diffId)
     return await this.#unpacking.run(
       chainId,
-      async () => this.#layers.get(chainId) ?? (await this.add(await this.prepare(open, { diffId, signal }), parent, diffId)),
+      async () =>
+        this.#layers.get(chainId) ?? (await this.add(await this.prepare(open, { diffId, signal }), parent, diffId)),
     )
   }
 

@@ -31,10 +31,12 @@ export const ON_PATH: typeof ON_FILE = {
 
 /** Returns the names and values of those extended attributes of an open file that are kept, as byte strings. */
 export function keptAttributes(fd: number): readonly (readonly [string, string])[] {
-  return attributeNames(fd).toSorted().flatMap((name) => {
-    const value = KEPT_ATTRIBUTE.test(name) ? getAttribute(fd, name) : undefined
-    return value === undefined ? [] : [[name, value] as const]
-  })
+  return attributeNames(fd)
+    .toSorted()
+    .flatMap((name) => {
+      const value = KEPT_ATTRIBUTE.test(name) ? getAttribute(fd, name) : undefined
+      return value === undefined ? [] : [[name, value] as const]
+    })
 }
 
 /** Returns a unique id of an open file. Uses bigint, because overlayfs' inode numbers need all 64 bits. */

@@ -15,7 +15,19 @@ export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON
 export { FileWriter, openContent, readAt } from './content.ts'
 export { ENTRIES_AT_ONCE, toBytes, toText, within } from './names.ts'
 export { removeEntry } from './remove.ts'
-export { attributeNames, getAttribute, linkFile, makeNode, OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, readLink, setAttribute, startWriteback } from './syscalls.ts'
+export {
+  attributeNames,
+  getAttribute,
+  linkFile,
+  makeNode,
+  OPEN_FOLDER,
+  OPEN_PATH,
+  openInRoot,
+  PATH_MAX,
+  readLink,
+  setAttribute,
+  startWriteback,
+} from './syscalls.ts'
 export { entriesBelow, openEntry, walk, type TreeEntry } from './walk.ts'
 export {
   isEmptyFolder,

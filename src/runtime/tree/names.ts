@@ -14,7 +14,8 @@ const NOT_ASCII = /[^ -~]/
 export const toBytes = (text: string): string => (NOT_ASCII.test(text) ? Buffer.from(text).toString('latin1') : text)
 
 /** Converts a byte string to text, for messages. */
-export const toText = (bytes: string): string => (NOT_ASCII.test(bytes) ? Buffer.from(bytes, 'latin1').toString() : bytes)
+export const toText = (bytes: string): string =>
+  NOT_ASCII.test(bytes) ? Buffer.from(bytes, 'latin1').toString() : bytes
 
 /** Returns the path of an entry in an open folder. It replaces the two arguments of openat(2). */
 export const within = (folder: number, name: string): Buffer => Buffer.from(`/proc/self/fd/${folder}/${name}`, 'latin1')

@@ -161,7 +161,10 @@ export class Remapping {
   }
 
   /** Returns the ids that a container sees for ids of the host. */
-  readonly ownerInside = ({ uid, gid }: Owner): Owner => ({ uid: insideId(uid, this.uids), gid: insideId(gid, this.gids) })
+  readonly ownerInside = ({ uid, gid }: Owner): Owner => ({
+    uid: insideId(uid, this.uids),
+    gid: insideId(gid, this.gids),
+  })
 }
 
 /** The kernel shows ids that are not mapped as this one. */

@@ -342,10 +342,27 @@ test('a built image has the same files as after it was saved and loaded', async 
 })
 
 test("docker cp of the root copies files and volumes, but not the kernel's filesystems", async () => {
-  const id = await docker('run', '-d', '--network', 'none', '-v', `${contextOf({ a: '1' })}:/v`, 'box:1', 'sleep', '1000')
-  for (const [from, to] of [['/', contextOf({})], ['/', join(contextOf({}), 'new')], ['/.', join(contextOf({}), 'new')]] as const) {
+  const id = await docker(
+    'run',
+    '-d',
+    '--network',
+    'none',
+    '-v',
+    `${contextOf({ a: '1' })}:/v`,
+    'box:1',
+    'sleep',
+    '1000',
+  )
+  for (const [from, to] of [
+    ['/', contextOf({})],
+    ['/', join(contextOf({}), 'new')],
+    ['/.', join(contextOf({}), 'new')],
+  ] as const) {
     await docker('cp', `${id}:${from}`, to)
-    assert.deepEqual(['v', 'proc', 'sys', 'dev'].map((name) => readdirSync(join(to, name))), [['a'], [], [], []])
+    assert.deepEqual(
+      ['v', 'proc', 'sys', 'dev'].map((name) => readdirSync(join(to, name))),
+      [['a'], [], [], []],
+    )
     assert.ok(readdirSync(join(to, 'bin')).includes('sh'))
   }
   await docker('rm', '--force', id)

@@ -1,7 +1,18 @@
 /** `docker build` as buildx does it, on a real daemon: what it prints, what it makes, and what it is refused. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
-import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { DOCKER, DOCKER_20_10, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
@@ -247,6 +258,9 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     ids.push(await image())
     rmSync(join(context, 'd'), { recursive: true })
     ids.push(await image())
-    assert.deepEqual(ids.map((id) => ids.indexOf(id)), [0, 0, 2, 3, 4])
+    assert.deepEqual(
+      ids.map((id) => ids.indexOf(id)),
+      [0, 0, 2, 3, 4],
+    )
   })
 })

@@ -2,7 +2,17 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -135,7 +145,10 @@ test('an archive that ends within a file is refused, and a signal ends the trans
   await assert.rejects(unpack(Readable.from([whole]), container, '/', { signal }), /gone/)
 })
 
-for (const [kind, swap] of [['a link', 'ln -s secret open'], ['another folder', 'mv secret open']] as const) {
+for (const [kind, swap] of [
+  ['a link', 'ln -s secret open'],
+  ['another folder', 'mv secret open'],
+] as const) {
   test(`a parent that is exchanged for ${kind} gets neither files nor permissions`, async () => {
     const container = newFolder(`parent-${kind}`)
     shell('mkdir -p secret/inner; chmod 700 secret/inner', container)

@@ -261,10 +261,18 @@ describe('a forged image archive', () => {
   test('leaves nothing of large files that were unpacked in vain', async () => {
     const store = await openStore(place, 'in-vain')
     const data = rawTar({ name: 'large', data: Buffer.alloc(2 << 20) })
-    const archive = rawTar({ name: 'a', data }, { name: 'b', data }, { name: 'c', data: Buffer.alloc(2 << 20, 1) }, ...parts({}))
+    const archive = rawTar(
+      { name: 'a', data },
+      { name: 'b', data },
+      { name: 'c', data: Buffer.alloc(2 << 20, 1) },
+      ...parts({}),
+    )
     await assert.rejects(store.images.load(Readable.from([archive.subarray(0, 3 << 20)]), {}), { code: 'bad-archive' })
     assert.deepEqual(await store.images.load(Readable.from([archive]), {}), ['hostile:1'])
-    await eventually('their deletion', async () => readdirSync(join(store.dataRoot, 'overlay2/unfinished')).length === 0)
+    await eventually(
+      'their deletion',
+      async () => readdirSync(join(store.dataRoot, 'overlay2/unfinished')).length === 0,
+    )
   })
   test('does not affect a valid archive', async () => {
     const store = await openStore(place, 'honest')

@@ -68,12 +68,12 @@ async function receive(
   await using client = await clientSession(serve)
   return {
     destination,
-    ...await receiveFolder(client.session, {
+    ...(await receiveFolder(client.session, {
       folder: 'context',
       destination,
       signal: new AbortController().signal,
       ...requested,
-    }),
+    })),
   }
 }
 

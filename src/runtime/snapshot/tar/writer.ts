@@ -7,7 +7,14 @@
 import { ATTRIBUTE_PREFIX } from './parser.ts'
 
 const TYPE_FLAGS = {
-  file: '0', hardlink: '1', symlink: '2', 'character-device': '3', 'block-device': '4', folder: '5', pipe: '6', pax: 'x',
+  file: '0',
+  hardlink: '1',
+  symlink: '2',
+  'character-device': '3',
+  'block-device': '4',
+  folder: '5',
+  pipe: '6',
+  pax: 'x',
 } as const
 
 /** An entry of an archive. All texts are byte strings. */
@@ -53,7 +60,8 @@ export function tarHeader(member: TarMember): Buffer {
   header.octal(329, 8, (device >>> 8) & 0xfff)
   header.octal(337, 8, (device & 0xff) | ((device >>> 12) & 0xfff00))
   // A key cannot contain an equals sign.
-  for (const [name, value] of member.attributes ?? []) if (!name.includes('=')) header.record(ATTRIBUTE_PREFIX + name, value)
+  for (const [name, value] of member.attributes ?? [])
+    if (!name.includes('=')) header.record(ATTRIBUTE_PREFIX + name, value)
   return header.finish(TYPE_FLAGS[type])
 }
 

@@ -128,7 +128,13 @@ describe('tar', () => {
             ...files.flatMap(([path, text]) => {
               const content = Buffer.from(text)
               return [
-                tarHeader({ path: Buffer.from(path).toString('latin1'), type: 'file', size: content.length, mode: 0o644, mtimeSeconds: 1 }),
+                tarHeader({
+                  path: Buffer.from(path).toString('latin1'),
+                  type: 'file',
+                  size: content.length,
+                  mode: 0o644,
+                  mtimeSeconds: 1,
+                }),
                 content,
                 tarPadding(content.length),
               ]
