@@ -3,6 +3,7 @@ import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/object
 import type { Clock } from '../../base/clock.ts'
 import { sleep } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { TaskController } from '../executor/contract.ts'
 import {
@@ -33,6 +34,8 @@ export class TaskRunner {
   readonly #components: RunnerComponents
   readonly #controller: TaskController
   readonly #closed = new AbortController()
+  /** Aborted when the worker stops. It does not wait for a task's grace period: the next worker stops the task. */
+  readonly #abandoned = new AbortController()
   #task: Task
   #status: TaskStatus
   #step: TaskStep['kind'] = 'idle'
@@ -75,6 +78,11 @@ export class TaskRunner {
 
   /** Stops managing the task. Its container keeps running. */
   async close(): Promise<void> {
+    this.#abandoned.abort(new Error('the worker is stopping'))
+    await this.#endLoop()
+  }
+
+  async #endLoop(): Promise<void> {
     this.#closed.abort(new Error('the worker is stopping'))
     this.#operation?.abort(this.#closed.signal.reason)
     this.#wake?.()
@@ -84,7 +92,7 @@ export class TaskRunner {
   /** Ends a task that no longer belongs to this node. Resolves with false if its container could not be removed. */
   async remove(): Promise<boolean> {
     const wasRunning = this.#status.state < TaskState.COMPLETE
-    await this.close()
+    await this.#endLoop()
     const never = new AbortController().signal
     try {
       if (wasRunning) await this.#controller.shutdown(never)
@@ -131,7 +139,10 @@ export class TaskRunner {
     try {
       if (kind === 'wait') outcome = afterExit(await this.#controller.wait(operation.signal))
       else {
-        await this.#controller[kind](operation.signal)
+        await untilAborted(
+          this.#controller[kind](operation.signal),
+          kind === 'shutdown' ? this.#abandoned.signal : undefined,
+        )
         outcome = afterSuccess(kind)
       }
     } catch (error) {

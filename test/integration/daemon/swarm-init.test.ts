@@ -2,8 +2,10 @@
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import { after, before, test } from 'node:test'
+import { eventually } from '../../kit/cluster.ts'
 import { until } from '../manager/swarm-nodes.ts'
 import { Machine, type Daemon } from '../../kit/daemon-under-test.ts'
+import { dockerOf } from './docker-client.ts'
 
 const LIMIT = { timeout: 180_000 }
 
@@ -33,4 +35,18 @@ test('the node has its hostname, and the first events are reported', LIMIT, asyn
         .split('\n')
         .some((line) => line.includes('"scope":"swarm"') && line.includes('"create"') && line.includes('"first"')),
   )
+})
+
+test("essaimd stops without waiting for a task's grace period, and the next one ends the task", LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  await daemon.importBox(['sh', 'sleep'])
+  const script = 'trap "echo asked; trap exit TERM" TERM; printf re; sleep 0.2; echo ady; while :; do sleep 0.2; done'
+  await docker('service create -d --name slow --stop-grace-period 1h --no-resolve-image box:1 sh -c', script)
+  await eventually('one line from two parts', async () => /^slow\S+ +\| ready$/.test(await docker('service logs slow')))
+  const id = await docker('ps -q')
+  await docker('service rm slow')
+  await eventually('the first signal', async () => (await docker(`logs ${id}`)).includes('asked'))
+  assert.equal(await daemon.end(), 0)
+  await daemon.start()
+  await eventually('the end of the task', async () => (await docker('ps -q')) === '')
 })
