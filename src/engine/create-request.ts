@@ -20,7 +20,6 @@ export interface CreateDefaults {
   readonly shmBytes: number
   readonly cgroupNamespace: 'private' | 'host'
   readonly ipcMode: string
-  readonly init: boolean
 }
 
 export interface WholeRequest {
@@ -82,7 +81,7 @@ function completeConfig(
     ...(healthcheck === undefined ? {} : { Healthcheck: healthcheck }),
     Image: request.Image ?? '',
     Volumes: Object.keys(volumes).length > 0 ? volumes : null,
-    WorkingDir: request.WorkingDir || image.WorkingDir || '',
+    WorkingDir: request.WorkingDir?.replace(/(?<=[^/])\/$/, '') || image.WorkingDir || '',
     Entrypoint: entrypoint,
     ...(request.NetworkDisabled ? { NetworkDisabled: true } : {}),
     ...(request.MacAddress ? { MacAddress: request.MacAddress } : {}),
@@ -117,7 +116,7 @@ function mergeHealth(
   image: HealthConfig | null | undefined,
 ): HealthConfig | undefined {
   if (!own) return image ?? undefined
-  if (!image) return own.Test?.length ? own : undefined
+  if (!image) return own
   return {
     Test: own.Test?.length ? own.Test : image.Test,
     ...pick('Interval', own, image),
@@ -227,7 +226,7 @@ function completeHostConfig(
     Isolation: sent.Isolation ?? '',
     MaskedPaths: sent.MaskedPaths ?? null,
     ReadonlyPaths: sent.ReadonlyPaths ?? null,
-    ...(sent.Init === undefined || sent.Init === null ? (defaults.init ? { Init: true } : {}) : { Init: sent.Init }),
+    ...(sent.Init === undefined || sent.Init === null ? {} : { Init: sent.Init }),
   }
 }
 

@@ -99,7 +99,6 @@ function wholeRequest(
     shmBytes: options.shmBytes ?? DEFAULT_SHM_BYTES,
     cgroupNamespace: options.defaultCgroupNamespace ?? (context.cgroups.version === 2 ? 'private' : 'host'),
     ipcMode: options.defaultIpcMode ?? 'private',
-    init: options.init ?? false,
   })
   return { ...whole, endpoints: endpointsByName(options.plane, whole.endpoints) }
 }
@@ -107,7 +106,7 @@ function wholeRequest(
 /** Checks everything that can be checked before anything is created. @returns warnings */
 function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): readonly string[] {
   const { config, hostConfig } = whole
-  if (whole.path === '') throw invalidArgument('no-command', 'no command specified')
+  if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
   validateContainer(config, hostConfig)
   validateProcessors(hostConfig, context.machine)
   validateAppArmor(hostConfig, context.machine)

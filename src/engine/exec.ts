@@ -64,6 +64,8 @@ export class ExecTable {
   create(container: Container, request: ExecCreateRequest): string {
     requireRunning(container)
     if (!request.Cmd?.length) throw invalidArgument('no-command', 'No exec command specified')
+    // After the start, an error could only be written into the command's output.
+    if (request.User) resolveUser(request.User, [], accountsOf(container))
     const id = newLocalId()
     this.#forgetOldest(container)
     const { promise, resolve } = Promise.withResolvers<undefined>()
@@ -154,7 +156,9 @@ export class ExecTable {
     let release = (): void => undefined
     try {
       mkdirSync(folder, { recursive: true, mode: 0o700 })
-      writeFileSync(specPath, specJson(this.#process(exec, options)), { mode: 0o600 })
+      const spec = this.#process(exec, options)
+      const { consoleSize } = spec
+      writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({
         containerId: container.id,
         folder,
@@ -171,6 +175,8 @@ export class ExecTable {
       if (exec.hub.wanted || !options.detach) exec.hub.connect(folder)
       launch.release()
       exec.pid = await launch.started
+      // crun 1.8 ignores the size in the spec of an exec. This fails only if the command has ended already.
+      if (consoleSize) await resizeTerminal(folder, consoleSize.height, consoleSize.width).catch(() => undefined)
       exec.began.resolve(undefined)
       this.#context.events.container(container, `exec_start: ${(request.Cmd ?? []).join(' ')}`, { execID: exec.id })
     } catch (thrown) {
@@ -279,7 +285,7 @@ export class ExecTable {
     }
   }
 
-  /** Runs a command to its end. Kills it if `signal` aborts. */
+  /** Runs a command to its end. Kills it if `signal` aborts, and returns its output until then. */
   async probe(
     container: Container,
     command: readonly string[],
@@ -302,7 +308,6 @@ export class ExecTable {
         if (size < limitBytes) chunks.push(data.subarray(0, limitBytes - size))
         size += data.length
       }
-      if (signal.aborted) throw signal.reason as Error
       return { exitCode: exec.exitCode ?? 255, output: Buffer.concat(chunks).toString('utf8') }
     } finally {
       signal.removeEventListener('abort', kill)

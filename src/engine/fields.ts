@@ -98,7 +98,7 @@ export const HOST_CONFIG_FIELDS: Readonly<Record<string, FieldRule>> = {
   IOMaximumIOps: { refused: 'of Windows alone', test: VALIDATE },
   IOMaximumBandwidth: { refused: 'of Windows alone', test: VALIDATE },
   Binds: { effect: 'folders of the host and volumes', test: MOUNTS },
-  ContainerIDFile: { refused: 'written by the client', test: VALIDATE },
+  ContainerIDFile: { effect: 'none: the client writes the file', test: 'test/integration/daemon/run-options.test.ts' },
   LogConfig: {
     effect: 'json-file, local, journald, syslog and none with their options; others are refused',
     test: 'test/unit/runtime/log/driver.test.ts',

@@ -108,20 +108,18 @@ export class HealthMonitor {
     const timer = clock.after(watch.plan.timeoutMs, () => {
       timeout.abort(new Error('timeout'))
     })
-    try {
-      return await this.runner(
-        container,
-        watch.plan.command,
-        PROBE_OUTPUT_LIMIT_BYTES,
-        AbortSignal.any([timeout.signal, watch.abort.signal]),
-      )
-    } catch (error) {
-      const output = timeout.signal.aborted
-        ? `Health check exceeded timeout (${watch.plan.timeoutMs / 1000}s)`
-        : messageOf(error)
-      return { exitCode: PROBE_FAILED, output }
-    } finally {
-      timer.clear()
+    const { command, timeoutMs } = watch.plan
+    const signal = AbortSignal.any([timeout.signal, watch.abort.signal])
+    const outcome = await this.runner(container, command, PROBE_OUTPUT_LIMIT_BYTES, signal).catch((error: unknown) => ({
+      exitCode: PROBE_FAILED,
+      output: messageOf(error),
+    }))
+    timer.clear()
+    if (!timeout.signal.aborted) return outcome
+    const limit = timeoutMs < 1000 ? `${timeoutMs}ms` : `${timeoutMs / 1000}s`
+    return {
+      exitCode: PROBE_FAILED,
+      output: `Health check exceeded timeout (${limit})${outcome.output && `: ${outcome.output}`}`,
     }
   }
 

@@ -13,6 +13,7 @@ import type { ContainerGlance } from './contract.ts'
 import { logPath, nowNs, type EngineContext } from './context.ts'
 import { hostFilePaths } from './host-files.ts'
 import { inspectedLinks } from './links.ts'
+import { cleanDestination } from './mount-requests.ts'
 import { networkSettings, networksOf } from './networks.ts'
 import { portList } from './ports.ts'
 import { securityOptions } from './spec-input.ts'
@@ -49,7 +50,10 @@ function stateOf(container: Container): ContainerState {
 }
 
 export function mountPoints(container: Container): readonly MountPoint[] {
-  return container.mounts.map((mount): MountPoint => ({
+  // Docker shows these only in HostConfig.Tmpfs. A client that recreates the container would otherwise mount them twice.
+  const tmpfs = Object.keys(container.facts.hostConfig.Tmpfs ?? {}).map(cleanDestination)
+  const shown = container.mounts.filter(({ destination }) => !tmpfs.includes(destination))
+  return shown.map((mount): MountPoint => ({
     Type: mount.kind,
     ...(mount.name === undefined ? {} : { Name: mount.name }),
     ...(mount.kind === 'image' && { Name: mount.source }),

@@ -242,6 +242,7 @@ export class Lifecycle {
         ulimits: options.defaultUlimits ?? [],
         seccomp: options.seccompProfile,
         noNewPrivileges: options.noNewPrivileges ?? false,
+        init: options.init ?? false,
         initPath: options.initPath,
       },
     }

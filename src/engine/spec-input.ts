@@ -59,6 +59,7 @@ export interface Prepared {
     readonly ulimits: readonly UlimitRequest[]
     readonly seccomp: string | undefined
     readonly noNewPrivileges: boolean
+    readonly init: boolean
     readonly initPath: string | undefined
   }
 }
@@ -67,7 +68,10 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
   const { config, hostConfig } = container.facts
   const user = resolveUser(config.User, hostConfig.GroupAdd ?? [], withRoot(prepared.rootfs, readAccounts))
   const command = [container.facts.path, ...container.facts.args]
-  const init = hostConfig.Init === true && hostConfig.PidMode !== 'host' && !hostConfig.PidMode.startsWith('container:')
+  const init =
+    (hostConfig.Init ?? prepared.defaults.init) &&
+    hostConfig.PidMode !== 'host' &&
+    !hostConfig.PidMode.startsWith('container:')
   const security = securityOptions(hostConfig.SecurityOpt ?? [])
   const privileged = hostConfig.Privileged
   const devices = privileged
@@ -96,7 +100,8 @@ export function specInput(container: Container, prepared: Prepared): SpecInput {
     namespaces: namespaces(container, prepared),
     ...(prepared.remapping && { idMappings: idMappings(prepared.remapping) }),
     mounts: {
-      shmBytes: hostConfig.ShmSize,
+      writableCgroups: security.writableCgroups,
+      shmBytes: hostConfig.IpcMode === 'none' ? undefined : hostConfig.ShmSize,
       ...(hostConfig.IpcMode === 'host'
         ? { shmSource: '/dev/shm' }
         : prepared.shmSource === undefined
@@ -141,6 +146,7 @@ interface SecurityChoices {
   readonly apparmor: string | undefined
   readonly noNewPrivileges: boolean | undefined
   readonly systemPathsUnconfined: boolean
+  readonly writableCgroups: boolean
 }
 
 export function securityOptions(options: readonly string[]): SecurityChoices {
@@ -157,6 +163,7 @@ export function securityOptions(options: readonly string[]): SecurityChoices {
     apparmor: values.get('apparmor'),
     noNewPrivileges: noNewPrivileges === undefined ? undefined : noNewPrivileges !== 'false',
     systemPathsUnconfined: values.get('systempaths') === 'unconfined',
+    writableCgroups: ['', 'true'].includes(values.get('writable-cgroups') ?? 'false'),
   }
 }
 

@@ -52,9 +52,13 @@ export function applyUpdate(
     const value = request[key]
     if (value !== undefined && value !== null && value !== 0 && value !== '') changed[key] = value
   }
+  // For this limit, 0 does not mean "unchanged": it removes the limit, as negative values do.
+  if (typeof request.PidsLimit === 'number') changed.PidsLimit = Math.max(0, request.PidsLimit)
   const policy = request.RestartPolicy?.Name
     ? { Name: request.RestartPolicy.Name, MaximumRetryCount: request.RestartPolicy.MaximumRetryCount ?? 0 }
     : hostConfig.RestartPolicy
+  if (hostConfig.AutoRemove && policy.Name !== 'no')
+    throw conflict('bad-update', 'Restart policy cannot be updated because AutoRemove is enabled for the container')
   const updated: HostConfig = {
     ...hostConfig,
     ...(changed as Partial<Resources>),
@@ -108,7 +112,7 @@ function refuseOthers(request: ContainerUpdateRequest): void {
 
 function writeLimits(context: EngineContext, cgroup: string, resources: OciResources, hostConfig: HostConfig): void {
   const { cgroups } = context
-  const unlimitedPids = (hostConfig.PidsLimit ?? 0) < 0
+  const unlimitedPids = hostConfig.PidsLimit === 0
   const writes =
     cgroups.version === 2
       ? version2Writes(

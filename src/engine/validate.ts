@@ -41,8 +41,10 @@ const CHECKS: readonly Check[] = [
       ? undefined
       : `invalid IPC mode: ${IpcMode}`,
   ({ Cgroup }) => (Cgroup === '' ? undefined : `invalid cgroup: joining another container's cgroup is not supported`),
-  ({ ContainerIDFile }) =>
-    ContainerIDFile === '' ? undefined : 'ContainerIDFile must be written by the client, not the daemon',
+  ({ Annotations }) =>
+    Object.hasOwn(Annotations ?? {}, '')
+      ? 'invalid Annotations: the empty string is not permitted as an annotation key'
+      : undefined,
   ({ StorageOpt }) =>
     Object.keys(StorageOpt ?? {}).length > 0
       ? `--storage-opt is supported only for overlay over xfs with 'pquota' mount option`
@@ -237,7 +239,7 @@ function badSecurityOption(option: string): string | undefined {
   const [name = '', value] = option.includes('=')
     ? [option.slice(0, option.indexOf('=')), option.slice(option.indexOf('=') + 1)]
     : option.split(':', 2)
-  if (name === 'no-new-privileges')
+  if (name === 'no-new-privileges' || name === 'writable-cgroups')
     return value === undefined || ['true', 'false'].includes(value)
       ? undefined
       : `invalid --security-opt 2: "${option}"`
@@ -246,7 +248,6 @@ function badSecurityOption(option: string): string | undefined {
   if (name === 'label')
     return value === 'disable' ? undefined : 'SELinux is not enabled on this node: only label=disable is accepted'
   if (name === 'systempaths') return value === 'unconfined' ? undefined : `invalid --security-opt 2: "${option}"`
-  if (name === 'writable-cgroups') return undefined
   return `invalid --security-opt 2: "${option}"`
 }
 

@@ -137,9 +137,10 @@ async function sourceOf(
     return mount.source
   }
   const path = await volumes.mount(mount.name, containerId)
-  if (!mount.noCopy && mount.subpath === undefined)
+  if (!mount.noCopy)
     await volumes.copyUp({
       volume: mount.name,
+      subpath: mount.subpath,
       rootfs,
       destination: mount.destination,
       ...(remapping && { place }),

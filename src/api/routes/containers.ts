@@ -7,7 +7,7 @@ import { follows, type Route, type RouteContext } from '../route.ts'
 import { containerFor, containerSummaryFor, createRequestFrom, createWarnings } from '../versions/containers.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { logs } from './container-logs.ts'
-import { pump, streamType } from './stdio-stream.ts'
+import { pump, streamType, terminalSize } from './stdio-stream.ts'
 import { sendStream } from './streamed-answer.ts'
 
 export interface ContainerRouteOptions {
@@ -194,7 +194,7 @@ function withBefore(now: ContainerStats, before: ContainerStats): ContainerStats
 }
 
 async function resize(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const [height, width] = [ctx.query.integer('h') ?? 0, ctx.query.integer('w') ?? 0]
+  const [height, width] = terminalSize(ctx)
   await engine.resize(id(ctx), height, width)
   ctx.empty(200)
 }

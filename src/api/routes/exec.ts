@@ -5,7 +5,7 @@ import type { ContainerEngine } from '../../engine/contract.ts'
 import { bodyOf, readFields } from '../fields/index.ts'
 import type { Route, RouteContext } from '../route.ts'
 import { parseDetachKeys } from './detach-keys.ts'
-import { frame, pump, streamType } from './stdio-stream.ts'
+import { frame, pump, streamType, terminalSize } from './stdio-stream.ts'
 
 export function execRoutes(engine: ContainerEngine): readonly Route[] {
   return [
@@ -56,6 +56,6 @@ async function start(ctx: RouteContext, engine: ContainerEngine): Promise<void> 
 }
 
 async function resize(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  await engine.execResize(ctx.params['id'] ?? '', ctx.query.integer('h') ?? 0, ctx.query.integer('w') ?? 0)
+  await engine.execResize(ctx.params['id'] ?? '', ...terminalSize(ctx))
   ctx.empty(200)
 }

@@ -4,8 +4,9 @@
  */
 import type { Duplex, Writable } from 'node:stream'
 import { once } from 'node:events'
+import { invalidArgument } from '../../base/errors.ts'
 import type { AttachedStreams } from '../../engine/contract.ts'
-import type { ApiVersion } from '../route.ts'
+import type { ApiVersion, RouteContext } from '../route.ts'
 import { DetachFilter } from './detach-keys.ts'
 
 /** Clients before API 1.42 only know this media type, and use it for both formats. */
@@ -102,4 +103,14 @@ export async function pump(
   streams.close()
   if (!connection.destroyed && !connection.writableEnded) connection.end()
   return detached
+}
+
+/** Returns height and width of a resize request. @throws invalid-argument `bad-parameter` */
+export function terminalSize({ query }: RouteContext): readonly [height: number, width: number] {
+  const read = (name: string, text = ''): number => {
+    if (/^\d+$/.test(text) && Number(text) < 2 ** 32) return Number(text)
+    const problem = /^-?\d+$/.test(text) ? 'value out of range' : 'invalid syntax'
+    throw invalidArgument('bad-parameter', `invalid resize ${name} "${text}": ${problem}`)
+  }
+  return [read('height', query.text('h')), read('width', query.text('w'))]
 }

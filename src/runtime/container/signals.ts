@@ -13,7 +13,7 @@ const REAL_TIME_MAX = 64
  */
 export function signalNumber(text: string): number {
   const bare = text.trim().toUpperCase().replace(/^SIG/, '')
-  if (/^\d+$/.test(bare)) {
+  if (/^\d+$/.test(text)) {
     const number = Number(bare)
     if (number >= 1 && number <= REAL_TIME_MAX) return number
   }

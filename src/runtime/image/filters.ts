@@ -72,13 +72,14 @@ const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-
 
 /**
  * Parses the `until` filter: seconds since the epoch, a date, or a Go duration before now. Returns milliseconds since
- * the epoch; undefined when the filter is absent.
+ * the epoch; undefined when the filter is absent. Of several values, the earliest counts.
  */
 export function untilMs(filters: FilterValues, nowMs: number): number | undefined {
   const values = filters.get('until') ?? []
-  if (values.length === 0) return undefined
-  const [text = ''] = values
-  if (values.length > 1) throw invalidArgument('bad-filter', 'more than one until filter specified')
+  return values.length === 0 ? undefined : Math.min(...values.map((text) => timeMs(text, nowMs)))
+}
+
+function timeMs(text: string, nowMs: number): number {
   if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text) * 1000
   if (/^-?(?:\d+(?:\.\d+)?(?:ns|us|µs|ms|s|m|h))+$/.test(text)) return nowMs - goDurationMs(text)
   const parsed = Date.parse(/^\d{4}-\d\d-\d\dT[\d:.]+$/.test(text) ? `${text}Z` : text)

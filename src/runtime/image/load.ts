@@ -263,11 +263,16 @@ function dockerEntries(document: unknown): readonly DockerManifestEntry[] {
   const isEntry = (value: unknown): boolean => {
     if (typeof value !== 'object' || value === null) return false
     const { Config, RepoTags, Layers } = value as Partial<Record<keyof DockerManifestEntry, unknown>>
-    return isText(Config) && isList(Layers) && (RepoTags === null || RepoTags === undefined || isList(RepoTags))
+    return isText(Config) && isList(Layers ?? []) && (RepoTags === null || RepoTags === undefined || isList(RepoTags))
   }
   if (!Array.isArray(document) || !document.every(isEntry))
     throw invalidArgument('bad-archive', 'invalid archive: manifest.json is malformed')
-  return document as readonly DockerManifestEntry[]
+  // Docker writes null for an image without layers.
+  return (document as readonly Partial<DockerManifestEntry>[]).map(({ Config = '', RepoTags = null, Layers }) => ({
+    Config,
+    RepoTags,
+    Layers: Layers ?? [],
+  }))
 }
 
 function fileOf(archive: ImageArchive, path: string): ArchivedFile {

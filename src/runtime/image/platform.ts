@@ -15,6 +15,10 @@ const ARCHITECTURES: Readonly<Record<string, string>> = {
   ppc64el: 'ppc64le',
 }
 
+/** A platform of one word must be one of these. */
+const SYSTEMS = ['linux', 'windows', 'darwin', 'freebsd']
+const GO_ARCHITECTURE = /^(386|amd64|arm(64)?|loong64|mips(64)?(le)?|ppc64(le)?|riscv64|s390x|sparc64|wasm)$/
+
 function normalised(platform: OciPlatform): OciPlatform {
   const os = platform.os.toLowerCase()
   const given = platform.architecture.toLowerCase()
@@ -46,12 +50,12 @@ export function parsePlatform(text: string, machine: OciPlatform): OciPlatform {
   const parts = text.split('/')
   if (parts.length > 3 || parts.some((part) => !/^[A-Za-z0-9_.-]+$/.test(part))) throw bad(text)
   const [first = '', architecture, variant] = parts
-  if (architecture === undefined) {
-    return ['linux', 'windows', 'darwin', 'freebsd'].includes(first.toLowerCase())
-      ? { ...machine, os: first.toLowerCase() }
-      : normalised({ os: machine.os, architecture: first })
-  }
-  return normalised({ os: first, architecture, ...(variant === undefined ? {} : { variant }) })
+  if (architecture !== undefined)
+    return normalised({ os: first, architecture, ...(variant === undefined ? {} : { variant }) })
+  if (SYSTEMS.includes(first.toLowerCase())) return { ...machine, os: first.toLowerCase() }
+  const platform = normalised({ os: machine.os, architecture: first })
+  if (GO_ARCHITECTURE.test(platform.architecture)) return platform
+  throw invalidArgument('bad-platform', `"${text}": unknown operating system or architecture`)
 }
 
 function parseJson(text: string): OciPlatform {

@@ -78,6 +78,7 @@ export interface SpecInput {
 const MASKED_PATHS = [
   '/proc/asound',
   '/proc/acpi',
+  '/proc/interrupts',
   '/proc/kcore',
   '/proc/keys',
   '/proc/latency_stats',
@@ -85,7 +86,6 @@ const MASKED_PATHS = [
   '/proc/timer_stats',
   '/proc/sched_debug',
   '/proc/scsi',
-  '/proc/interrupts',
   '/sys/firmware',
   '/sys/devices/virtual/powercap',
 ]

@@ -22,7 +22,10 @@ export interface MountPlan {
   readonly readOnlyRoot: boolean
   /** Whether the kernel can make all mounts below a read-only mount read-only, too (mount_setattr, Linux 5.12). */
   readonly recursiveReadOnly: boolean
-  readonly shmBytes: number
+  /** Whether the container may change its own cgroups without being privileged. */
+  readonly writableCgroups?: boolean
+  /** Undefined for no /dev/shm (`--ipc none`). */
+  readonly shmBytes: number | undefined
   /** Path on the host of another container's /dev/shm, or of the host's. Absent when the container has its own. */
   readonly shmSource?: string
   readonly mounts: readonly PlannedMount[]
@@ -50,7 +53,7 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
           destination: '/dev/shm',
           type: 'tmpfs',
           source: 'shm',
-          options: [...NO_DANGER, 'mode=1777', `size=${plan.shmBytes}`],
+          options: [...NO_DANGER, 'mode=1777', `size=${plan.shmBytes ?? 0}`],
         }
       : { destination: '/dev/shm', type: 'bind', source: plan.shmSource, options: ['rbind', 'rprivate'] }
   // The mount belongs to the container's IPC namespace. With `--ipc=host`, it shows the host's queues.
@@ -70,9 +73,14 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
       options: ['nosuid', 'noexec', 'newinstance', 'ptmxmode=0666', 'mode=0620', 'gid=5'],
     },
     { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...NO_DANGER, ...writable] },
-    { destination: '/sys/fs/cgroup', type: 'cgroup', source: 'cgroup', options: [...writable, ...NO_DANGER] },
+    {
+      destination: '/sys/fs/cgroup',
+      type: 'cgroup',
+      source: 'cgroup',
+      options: [...(plan.writableCgroups ? [] : writable), ...NO_DANGER],
+    },
     mqueue,
-    shm,
+    ...(plan.shmBytes === undefined ? [] : [shm]),
   ]
 }
 
@@ -89,11 +97,13 @@ function mountOf(mount: PlannedMount, recursiveReadOnly: boolean): OciMount {
   // A file has no mounts below it, and crun refuses the recursive option for files.
   const deep = recursiveReadOnly && mount.kind !== 'file' && !mount.nonRecursive && !mount.readOnlyNonRecursive
   const readOnly = deep ? 'rro' : 'ro'
+  // crun 1.8 takes the `r` of a propagation as a request to bind recursively.
+  const propagation = mount.propagation || 'rprivate'
   return {
     destination: mount.destination,
     type: 'bind',
     source: mount.source,
-    options: [bind, mount.readOnly ? readOnly : 'rw', mount.propagation || 'rprivate'],
+    options: [bind, mount.readOnly ? readOnly : 'rw', mount.nonRecursive ? propagation.replace(/^r/, '') : propagation],
   }
 }
 

@@ -22,6 +22,8 @@ export interface CopyUpRequest {
   readonly rootfs: string
   /** Path in the container where the volume will be mounted. */
   readonly destination: string
+  /** The folder within the volume that is mounted. By default, the whole volume. */
+  readonly subpath?: string | undefined
   /** Returns the path where the volume has the same file owners as `rootfs`. */
   readonly place?: (path: string) => string
 }

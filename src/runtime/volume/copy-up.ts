@@ -1,5 +1,5 @@
 /** Fills an empty volume on its first use with the image's files from the mount path. */
-import { closeSync, fstatSync, openSync } from 'node:fs'
+import { closeSync, fstatSync } from 'node:fs'
 import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { copyAttributes, copyTree, isEmptyFolder, OPEN_FOLDER, openInRoot, withRoot } from '../tree/index.ts'
 
@@ -13,11 +13,14 @@ export async function copyUp(options: {
   readonly rootfs: string
   readonly destination: string
   readonly target: string
+  /** The folder within the volume that is mounted. */
+  readonly subpath?: string | undefined
 }): Promise<void> {
-  const source = openFolderOfImage(options.rootfs, options.destination)
+  const source = openFolder(options.rootfs, options.destination)
   if (source === undefined) return
   try {
-    const volume = openSync(options.target, OPEN_FOLDER)
+    const volume = openFolder(options.target, options.subpath ?? '/')
+    if (volume === undefined) return
     try {
       if (!isEmptyFolder(volume)) return
       await copyTree(source, volume)
@@ -36,10 +39,10 @@ export async function copyUp(options: {
   }
 }
 
-/** Returns undefined when the image has no folder at this path. */
-function openFolderOfImage(rootfs: string, path: string): number | undefined {
+/** Returns undefined when there is no folder at this path. */
+function openFolder(root: string, path: string): number | undefined {
   try {
-    return withRoot(rootfs, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER))
+    return withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER))
   } catch (error) {
     if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(systemErrorCode(error) ?? '')) return undefined
     throw error

@@ -322,7 +322,7 @@ export class Volumes implements VolumeService {
   async copyUp(request: CopyUpRequest): Promise<void> {
     await this.#changes.run(request.volume, async () => {
       const path = this.#path(this.#need(request.volume))
-      await copyUp({ rootfs: request.rootfs, destination: request.destination, target: request.place?.(path) ?? path })
+      await copyUp({ ...request, target: request.place?.(path) ?? path })
     })
   }
 

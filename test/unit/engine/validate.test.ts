@@ -33,7 +33,6 @@ const REFUSED: readonly (readonly [string, ContainerCreateRequest, RegExp])[] = 
   ['fields of Windows', { HostConfig: { CpuCount: 1 } }, /Windows/],
   ['another isolation', { HostConfig: { Isolation: 'hyperv' } }, /isolation/],
   ['storage options', { HostConfig: { StorageOpt: { size: '1G' } } }, /storage-opt/],
-  ['a file for the id', { HostConfig: { ContainerIDFile: '/x' } }, /ContainerIDFile/],
   ['another user namespace', { HostConfig: { UsernsMode: 'private' } }, /user namespace/],
   ["another container's cgroup", { HostConfig: { Cgroup: 'container:x' } }, /cgroup/],
   ['an unknown PID mode', { HostConfig: { PidMode: 'x' } }, /PID mode/],

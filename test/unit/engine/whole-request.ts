@@ -13,6 +13,5 @@ export function whole(request: ContainerCreateRequest, image: ImageConfig = {}):
     ipcMode: 'private',
     shmBytes: 67108864,
     cgroupNamespace: 'host',
-    init: false,
   })
 }

@@ -1,0 +1,121 @@
+/** Less common options of containers and images, each seen where it has its effect. */
+import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { eventually } from '../../kit/cluster.ts'
+import { Machine } from '../../kit/daemon-under-test.ts'
+import { dockerOf } from './docker-client.ts'
+
+const machine = new Machine('r')
+const daemon = machine.daemon()
+const docker = dockerOf(daemon)
+const printed = (options: string, script: string): Promise<string> => docker(`run --rm ${options} box:1 sh -c`, script)
+
+before(async () => {
+  await daemon.start()
+  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep'])
+  await docker(
+    `run -d --rm --name idle --cidfile ${machine.folder}/id --pids-limit 50 --tmpfs /scratch -w /srv/ box:1 sleep 1000`,
+  )
+})
+after(() => machine.remove())
+
+test('--cidfile gets the id, and inspect shows --tmpfs and the working directory as Docker does', async () => {
+  const id = readFileSync(join(machine.folder, 'id'), 'utf8')
+  assert.equal(await docker(`inspect ${id} -f`, '{{.Mounts}} {{.Config.WorkingDir}}'), '[] /srv')
+})
+
+test('a bind that is not recursive leaves out the mounts below it', async () => {
+  const Source = join(machine.folder, 'outer')
+  mkdirSync(join(Source, 'inner'), { recursive: true })
+  machine.run('mount', '-t', 'tmpfs', 'inner', join(Source, 'inner'))
+  writeFileSync(join(Source, 'inner/file'), '')
+  const Mounts = [
+    { Type: 'bind', Source, Target: '/all' },
+    { Type: 'bind', Source, Target: '/top', BindOptions: { NonRecursive: true } },
+  ]
+  await daemon.call('POST', '/containers/create?name=binds', {
+    Image: 'box:1',
+    Cmd: ['sh', '-c', 'echo /*/inner/file'],
+    HostConfig: { Mounts },
+  })
+  assert.equal(await docker('start -a binds'), '/all/inner/file')
+})
+
+test("an empty subpath of a volume gets the image's files", async () => {
+  await printed('-v parts:/parts', 'mkdir /parts/programs')
+  const Mounts = [{ Type: 'volume', Source: 'parts', Target: '/bin', VolumeOptions: { Subpath: 'programs' } }]
+  await daemon.call('POST', '/containers/create?name=part', {
+    Image: 'box:1',
+    Cmd: ['ls', '/bin/sh'],
+    HostConfig: { Mounts },
+  })
+  assert.equal(await docker('start -a part'), '/bin/sh')
+})
+
+test('--ipc none mounts no /dev/shm, and cgroups are writable only on request', async () => {
+  const writable = /\/sys\/fs\/cgroup\S* cgroup2? rw/
+  const mounts = await printed('--ipc none --security-opt writable-cgroups=true', 'cat /proc/mounts')
+  assert.doesNotMatch(mounts, /\/dev\/shm/)
+  assert.match(mounts, writable)
+  assert.doesNotMatch(await docker('exec idle cat /proc/mounts'), writable)
+})
+
+test("a container on the host's network has the host's /etc/hosts", async () => {
+  assert.ok((await printed('--network host', 'cat /etc/hosts')).startsWith(readFileSync('/etc/hosts', 'utf8').trim()))
+})
+
+test('a PIDs limit of 0 removes the limit', async () => {
+  await daemon.call('POST', '/containers/idle/update', { PidsLimit: 0 })
+  assert.equal(await docker('exec idle sh -c', 'cd /sys/fs/cgroup; cat pids/pids.max || cat pids.max'), 'max')
+})
+
+test('an exec has its terminal size, and the start request decides on the framing', async () => {
+  const Cmd = ['sh', '-c', 'for _ in 1 2 3 4 5 6 7 8 9; do stty size 2>/dev/null | grep 57 && break; sleep 1; done']
+  const created = await daemon.call('POST', '/containers/idle/exec', {
+    Cmd,
+    Tty: true,
+    AttachStdout: true,
+    ConsoleSize: [57, 123],
+  })
+  const { text } = await daemon.call('POST', `/exec/${created.json<{ Id: string }>().Id}/start`, { Tty: false })
+  assert.deepEqual([text.charCodeAt(0), text.slice(8, 14)], [1, '57 123'])
+})
+
+test('a health check that takes too long keeps its output', async () => {
+  await docker(
+    'run -d --name slow --health-interval 100ms --health-timeout 900ms --health-cmd',
+    'echo waiting; exec sleep 100',
+    'box:1',
+    'sleep',
+    '1000',
+  )
+  await eventually('the output', async () =>
+    (await daemon.call('GET', '/containers/slow/json')).text.includes('Health check exceeded timeout (900ms): waiting'),
+  )
+  await docker('rm -f slow')
+})
+
+test('an image without layers can be loaded', async () => {
+  writeFileSync(join(machine.folder, 'c.json'), '{"os":"linux","architecture":"amd64","rootfs":{"diff_ids":null}}')
+  writeFileSync(join(machine.folder, 'manifest.json'), '[{"Config":"c.json","RepoTags":["empty:1"],"Layers":null}]')
+  machine.run('tar', '-C', machine.folder, '-cf', join(machine.folder, 'empty.tar'), 'c.json', 'manifest.json')
+  assert.equal(await docker(`load -i ${machine.folder}/empty.tar`), 'Loaded image: empty:1')
+})
+
+for (const [path, body, status, message] of [
+  ['/containers/idle/exec', { Cmd: ['sh'], User: 'nobody-here' }, 400, /unable to find user nobody-here/],
+  ['/containers/idle/resize?h=-1&w=1', undefined, 400, /invalid resize height .* out of range/],
+  ['/containers/idle/kill?signal=SIG42', undefined, 400, /invalid signal: SIG42/],
+  ['/containers/idle/update', { RestartPolicy: { Name: 'always' } }, 409, /AutoRemove is enabled/],
+  ['/containers/create', { Image: 'box:1', Cmd: ['sh'], Healthcheck: { Retries: -1 } }, 400, /Retries/],
+  ['/containers/create', { Image: 'box:1', Cmd: ['sh'], HostConfig: { Annotations: { '': 'a' } } }, 400, /Annotations/],
+  ['/images/create?fromImage=box&tag=1&platform=amd46', undefined, 400, /unknown operating system or architecture/],
+] as const) {
+  test(`POST ${path} is refused: ${message.source}`, async () => {
+    const reply = await daemon.call('POST', path, body)
+    assert.match(reply.text, message)
+    assert.equal(reply.status, status)
+  })
+}
