@@ -157,6 +157,9 @@ function pairsOf(entry: unknown): readonly string[] {
     : []
 }
 
+/** Hides the user and password of a URL, in Docker's form. */
+export const withoutCredentials = (url: string): string => url.replace(/\/\/[^/]*@/, '//xxxxx:xxxxx@')
+
 /** Merges both sources. A setting that differs between them is an error. */
 export function mergeSettings(flags: Settings, file: Settings): Settings {
   const conflicts: string[] = []
@@ -164,7 +167,9 @@ export function mergeSettings(flags: Settings, file: Settings): Settings {
   for (const [name, value] of flags) {
     const other = file.get(name)
     if (other !== undefined && String(other) !== String(value)) {
-      conflicts.push(`${name}: (from flag: ${String(value)}, from file: ${String(other)})`)
+      conflicts.push(
+        `${name}: (from flag: ${withoutCredentials(String(value))}, from file: ${withoutCredentials(String(other))})`,
+      )
     }
     merged.set(name, value)
   }
@@ -269,7 +274,7 @@ export function configurationOf(settings: Settings): Configuration {
     init: flag('init'),
     initPath: text('init-path'),
     noNewPrivileges: flag('no-new-privileges'),
-    seccompProfile: text('seccomp-profile', 'builtin'),
+    seccompProfile: text('seccomp-profile') || 'builtin',
     shutdownTimeoutSeconds: checkedRange('shutdown-timeout', number('shutdown-timeout', 15), 0, 3_600),
     usernsRemap: text('userns-remap'),
     proxies: { http: text('http-proxy'), https: text('https-proxy'), exceptions: text('no-proxy') },

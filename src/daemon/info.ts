@@ -5,7 +5,7 @@ import type { DeviceListing } from '../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../engine-api/system.ts'
 import type { BuildFacts } from './build-facts.ts'
-import type { Configuration } from './configuration.ts'
+import { withoutCredentials, type Configuration } from './configuration.ts'
 import { readOr, type HostInfo } from './host-info.ts'
 import type { NodePlugins } from './plugins.ts'
 import type { ToolVersions } from './tool-versions.ts'
@@ -249,5 +249,5 @@ export function productVersion(root: string): string {
 /** Returns the proxy without its credentials, in Docker's form. */
 function proxyOf(variable: string): string {
   const proxy = process.env[variable] ?? process.env[variable.toLowerCase()] ?? ''
-  return proxy.replace(/\/\/[^/@]*@/, '//xxxxx:xxxxx@')
+  return withoutCredentials(proxy)
 }

@@ -81,9 +81,9 @@ async function main(): Promise<void> {
 
 /** Sets environment variables: registries, downloads and child processes read the proxies from there. */
 function applyProxies({ http, https, exceptions }: Configuration['proxies']): void {
-  if (http !== '') process.env['HTTP_PROXY'] = http
-  if (https !== '') process.env['HTTPS_PROXY'] = https
-  if (exceptions !== '') process.env['NO_PROXY'] = exceptions
+  // Programs differ in which spelling they prefer.
+  for (const [name, value] of Object.entries({ http_proxy: http, https_proxy: https, no_proxy: exceptions }))
+    if (value !== '') process.env[name] = process.env[name.toUpperCase()] = value
 }
 
 function fail(error: unknown): never {

@@ -48,6 +48,8 @@ describe('flags', () => {
     const { configuration } = withConfigFile(text, (file) => read('--config-file', file, '--https-proxy', 'http://q:2'))
     assert.deepEqual(configuration.proxies, { http: 'http://p:1', https: 'http://q:2', exceptions: 'example.org' })
     assert.throws(() => withConfigFile('{"proxies": 1}', (file) => read('--config-file', file)), /must be an object/)
+    const conflicting = (file: string): unknown => read('--config-file', file, '--http-proxy', 'http://me:secret@q:2')
+    assert.throws(() => withConfigFile(text, conflicting), /from flag: http:..xxxxx:xxxxx@q:2/)
   })
 
   for (const [argument, message] of [
