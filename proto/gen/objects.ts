@@ -840,7 +840,11 @@ export interface NetworkSpec {
   readonly internal: boolean;
   readonly attachable: boolean;
   readonly ingress: boolean;
-  readonly ipam: Ipam | undefined;
+  readonly ipam:
+    | Ipam
+    | undefined;
+  /** For drivers other than overlay: name of a configuration network, from which each node takes its own settings. */
+  readonly configFrom: string;
 }
 
 export interface Network {
@@ -7368,6 +7372,7 @@ function createBaseNetworkSpec(): NetworkSpec {
     attachable: false,
     ingress: false,
     ipam: undefined,
+    configFrom: "",
   };
 }
 
@@ -7393,6 +7398,9 @@ export const NetworkSpec = {
     }
     if (message.ipam !== undefined) {
       Ipam.encode(message.ipam, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.configFrom !== "") {
+      writer.uint32(66).string(message.configFrom);
     }
     return writer;
   },
@@ -7453,6 +7461,13 @@ export const NetworkSpec = {
 
           message.ipam = Ipam.decode(reader, reader.uint32());
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.configFrom = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7478,6 +7493,7 @@ export const NetworkSpec = {
     message.attachable = object.attachable ?? false;
     message.ingress = object.ingress ?? false;
     message.ipam = (object.ipam !== undefined && object.ipam !== null) ? Ipam.fromPartial(object.ipam) : undefined;
+    message.configFrom = object.configFrom ?? "";
     return message;
   },
 };

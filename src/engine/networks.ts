@@ -100,7 +100,8 @@ export function endpointRequest(
   settings: EndpointSettings,
 ): EndpointRequest {
   const attachment = container.progress.attachments?.find(({ networkId }) => networkId === network.id)
-  const address = container.facts.task?.addresses[network.id] ?? attachment?.address ?? settings.IPAMConfig?.IPv4Address
+  const address =
+    container.facts.task?.addresses[network.id] ?? (attachment?.address || settings.IPAMConfig?.IPv4Address)
   const address6 = settings.IPAMConfig?.IPv6Address
   return {
     networkId: network.id,

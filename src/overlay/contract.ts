@@ -182,7 +182,10 @@ export interface ClusterNetworkState {
   readonly dataPathAddress: string
   /** TCP ports of the node's HTTP proxy. Like published ports, they are closed to internal networks. */
   readonly proxyPorts?: readonly number[]
+  /** The overlays. */
   readonly networks: readonly NetworkDefinition[]
+  /** The cluster's other networks. The plane has its own instance of one while containers use it, with the same id. */
+  readonly templates?: readonly NetworkDefinition[]
   readonly peers: readonly {
     readonly nodeId: string
     readonly vtepAddress: string

@@ -108,6 +108,32 @@ export class LocalNetworks {
     return network
   }
 
+  /** Creates this node's instance of a network of the cluster, if it needs one and has none. */
+  async maybeInstantiate(id: string): Promise<void> {
+    const { state } = this.#o
+    const template = state.cluster?.templates?.find((each) => each.id === id)
+    if (template === undefined || state.networks.has(id)) return
+    const context = await this.#context()
+    const existing = context.existing.filter((network) => network.id !== id)
+    state.putNetwork({
+      ...template,
+      ...planLocalNetwork(withConfiguration(template, existing), { ...context, existing }),
+    })
+  }
+
+  /** Removes the instances that no container uses. Returns true when there were some. */
+  dropUnusedInstances(): boolean {
+    const { state, addresses } = this.#o
+    const isUsed = (id: string): boolean =>
+      state.sandboxes().some(({ endpoints }) => endpoints.some(({ networkId }) => networkId === id))
+    const unused = [...state.networks.values()].filter(({ id, scope }) => scope === 'swarm' && !isUsed(id))
+    for (const { id } of unused) {
+      state.dropNetwork(id)
+      addresses.forget(id)
+    }
+    return unused.length > 0
+  }
+
   /** Removes a network and returns it. Refuses predefined, unknown and used networks. */
   remove(reference: string): NetworkDefinition {
     const { state } = this.#o

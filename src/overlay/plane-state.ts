@@ -136,7 +136,9 @@ export class PlaneState {
   allNetworks(): readonly NetworkDefinition[] {
     return [
       ...this.networks.values(),
-      ...(this.#cluster?.networks ?? []).filter((network) => !this.networks.has(network.id)),
+      ...[...(this.#cluster?.networks ?? []), ...(this.#cluster?.templates ?? [])].filter(
+        (network) => !this.networks.has(network.id),
+      ),
     ]
   }
 

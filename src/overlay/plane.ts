@@ -122,6 +122,7 @@ export class Plane implements NetworkPlane {
     await parts.networks.load(records.filter((record) => record.ready && isNamespace(record.netnsPath)))
     parts.cluster.resume()
     await recoverSandboxes(parts.recovery, records)
+    parts.networks.dropUnusedInstances()
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
     await parts.cluster.programNow(() => parts.repair.restoreAll())
@@ -233,6 +234,21 @@ export class Plane implements NetworkPlane {
     })
   }
 
+  /** Runs a task that adds or removes endpoints. Creates and removes this node's instances of the cluster's networks. */
+  #changeEndpoints<T>(added: readonly EndpointRequest[], task: (parts: Parts) => Promise<T>): Promise<T> {
+    return this.#run(async (parts) => {
+      try {
+        for (const { networkId } of added) await parts.networks.maybeInstantiate(networkId)
+        return await task(parts)
+      } finally {
+        if (parts.networks.dropUnusedInstances()) {
+          parts.programmer.invalidate()
+          await parts.programmer.program(this.#state.model())
+        }
+      }
+    })
+  }
+
   createNetwork(request: NetworkRequest): Promise<NetworkDefinition> {
     return this.#run(async (parts) => {
       const network = await parts.networks.create(request)
@@ -264,7 +280,7 @@ export class Plane implements NetworkPlane {
   }
 
   createSandbox(request: SandboxRequest): Promise<SandboxState> {
-    return this.#run(async (parts) => this.#shown(await parts.sandboxes.create(request)))
+    return this.#changeEndpoints(request.endpoints, async (parts) => this.#shown(await parts.sandboxes.create(request)))
   }
 
   sandbox(containerId: string): SandboxState | undefined {
@@ -280,11 +296,13 @@ export class Plane implements NetworkPlane {
   }
 
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState> {
-    return this.#run(async (parts) => shownEndpoint(await parts.sandboxes.connect(containerId, endpoint)))
+    return this.#changeEndpoints([endpoint], async (parts) =>
+      shownEndpoint(await parts.sandboxes.connect(containerId, endpoint)),
+    )
   }
 
   disconnect(containerId: string, networkId: string): Promise<void> {
-    return this.#run((parts) => parts.sandboxes.disconnect(containerId, networkId))
+    return this.#changeEndpoints([], (parts) => parts.sandboxes.disconnect(containerId, networkId))
   }
 
   adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void> {
@@ -296,7 +314,7 @@ export class Plane implements NetworkPlane {
   }
 
   async destroySandbox(containerId: string): Promise<void> {
-    await this.#run((parts) => parts.sandboxes.destroy(containerId))
+    await this.#changeEndpoints([], (parts) => parts.sandboxes.destroy(containerId))
     this.#sweep ??= this.#options.clock.after(SWEEP_MS, () => {
       this.#sweep = undefined
       void this.#run((parts) => parts.sandboxes.sweep()).catch((error: unknown) => {

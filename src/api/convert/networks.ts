@@ -92,7 +92,7 @@ export function clusterNetworkToJson(network: Network): NetworkResource {
     Internal: spec?.internal ?? false,
     Attachable: spec?.attachable ?? false,
     Ingress: spec?.ingress ?? false,
-    ConfigFrom: { Network: '' },
+    ConfigFrom: { Network: spec?.configFrom ?? '' },
     ConfigOnly: false,
     Containers: null,
     Options: { ...spec?.driver?.options, ...vni },
@@ -141,9 +141,11 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
 }
 
 export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
-  if (request.ConfigOnly === true || (request.ConfigFrom?.Network ?? '') !== '') {
-    throw invalidArgument('config-only', '--config-only and --config-from are only supported for local networks')
-  }
+  if (request.ConfigOnly === true)
+    throw invalidArgument(
+      'config-only',
+      'a configuration network belongs to one node: leave out the scope and the driver',
+    )
   if (request.EnableIPv4 === false)
     throw invalidArgument('no-ipv4', 'IPv4 cannot be disabled in a Swarm scoped network')
   const ipam = request.IPAM
@@ -154,6 +156,7 @@ export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
     internal: request.Internal === true,
     attachable: request.Attachable === true,
     ingress: request.Ingress === true,
+    configFrom: request.ConfigFrom?.Network ?? '',
     ...(ipam
       ? {
           ipam: {

@@ -133,10 +133,9 @@ export class NetworkAttachments implements ClusterNetworks {
 /** Reads the address from the attachment's task. @throws unavailable `no-address` */
 function attachmentOf(task: Task): Attachment {
   const [network] = task.networks
-  const address = network?.addresses[0]
-  if (network === undefined || address === undefined)
-    throw unavailable('no-address', 'no address was allocated on the network')
-  return { taskId: task.id, networkId: network.networkId, address }
+  if (network === undefined) throw unavailable('no-address', 'no address was allocated on the network')
+  // Only overlays get their addresses from the cluster.
+  return { taskId: task.id, networkId: network.networkId, address: network.addresses[0] ?? '' }
 }
 
 const networkNotFound = (network: string): EssaimError =>

@@ -93,7 +93,7 @@ export function createAttachmentHandlers({
 function addressesAsked(network: Network, asked: readonly string[]): readonly string[] {
   const address6 = asked.find(isIpv6Text)
   const address = asked.find((each) => !isIpv6Text(each))
-  if (address6 === undefined) return asked
+  if (address6 === undefined || network.nodeLocal) return asked
   const pair = network.spec?.ipv6 === true ? pairOf(network.ipam?.configs ?? []) : undefined
   const partner = pair === undefined ? undefined : pairedAddress4(pair.subnet, pair.subnet6, address6)
   if (pair === undefined || partner === undefined)

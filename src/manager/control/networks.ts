@@ -10,6 +10,7 @@ import type {
 } from '../../../proto/gen/control.ts'
 import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
+import { NODE_NETWORKS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
@@ -19,7 +20,7 @@ import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { inUse, nameTaken } from './refusals.ts'
 import { taskName } from './tasks.ts'
-import { validateNetworkSpec } from './validate/network.ts'
+import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
 
@@ -30,7 +31,7 @@ export function networkVerbs({ store, random }: ControlParts) {
       const id = newClusterObjectId(random)
       await store.update((view) => {
         checkNew(view, spec)
-        view.create('network', Network.fromPartial({ id, spec }))
+        view.create('network', Network.fromPartial({ id, spec, nodeLocal: isNodeLocal(spec) }))
       })
       return store.view((view) => find(view, 'network', id))
     },
@@ -107,6 +108,12 @@ function networkMatches({ id, spec }: Network, filters: Filters): boolean {
 }
 
 function checkNew(view: ReadView, spec: NetworkSpec): void {
+  if (isNodeLocal(spec))
+    requireLevel(
+      view.cluster()?.featureLevel ?? 0,
+      NODE_NETWORKS_LEVEL,
+      'networks of the cluster can have other drivers than overlay',
+    )
   const name = spec.annotations?.name ?? ''
   if (view.byName('network', name).length > 0) throw nameTaken('network', `network with name ${name} already exists`)
   const ingress = spec.ingress ? findIngress(view) : undefined

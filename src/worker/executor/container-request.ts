@@ -23,6 +23,7 @@ import type {
   MountType as EngineMountType,
   Sent,
 } from '../../engine-api/containers.ts'
+import { isPredefined } from '../network/cluster-state.ts'
 import { expandTemplate, type TemplateContext } from './templates.ts'
 
 export interface TaskNode {
@@ -302,10 +303,10 @@ function portBindings(ports: readonly PortConfig[]): Record<string, { HostIp: st
   return bindings
 }
 
-/** Returns the engine's name for a network: the name of a node-local network, or the id of an overlay. */
+/** Returns the engine's name for a network: the name of a predefined network, or else the id. */
 function engineNetwork(networkId: string, networks: TaskNetworks): string {
   const network = networks.get(networkId)
-  return network?.nodeLocal === true ? (network.spec?.annotations?.name ?? networkId) : networkId
+  return isPredefined(network) ? (network?.spec?.annotations?.name ?? networkId) : networkId
 }
 
 /**
@@ -325,8 +326,8 @@ function endpoints(task: Task, networks: TaskNetworks): Record<string, EndpointS
       return [
         engineNetwork(networkId, networks),
         {
-          // The engine has its own id for a node-local network, which the cluster does not know.
-          ...(network?.nodeLocal === true ? {} : { NetworkID: networkId, Aliases: aliases }),
+          // The engine has its own id for a predefined network, which the cluster does not know.
+          ...(isPredefined(network) ? {} : { NetworkID: networkId, Aliases: aliases }),
           DriverOpts: driverOptions,
           // The ingress network provides the default route only if there is no other network.
           ...(network?.spec?.ingress === true ? { GwPriority: -1 } : {}),

@@ -24,12 +24,14 @@ const PROTOCOLS: Readonly<Record<number, PlaneProtocol>> = {
 /** Returns the state with sequence 0. The caller sets the sequence. */
 export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): ClusterNetworkState {
   const overlays = [...items.networks.values()].filter((network) => !network.nodeLocal)
+  const templates = [...items.networks.values()].filter((network) => network.nodeLocal && !isPredefined(network))
   const [listeners] = items.httpListeners.values()
   return {
     sequence: 0,
     ...facts,
     ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
     networks: overlays.map(definition),
+    ...(templates.length > 0 && { templates: templates.map(template) }),
     peers: [...items.peers.values()].map((peer) => ({
       nodeId: peer.nodeId,
       vtepAddress: peer.vtepAddress,
@@ -66,6 +68,20 @@ export function withoutNodes(state: ClusterNetworkState, nodeIds: ReadonlySet<st
     endpoints: state.endpoints.map((endpoint) =>
       nodeIds.has(endpoint.nodeId) ? { ...endpoint, serving: false, silent: true } : endpoint,
     ),
+  }
+}
+
+/** Returns true for the networks that every node has by itself, under its own ids. */
+export const isPredefined = (network: Network | undefined): boolean =>
+  network?.nodeLocal === true && ['bridge', 'host'].includes(network.spec?.annotations?.name ?? '')
+
+function template(network: Network): NetworkDefinition {
+  const { spec } = network
+  return {
+    ...definition(network),
+    driver: (['macvlan', 'ipvlan'] as const).find((name) => name === spec?.driver?.name) ?? 'bridge',
+    subnets: (spec?.ipam?.configs ?? []).map((config) => ({ ...subnet(config), reserved: config.reserved })),
+    ...(spec?.configFrom && { configFrom: spec.configFrom }),
   }
 }
 

@@ -1,8 +1,10 @@
-/** What a client finds right after `docker swarm init`. */
+/** What a client finds on a single node after `docker swarm init`. */
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
+import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { eventually } from '../../kit/cluster.ts'
+import { commandsOf } from '../../kit/page.ts'
 import { until } from '../manager/swarm-nodes.ts'
 import { Machine, type Daemon } from '../../kit/daemon-under-test.ts'
 import { dockerOf } from './docker-client.ts'
@@ -39,7 +41,7 @@ test('the node has its hostname, and the first events are reported', LIMIT, asyn
 
 test("essaimd stops without waiting for a task's grace period, and the next one ends the task", LIMIT, async () => {
   const docker = dockerOf(daemon)
-  await daemon.importBox(['sh', 'sleep'])
+  await daemon.importBox(['sh', 'sleep', 'nc', 'echo', 'ip'])
   const script = 'trap "echo asked; trap exit TERM" TERM; printf re; sleep 0.2; echo ady; while :; do sleep 0.2; done'
   await docker('service create -d --name slow --stop-grace-period 1h --no-resolve-image box:1 sh -c', script)
   await eventually('one line from two parts', async () => /^slow\S+ +\| ready$/.test(await docker('service logs slow')))
@@ -49,4 +51,38 @@ test("essaimd stops without waiting for a task's grace period, and the next one 
   assert.equal(await daemon.end(), 0)
   await daemon.start()
   await eventually('the end of the task', async () => (await docker('ps -q')) === '')
+})
+
+test(
+  'tasks and containers use a macvlan network of the cluster, which a node has only for that time',
+  LIMIT,
+  async () => {
+    const docker = dockerOf(daemon)
+    machine.run(
+      'sh',
+      '-ec',
+      'ip link add eth0 up type veth peer name router; ip link set router up; ip address add 192.0.2.1/24 dev router',
+    )
+    const page = commandsOf(join(import.meta.dirname, '../../../docs/networks.md'))
+    for (const line of page.get('Put a service on the physical network') ?? [])
+      await docker(
+        line
+          .replace('docker ', '')
+          .replace('IMAGE', '-d --stop-signal KILL --no-resolve-image box:1 nc -ll -p 53 -e echo dns'),
+      )
+    await eventually('the task', async () => machine.run('sh', '-c', 'busybox nc -w 1 192.0.2.32 53 2>&1') === 'dns')
+    assert.equal(await docker('run --rm --network lan --ip 192.0.2.99 box:1 nc 192.0.2.32 53'), 'dns')
+    await assert.rejects(docker('network rm lan-settings'), /is in use/)
+    await docker('service rm dns')
+    await eventually('the end of the instance', () => docker('network rm lan-settings'))
+    await assert.rejects(docker('run --rm --network lan box:1 echo'), /"lan-settings" does not exist/)
+  },
+)
+
+test('a created container can join an overlay that its node does not use yet', LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  await docker('network create -d overlay --attachable --subnet 10.77.0.0/24 later')
+  await docker('create --name made box:1 ip address')
+  await docker('network connect later made')
+  assert.match(await docker('start -a made'), /inet 10\.77\.0\./)
 })

@@ -25,17 +25,42 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
       `label ${PREDEFINED_LABEL} is for internally created predefined networks and cannot be applied by users`,
     )
   }
-  const driver = spec.driver?.name ?? ''
-  if (driver !== '' && driver !== 'overlay')
-    throw badField('Driver', `network driver '${driver}' cannot span the cluster: only overlay can`)
+  validateDriver(spec)
   const ipamDriver = spec.ipam?.driver?.name ?? ''
   if (ipamDriver !== '' && ipamDriver !== 'default')
     throw badField('IPAM.Driver', `could not find address manager '${ipamDriver}'`)
   if (spec.ipv6 && spec.ingress)
     throw badField('EnableIPv6', 'the ingress network has no IPv6: ports of services are published over IPv4')
+  // Each node checks the subnets when it creates its instance.
+  if (isNodeLocal(spec)) return
   const configs = spec.ipam?.configs ?? []
   for (const config of configs) if (!isIpv6Text(config.subnet)) validateIpam(config)
   validateIpv6(spec.ipv6, configs)
+}
+
+/** Returns true for a network of which each node creates its own instance. */
+export const isNodeLocal = ({ driver }: NetworkSpec): boolean =>
+  ['bridge', 'macvlan', 'ipvlan'].includes(driver?.name ?? '')
+
+function validateDriver(spec: NetworkSpec): void {
+  const driver = spec.driver?.name || 'overlay'
+  if (driver === 'overlay' && spec.configFrom !== '')
+    throw badField(
+      'ConfigFrom',
+      'an overlay has the same settings on all nodes, and cannot use a configuration network',
+    )
+  if (driver !== 'overlay' && !isNodeLocal(spec))
+    throw badField(
+      'Driver',
+      `network driver '${driver}' cannot span the cluster: use overlay, bridge, macvlan or ipvlan`,
+    )
+  if (driver !== 'overlay' && spec.ingress) throw badField('Driver', 'the ingress network must be an overlay')
+  // All nodes would assign the same addresses on one physical network.
+  if (driver.endsWith('vlan') && spec.configFrom === '')
+    throw badField(
+      'ConfigFrom',
+      `a ${driver} network of the cluster needs --config-from, with another --ip-range on each node`,
+    )
 }
 
 /** Allows only one subnet per family, because each IPv6 address is derived from an IPv4 address. */

@@ -398,7 +398,9 @@ test('networks: names, overlaps and drivers are checked, and used ones cannot be
       /which may be assigned to a task$/,
     ],
     ['x', { ipv6: true, ingress: true }, /^the ingress network has no IPv6/],
-    ['x', { driver: { name: 'macvlan' } }, /^network driver 'macvlan' cannot span the cluster/],
+    ['x', { driver: { name: 'macvlan' } }, /needs --config-from/],
+    ['x', { driver: { name: 'host' } }, /^network driver 'host' cannot span the cluster/],
+    ['x', { configFrom: 'settings' }, /^an overlay has the same settings/],
     ['x', { ingress: true }, /^ingress network \(.*\) is already present$/],
     [
       'x',
