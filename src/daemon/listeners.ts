@@ -234,7 +234,11 @@ function groupId(group: string): number {
 
 async function closeServer(server: Server): Promise<void> {
   await new Promise<void>((resolve) => {
-    const deadline = setTimeout(() => server.closeAllConnections(), CLOSE_GRACE_MS)
+    const deadline = setTimeout(() => {
+      server.closeAllConnections()
+      // This does not include the connections of `attach` and `exec`. They end with the process.
+      resolve()
+    }, CLOSE_GRACE_MS)
     server.close(() => {
       clearTimeout(deadline)
       resolve()

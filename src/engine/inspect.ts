@@ -79,6 +79,7 @@ export function inspectContainer(
 ): ContainerInspect {
   const { facts } = container
   const files = hostFilePaths(context.records.folder(container.id))
+  const { MacAddress } = facts.endpoints[facts.hostConfig.NetworkMode] ?? {}
   const hidden = facts.hostConfig.Privileged
   return {
     Id: container.id,
@@ -112,7 +113,7 @@ export function inspectContainer(
     GraphDriver: context.options.snapshots.graphDriver(container.id),
     ...(size === undefined ? {} : { SizeRw: size.rw, SizeRootFs: size.root }),
     Mounts: mountPoints(container),
-    Config: facts.config,
+    Config: { ...facts.config, ...(MacAddress && { MacAddress }) },
     NetworkSettings: networkSettings(container, context.options.plane),
   }
 }

@@ -1,6 +1,7 @@
 /**
  * Changes links, addresses, routes, rules, neighbours and forwarding entries over one rtnetlink socket (rtnetlink(7)).
  */
+import { hasCode } from '../../base/errors.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
 import { MessageWriter, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, type NetlinkSocket } from './netlink.ts'
 import {
@@ -284,7 +285,14 @@ export class RouteSocket {
         spec.nest(AF_INET6, (inet6) => inet6.attrU8(IFLA_INET6_ADDR_GEN_MODE, IN6_ADDR_GEN_MODE_NONE)),
       )
     }
-    this.#socket.change(message, action)
+    try {
+      this.#socket.change(message, action)
+    } catch (error) {
+      // A link with an MTU below 1280 has no IPv6, and so no addresses to generate.
+      if (!change.noAddressGeneration || !hasCode(error, 'kernel-refused') || error.facts['errno'] !== 'EAFNOSUPPORT')
+        throw error
+      this.changeLink({ ...change, noAddressGeneration: false })
+    }
   }
 
   setPortFlags(name: string, flags: PortFlags): void {

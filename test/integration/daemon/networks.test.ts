@@ -116,6 +116,11 @@ test('a created container can join a network again with new settings, and leave 
   assert.match(await docker('start -a made'), /10\.72\.0\.33/)
 })
 
+test('a network can have an MTU that is too small for IPv6', async () => {
+  await docker('network create -o com.docker.network.driver.mtu=1200 narrow')
+  assert.match(await docker('run --rm --network narrow box:1 ip link show eth0'), /mtu 1200/)
+})
+
 test('a network without IPv4 has names and published ports', async () => {
   await assert.rejects(
     docker('network create -o com.docker.network.enable_ipv4=false six'),

@@ -119,3 +119,10 @@ for (const [path, body, status, message] of [
     assert.equal(reply.status, status)
   })
 }
+
+test('essaimd stops in time while a client is attached to an exec', async () => {
+  const attached = docker('exec idle sh -c', 'echo >/began; sleep 1000').catch(() => undefined)
+  await eventually('the exec', () => docker('exec idle ls /began'))
+  assert.equal(await daemon.end(), 0)
+  await attached
+})
