@@ -11,8 +11,9 @@ import {
   ingressGateways,
   rulesIngress,
 } from './plan/desired.ts'
+import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
-import { linksOf, NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
+import { NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel } from './kernel/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'

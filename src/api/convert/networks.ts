@@ -119,25 +119,17 @@ export type NetworkDefaults = ReadonlyMap<string, Readonly<Record<string, string
  */
 export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDefaults): NetworkCreateRequest {
   if (request.ConfigFrom?.Network) return request
-  const all: Readonly<Record<string, string>> = { ...defaults.get(request.Driver || 'bridge'), ...request.Options }
-  const {
-    'com.docker.network.enable_ipv4': ipv4 = 'true',
-    'com.docker.network.enable_ipv6': ipv6 = 'false',
-    ...Options
-  } = all
-  const flag = (name: string, value: string): boolean => {
+  const options = new Map(Object.entries({ ...defaults.get(request.Driver || 'bridge'), ...request.Options }))
+  const isEnabled = (option: string, asked: boolean | undefined, fallback: boolean): boolean => {
+    const value = String(asked ?? options.get(option) ?? fallback)
+    // `inspect` must not show an option that has no effect.
+    if (asked !== undefined) options.delete(option)
     if (/^(true|false|[01])$/i.test(value)) return /^[t1]/i.test(value)
-    throw invalidArgument(
-      'network-option-invalid',
-      `invalid value "${value}" for com.docker.network.${name}: it must be true or false`,
-    )
+    throw invalidArgument('network-option-invalid', `invalid value "${value}" for ${option}: it must be true or false`)
   }
-  return {
-    ...request,
-    Options,
-    EnableIPv4: request.EnableIPv4 ?? flag('enable_ipv4', ipv4),
-    EnableIPv6: request.EnableIPv6 ?? flag('enable_ipv6', ipv6),
-  }
+  const EnableIPv4 = isEnabled('com.docker.network.enable_ipv4', request.EnableIPv4 ?? undefined, true)
+  const EnableIPv6 = isEnabled('com.docker.network.enable_ipv6', request.EnableIPv6 ?? undefined, false)
+  return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
 export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {

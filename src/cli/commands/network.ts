@@ -1,4 +1,5 @@
 /** The commands `essaim network …`. */
+import ipaddr from 'ipaddr.js'
 import { invalidArgument } from '../../base/errors.ts'
 import type { CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
@@ -82,16 +83,12 @@ function checkSubnets(subnets: readonly string[]): void {
 const given = (key: string, value: string | undefined): Record<string, string> =>
   value === undefined ? {} : { [key]: value }
 
-/** Returns whether an IPv4 subnet contains an address. This decides between several subnets. */
+/** Returns whether a subnet contains an address. This decides between several subnets. */
 function contains(subnet: string, address: string): boolean {
-  const [base = '', length = '32'] = subnet.split('/')
-  const number = (text: string): number =>
-    text
-      .split('/')[0]
-      ?.split('.')
-      .reduce((sum, octet) => sum * 256 + Number(octet), 0) ?? 0
-  const size = 2 ** (32 - Number(length))
-  return Math.floor(number(base) / size) === Math.floor(number(address) / size)
+  const [bare = ''] = address.split('/')
+  if (!ipaddr.isValidCIDR(subnet) || !ipaddr.isValid(bare)) return false
+  const [range, member] = [ipaddr.parseCIDR(subnet), ipaddr.parse(bare)]
+  return member.kind() === range[0].kind() && member.match(range)
 }
 
 const create: CommandSpec = {
@@ -127,7 +124,8 @@ const create: CommandSpec = {
         IPAM: ipamOf(options),
         Internal: options['internal'] === true,
         ...(options['ipv4'] === false && { EnableIPv4: false }),
-        EnableIPv6: options['ipv6'] === true,
+        // Without the option, the daemon's default applies.
+        ...(options['ipv6'] === true && { EnableIPv6: true }),
         Attachable: options['attachable'] === true,
         Ingress: options['ingress'] === true,
         Scope: (options['scope'] as string | undefined) ?? '',

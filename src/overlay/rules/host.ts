@@ -131,11 +131,13 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
     if (port.backends.length === 0) continue
     builder.chain(meshChainName(port.protocol, port.publishedPort), balanceRules(port.backends, port.targetPort))
   }
-  builder.chain('e_pre', ['fib daddr type local jump e_dnat'], 'type nat hook prerouting priority -100')
+  // Packets between link-local addresses cannot be routed to a container. essaimd relays them.
+  const published = `${ip === 'ip6' ? 'ip6 daddr != fe80::/16 ' : ''}fib daddr type local jump e_dnat`
+  builder.chain('e_pre', [published], 'type nat hook prerouting priority -100')
   // Clients on ::1 are excluded, because they would get no reply. The kernel accepts packets for ::1 only on the
   // loopback interface. IPv4 has an exception for this, but IPv6 has not.
   const own = ip === 'ip6' ? `ip6 daddr != ${words.loopback} ` : ''
-  builder.chain('e_out', [`${own}fib daddr type local jump e_dnat`], 'type nat hook output priority -100')
+  builder.chain('e_out', [`${own}${published}`], 'type nat hook output priority -100')
   // VXLAN packets need no connection tracking.
   const vxlan = input.vxlanPort === undefined ? [] : [`udp dport ${input.vxlanPort} notrack`]
   const vxlanIn = vxlan.map((rule) => `iifname != @e_ours ${rule}`)

@@ -131,6 +131,8 @@ test('a network without IPv4 has names and published ports', async () => {
   await serve('six', '--network six -p 8086:80')
   assert.equal(await docker('run --rm --network six box:1 sh -c', 'ip -4 address show eth0; nc six 80'), 'six')
   assert.deepEqual([ask(outside, 'fd00:51::1 8086'), ask(machine, '::1 8086')], ['six', 'six'])
+  sh('ip address add fe80::51/64 dev wan nodad')
+  assert.equal(ask(outside, 'fe80::51%wan 8086'), 'six')
 })
 
 for (const [name, option, open, source] of [

@@ -50,6 +50,7 @@ test("essaimd stops without waiting for a task's grace period, and the next one 
   await eventually('the first signal', async () => (await docker(`logs ${id}`)).includes('asked'))
   assert.equal(await daemon.end(), 0)
   await daemon.start()
+  await eventually('the manager', () => docker('node ls'))
   await eventually('the end of the task', async () => (await docker('ps -q')) === '')
 })
 

@@ -178,7 +178,7 @@ describe('local networks of one host', () => {
     await assert.rejects(host.plane.createSandbox(sandboxRequest('second', ['bridge'], { ports: [publish(8080)] })), {
       code: 'port-allocated',
       message:
-        /^driver failed programming external connectivity on endpoint second \([0-9a-f]{64}\): Bind for 0\.0\.0\.0:8080 failed: port is already allocated$/,
+        /^failed to set up container networking: driver failed programming external connectivity on endpoint second \([0-9a-f]{64}\): Bind for 0\.0\.0\.0:8080 failed: port is already allocated$/,
     })
     const squatter = await lab.server(host.netns, 'squatter', 8090)
     await assert.rejects(host.plane.createSandbox(sandboxRequest('second', ['bridge'], { ports: [publish(8090)] })), {

@@ -18,7 +18,7 @@ test('a service that is created gets its addresses, its tasks go through PENDING
         attachable: false,
         ingress: false,
         ipam: undefined,
-  configFrom: '',
+        configFrom: '',
       },
     },
     call,
