@@ -17,16 +17,17 @@ essaimd serves the Docker Engine API, versions 1.${String(OLDEST_API_VERSION)} t
 newest. An error is \`{"message": …}\` with the status of its class. A route that is known but not served answers 501 and names
 itself; any other path answers 404.
 
-A client has 60 s for the head of a request and 60 s for a JSON body (408), and 10 minutes between two bytes of an archive; attached
-streams, followed logs and events last. Idle connections are kept. At 4,096 connections, to all sockets together, the one that has been
-without a request for the longest is closed for the newcomer; where all are at work, the newcomer gets 503. The last 64 places are not for what
-lasts (attach, exec, wait, events, followed logs, streamed stats, archives, transfers of images), so that \`ps\` and \`stop\` always find room.
+A client has 60 s to send the headers, and 60 s for a JSON body. After that it gets 408. An archive may pause for 10 minutes.
+Attached streams, followed logs, events and idle connections have no time limit.
 
-Attach, exec, \`/session\` and \`/grpc\` take the connection over behind the request, as dockerd does: with \`101 UPGRADED\` for clients that
+All sockets together accept 4,096 connections. At this limit, a new connection replaces the longest idle one, or gets 503 if all are busy.
+Streams (attach, exec, wait, events, logs, stats, archives, images) cannot use the last 64 connections, so \`ps\` and \`stop\` still work.
+
+Attach, exec, \`/session\` and \`/grpc\` hijack the connection after the request, as dockerd does: with \`101 UPGRADED\` for clients that
 send \`Upgrade\`, with \`200 OK\` for others.
 
-Requests are read along the tables below: names in any case, types strictly, unknown fields left out (as dockerd does), fields that a
-client's version does not have left out too. A field that is refused is refused by its name when it is set to anything. The
+The tables below list the fields of each request. Names are case-insensitive, and types are checked. As in dockerd, unknown fields and
+fields of later API versions are ignored. Setting a refused field causes an error that names it. The
 last column names the test that sees the effect.
 `
 

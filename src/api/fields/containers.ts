@@ -166,7 +166,7 @@ const RESOURCES = Object.keys(HOST_CONFIG_FIELDS)
 export const CONTAINER_UPDATE_FIELDS: readonly Field[] = [...RESOURCES, 'RestartPolicy'].map((name) => ({
   path: name,
   kind: kindOf(name),
-  effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused by the engine when it is set: of creation alone',
+  effect: CHANGEABLE.includes(name) ? `changes ${name}` : 'refused: can only be set when the container is created',
   test: UPDATE,
   ...(DEVICE_LIMITS.some((each) => each === name) && {
     since: 55,

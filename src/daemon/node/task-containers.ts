@@ -95,7 +95,7 @@ export function remoteEngine(
     hostname: node.description?.hostname ?? node.id,
     address: node.description?.blobAddress ?? '',
   }
-  if (place.address === '') throw unreachable(place, 'it serves no other nodes')
+  if (place.address === '') throw unreachable(place, 'it does not accept connections from other nodes')
   return {
     async ask(asked) {
       const own = components.identity()

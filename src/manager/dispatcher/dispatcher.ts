@@ -296,7 +296,7 @@ class ManagerDispatcher implements Dispatcher {
         )
       } else if (session !== undefined) this.#receive(session, { frame })
       else if (greeted && early.length < MAX_EARLY_FRAMES) early.push({ frame })
-      else channel.close(invalidArgument('hello-missing', 'a session begins with hello'))
+      else channel.close(invalidArgument('hello-missing', 'the first message of a session must be hello'))
     })
   }
 

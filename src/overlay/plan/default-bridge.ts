@@ -121,7 +121,7 @@ function externalBridge(
     if (isUnused) return undefined
     throw conflict('bridge-contested', `bridge ${name} belongs to another program`, {
       facts: { bridge: name },
-      hint: 'Stop the other one, or start this one in a network namespace of its own or with another --bridge.',
+      hint: 'Stop that program, or start essaimd with another --bridge or in its own network namespace.',
     })
   }
   // The plane stores the network, creates the bridge, and sets its alias before its address.

@@ -289,7 +289,7 @@ class TcpTransport implements Transport {
     if (to !== this.#options.self.raftId)
       return `the peer expects member ${to}, but this is member ${this.#options.self.raftId}`
     const claimed = self?.raftId ?? 0
-    if (claimed === 0 || claimed === this.#options.self.raftId) return `it says that it is member ${claimed}`
+    if (claimed === 0 || claimed === this.#options.self.raftId) return `the peer claims to be member ${claimed}`
     return self && this.#isImpostor(self) ? `member ${claimed} is another node` : undefined
   }
 
