@@ -86,6 +86,8 @@ export interface NodeWorker extends Service {
   /** Returns the manager of the current session. Undefined without a session. */
   manager(): ManagerAddress | undefined
   managers(): readonly ManagerAddress[]
+  /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
+  suggestManagers(managers: readonly ManagerAddress[]): void
   /**
    * Returns whether the managers have told this node about another one: a manager, or a node that shares a network with
    * it.
@@ -283,6 +285,11 @@ class TaskWorker implements NodeWorker {
 
   managers(): readonly ManagerAddress[] {
     return this.#managers
+  }
+
+  suggestManagers(managers: readonly ManagerAddress[]): void {
+    const unknown = managers.filter(({ address }) => this.#managers.every((known) => known.address !== address))
+    if (this.manager() === undefined) this.#agent?.setManagers([...this.#managers, ...unknown])
   }
 
   node(): Node | undefined {

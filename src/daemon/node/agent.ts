@@ -140,6 +140,7 @@ export class ClusterWorker {
       else if (step.kind === 'reconnect') this.#worker?.reconnect(step.reason)
       this.#described = step.kind === 'leave' ? undefined : wanted
     }
+    if (identity !== undefined) this.#worker?.suggestManagers(identity.managers)
     if (blobs[0].status === 'rejected') throw blobs[0].reason
   }
 

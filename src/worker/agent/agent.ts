@@ -139,6 +139,11 @@ export class Agent {
     return this.#session?.sessionId ?? ''
   }
 
+  /** Sets the managers to choose from when the next session is opened. */
+  setManagers(managers: readonly ManagerAddress[]): void {
+    this.#picker.replace(managers)
+  }
+
   /** Reports that the data plane has the state of this assignment frame. */
   programmed(sequence: number): void {
     this.#programmedSequence = sequence
