@@ -36,15 +36,15 @@ export interface Footprint {
   readonly manager: Usage
 }
 
-export async function footprintOf(machine: Machine): Promise<Footprint> {
+export async function footprintOf(machine: Machine, machines: readonly Machine[]): Promise<Footprint> {
   assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
+  // Rules name the current managers, whose number changes.
+  const isPeer = (line: string): boolean => machines.some(({ address }) => line === address)
   // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
+  const shapeOf = (line: string): string =>
+    line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')
   const kernel = Object.entries(await snapshotOf(machine)).map(
-    ([kind, lines]) =>
-      [
-        kind,
-        lines.map((line) => line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')),
-      ] as const,
+    ([kind, lines]) => [kind, lines.filter((line) => !isPeer(line)).map(shapeOf)] as const,
   )
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
 }
@@ -59,7 +59,7 @@ function usageOf(machine: Machine, program: RegExp): Usage {
 /** No machine holds more than the leader did before the first fault. */
 export async function checkFootprints(machines: readonly Machine[], before: Footprint): Promise<void> {
   for (const machine of machines) {
-    const now = await footprintOf(machine)
+    const now = await footprintOf(machine, machines)
     const leaked = [...leftOver(before.kernel, now.kernel)]
     for (const program of ['essaimd', 'manager'] as const) {
       const descriptors = now[program].descriptors - before[program].descriptors

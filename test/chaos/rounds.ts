@@ -128,7 +128,7 @@ async function forceNewCluster(world: World): Promise<void> {
 async function firstFootprint(world: World): Promise<Footprint> {
   await createWeb(world)
   await removeServices(world)
-  return footprintOf(world.machine(world.settled.leader))
+  return footprintOf(world.machine(world.settled.leader), world.machines)
 }
 
 async function createWeb(world: World): Promise<void> {
