@@ -201,7 +201,7 @@ export interface HttpService_UserFilesEntry {
 
 export interface HttpCertificate {
   readonly id: string;
-  /** The names for which the proxy presents it. A name may start with "*.". */
+  /** The names for which the proxy presents it. A name may start with "*.", and an exception to that with "!". */
   readonly domains: readonly string[];
   readonly chainPem: string;
   readonly keyPem: string;

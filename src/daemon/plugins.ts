@@ -40,7 +40,7 @@ export class NodePlugins {
     this.authorization = new PluginAuthorization(this.directory, options.authorizers)
     this.#loops = [
       new ReconcileLoop(options, {
-        failed: 'socket plugins cannot be listed',
+        failed: 'cannot list socket plugins',
         round: (signal) => untilAborted(this.directory.scan(), signal).then(() => this.#maybeReport()),
       }),
       new ReconcileLoop(options, {

@@ -6,7 +6,7 @@ import { createServer } from 'node:http'
 import { dirname, join } from 'node:path'
 import { json } from 'node:stream/consumers'
 
-export type PluginMethods<Request> = Readonly<Record<string, (request: Request) => object | undefined>>
+export type PluginMethods<Request> = Readonly<Record<string, (request: Request) => unknown>>
 
 /** Answers calls at a socket. An error of a method becomes the reply's `Err`. */
 export async function servePlugin<Request>(

@@ -207,7 +207,7 @@ export class Haproxy {
     if (file !== undefined) return file
     try {
       createSecureContext({ cert: certificate.chainPem, key: certificate.keyPem })
-      if (!certificate.domains.every((domain) => /^(\*\.)?[\w.-]+$/.test(domain))) throw new Error('invalid name')
+      if (!certificate.domains.every((domain) => /^(\*\.|!)?[\w.-]+$/.test(domain))) throw new Error('invalid name')
       file = `../${fingerprint(listEntry(pemOf(certificate), certificate))}.pem`
     } catch (error) {
       this.#components.logger.warn({ id: certificate.id, error: messageOf(error) }, 'a certificate cannot be used')

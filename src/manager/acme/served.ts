@@ -28,7 +28,12 @@ export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
       keyPem: issued.keyPem,
     })
   }
-  return served
+  // HAProxy would prefer a wildcard with an ECDSA key to a user's certificate for the exact name with an RSA key.
+  const ownBelow = Map.groupBy(own.byDomain.keys(), wildcardOf)
+  return served.map(({ domains, ...certificate }) => {
+    const exceptions = domains.flatMap((domain) => ownBelow.get(domain) ?? []).filter((name) => !domains.includes(name))
+    return { ...certificate, domains: [...domains, ...exceptions.map((name) => `!${name}`)] }
+  })
 }
 
 /** Returns the name's own certificate or that of its wildcard, whichever is newer. The other is no longer renewed. */

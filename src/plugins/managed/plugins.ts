@@ -201,12 +201,12 @@ export class ManagedPlugins implements EnabledPlugins {
       await this.#processes.limitLog(id)
       if (record?.enabled !== true) await this.#processes.end(id)
       else if (!this.#processes.isRunning(id)) {
-        this.#options.logger.info({ plugin: name }, 'an enabled plugin does not run and is started')
+        this.#options.logger.info({ plugin: name }, 'starting an enabled plugin that does not run')
         await this.#processes.start(record, START_MS, signal)
       }
     }
     const loop = new ReconcileLoop(this.#options, {
-      failed: `plugin ${name} cannot be started or ended`,
+      failed: `cannot start or stop plugin ${name}`,
       periodMs: CHECK_MS,
       round: (signal) => this.#changes.run(name, () => reconcile(signal)),
     })

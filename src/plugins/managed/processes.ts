@@ -40,6 +40,7 @@ const MAX_LOG_BYTES = 4 * 1024 * 1024
 
 export interface ProcessOptions {
   readonly execRoot: string
+  /** Read at each use, because SIGHUP can change the default runtime. */
   readonly host: () => ContainerHost
   readonly clock: Clock
   readonly logger: Logger

@@ -1,5 +1,7 @@
 /** Volume and authorization plugins, as sockets and as managed plugins, driven by the stock client and by ours. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { hash } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
@@ -67,12 +69,16 @@ describe('a volume plugin at a socket', () => {
       {
         'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
         'VolumeDriver.Create': ({ Name, Opts }) =>
-          Opts.size === 'huge' ? { Err: 'no room' } : void mkdirSync(folderOf(Name)),
+          {
+if (Opts.size === 'huge') return { Err: 'no room' }
+mkdirSync(folderOf(Name))
+return {}
+},
         'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
         'VolumeDriver.List': () => ({
           Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })),
         }),
-        'VolumeDriver.Remove': ({ Name }) => void rmSync(folderOf(Name), { recursive: true }),
+        'VolumeDriver.Remove': ({ Name }) => rmSync(folderOf(Name), { recursive: true }),
         'VolumeDriver.Unmount': ({ ID }) => void mounts.delete(ID),
         'VolumeDriver.Mount': ({ Name, ID }) => {
           mounts.add(ID)
@@ -195,6 +201,35 @@ esac`
       mounts: [{ type: 'overlay', source: 'harmless', destination: '/x', options: ['lowerdir=/etc:/root'] }],
     })
     await refuses('plugin create bad scratch', /Type must be bind or tmpfs/)
+    assert.deepEqual(leftOver(), [])
+  })
+
+  test('may have several layers, as plugins from BuildKit do', async () => {
+    const upload = (kind: string, name: string, content: Buffer, ...headers: string[]): void => {
+      writeFileSync(join(machine.folder, 'upload'), content)
+      const base = `http://${REGISTRY}/v2/layered`
+      const begin = (): string => machine.run('curl', '-fsXPOST', '-w%header{location}', `${base}/blobs/uploads/`)
+      const url = kind === 'blob' ? `${begin()}&digest=${name}` : `${base}/manifests/${name}`
+      machine.run('curl', '-fsT', join(machine.folder, 'upload'), ...headers, url)
+    }
+    const blob = (mediaType: string, content: Buffer): object => {
+      const digest = `sha256:${hash('sha256', content)}`
+      upload('blob', digest, content)
+      return { mediaType, digest, size: content.length }
+    }
+    const layer = (...names: string[]): object =>
+      blob('application/vnd.docker.image.rootfs.diff.tar.gzip', execFileSync('tar', ['-cC', join(folder, 'rootfs'), ...names], { maxBuffer: Infinity }))
+    write('3')
+    const layers = [layer('--exclude=serve', '.'), layer('serve')]
+    const config = blob('application/vnd.docker.plugin.v1+json', readFileSync(join(folder, 'config.json')))
+    const mediaType = 'application/vnd.docker.distribution.manifest.v2+json'
+    upload('manifest', 'latest', Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType, config, layers })), `-HContent-Type: ${mediaType}`)
+    await docker(`plugin install --alias scratch ${REGISTRY}/layered`)
+    await follow('Use a volume plugin')
+    assert.equal(await about(), '3 none')
+    await docker('plugin rm --force scratch')
+    await refuses('volume rm cache', /plugin "scratch:latest" not found/)
+    await docker('volume rm --force cache')
     assert.deepEqual(leftOver(), [])
   })
 

@@ -77,7 +77,7 @@ for (const [name, change, expected] of CASES) {
 }
 
 test('running steps count towards the limit', () => {
-  const wanted = wanting([...'abcdefgh'])
+  const wanted = wanting('abcdefgh'.split(''))
   const { steps } = plan({ wanted })
   assert.equal(steps.length, MAX_RUNNING_STEPS)
   assert.deepEqual(plan({ wanted, running: steps.slice(1) }).steps, steps.slice(0, 1))
