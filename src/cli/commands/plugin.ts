@@ -140,6 +140,7 @@ const create: CommandSpec = {
 const push: CommandSpec = {
   name: 'push',
   arguments: '<plugin>',
+  usage: 'PLUGIN[:TAG]',
   help: 'Push a plugin to a registry',
   options: [NO_TRUST],
   async run(cli, [name = '']) {

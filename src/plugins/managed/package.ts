@@ -7,8 +7,7 @@
 import { lstatSync, mkdirSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import { pipeline, type Readable } from 'node:stream'
-import { createGzip } from 'node:zlib'
+import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { OciDescriptor } from '../../engine-api/images.ts'
@@ -26,6 +25,7 @@ import type { RegistryOptions } from '../../runtime/registry/index.ts'
 import { pushBlob, putManifest } from '../../runtime/registry/push.ts'
 import { pullError } from '../../runtime/registry/registry-error.ts'
 import { folderTar } from '../../runtime/snapshot/archive.ts'
+import { gzip } from '../../runtime/snapshot/compression.ts'
 import { mount } from '../../runtime/snapshot/linux/syscalls.ts'
 import { isMountPoint } from '../../runtime/snapshot/overlay-mount.ts'
 import { unpackLayer } from '../../runtime/snapshot/unpack.ts'
@@ -89,8 +89,7 @@ export async function createPackage(folder: string, archive: Readable): Promise<
 async function packLayer(content: ContentStore, folder: string): Promise<OciDescriptor> {
   const ingest = await content.ingest()
   try {
-    for await (const chunk of pipeline(await folderTar(folder), createGzip(), () => undefined) as AsyncIterable<Buffer>)
-      await ingest.write(chunk)
+    for await (const chunk of gzip(folderTar(folder))) await ingest.write(chunk)
     const { digest, size } = await ingest.finish()
     return { mediaType: MEDIA.dockerLayerGzip, digest, size }
   } catch (error) {
@@ -203,7 +202,7 @@ export class PackageTransfers {
       archive: content.open(descriptor.digest),
       folder,
       diffId: undefined,
-      ...(signal && { signal }),
+      signal,
     })
     say('Complete')
   }

@@ -68,12 +68,11 @@ describe('a volume plugin at a socket', () => {
       ['VolumeDriver'],
       {
         'VolumeDriver.Capabilities': () => ({ capabilities: { scope: 'global' } }),
-        'VolumeDriver.Create': ({ Name, Opts }) =>
-          {
-if (Opts.size === 'huge') return { Err: 'no room' }
-mkdirSync(folderOf(Name))
-return {}
-},
+        'VolumeDriver.Create': ({ Name, Opts }) => {
+          if (Opts.size === 'huge') return { Err: 'no room' }
+          mkdirSync(folderOf(Name))
+          return {}
+        },
         'VolumeDriver.Get': ({ Name }) => ({ Volume: { Name, Status: { files: readdirSync(folderOf(Name)).length } } }),
         'VolumeDriver.List': () => ({
           Volumes: readdirSync(storage).map((name) => ({ Name: decodeURIComponent(name) })),
@@ -218,12 +217,20 @@ esac`
       return { mediaType, digest, size: content.length }
     }
     const layer = (...names: string[]): object =>
-      blob('application/vnd.docker.image.rootfs.diff.tar.gzip', execFileSync('tar', ['-cC', join(folder, 'rootfs'), ...names], { maxBuffer: Infinity }))
+      blob(
+        'application/vnd.docker.image.rootfs.diff.tar.gzip',
+        execFileSync('tar', ['-cC', join(folder, 'rootfs'), ...names], { maxBuffer: Infinity }),
+      )
     write('3')
     const layers = [layer('--exclude=serve', '.'), layer('serve')]
     const config = blob('application/vnd.docker.plugin.v1+json', readFileSync(join(folder, 'config.json')))
     const mediaType = 'application/vnd.docker.distribution.manifest.v2+json'
-    upload('manifest', 'latest', Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType, config, layers })), `-HContent-Type: ${mediaType}`)
+    upload(
+      'manifest',
+      'latest',
+      Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType, config, layers })),
+      `-HContent-Type: ${mediaType}`,
+    )
     await docker(`plugin install --alias scratch ${REGISTRY}/layered`)
     await follow('Use a volume plugin')
     assert.equal(await about(), '3 none')

@@ -35,15 +35,22 @@ test('a spec file can name a socket, which a managed plugin cannot reach by a li
   const root = join(folder, 'sockets')
   mkdirSync(root)
   symlinkSync(socket, join(root, 'link'))
-  for (const name of ['link', '../host.sock']) await assert.rejects(callPlugin({ root, socket: name }, ACTIVATE), { code: 'plugin-down' })
+  for (const name of ['link', '../host.sock'])
+    await assert.rejects(callPlugin({ root, socket: name }, ACTIVATE), { code: 'plugin-down' })
 })
 
 test('a JSON file sets up TLS in both directions', async () => {
   const [pem, file] = [selfSigned('IP:127.0.0.1'), join(folder, 'tls.pem')]
   writeFileSync(file, pem)
-  await using server = https.createServer({ cert: pem, key: pem, ca: pem, requestCert: true }, (_, response) => response.end('{"implements":["authz"]}'))
+  await using server = https.createServer({ cert: pem, key: pem, ca: pem, requestCert: true }, (_, response) =>
+    response.end('{"implements":["authz"]}'),
+  )
   const Addr = `https://${await listen(server)}`
-  const call = (more: object): Promise<unknown> => callPlugin(addressFrom('a.json', JSON.stringify({ Addr, TLSConfig: { CertFile: file, KeyFile: file, ...more } })), ACTIVATE)
+  const call = (more: object): Promise<unknown> =>
+    callPlugin(
+      addressFrom('a.json', JSON.stringify({ Addr, TLSConfig: { CertFile: file, KeyFile: file, ...more } })),
+      ACTIVATE,
+    )
   assert.deepEqual(await call({ CAFile: file }), { Implements: ['authz'] })
   await assert.rejects(call({}), /self-signed/)
 })
@@ -57,6 +64,9 @@ const BAD_REPLIES: readonly (readonly [string, (response: http.ServerResponse) =
 for (const [name, reply, code, timeoutMs = 60_000] of BAD_REPLIES) {
   test(`${name} fails the call`, async () => {
     await using server = http.createServer((_, response) => void reply(response))
-    await assert.rejects(callPlugin(addressFrom('a.spec', `tcp://${await listen(server)}`), { ...ACTIVATE, timeoutMs }), { code })
+    await assert.rejects(
+      callPlugin(addressFrom('a.spec', `tcp://${await listen(server)}`), { ...ACTIVATE, timeoutMs }),
+      { code },
+    )
   })
 }
