@@ -1,6 +1,7 @@
 /** Services that scale to zero, for the long test and the benchmark. */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { DistributionInspect } from '../../src/engine-api/images.ts'
 import type { Service } from '../../src/engine-api/swarm.ts'
 import { eventually, PRODUCT, runCommand, type TestCluster, type TestHost } from './cluster.ts'
 
@@ -12,6 +13,9 @@ export async function createIdleServices(cluster: TestCluster, count: number): P
   await cluster.importDemoImage(IMAGE)
   const enabled = await runCommand(`${PRODUCT}/bin/essaim`, ['-H', `unix://${manager.socket}`, 'http', 'enable'])
   assert.equal(enabled.status, 0, enabled.stderr)
+  // With a digest, no creation waits for a registry.
+ const { body: found } = await manager.api('GET', `/distribution/${IMAGE}/json`)
+ const Image = `${IMAGE}@${(found as DistributionInspect).Descriptor.digest}`
   for (let at = 0; at < count; at += 1) {
     const name = `idle${at}`
     const { status, body } = await manager.api('POST', '/services/create', {
@@ -24,7 +28,7 @@ export async function createIdleServices(cluster: TestCluster, count: number): P
         [`traefik.http.services.${name}.loadbalancer.server.port`]: '80',
       },
       Mode: { Replicated: { Replicas: 0 } },
-      TaskTemplate: { ContainerSpec: { Image: IMAGE, Env: [`TASK=${name}`] } },
+      TaskTemplate: { ContainerSpec: { Image, Env: [`TASK=${name}`] } },
     })
     assert.equal(status, 201, JSON.stringify(body))
   }

@@ -94,13 +94,16 @@ function layoutOf(wanted: Wanted, backends: readonly Backend[], spares: Layout['
   }
 }
 
-/** Returns the commands for a change. What is new is ready before requests are led to it, and what is old goes last. */
-export function commandsFor(before: Layout, after: Layout): readonly Command[] {
+/**
+ * Returns the commands for a change, in groups that are sent together. What is new is ready before requests are led to
+ * it, and what is old goes last.
+ */
+export function commandsFor(before: Layout, after: Layout): readonly (readonly Command[])[] {
   return [
-    ...certificateCommands(before.certificates, after.certificates),
-    ...serversOnlyIn(after, before).flatMap(addServer),
-    ...tableCommands(before.table, after.table),
-    ...serversOnlyIn(before, after).map(({ id }) => ({ text: `disable server ${id}` })),
+    ...certificateCommands(before.certificates, after.certificates).map((command) => [command]),
+    ...serversOnlyIn(after, before).map(addServer),
+    ...tableCommands(before.table, after.table).map((command) => [command]),
+    ...serversOnlyIn(before, after).map(({ id }) => [({ text: `disable server ${id}` })]),
   ]
 }
 
@@ -118,7 +121,12 @@ export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] 
   })
 }
 
-/** The server may still exist: a disabled server is deleted only after its last connection. */
+/**
+ * The server may still exist: a disabled server is deleted only after its last connection.
+ *
+ * The first check is due shortly after `add server`. If the server is not enabled by then, or is an old one, HAProxy
+ * checks it only after a whole interval, while requests wait.
+ */
 function addServer({ id, address, backend, profile }: Server): readonly Command[] {
   const enable = [`enable server ${id}`, ...(profile.isChecked ? [`enable health ${id}`] : [])]
   // A server counts as healthy when it is enabled. With weight 0, it gets no request before it is marked as down.
@@ -128,6 +136,7 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
     ...(profile.startsDown ? enableAsDown : enable),
   ]
   return [
+    ...(profile.startsDown ? [{ text: `del server ${id}`, success: /^/ }] : []),
     { text: `add server ${id} ${address} ${profile.serverOptions}`, success: /New server registered|Already exists/ },
     ...rest.map((text) => ({ text })),
   ]

@@ -75,9 +75,11 @@ export class HaproxyProcess {
   async change(next: Layout): Promise<void> {
     const before = this.layout
     this.layout = next
-    for (const { text, success = /^$/ } of commandsFor(before, next)) {
-      const reply = await this.#api.ask(text)
-      if (success.test(reply)) continue
+    for (const group of commandsFor(before, next)) {
+      const replies = await this.#api.askAll(group.map(({ text }) => text))
+      const failed = group.findIndex(({ success = /^$/ }, at) => !success.test(replies[at] ?? ''))
+      if (failed < 0) continue
+      const [text = '', reply = ''] = [group[failed]?.text, replies[failed]]
       this.disconnect()
       // Later lines of a command are a private key.
       throw internalError('proxy-command', `HAProxy refuses "${text.replace(/\n.*/s, '')}": ${reply}`)

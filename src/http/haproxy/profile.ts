@@ -91,7 +91,7 @@ function balancerLines({ passesHost, cookie, healthCheck }: Balancer): readonly 
 function checkOptions(balancer: Balancer | undefined, waits: boolean): readonly string[] {
   const check = balancer?.healthCheck
   if (check === undefined && !waits) return []
-  const intervalMs = check?.intervalMs ?? 10_000
+  const intervalMs = check?.intervalMs ?? 2_000
   const retryMs = waits ? 20 : Math.min(intervalMs, 1_000)
   return [
     `check inter ${intervalMs} fastinter ${retryMs} downinter ${retryMs} rise 1 fall 2`,

@@ -15,7 +15,7 @@ export class RuntimeApi {
   readonly #clock: Clock
   readonly #queue = new SerialQueue()
   #received = ''
-  #reply: PromiseWithResolvers<string> | undefined
+  #reply: (PromiseWithResolvers<string[]> & { readonly count: number }) | undefined
 
   constructor(path: string, clock: Clock, onClose: () => void) {
     this.#clock = clock
@@ -36,12 +36,18 @@ export class RuntimeApi {
   }
 
   /** Sends a command and returns its reply. @throws unavailable `proxy-lost` */
-  ask(command: string): Promise<string> {
+  async ask(command: string): Promise<string> {
+ const [reply = ''] = await this.askAll([command])
+ return reply
+}
+
+/** Sends commands in one write, so that HAProxy runs them without waiting for essaimd in between. */
+ askAll(commands: readonly string[]): Promise<readonly string[]> {
     return this.#queue.run(async () => {
       if (!this.isOpen) throw lost()
-      this.#reply = Promise.withResolvers()
+      this.#reply = { ...Promise.withResolvers(), count: commands.length }
       const late = this.#clock.after(REPLY_TIMEOUT_MS, () => this.close())
-      this.#socket.write(`${command}\n`)
+      this.#socket.write(`${commands.join('\n')}\n`)
       return this.#reply.promise.finally(() => late.clear())
     })
   }
@@ -64,7 +70,9 @@ export class RuntimeApi {
     this.#received += text
     if (this.#received.length > REPLY_LIMIT) this.close()
     if (!this.#received.endsWith(PROMPT)) return
-    this.#reply?.resolve(this.#received.slice(0, -PROMPT.length).trim())
+    const replies = this.#received.split(PROMPT).slice(0, -1)
+ if (replies.length < (this.#reply?.count ?? 0)) return
+ this.#reply?.resolve(replies.map((reply) => reply.trim()))
     this.#received = ''
   }
 }
