@@ -13,7 +13,7 @@ import type { FlowsToEnd } from './store.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
 
-/** Changes within this time are programmed together. */
+/** A change after a pause of this length is programmed at once. Others wait as long, and are programmed together. */
 const MERGE_MS = 50
 /** Delay before the same state is programmed again after a failure. The retry starts from the kernel's actual state. */
 const RETRY_MS = 2_000
@@ -52,6 +52,8 @@ export class ClusterProgrammer {
   #tries: ReadonlyMap<string, number> = new Map()
   #timer: Timer | undefined
   #dueMs = 0
+  /** End of the last programming. Infinity while programming waits or runs. */
+  #idleSinceMs = -Infinity
   #programmed = -1
   #closed = false
 
@@ -63,7 +65,7 @@ export class ClusterProgrammer {
     this.#listeners.push(listener)
   }
 
-  /** Sets the cluster's state. DNS names and new sandboxes use it at once. The kernel gets it after the merge time. */
+  /** Sets the cluster's state. DNS names and new sandboxes use it at once. The kernel gets it within the merge time. */
   apply(next: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
@@ -74,7 +76,7 @@ export class ClusterProgrammer {
       for (const endpoint of next?.endpoints ?? [])
         for (const address of addressesOf(next, endpoint)) this.#ended.delete(address)
     state.setCluster(next)
-    this.schedule(MERGE_MS)
+    this.schedule(clock.monotonicMs() - this.#idleSinceMs < MERGE_MS ? MERGE_MS : 0)
   }
 
   /** Notes the addresses of endpoints that were serving before and are not any more. */
@@ -111,8 +113,10 @@ export class ClusterProgrammer {
     this.#dueMs = dueMs
     this.#timer = clock.after(delayMs, () => {
       this.#timer = undefined
+      this.#idleSinceMs = Infinity
       void this.#o
         .alone(() => this.programNow())
+        .finally(() => (this.#idleSinceMs = clock.monotonicMs()))
         .catch((error: unknown) => {
           this.#o.logger.error({ error }, 'cannot program the network')
           this.schedule(RETRY_MS)

@@ -279,7 +279,7 @@ export interface NetworkPlane {
   destroySandbox(containerId: string): Promise<void>
 
   /**
-   * Replaces the cluster's state. Calls within 50 ms are merged. Undefined means that the node has left the cluster.
+   * Replaces the cluster's state. Frequent calls are merged. Undefined means that the node has left the cluster.
    */
   applyCluster(state: ClusterNetworkState | undefined): void
   /**

@@ -4,7 +4,7 @@
  *
  * The plane of production with its kernel thread, in a network namespace of its own; no traffic. A change takes one
  * backend out of a service's load balancer, or puts it back; the time runs from `applyCluster` until the plane says
- * that every namespace has it, and so holds the 50 ms for which changes are merged. The bars: 500 ms; p99 of the main
+ * that every namespace has it, including up to 50 ms for which changes are merged. The bars: 500 ms; p99 of the main
  * loop under 20 ms.
  *
  *     npm run bench -- overlay [--json] [--containers 200] [--services 100] [--changes 20]
