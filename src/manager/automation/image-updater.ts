@@ -13,7 +13,7 @@ import type { TagQueries } from './tag-queries.ts'
 const CHECKS_AT_ONCE = 8
 /** Longest pause after a failed check. */
 const RETRY_MS = 60_000
-/** The registry writes part of the error, and the error is stored. */
+/** The registry writes part of the error, and the error is stored and printed on terminals. */
 const MAX_ERROR_LENGTH = 300
 
 /** The latest check of a service. */
@@ -75,7 +75,7 @@ export class ImageUpdater extends PolicyLoop {
     this.#checking += 1
     const found = await this.#registry.digestOf(tag, containerOf(service.spec)?.registryAuth ?? '', signal).then(
       (digest) => ({ image: `${tag}@${digest}` }),
-      (error: unknown) => ({ error: `cannot check ${tag}: ${messageOf(error).slice(0, MAX_ERROR_LENGTH)}` }),
+      (error: unknown) => ({ error: `cannot check ${tag}: ${messageOf(error).slice(0, MAX_ERROR_LENGTH).replaceAll(/\p{Cc}/gu, ' ')}` }),
     )
     check.result = { ...found, atMs: this.clock.monotonicMs() }
     this.#checking -= 1

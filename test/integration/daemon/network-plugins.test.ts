@@ -46,12 +46,13 @@ after(async () => {
 })
 
 test('a network plugin connects containers, which keep their interfaces when the daemon is killed', async () => {
-  await docker(OFFICE)
+  await docker(`${OFFICE} --ipv6 --subnet fd00:77::/64`)
   assert.match(plugin.received.get('NetworkDriver.CreateNetwork')!, /generic":\{"vlan":"7"\}/)
   assert.equal(await docker('network ls --filter driver=lan --format {{.Name}}'), 'office')
   await serve('--network office -p 8080:80')
   assert.match(plugin.received.get('NetworkDriver.ProgramExternalConnectivity')!, /"Port":80,.*"HostPort":8080/)
   await crash()
+  assert.match(await docker('exec web ip address show lan0'), /inet6 fd00:77::/)
   assert.match(await docker('exec web ip route'), /default via \S+ dev lan0.*192.0.2.0\/24 via 169.254.1.1/s)
   assert.match(await docker('inspect web -f {{.NetworkSettings.Networks.office.MacAddress}}'), /^(..:){5}..$/)
   assert.equal(await visit('office'), 'hello')
