@@ -185,7 +185,8 @@ export class HttpProxy implements AssignedProxy {
   async #apply(): Promise<void> {
     if (this.#assignment === undefined) {
       this.#webhooks.close()
-      return this.#haproxy.remove()
+      this.#haproxy.remove()
+      return
     }
     const routes = linkRoutes(this.#sources()).map((route) => {
       const servers = this.#endpointsOf(route).map(({ address }) => `${address}:${route.balancer?.port ?? 0}`)

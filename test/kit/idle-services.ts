@@ -14,8 +14,8 @@ export async function createIdleServices(cluster: TestCluster, count: number): P
   const enabled = await runCommand(`${PRODUCT}/bin/essaim`, ['-H', `unix://${manager.socket}`, 'http', 'enable'])
   assert.equal(enabled.status, 0, enabled.stderr)
   // With a digest, no creation waits for a registry.
- const { body: found } = await manager.api('GET', `/distribution/${IMAGE}/json`)
- const Image = `${IMAGE}@${(found as DistributionInspect).Descriptor.digest}`
+  const { body: found } = await manager.api('GET', `/distribution/${IMAGE}/json`)
+  const Image = `${IMAGE}@${(found as DistributionInspect).Descriptor.digest}`
   for (let at = 0; at < count; at += 1) {
     const name = `idle${at}`
     const { status, body } = await manager.api('POST', '/services/create', {

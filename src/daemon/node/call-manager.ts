@@ -29,7 +29,7 @@ export async function callManager<M extends ServiceDefinitionOf[string]>(
   for (const address of addresses) {
     const channel = openManagerChannel(address, identity.credentials, { clusterId: identity.clusterId })
     try {
-      return await callUnary(channel, method as ServiceDefinitionOf[string], request as never, {
+      return await callUnary(channel, method as ServiceDefinitionOf[string], request, {
         signal,
         timeoutMs: CALL_TIMEOUT_MS,
       })

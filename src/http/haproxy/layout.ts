@@ -103,7 +103,7 @@ export function commandsFor(before: Layout, after: Layout): readonly (readonly C
     ...certificateCommands(before.certificates, after.certificates).map((command) => [command]),
     ...serversOnlyIn(after, before).map(addServer),
     ...tableCommands(before.table, after.table).map((command) => [command]),
-    ...serversOnlyIn(before, after).map(({ id }) => [({ text: `disable server ${id}` })]),
+    ...serversOnlyIn(before, after).map(({ id }) => [{ text: `disable server ${id}` }]),
   ]
 }
 

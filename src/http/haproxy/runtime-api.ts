@@ -37,12 +37,12 @@ export class RuntimeApi {
 
   /** Sends a command and returns its reply. @throws unavailable `proxy-lost` */
   async ask(command: string): Promise<string> {
- const [reply = ''] = await this.askAll([command])
- return reply
-}
+    const [reply = ''] = await this.askAll([command])
+    return reply
+  }
 
-/** Sends commands in one write, so that HAProxy runs them without waiting for essaimd in between. */
- askAll(commands: readonly string[]): Promise<readonly string[]> {
+  /** Sends commands in one write, so that HAProxy runs them without waiting for essaimd in between. */
+  askAll(commands: readonly string[]): Promise<readonly string[]> {
     return this.#queue.run(async () => {
       if (!this.isOpen) throw lost()
       this.#reply = { ...Promise.withResolvers(), count: commands.length }
@@ -71,8 +71,8 @@ export class RuntimeApi {
     if (this.#received.length > REPLY_LIMIT) this.close()
     if (!this.#received.endsWith(PROMPT)) return
     const replies = this.#received.split(PROMPT).slice(0, -1)
- if (replies.length < (this.#reply?.count ?? 0)) return
- this.#reply?.resolve(replies.map((reply) => reply.trim()))
+    if (replies.length < (this.#reply?.count ?? 0)) return
+    this.#reply?.resolve(replies.map((reply) => reply.trim()))
     this.#received = ''
   }
 }

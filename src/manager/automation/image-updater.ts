@@ -75,7 +75,11 @@ export class ImageUpdater extends PolicyLoop {
     this.#checking += 1
     const found = await this.#registry.digestOf(tag, containerOf(service.spec)?.registryAuth ?? '', signal).then(
       (digest) => ({ image: `${tag}@${digest}` }),
-      (error: unknown) => ({ error: `cannot check ${tag}: ${messageOf(error).slice(0, MAX_ERROR_LENGTH).replaceAll(/\p{Cc}/gu, ' ')}` }),
+      (error: unknown) => ({
+        error: `cannot check ${tag}: ${messageOf(error)
+          .slice(0, MAX_ERROR_LENGTH)
+          .replaceAll(/\p{Cc}/gu, ' ')}`,
+      }),
     )
     check.result = { ...found, atMs: this.clock.monotonicMs() }
     this.#checking -= 1

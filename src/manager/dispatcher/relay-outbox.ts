@@ -206,7 +206,7 @@ export class RelayOutbox {
       for (const [nodeId, report] of this.#usage) {
         reports[nodeId] = report
         this.#usage.delete(nodeId)
-        bytes += UsageReport.encode(report).len
+        bytes += UsageReport.encode(report).pos
         if (bytes >= USAGE_FRAME_BYTES) break
       }
       this.#send({ $case: 'usage', value: { reports } })

@@ -16,7 +16,7 @@ export function isPlausible(report: UsageReport): boolean {
   return (
     report.tasks.every(({ cpus, memoryBytes }) => isAmount(cpus) && isAmount(memoryBytes)) &&
     report.traffic.every(({ requestsPerSecond }) => isAmount(requestsPerSecond)) &&
-    UsageReport.encode(report).len <= MAX_REPORT_BYTES
+    UsageReport.encode(report).pos <= MAX_REPORT_BYTES
   )
 }
 
