@@ -8,6 +8,7 @@
  * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary folder.
  */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -89,13 +90,19 @@ async function keepCalling(world: World, signal: AbortSignal): Promise<void> {
   world.say(`clients: ${count.answered} of ${count.calls} calls were answered`)
 }
 
+/** Rejects on SIGINT or SIGTERM, so that the machines and their disks are removed. */
+async function interrupted(): Promise<never> {
+  await Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')])
+  throw new Error('the run was interrupted')
+}
+
 async function main(): Promise<number> {
   await using stack = new AsyncDisposableStack()
   const world = await startMachines(stack)
   const over = new AbortController()
   try {
     await formCluster(world)
-    const course = runRounds(world, plan).finally(() => over.abort())
+    const course = Promise.race([runRounds(world, plan), interrupted()]).finally(() => over.abort())
     const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal)])
     world.say(`passed: ${rounds} rounds, seed ${plan.seed}`)
     return 0

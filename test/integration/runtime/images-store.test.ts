@@ -18,6 +18,7 @@ import {
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
+import { checkedJson, parseCheckedJson } from '../../../src/base/checked-file.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
 import {
@@ -423,8 +424,8 @@ describe('root filesystems', () => {
 
   test('a layer that a power cut may have harmed is unpacked again from its blob', async () => {
     const folder = join(store.dataRoot, 'overlay2/layers', store.images.resolve(id).chainIds[0]?.slice(7) ?? '')
-    const record = JSON.parse(readFileSync(join(folder, 'layer.json'), 'utf8')) as object
-    writeFileSync(join(folder, 'layer.json'), JSON.stringify({ ...record, synced: false, bootId: 'an-earlier-boot' }))
+    const record = parseCheckedJson(readFileSync(join(folder, 'layer.json'), 'utf8')) as object
+    writeFileSync(join(folder, 'layer.json'), checkedJson({ ...record, synced: false, bootId: 'an-earlier-boot' }))
     rmSync(join(folder, 'diff/bin/busybox'))
     const reopened = await openStore(place, 'data')
     assert.ok(statSync(join(folder, 'diff/bin/busybox')).size > 0)
