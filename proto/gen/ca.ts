@@ -60,8 +60,8 @@ export interface CertificateStatus {
     | undefined;
   /** When this manager's Raft group was last recovered. See Hello in raft.proto. */
   readonly recoveredAtMs: number;
-  /** The node is no member of the Raft group, whatever its role. Earlier versions never set this. */
-  readonly outsideGroup: boolean;
+  /** The node's id in the Raft group; 0 if it is no member, whatever its role. Earlier versions do not send it. */
+  readonly raftId?: number | undefined;
 }
 
 function createBaseRootCaCertificate(): RootCaCertificate {
@@ -290,7 +290,7 @@ export const IssuedCertificate = {
 };
 
 function createBaseCertificateStatus(): CertificateStatus {
-  return { role: 0, rootCaPem: "", managers: undefined, recoveredAtMs: 0, outsideGroup: false };
+  return { role: 0, rootCaPem: "", managers: undefined, recoveredAtMs: 0, raftId: undefined };
 }
 
 export const CertificateStatus = {
@@ -307,8 +307,8 @@ export const CertificateStatus = {
     if (message.recoveredAtMs !== 0) {
       writer.uint32(32).uint64(message.recoveredAtMs);
     }
-    if (message.outsideGroup !== false) {
-      writer.uint32(40).bool(message.outsideGroup);
+    if (message.raftId !== undefined) {
+      writer.uint32(40).uint64(message.raftId);
     }
     return writer;
   },
@@ -353,7 +353,7 @@ export const CertificateStatus = {
             break;
           }
 
-          message.outsideGroup = reader.bool();
+          message.raftId = safeInteger(reader.uint64() as unknown as number);
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -375,7 +375,7 @@ export const CertificateStatus = {
       ? ManagerList.fromPartial(object.managers)
       : undefined;
     message.recoveredAtMs = object.recoveredAtMs ?? 0;
-    message.outsideGroup = object.outsideGroup ?? false;
+    message.raftId = object.raftId ?? undefined;
     return message;
   },
 };

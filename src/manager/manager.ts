@@ -161,7 +161,7 @@ class ComposedManager implements Manager {
       logger,
       credentials,
       managers: () => this.managers(),
-      isMember: (id) => this.raft.status().members.some(({ nodeId }) => nodeId === id),
+      raftIdOf: (id) => this.raft.status().members.find(({ nodeId }) => nodeId === id)?.raftId ?? 0,
       recoveredAtMs,
       confirm: (signal) => this.raft.readIndex(signal),
     })

@@ -289,7 +289,7 @@ class TaskWorker implements NodeWorker {
 
   suggestManagers(managers: readonly ManagerAddress[]): void {
     const unknown = managers.filter(({ address }) => this.#managers.every((known) => known.address !== address))
-    if (this.manager() === undefined) this.#agent?.setManagers([...this.#managers, ...unknown])
+    this.#agent?.setManagers([...this.#managers, ...unknown])
   }
 
   node(): Node | undefined {

@@ -81,8 +81,10 @@ export class RemovalWatch {
       const addresses = [...new Set([...members, ...(await this.#components.otherManagers())])]
       if (addresses.length === 0) return false
       const status = this.#components.askStatus(addresses, this.#stopping.signal)
-      // A node that was demoted and promoted again has the role of a manager, but must join anew.
-      return (await isManagerNoMore(status)) || (await status).outsideGroup
+      if (await isManagerNoMore(status)) return true
+      // A manager must join anew if it was demoted and promoted again, or if a delayed join has replaced its id.
+      const { raftId } = await status
+      return raftId !== undefined && raftId !== this.#components.raft.status().raftId
     } catch (error) {
       this.#components.logger.debug(
         { error: messageOf(error) },

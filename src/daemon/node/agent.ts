@@ -140,8 +140,14 @@ export class ClusterWorker {
       else if (step.kind === 'reconnect') this.#worker?.reconnect(step.reason)
       this.#described = step.kind === 'leave' ? undefined : wanted
     }
-    if (identity !== undefined) this.#worker?.suggestManagers(identity.managers)
+    if (identity !== undefined) this.#shareManagers(identity)
     if (blobs[0].status === 'rejected') throw blobs[0].reason
+  }
+
+  /** An agent with a session knows the managers best. Without one, the node's record may know more. */
+  #shareManagers({ managers }: SwarmIdentity): void {
+    if (this.#worker?.manager() === undefined) this.#worker?.suggestManagers(managers)
+    else this.#components.swarm.noticeManagers(this.#worker.managers())
   }
 
   async #start(identity: SwarmIdentity): Promise<void> {

@@ -156,7 +156,7 @@ export class MembershipLoop {
     await membership.save({ ...place, nodeId, clusterId, role, managers })
     this.#obeyed(word)
     this.#letGoAtMs = undefined
-    if (word === undefined) this.#heardManagers = []
+    this.#heardManagers = []
     membership.emit()
     await this.#settle()
     this.kick()

@@ -38,8 +38,8 @@ export interface CaComponents {
   readonly credentials?: CredentialSource
   /** Returns the managers that a node can connect to. */
   managers(): ManagerList
-  /** Returns whether the node is in the Raft group, with or without a vote. */
-  isMember?(nodeId: string): boolean
+  /** Returns the node's id in the Raft group, or 0 if it is no member. */
+  raftIdOf?(nodeId: string): number
   /** When this manager's Raft group was recovered (`RaftSettings`). */
   readonly recoveredAtMs?: number
   /** Resolves when the store contains every change that was acknowledged before the call. */
@@ -67,7 +67,7 @@ export function createCaHandlers(components: CaComponents): Handlers<typeof CASe
         rootCaPem: trustRoot(cluster()),
         managers: components.managers(),
         recoveredAtMs: components.recoveredAtMs ?? 0,
-        outsideGroup: components.isMember?.(nodeId) === false,
+        raftId: components.raftIdOf?.(nodeId),
       }
     },
   }

@@ -75,7 +75,6 @@ describe('the control port', () => {
               rootCaPem: '',
               managers: undefined,
               recoveredAtMs: 0,
-              outsideGroup: false,
             }),
           }),
         ],
