@@ -8,6 +8,6 @@ export function engineId(dataRoot: string): string {
   const known = readWithSpare(file)
   if (known !== undefined) return known.trim()
   const id = randomUUID()
-  writeWithSpareSync(file, `${id}\n`)
+  writeWithSpareSync(file, id)
   return id
 }
