@@ -188,6 +188,8 @@ function checkDispositions(settings: Settings): readonly string[] {
     const value = settings.get(flag.name)
     if (value === undefined) continue
     const { disposition } = flag
+    // Of dockerd's features, only `cdi` exists here.
+    if (flag.name === 'feature' && /^cdi=\w+$/.test(String(value))) continue
     if (disposition.is === 'harmless') warnings.push(`--${flag.name} has no effect: ${disposition.why}`)
     if (disposition.is !== 'refused') continue
     const values = Array.isArray(value) ? value.map(String) : [String(value)]
@@ -249,7 +251,9 @@ export function configurationOf(settings: Settings): Configuration {
     networkDefaults: parseNetworkDefaults(list('default-network-opt')),
     hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
     genericResources: list('node-generic-resource'),
-    cdiFolders: cdiFolders(list('cdi-spec-dir')),
+    cdiFolders: list('feature').includes('cdi=false')
+      ? []
+      : cdiFolders(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
     defaultAdvertiseAddress: text('swarm-default-advertise-addr'),
     nodePort: checkedRange('node-port', number('node-port', DEFAULT_NODE_PORT), 1, 65_535),
     metricsAddress: checkedMetricsAddress(text('metrics-addr')),
@@ -359,7 +363,7 @@ export function parseBytes(name: string, textValue: string): number {
   return Math.floor(Number(found[1]) * unit)
 }
 
-/** As in dockerd, `--cdi-spec-dir=""` turns CDI off. */
-function cdiFolders(given: readonly string[]): readonly string[] {
-  return given.length === 0 ? ['/etc/cdi', '/var/run/cdi'] : given.filter((folder) => folder !== '')
+/** As in dockerd, an empty list or `--cdi-spec-dir=""` turns CDI off. */
+function cdiFolders(given: readonly string[] = ['/etc/cdi', '/var/run/cdi']): readonly string[] {
+  return given.filter((folder) => folder !== '')
 }

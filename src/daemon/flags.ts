@@ -227,7 +227,7 @@ export const FLAGS: readonly Flag[] = [
     key: 'features',
     value: 'name=bool',
     help: 'Enable features',
-    disposition: harmless("dockerd's feature flags do not apply"),
+    disposition: harmless("dockerd's feature flags other than cdi do not apply"),
   },
   {
     name: 'fixed-cidr',

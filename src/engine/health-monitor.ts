@@ -112,7 +112,7 @@ export class HealthMonitor {
     const signal = AbortSignal.any([timeout.signal, watch.abort.signal])
     const outcome = await this.runner(container, command, PROBE_OUTPUT_LIMIT_BYTES, signal).catch((error: unknown) => ({
       exitCode: PROBE_FAILED,
-      output: timeout.signal.aborted ? "" : messageOf(error), 
+      output: timeout.signal.aborted ? '' : messageOf(error),
     }))
     timer.clear()
     if (!timeout.signal.aborted) return outcome

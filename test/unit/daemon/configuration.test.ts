@@ -52,6 +52,13 @@ describe('flags', () => {
     assert.throws(() => withConfigFile(text, conflicting), /from flag: http:..xxxxx:xxxxx@q:2/)
   })
 
+  for (const text of ['{"features": {"cdi": false}}', '{"cdi-spec-dirs": []}']) {
+    test(`${text} turns CDI off`, () => {
+      const { configuration } = withConfigFile(text, (file) => read('--config-file', file))
+      assert.deepEqual([configuration.cdiFolders, configuration.warnings], [[], []])
+    })
+  }
+
   for (const [argument, message] of [
     ['--bip6=10.0.0.1/8', /--bip6: .* is not an IPv6 CIDR/],
     ['--bip=10.0.0.300/8', /--bip: .* is not an IPv4 CIDR/],
