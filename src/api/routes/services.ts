@@ -1,7 +1,7 @@
 /** The routes `/services`: list, create, inspect, update, remove, logs. */
 import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
-import { endpointOptions } from '../../overlay/index.ts'
+import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../engine-api/swarm.ts'

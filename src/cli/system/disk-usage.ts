@@ -99,11 +99,11 @@ function volumeTable(volumes: readonly Volume[]): string {
       Name: ['VOLUME NAME', ({ Name }) => Name],
       Links: [
         'LINKS',
-        ({ UsageData }) => (UsageData === undefined || UsageData === null ? 'N/A' : String(UsageData.RefCount)),
+        ({ UsageData }) => (UsageData === undefined ? 'N/A' : String(UsageData.RefCount)),
       ],
       Size: [
         'SIZE',
-        ({ UsageData }) => (UsageData === undefined || UsageData === null ? 'N/A' : humanSize(UsageData.Size)),
+        ({ UsageData }) => (UsageData === undefined ? 'N/A' : humanSize(UsageData.Size)),
       ],
     },
     columns: '{{.Name}}\t{{.Links}}\t{{.Size}}',
@@ -119,7 +119,7 @@ function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
       CreatedSince: ['CREATED', ({ CreatedAt }) => ago(Date.parse(CreatedAt) / 1000)],
       LastUsedSince: [
         'LAST USED',
-        ({ LastUsedAt }) => (LastUsedAt === undefined || LastUsedAt === null ? '' : ago(Date.parse(LastUsedAt) / 1000)),
+        ({ LastUsedAt }) => (LastUsedAt === null ? '' : ago(Date.parse(LastUsedAt) / 1000)),
       ],
       UsageCount: ['USAGE', ({ UsageCount }) => String(UsageCount)],
       Shared: ['SHARED', ({ Shared }) => String(Shared)],

@@ -1,7 +1,7 @@
 /** What the versions of the Engine API have added and removed, seen by clients of a real daemon. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { connect as connectSocket } from 'node:net'
 import { join } from 'node:path'
@@ -92,6 +92,24 @@ for (const [version, request, answer] of CREATIONS) {
 
 test("programs find a version that they can compare with Docker's", async () => {
   assert.match(await docker('version --format {{.Server.Version}}'), /^29\.\d+\.\d+\+essaim\./)
+})
+
+test('an image of another platform causes a warning, unless the client has asked for it', async () => {
+  const request = { Image: await field(55, `/images/multi:1/json?platform=${OTHER}`, 'Id'), Cmd: ['ls'] }
+  assert.match((await daemon.call('POST', '/containers/create?name=one', request)).text, /linux\/s390x\) does not match/)
+  assert.match((await daemon.call('POST', '/containers/create?name=two&platform=linux/s390x', request)).text, /"Warnings":\[\]/)
+  await docker('rm one two')
+})
+
+test('a built image says so, and the build cache is pruned only when it exceeds a limit', async () => {
+  const context = mkdtempSync(join(machine.folder, 'context-'))
+  writeFileSync(join(context, 'Dockerfile'), 'FROM box:1\nRUN --mount=type=cache,target=/cache cat /bin/sh >/cache/file\n')
+  await docker('build --tag built:1', context)
+  assert.equal(await field(53, '/images/built:1/json', 'Identity.Build.length'), 1)
+  const reclaimed = async (query: string): Promise<number> => (await daemon.call('POST', `/build/prune?${query}`)).json<{ SpaceReclaimed: number }>().SpaceReclaimed
+  assert.equal(await reclaimed('max-used-space=100000000&min-free-space=1'), 0)
+  assert.ok((await reclaimed('max-used-space=1000')) > 100_000)
+  assert.match((await daemon.call('GET', '/events?since=1&until=0s')).text, /"builder","Action":"prune"/)
 })
 
 test('attestations are selected by type and platform, and one platform can be removed', async () => {

@@ -65,6 +65,11 @@ async function printed(script: string, config: object = {}, on = daemon): Promis
   return (await on.call('GET', `/containers/${id}/logs?stdout=1`)).text.replaceAll('\r', '')
 }
 
+test("a mounted image belongs to the container's root", async () => {
+  const HostConfig = { Mounts: [{ Type: 'image', Source: 'box:1', Target: '/image' }] }
+  assert.equal(await printed('stat -c %u /image /image/bin/busybox', { HostConfig }), '0\n0\n')
+})
+
 const pidOf = async (id: string): Promise<number> =>
   (await daemon.call('GET', `/containers/${id}/json`)).json<ContainerInspect>().State.Pid
 
