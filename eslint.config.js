@@ -14,7 +14,17 @@ const ALLOWED = {
   worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime'],
   build: ['engine', 'engine-api', 'runtime'],
   plugins: ['engine', 'engine-api', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
-  api: ['plugins', 'build', 'engine', 'engine-api', 'http', 'overlay/contract.ts', 'runtime'],
+  api: [
+    'plugins',
+    'build',
+    'engine',
+    'engine-api',
+    'http',
+    'overlay/contract.ts',
+    'overlay/ipam',
+    'overlay/plan/endpoint-options.ts',
+    'runtime',
+  ],
   cli: ['engine-api', 'preflight'],
   preflight: [],
 }

@@ -1,5 +1,5 @@
 /**
- * Recognises clients that speak gRPC directly on the API's socket, as buildx does since API 1.53 (HTTP/2 with prior
+ * Recognises clients that speak gRPC directly on the API's socket, which API 1.53 has introduced (HTTP/2 with prior
  * knowledge, RFC 9113, section 3.3).
  *
  * Such a connection is handled as a request `POST /grpc` with an upgrade, so the same limits and permissions apply.

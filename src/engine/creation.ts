@@ -60,7 +60,10 @@ async function createOf(
 ): Promise<{ readonly container: Container; readonly warnings: readonly string[] }> {
   const { request } = options
   const whole = wholeRequest(context, id, request, image)
-  const warnings = [...check(context, whole, options.task !== undefined), ...(options.platform ? [] : platformWarnings(image, context.machine.architecture))]
+  const warnings = [
+    ...check(context, whole, options.task !== undefined),
+    ...(options.platform ? [] : platformWarnings(image, context.machine.architecture)),
+  ]
   const name = options.name ? context.directory.reserve(options.name, id) : makeUpName(context, id)
   try {
     const container = await build(context, id, name, image, whole, options)
@@ -87,7 +90,9 @@ function checkPlatform(image: ResolvedImage, reference: string, platform: string
 
 function platformWarnings({ os, architecture }: ResolvedImage, hostArchitecture: string): readonly string[] {
   if (architecture === hostArchitecture) return []
-  return [`The requested image's platform (${os}/${architecture}) does not match the detected host platform (linux/${hostArchitecture}) and no specific platform was requested`]
+  return [
+    `The requested image's platform (${os}/${architecture}) does not match the detected host platform (linux/${hostArchitecture}) and no specific platform was requested`,
+  ]
 }
 
 function wholeRequest(

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { ROOT, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
+import { eventually, NEEDS_NEW_DOCKER, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
 
 const IMAGE = 'trainer:1'
@@ -70,7 +70,7 @@ async function inTasks(service: string, count: number, ...command: readonly stri
   return await Promise.all(ids.map((id) => w1.docker('exec', id, ...command)))
 }
 
-test('a container gets the devices that it requests, or an error with those that exist', async () => {
+test('a container gets the devices that it requests, or an error with those that exist', NEEDS_NEW_DOCKER, async () => {
   assert.match(String(await fromPage(w1, 'See the devices of a node')), /"cdi","ID":"nvidia.com\/gpu=0"/)
   assert.deepEqual((await fromPage(w1, 'Give a device to a container')).map(gpusIn), ['gpu0,gpu1', 'gpu1'])
   assert.match(
@@ -81,7 +81,7 @@ test('a container gets the devices that it requests, or an error with those that
 })
 
 for (const runtime of ['crun', 'runc']) {
-  test(`variables, mounts, groups and hooks of a device take effect with ${runtime}`, async () => {
+  test(`variables, mounts, groups and hooks of a device take effect with ${runtime}`, NEEDS_NEW_DOCKER, async () => {
     const [library, log] = [join(folder, 'library'), join(folder, runtime)]
     const stages = ['createRuntime', 'createContainer', 'poststart', 'poststop']
     writeFileSync(library, 'code')
@@ -140,7 +140,7 @@ test('tasks share the devices that they request by name or as "all"', async () =
   assert.deepEqual((await inTasks('named', 2, 'ls', '/dev')).map(gpusIn), ['gpu1', 'gpu1'])
 })
 
-test('a task mounts a part of an image that only another node has', async () => {
+test('a task mounts a part of an image that only another node has', NEEDS_NEW_DOCKER, async () => {
   await m1.docker('run', '--name', 'maker', IMAGE, 'sh', '-c', 'mkdir /model && echo 42 >/model/weights')
   await m1.docker('commit', 'maker', 'model:1')
   const mount = 'type=image,src=model:1,dst=/data,image-subpath=model'

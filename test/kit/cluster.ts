@@ -28,6 +28,9 @@ const DAEMON_DEADLINE_MS = 120_000
 /** Many test clusters share two processors in CI. */
 const DEFAULT_PATIENCE_MS = 90_000
 
+/** Options for tests that use flags which Debian 12's client does not have. */
+export const NEEDS_NEW_DOCKER = { skip: DOCKER === 'docker' && '/usr/local/bin/docker is not there' }
+
 export interface TestClusterOptions {
   /** At most 8 characters, and unique for each test file. */
   readonly name: string

@@ -97,14 +97,8 @@ function volumeTable(volumes: readonly Volume[]): string {
   return renderListing(volumes, {
     fields: {
       Name: ['VOLUME NAME', ({ Name }) => Name],
-      Links: [
-        'LINKS',
-        ({ UsageData }) => (UsageData === undefined ? 'N/A' : String(UsageData.RefCount)),
-      ],
-      Size: [
-        'SIZE',
-        ({ UsageData }) => (UsageData === undefined ? 'N/A' : humanSize(UsageData.Size)),
-      ],
+      Links: ['LINKS', ({ UsageData }) => (UsageData === undefined ? 'N/A' : String(UsageData.RefCount))],
+      Size: ['SIZE', ({ UsageData }) => (UsageData === undefined ? 'N/A' : humanSize(UsageData.Size))],
     },
     columns: '{{.Name}}\t{{.Links}}\t{{.Size}}',
   })
@@ -117,10 +111,7 @@ function cacheTable(cache: readonly BuildCacheRecord[], ago: Ago): string {
       CacheType: ['CACHE TYPE', ({ Type }) => Type],
       Size: ['SIZE', ({ Size }) => humanSize(Size, 3)],
       CreatedSince: ['CREATED', ({ CreatedAt }) => ago(Date.parse(CreatedAt) / 1000)],
-      LastUsedSince: [
-        'LAST USED',
-        ({ LastUsedAt }) => (LastUsedAt === null ? '' : ago(Date.parse(LastUsedAt) / 1000)),
-      ],
+      LastUsedSince: ['LAST USED', ({ LastUsedAt }) => (LastUsedAt === null ? '' : ago(Date.parse(LastUsedAt) / 1000))],
       UsageCount: ['USAGE', ({ UsageCount }) => String(UsageCount)],
       Shared: ['SHARED', ({ Shared }) => String(Shared)],
     },

@@ -7,6 +7,7 @@ import { connect as connectSocket } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { WebSocket } from 'ws'
+import { NEEDS_NEW_DOCKER } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { OTHER_PLATFORM, OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
 import { dockerOf } from './docker-client.ts'
@@ -32,7 +33,9 @@ async function field(version: number, path: string, name: string): Promise<unkno
 before(async () => {
   await daemon.start()
   await daemon.importBox(['sh', 'cat', 'ls', 'touch'])
-  await docker('run -di --name box --annotation a=b box:1 cat')
+  const box = { Image: 'box:1', Cmd: ['cat'], OpenStdin: true, HostConfig: { Annotations: { a: 'b' } } }
+  await daemon.call('POST', '/containers/create?name=box', box)
+  await docker('start box')
   const archive = readFileSync(writeMultiPlatformImage(join(machine.folder, 'layout'), 'multi:1'))
   await daemon.call('POST', `/images/load?platform=${OWN}&platform=${OTHER}`, archive)
 })
@@ -96,23 +99,33 @@ test("programs find a version that they can compare with Docker's", async () => 
 
 test('an image of another platform causes a warning, unless the client has asked for it', async () => {
   const request = { Image: await field(55, `/images/multi:1/json?platform=${OTHER}`, 'Id'), Cmd: ['ls'] }
-  assert.match((await daemon.call('POST', '/containers/create?name=one', request)).text, /linux\/s390x\) does not match/)
-  assert.match((await daemon.call('POST', '/containers/create?name=two&platform=linux/s390x', request)).text, /"Warnings":\[\]/)
+  assert.match(
+    (await daemon.call('POST', '/containers/create?name=one', request)).text,
+    /linux\/s390x\) does not match/,
+  )
+  assert.match(
+    (await daemon.call('POST', '/containers/create?name=two&platform=linux/s390x', request)).text,
+    /"Warnings":\[\]/,
+  )
   await docker('rm one two')
 })
 
 test('a built image says so, and the build cache is pruned only when it exceeds a limit', async () => {
   const context = mkdtempSync(join(machine.folder, 'context-'))
-  writeFileSync(join(context, 'Dockerfile'), 'FROM box:1\nRUN --mount=type=cache,target=/cache cat /bin/sh >/cache/file\n')
+  writeFileSync(
+    join(context, 'Dockerfile'),
+    'FROM box:1\nRUN --mount=type=cache,target=/cache cat /bin/sh >/cache/file\n',
+  )
   await docker('build --tag built:1', context)
   assert.equal(await field(53, '/images/built:1/json', 'Identity.Build.length'), 1)
-  const reclaimed = async (query: string): Promise<number> => (await daemon.call('POST', `/build/prune?${query}`)).json<{ SpaceReclaimed: number }>().SpaceReclaimed
+  const reclaimed = async (query: string): Promise<number> =>
+    (await daemon.call('POST', `/build/prune?${query}`)).json<{ SpaceReclaimed: number }>().SpaceReclaimed
   assert.equal(await reclaimed('max-used-space=100000000&min-free-space=1'), 0)
   assert.ok((await reclaimed('max-used-space=1000')) > 100_000)
   assert.match((await daemon.call('GET', '/events?since=1&until=0s')).text, /"builder","Action":"prune"/)
 })
 
-test('attestations are selected by type and platform, and one platform can be removed', async () => {
+test('attestations are selected by type and platform, and one platform can be removed', NEEDS_NEW_DOCKER, async () => {
   const path = `/images/multi:1/attestations?type=${PREDICATES[1]}`
   assert.equal(await field(55, path, '0.Statement'), undefined)
   assert.equal(await field(55, `${path}&statement=1`, '0.Statement.predicateType'), PREDICATES[1])
@@ -179,7 +192,7 @@ test('limits of block devices are set, kept and removed by updates', async () =>
   assert.equal(await limitsAfter(55, { BlkioDeviceReadBps: [] }), '')
 })
 
-test('an endpoint gets its interface name, sysctls and MAC address', async () => {
+test('an endpoint gets its interface name, sysctls and MAC address', NEEDS_NEW_DOCKER, async () => {
   const option = 'driver-opt=com.docker.network.endpoint'
   for (const name of ['front', 'back']) await docker(`network create ${name}`)
   const back = `--network name=back,${option}.ifname=eth0,${option}.sysctls=net.ipv4.conf.IFNAME.arp_ignore=2`
@@ -221,28 +234,32 @@ test('the status of a network counts its addresses exactly', async () => {
   assert.equal(await field(51, '/networks/counted', 'Status'), undefined)
 })
 
-test('a mounted image is read-only, confines its links, and lasts as long as the container', async () => {
-  await daemon.importImage('data:1', [], (tree) =>
-    machine.run('sh', '-c', `cd ${tree}; echo 42 >answer; ln -s /etc out`),
-  )
-  const image = '--mount type=image,src=data:1'
-  await assert.rejects(docker(`run --rm ${image},dst=/m box:1 touch /m/new`), /Read-only/)
-  await assert.rejects(docker(`run --rm ${image},dst=/m,image-subpath=out box:1 ls /m`), /cannot access path/)
-  await docker(
-    `create --name reader ${image},dst=/m ${image},dst=/file,image-subpath=answer box:1 sh -c`,
-    'echo $(ls -A /m; cat /file)',
-  )
-  await assert.rejects(docker('rmi data:1'), /is using its referenced image/)
-  await docker('rmi --force data:1')
-  await daemon.end('SIGKILL')
-  await daemon.start()
-  assert.equal(await docker('start --attach reader'), 'answer bin out 42')
-  assert.match(await docker('cp reader:/m/answer -'), /42\n/)
-  const id = await docker('inspect --format {{.Id}} reader')
-  await docker('rm reader')
-  assert.ok(!readFileSync('/proc/self/mountinfo', 'utf8').includes(id))
-  assert.equal(
-    machine.run('find', daemon.folder, '-ignore_readdir_race', '-maxdepth', '4', '-path', `*/containers/${id}*`),
-    '',
-  )
-})
+test(
+  'a mounted image is read-only, confines its links, and lasts as long as the container',
+  NEEDS_NEW_DOCKER,
+  async () => {
+    await daemon.importImage('data:1', [], (tree) =>
+      machine.run('sh', '-c', `cd ${tree}; echo 42 >answer; ln -s /etc out`),
+    )
+    const image = '--mount type=image,src=data:1'
+    await assert.rejects(docker(`run --rm ${image},dst=/m box:1 touch /m/new`), /Read-only/)
+    await assert.rejects(docker(`run --rm ${image},dst=/m,image-subpath=out box:1 ls /m`), /cannot access path/)
+    await docker(
+      `create --name reader ${image},dst=/m ${image},dst=/file,image-subpath=answer box:1 sh -c`,
+      'echo $(ls -A /m; cat /file)',
+    )
+    await assert.rejects(docker('rmi data:1'), /is using its referenced image/)
+    await docker('rmi --force data:1')
+    await daemon.end('SIGKILL')
+    await daemon.start()
+    assert.equal(await docker('start --attach reader'), 'answer bin out 42')
+    assert.match(await docker('cp reader:/m/answer -'), /42\n/)
+    const id = await docker('inspect --format {{.Id}} reader')
+    await docker('rm reader')
+    assert.ok(!readFileSync('/proc/self/mountinfo', 'utf8').includes(id))
+    assert.equal(
+      machine.run('find', daemon.folder, '-ignore_readdir_race', '-maxdepth', '4', '-path', `*/containers/${id}*`),
+      '',
+    )
+  },
+)

@@ -58,7 +58,7 @@ export function usesOf(task: Task): TaskUses {
   }
 }
 
-/** Returns the digest of `name:tag@sha256:…`. Images without a digest are pulled only from their registry. */
+/** Returns the digests of the image and of mounted images. Those without a digest come only from their registry. */
 function pinnedDigests({ image, mounts }: ContainerSpec): readonly string[] {
   const mounted = mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)
   return [...new Set([image, ...mounted].flatMap((reference) => reference.split('@')[1] ?? []))]
