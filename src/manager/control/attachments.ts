@@ -36,7 +36,7 @@ export function createAttachmentHandlers({
     /** Resolves with the task when it has its address. If it gets none in time, the task is removed. */
     async attach(request, call) {
       const nodeId = nodeOf(call)
-      if (AttachNetworkRequest.encode(request).len > MAX_REQUEST_BYTES)
+      if (AttachNetworkRequest.encode(request).pos > MAX_REQUEST_BYTES)
         throw invalidArgument(
           'attachment-too-large',
           `the container's name and aliases have more than ${MAX_REQUEST_BYTES} bytes`,

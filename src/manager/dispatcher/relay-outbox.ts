@@ -247,7 +247,7 @@ export class RelayOutbox {
       const updates = new Map<string, TaskStatusUpdate>()
       for (const [taskId, update] of node.updates) {
         if (bytes >= STATUS_FRAME_BYTES) break
-        bytes += TaskStatusUpdate.encode(update).len
+        bytes += TaskStatusUpdate.encode(update).pos
         updates.set(taskId, update)
         node.updates.delete(taskId)
       }

@@ -56,6 +56,6 @@ export function descriptionRefusal(description: NodeDescription | undefined): Es
   for (const field of ['hostname', 'dataPathAddress', 'blobAddress', 'tunnelKey'] as const)
     if (description[field].length > MAX_NAME_LENGTH)
       return refusal(`${field} has more than ${MAX_NAME_LENGTH} characters`)
-  if (NodeDescription.encode(description).len <= MAX_DESCRIPTION_BYTES) return undefined
+  if (NodeDescription.encode(description).pos <= MAX_DESCRIPTION_BYTES) return undefined
   return refusal(`description has more than ${MAX_DESCRIPTION_BYTES} bytes: give it fewer labels and resources`)
 }

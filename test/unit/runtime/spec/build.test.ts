@@ -102,3 +102,13 @@ test('AppArmor confines containers by its default profile, unless they are privi
   assert.equal(profile({ privileged: true, apparmor: 'mine' }), 'mine')
   assert.equal(profile({ apparmor: 'mine' }, false), undefined)
 })
+
+test('32-bit programs may use socketcall only where AppArmor checks the address family', () => {
+  const action = (input: Partial<SpecInput>, apparmorChecksSockets: boolean): string | undefined => {
+    const { spec } = buildSpec({ ...INPUT, foreignPrograms: true, ...input }, { ...MACHINE, apparmor: true, apparmorChecksSockets })
+    return spec.linux.seccomp?.syscalls.find(({ names }) => names.includes('socketcall'))?.action
+  }
+  assert.equal(action({}, true), 'SCMP_ACT_ALLOW')
+  assert.equal(action({}, false), 'SCMP_ACT_ERRNO')
+  assert.equal(action({ apparmor: 'unconfined' }, true), 'SCMP_ACT_ERRNO')
+})
