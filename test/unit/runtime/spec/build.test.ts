@@ -105,7 +105,10 @@ test('AppArmor confines containers by its default profile, unless they are privi
 
 test('32-bit programs may use socketcall only where AppArmor checks the address family', () => {
   const action = (input: Partial<SpecInput>, apparmorChecksSockets: boolean): string | undefined => {
-    const { spec } = buildSpec({ ...INPUT, foreignPrograms: true, ...input }, { ...MACHINE, apparmor: true, apparmorChecksSockets })
+    const { spec } = buildSpec(
+      { ...INPUT, foreignPrograms: true, ...input },
+      { ...MACHINE, apparmor: true, apparmorChecksSockets },
+    )
     return spec.linux.seccomp?.syscalls.find(({ names }) => names.includes('socketcall'))?.action
   }
   assert.equal(action({}, true), 'SCMP_ACT_ALLOW')
