@@ -22,7 +22,7 @@ const ALLOWED = {
     'http',
     'overlay/contract.ts',
     'overlay/ipam',
-    'overlay/plan/endpoint-options.ts',
+    'overlay/plan',
     'runtime',
   ],
   cli: ['engine-api', 'preflight'],
