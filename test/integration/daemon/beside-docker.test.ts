@@ -90,7 +90,10 @@ test('published ports and outgoing traffic work although dockerd sets a drop pol
   assert.equal((await daemon.call('POST', `/containers/${id}/start`)).status, 204)
   const { NetworkSettings: settings } = (await daemon.call('GET', `/containers/${id}/json`)).json<ContainerInspect>()
   assert.deepEqual(
-    [settings.Gateway, machine.run('ip', '-br', '-4', 'address', 'show', 'docker0').split(/\s+/)[2]],
+    [
+      settings.Networks['bridge']?.Gateway,
+      machine.run('ip', '-br', '-4', 'address', 'show', 'docker0').split(/\s+/)[2],
+    ],
     ['172.18.0.1', '172.17.0.1/16'],
   )
 

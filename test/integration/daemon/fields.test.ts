@@ -117,7 +117,7 @@ test('networks have the requested settings', async () => {
     [{ Name: 'front' }, 409],
     [{ Name: 'x', EnableIPv4: false }, 400],
     [{ Name: 'x', ConfigFrom: { Network: 'nosuch' } }, 404],
-    [{ Name: 'x', IPAM: { Driver: 'foreign' } }, 400],
+    [{ Name: 'x', IPAM: { Driver: 'foreign' } }, 404],
     [{ Name: 'x', Driver: 'overlay', Attachable: true }, 503],
     [{ Name: 7 }, 400],
   ] as const) {

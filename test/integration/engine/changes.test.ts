@@ -75,14 +75,14 @@ test('a read-only bind is read-only all the way down, unless only the top is req
   }
 })
 
-test('an image cannot be mounted, and it is said so', async () => {
+test('an unsupported type of mount is refused with its name', async () => {
   const reply = await node.call('POST', '/containers/create', {
     Image: 'busybox',
     Cmd: ['true'],
-    HostConfig: { Mounts: [{ Type: 'image', Source: 'busybox', Target: '/i' }] },
+    HostConfig: { Mounts: [{ Type: 'cluster', Source: 'data', Target: '/i' }] },
   })
   assert.equal(reply.status, 501)
-  assert.match(reply.json<{ message: string }>().message, /mount type "image" is not supported/)
+  assert.match(reply.json<{ message: string }>().message, /mount type "cluster" is not supported/)
 })
 
 test('the changes include the files of a removed or replaced folder', async () => {
