@@ -84,6 +84,8 @@ export class Agent {
   #session: ManagerSession | undefined
   #loop: Promise<void> | undefined
   #probing = false
+  /** Number of calls of `reconnect`. */
+  #reconnects = 0
   #lastSessionId = ''
   /** Number of successive sessions that ended before a heartbeat was answered. */
   #unheard = 0
@@ -167,6 +169,7 @@ export class Agent {
 
   /** Ends the session. The next one is with another manager if there is one. */
   reconnect(reason: string): void {
+    this.#reconnects += 1
     this.#session?.end(reason)
   }
 
@@ -192,8 +195,10 @@ export class Agent {
   /** Opens one session and returns when it has ended. */
   async #hold(manager: ManagerAddress): Promise<void> {
     const { clock, connect, credentials, logger } = this.#components
+    const reconnects = this.#reconnects
     const description = await this.#worker.describe()
-    if (this.#stopped.signal.aborted) return
+    // After a `reconnect` in the meantime, the description may be out of date.
+    if (this.#stopped.signal.aborted || reconnects !== this.#reconnects) return
     const hello: AgentHello = {
       description,
       seenStoreIndex: this.#worker.seenStoreIndex(),

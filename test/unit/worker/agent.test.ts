@@ -23,7 +23,7 @@ class World {
   readonly agent: Agent
   #report: (report: HeartbeatReport) => void = () => undefined
 
-  constructor() {
+  constructor(describe = () => Promise.resolve(NodeDescription.fromPartial({}))) {
     const connect = (() => ({
       session: () => this.#session(),
       isConnected: () => true,
@@ -39,7 +39,7 @@ class World {
     }
     const nothing = (): void => undefined
     const worker: AgentWorker = {
-      describe: () => Promise.resolve(NodeDescription.fromPartial({})),
+      describe,
       seenStoreIndex: () => 0,
       assigned: () => Promise.resolve(true),
       ...{
@@ -109,5 +109,18 @@ test('the wait for the first heartbeat grows after each failure', async () => {
     world.targets.map(({ patienceMs }) => patienceMs / 1_000),
     [3, 6, 12, 24, 24, 24, 3],
   )
+  await world.agent.stop()
+})
+
+test('a node that changes while it is being described is described again before its session opens', async () => {
+  let descriptions = 0
+  const world: World = new World(() => {
+    descriptions += 1
+    if (descriptions === 1) world.agent.reconnect('the certificate has changed')
+    return Promise.resolve(NodeDescription.fromPartial({}))
+  })
+  world.agent.start()
+  await world.clock.advance(1_000)
+  assert.deepEqual([descriptions, world.targets.length], [2, 1])
   await world.agent.stop()
 })
