@@ -18,7 +18,7 @@ const PART_BYTES = 256 << 10
 const checksums = new Map<string, { readonly stamp: string; readonly checksum: string }>()
 
 /** Returns the SHA-256 of a regular file, in hexadecimal. `stats` must have been read before the call. */
-export async function checksumOf(path: string, stats: Stats): Promise<string> {
+export async function checksumOf(path: Buffer, stats: Stats): Promise<string> {
   const key = `${stats.dev}:${stats.ino}`
   const stamp = `${stats.size}:${stats.mtimeMs}:${stats.ctimeMs}`
   const known = checksums.get(key)
@@ -30,7 +30,7 @@ export async function checksumOf(path: string, stats: Stats): Promise<string> {
   return checksum
 }
 
-async function computed(path: string, size: number): Promise<string> {
+async function computed(path: Buffer, size: number): Promise<string> {
   const hash = createHash('sha256')
   const buffer = Buffer.allocUnsafe(Math.min(size, PART_BYTES))
   const fd = openSync(path, 'r')

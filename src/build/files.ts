@@ -7,14 +7,14 @@ import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
 import { resolveWithin } from '../runtime/snapshot/index.ts'
-import { ENTRIES_AT_ONCE, walk } from '../runtime/tree/index.ts'
+import { ENTRIES_AT_ONCE, toBytes, walk } from '../runtime/tree/index.ts'
 import { checksumOf } from './checksums.ts'
 
 /** One file or folder that an instruction names. */
 export interface Source {
   /** The folder that contains the files. */
   readonly folder: string
-  /** Paths below the folder, parents first. */
+  /** Paths below the folder, parents first. For a folder they are byte strings, because not all are UTF-8. */
   readonly names: readonly string[]
   readonly isFolder: boolean
   /** For a file, its name in the instruction. */
@@ -130,7 +130,7 @@ async function sourceAt(root: string, path: string, options: SourceOptions): Pro
     throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
   if (options.parents) return await withParents(root, relative(root, real), isFolder, options)
   if (isFolder) return await folderSource(real, await entriesIn(real, '', options.excluded), options)
-  const described = await describe(real, { name: '', stats }, options)
+  const described = await describe(Buffer.from(real), { name: '', stats }, options)
   return {
     folder: dirname(real),
     names: [basename(real)],
@@ -148,7 +148,7 @@ interface Entry {
 async function withParents(root: string, path: string, isFolder: boolean, options: SourceOptions): Promise<Source> {
   const above = path.split('/').map((_part, index, parts) => {
     const name = parts.slice(0, index + 1).join('/')
-    return { name, stats: lstatSync(join(root, name)) }
+    return { name: toBytes(name), stats: lstatSync(join(root, name)) }
   })
   const below = isFolder ? await entriesIn(root, path, options.excluded) : []
   // Files also count as a folder here, because their parent folders are copied with them.
@@ -158,27 +158,29 @@ async function withParents(root: string, path: string, isFolder: boolean, option
 async function entriesIn(root: string, path: string, excluded: readonly string[]): Promise<readonly Entry[]> {
   const entries: Entry[] = []
   const rules = excluded.length === 0 ? undefined : new IgnoreRules(excluded.join('\n'))
-  await walk(join(root, path), (found, stats) => {
+  await walk(join(root, path), (found, stats, entry) => {
     const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
     if (isCopied && rules?.excludes(found.slice(1)) !== true)
-      entries.push({ name: path === '' ? found.slice(1) : path + found, stats })
+      entries.push({ name: path === '' ? entry.path.slice(1) : toBytes(path) + entry.path, stats })
   })
   return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
 async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<Source> {
+  const prefix = toBytes(folder)
   const all = createHash('sha256')
   for (let at = 0; at < entries.length; at += ENTRIES_AT_ONCE) {
     await setImmediate()
     options.signal.throwIfAborted()
     const batch = entries.slice(at, at + ENTRIES_AT_ONCE)
-    all.update((await Promise.all(batch.map((entry) => describe(`${folder}/${entry.name}`, entry, options)))).join(''))
+    const described = batch.map((entry) => describe(Buffer.from(`${prefix}/${entry.name}`, 'latin1'), entry, options))
+    all.update((await Promise.all(described)).join(''))
   }
   return { folder, names: entries.map(({ name }) => name), isFolder: true, name: '', hash: all.digest('hex') }
 }
 
 /** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
-async function describe(path: string, { name, stats }: Entry, { owners }: SourceOptions): Promise<string> {
+async function describe(path: Buffer, { name, stats }: Entry, { owners }: SourceOptions): Promise<string> {
   return JSON.stringify([
     name,
     stats.mode,

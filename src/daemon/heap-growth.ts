@@ -48,15 +48,15 @@ const STARTED_MS = 60_000
 const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
 
 /** Saves memory in a process that has little to do after its start, except while it transfers files. */
-export function keepSmallOnceStarted(clock: Clock, turn: (flag: string) => void = setFlag): void {
+export function keepSmallOnceStarted(clock: Clock): void {
   let isTransferring = false
   const rest = (): void => {
     isTransferring = false
-    turn(SMALL)
+    setFlag(SMALL)
   }
   let timer = clock.after(STARTED_MS, rest)
   onBulkTransfer(() => {
-    if (!isTransferring) turn(TRANSFER)
+    if (!isTransferring) setFlag(TRANSFER)
     isTransferring = true
     timer.clear()
     timer = clock.after(STARTED_MS, rest)

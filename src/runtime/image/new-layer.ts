@@ -1,5 +1,5 @@
 /** Stores a layer that is made on this node: its files for containers, and its uncompressed archive as a blob. */
-import { rename } from 'node:fs/promises'
+import { mkdirSync, renameSync } from 'node:fs'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../engine-api/images.ts'
@@ -63,7 +63,9 @@ async function adopt(
 ): Promise<PreparedLayer | undefined> {
   const found = { size: 0, isEmpty: true, isExact: true }
   const prepared = await layers.prepareWith(async (diff) => {
-    await rename(upperDir, diff)
+    renameSync(upperDir, diff)
+    // Until its container is removed, `docker ps --size` reads this folder.
+    mkdirSync(upperDir, 0o755)
     const archive = layerTar(diff, (entry, member) => {
       found.size += member?.size ?? 0
       found.isEmpty = false

@@ -98,18 +98,33 @@ class Packer {
 
   async *pack(entries: AsyncIterable<TreeEntry>): AsyncGenerator<Buffer> {
     for await (const entry of entries) {
-      const member = this.#memberOf(entry)
-      this.#options.onEntry?.(entry, member)
-      if (member === undefined) continue
-      this.#append(tarHeader(member))
-      if (member.size > 0) yield* this.#content(entry.fd, member.size)
-      if (this.#options.isLayer && member.type === 'folder' && isOpaque(entry.fd))
-        this.#append(tarHeader(mark(`${entry.path}/${OPAQUE_MARK}`)))
+      const fd = entry.stats.isFile() && entry.stats.size > 0 ? openContent(entry.fd) : entry.fd
+      try {
+        const size = this.#begin({ path: entry.path, stats: entry.stats, fd })
+        for (let position = 0; position < size; ) {
+          position += await this.#read(fd, position, size - position)
+          if (this.#full.length > 0) yield* this.#full.splice(0)
+        }
+        this.#append(tarPadding(size))
+      } finally {
+        if (fd !== entry.fd) closeSync(fd)
+      }
       if (this.#full.length > 0) yield* this.#full.splice(0)
     }
     this.#append(TAR_END)
     yield* this.#full
     if (this.#used > 0) yield this.#chunk.subarray(0, this.#used)
+  }
+
+  /** Adds the header of an entry. @returns the size of the content that must follow */
+  #begin(entry: TreeEntry): number {
+    const member = this.#memberOf(entry)
+    this.#options.onEntry?.(entry, member)
+    if (member === undefined) return 0
+    this.#append(tarHeader(member))
+    if (this.#options.isLayer && member.type === 'folder' && isOpaque(entry.fd))
+      this.#append(tarHeader(mark(`${entry.path}/${OPAQUE_MARK}`)))
+    return member.size
   }
 
   #memberOf(entry: TreeEntry): TarMember | undefined {
@@ -148,21 +163,12 @@ class Packer {
     return first
   }
 
-  /** Reads a file directly into the chunks. */
-  async *#content(entry: number, size: number): AsyncGenerator<Buffer> {
-    const fd = openContent(entry)
-    try {
-      for (let position = 0; position < size;) {
-        const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + size - position))
-        const length = (await readAt(fd, space, position)) || space.fill(0).length
-        position += length
-        this.#advance(length)
-        if (this.#full.length > 0) yield* this.#full.splice(0)
-      }
-    } finally {
-      closeSync(fd)
-    }
-    this.#append(tarPadding(size))
+  /** Reads up to `wanted` bytes of a file directly into the chunk. @returns their number */
+  async #read(fd: number, position: number, wanted: number): Promise<number> {
+    const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + wanted))
+    const length = (await readAt(fd, space, position)) || space.fill(0).length
+    this.#advance(length)
+    return length
   }
 
   #append(bytes: Buffer): void {

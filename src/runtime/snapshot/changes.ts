@@ -65,7 +65,7 @@ export async function readChanges(
   const kinds = new Map<string, 0 | 1 | 2>()
   /** Folders that replaced a lower folder, and the folders in them. */
   const replaced = new Set<string>()
-  await walk(upperDir, (path, stats, fd) => {
+  await walk(upperDir, (path, stats, { fd }) => {
     const kind = kindOf(path, stats, lowerDirs)
     if (stats.isDirectory() && (replaced.has(dirname(path)) || isOpaque(fd))) {
       replaced.add(path)

@@ -7,7 +7,7 @@
 import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import {
   ENTRIES_AT_ONCE,
   FileWriter,
@@ -103,7 +103,14 @@ class EntryWriter {
     if (name === undefined) return
     if (header.type === 'hardlink') await this.#link(parents, name, header)
     else if (header.type === 'folder') await this.#makeFolder(parents, name, header)
-    else this.#make(await this.#clear(parents, name), header)
+    else {
+      try {
+        this.#make(within(this.#folders.open(parents), name), header)
+      } catch (error) {
+        if (systemErrorCode(error) !== 'EEXIST') throw error
+        this.#make(await this.#clear(parents, name), header)
+      }
+    }
   }
 
   async add(chunk: Buffer): Promise<void> {

@@ -1,5 +1,6 @@
 /** Copies owner, permissions, times and extended attributes between open files. */
 import { chmodSync, chownSync, fchmodSync, fchownSync, fstatSync, futimesSync, utimesSync, type Stats } from 'node:fs'
+import { invalidArgument } from '../../base/errors.ts'
 import { attributeNames, getAttribute, setAttribute, setTimes } from './syscalls.ts'
 
 export interface Owner {
@@ -29,14 +30,26 @@ export const ON_PATH: typeof ON_FILE = {
   utimes: (fd, accessed, modified) => utimesSync(`/proc/self/fd/${fd}`, accessed, modified),
 }
 
-/** Returns the names and values of those extended attributes of an open file that are kept, as byte strings. */
+/** XFS allows hundreds of megabytes of attributes for one file. Real files have a few hundred bytes. */
+const MAX_KEPT_BYTES = 512 << 10
+
+/**
+ * Returns the names and values of those extended attributes of an open file that are kept, as byte strings.
+ *
+ * @throws invalid-argument `attributes-too-large`
+ */
 export function keptAttributes(fd: number): readonly (readonly [string, string])[] {
-  return attributeNames(fd)
-    .toSorted()
-    .flatMap((name) => {
-      const value = KEPT_ATTRIBUTE.test(name) ? getAttribute(fd, name) : undefined
-      return value === undefined ? [] : [[name, value] as const]
-    })
+  const kept: [string, string][] = []
+  let bytes = 0
+  for (const name of attributeNames(fd).toSorted()) {
+    const value = KEPT_ATTRIBUTE.test(name) ? getAttribute(fd, name) : undefined
+    if (value === undefined) continue
+    kept.push([name, value])
+    bytes += value.length
+    if (bytes > MAX_KEPT_BYTES)
+      throw invalidArgument('attributes-too-large', `a file has more than ${MAX_KEPT_BYTES} bytes of extended attributes`)
+  }
+  return kept
 }
 
 /** Returns a unique id of an open file. Uses bigint, because overlayfs' inode numbers need all 64 bits. */

@@ -28,7 +28,7 @@ export type { Owner } from './attributes.ts'
 export interface CopyOptions extends AttributeOptions {
   /**
    * Copies only these paths below the source, without the content of folders. Missing parent folders are created. By
-   * default everything is copied.
+   * default everything is copied. The paths are byte strings.
    */
   readonly only?: readonly string[]
   /** Fails instead of replacing a folder with a non-folder, or a non-folder with a folder. */
@@ -200,7 +200,7 @@ interface Selection {
 }
 
 function selectionOf(paths: readonly string[]): Selection {
-  const chosen = new Set(paths.map(toBytes))
+  const chosen = new Set(paths)
   const leading = new Set<string>()
   for (const path of chosen)
     for (let cut = path.lastIndexOf('/'); cut > 0; cut = path.lastIndexOf('/', cut - 1)) leading.add(path.slice(0, cut))

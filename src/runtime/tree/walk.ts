@@ -69,10 +69,10 @@ export async function* entriesBelow(
  *
  * @param root a path that only the host can change
  */
-export async function walk(root: string, visit: (path: string, stats: Stats, fd: number) => void): Promise<void> {
+export async function walk(root: string, visit: (path: string, stats: Stats, entry: TreeEntry) => void): Promise<void> {
   const rootFd = openSync(root, OPEN_FOLDER)
   try {
-    for await (const { path, stats, fd } of entriesBelow(rootFd, '/')) visit(toText(path), stats, fd)
+    for await (const entry of entriesBelow(rootFd, '/')) visit(toText(entry.path), entry.stats, entry)
   } finally {
     closeSync(rootFd)
   }

@@ -341,6 +341,12 @@ test('a built image has the same files as after it was saved and loaded', async 
   assert.equal(await files(), built)
 })
 
+test('COPY keeps names that are not ASCII, or not even UTF-8', async () => {
+  const Dockerfile = `FROM box:1\nRUN mkdir /é; echo 1 >/é/ä; echo 2 >/é/$(echo -e '\\xff')\nFROM box:1\nCOPY --from=0 /é /t`
+  await docker('build', '--network', 'none', '-t', 'names', contextOf({ Dockerfile }))
+  assert.equal(await run('names', 'cat /t/*'), '1\n2')
+})
+
 test("docker cp of the root copies files and volumes, but not the kernel's filesystems", async () => {
   const id = await docker(
     'run',
