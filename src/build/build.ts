@@ -44,7 +44,8 @@ interface Running extends Pick<BuildParts, 'reporter' | 'signal'> {
 
 export async function runBuild(services: BuildServices, run: BuildRun): Promise<string> {
   const { request, signal, scratch } = run
-  // Check the tags first, so that a bad tag fails before any work is done.
+  // Check platform and tags first, so that a bad one fails before any work is done.
+  platformArguments(request.platform)
   const tags = request.tags.map((tag) => tagOf(tag))
   const openUrl = (url: string, abort: AbortSignal): Promise<Readable> => services.library.openUrl(url, abort)
   const context = await receiveContext({

@@ -157,7 +157,7 @@ function readDockerfile(folder: string, name: string): string {
 }
 
 function checkedDockerfile(text: string, name: string): string {
-  if (text.trim() === '') throw invalidArgument('no-dockerfile', `the Dockerfile (${name}) cannot be empty`)
+  if (text === '') throw invalidArgument('no-dockerfile', `the Dockerfile (${name}) cannot be empty`)
   return text
 }
 

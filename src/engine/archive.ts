@@ -17,7 +17,7 @@ import {
 } from '../base/errors.ts'
 import { entryTar, extractInto } from '../runtime/snapshot/index.ts'
 import { resolveUser } from '../runtime/spec/index.ts'
-import { OPEN_PATH, openInRoot, readLink, statInRoot, toBytes, type Owner } from '../runtime/tree/index.ts'
+import { OPEN_FOLDER, OPEN_PATH, openInRoot, readLink, statInRoot, toBytes, type Owner } from '../runtime/tree/index.ts'
 import type { Container } from './container.ts'
 import { remappingOf, type EngineContext } from './context.ts'
 import type { PathStat } from './contract.ts'
@@ -31,10 +31,16 @@ export interface PutOptions {
   readonly copyUidGid: boolean
 }
 
-function missing(path: string, container: Container, cause: unknown): never {
+/** A container, and the name or id by which the client has asked for it. */
+interface Named {
+  readonly container: Container
+  readonly reference: string
+}
+
+function missing(path: string, reference: string, cause: unknown): never {
   const code = systemErrorCode(cause)
   if (code !== 'ENOENT' && code !== 'ENOTDIR' && code !== 'ELOOP') throw cause
-  throw notFound('no-such-path', `Could not find the file ${path} in container ${container.facts.name}`, { cause })
+  throw notFound('no-such-path', `Could not find the file ${path} in container ${reference}`, { cause })
 }
 
 /** Returns whether a link at the end of the path is followed. It is for `/a/b/` and `/a/b/.`, but not for `/a/b`. */
@@ -42,11 +48,13 @@ function follows(path: string): boolean {
   return path.endsWith('/') || path.endsWith('/.') || path === '.'
 }
 
-function openAsked(seen: FilesView, asked: string, container: Container): number {
+function openAsked(seen: FilesView, asked: string, reference: string): number {
   try {
-    return openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_PATH : OPEN_PATH | O_NOFOLLOW)
+    return openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
   } catch (cause) {
-    return missing(asked, container, cause)
+    if (follows(asked) && systemErrorCode(cause) === 'ENOTDIR')
+      throw invalidArgument('not-a-folder', `${asked}: not a directory`, { cause })
+    return missing(asked, reference, cause)
   }
 }
 
@@ -68,10 +76,10 @@ function targetOf(seen: FilesView, link: number): string {
   }
 }
 
-export async function statArchive(context: EngineContext, container: Container, path: string): Promise<PathStat> {
+export async function statArchive(context: EngineContext, { container, reference }: Named, path: string): Promise<PathStat> {
   const seen = await openView(context, container, path)
   try {
-    const fd = openAsked(seen, path, container)
+    const fd = openAsked(seen, path, reference)
     try {
       return statOf(seen, path, fd)
     } finally {
@@ -111,14 +119,14 @@ export function goMode(facts: Stats): number {
 
 export async function getArchive(
   context: EngineContext,
-  container: Container,
+  { container, reference }: Named,
   path: string,
 ): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
   const seen = await openView(context, container, path)
   let fd: number | undefined
   try {
     // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
-    fd = openAsked(seen, path, container)
+    fd = openAsked(seen, path, reference)
     const stat = statOf(seen, path, fd)
     const skipped = kernelDevices(seen)
     context.events.container(container, 'archive-path')
@@ -147,7 +155,7 @@ function kernelDevices({ rootFd }: FilesView): readonly number[] {
 
 export async function putArchive(
   context: EngineContext,
-  container: Container,
+  { container, reference }: Named,
   path: string,
   archive: Readable,
   options: PutOptions,
@@ -156,7 +164,7 @@ export async function putArchive(
   const seen = await openView(context, container, path)
   try {
     if (!seen.writable) throw permissionDenied('read-only', 'container rootfs is marked read-only')
-    closeSync(openTarget(seen, path, container))
+    closeSync(openTarget(seen, path, reference))
     await extractInto(archive, seen.rootFd, toBytes(seen.path), {
       noOverwriteDirNonDir: options.noOverwriteDirNonDir,
       owner: ownerMapping(context, container, options),
@@ -186,13 +194,13 @@ function ownerMapping(
   }
 }
 
-function openTarget(seen: FilesView, path: string, container: Container): number {
+function openTarget(seen: FilesView, path: string, reference: string): number {
   try {
     return openInRoot(seen.rootFd, seen.path, constants.O_RDONLY | constants.O_DIRECTORY)
   } catch (cause) {
     if (systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', 'extraction point is not a directory', { cause })
-    return missing(path, container, cause)
+    return missing(path, reference, cause)
   }
 }
 

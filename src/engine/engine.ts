@@ -411,15 +411,15 @@ export class Engine implements ContainerEngine {
     options: archives.PutOptions,
     signal?: AbortSignal,
   ): Promise<void> {
-    return archives.putArchive(this.#context, this.#get(reference), path, archive, options, signal)
+    return archives.putArchive(this.#context, { container: this.#get(reference), reference }, path, archive, options, signal)
   }
 
   getArchive(reference: string, path: string): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
-    return archives.getArchive(this.#context, this.#get(reference), path)
+    return archives.getArchive(this.#context, { container: this.#get(reference), reference }, path)
   }
 
   statArchive(reference: string, path: string): Promise<PathStat> {
-    return archives.statArchive(this.#context, this.#get(reference), path)
+    return archives.statArchive(this.#context, { container: this.#get(reference), reference }, path)
   }
 
   async connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void> {

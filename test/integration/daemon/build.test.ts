@@ -371,6 +371,8 @@ test("docker cp of the root copies files and volumes, but not the kernel's files
     )
     assert.ok(readdirSync(join(to, 'bin')).includes('sh'))
   }
+  assert.match((await tryDocker('cp', `${id}:/v/a/`, '-')).stderr, /not a directory/)
+  assert.ok((await tryDocker('cp', `${id}:/none`, '-')).stderr.includes(`/none in container ${id}`))
   await docker('rm', '--force', id)
 })
 
