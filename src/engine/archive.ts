@@ -76,7 +76,11 @@ function targetOf(seen: FilesView, link: number): string {
   }
 }
 
-export async function statArchive(context: EngineContext, { container, reference }: Named, path: string): Promise<PathStat> {
+export async function statArchive(
+  context: EngineContext,
+  { container, reference }: Named,
+  path: string,
+): Promise<PathStat> {
   const seen = await openView(context, container, path)
   try {
     const fd = openAsked(seen, path, reference)

@@ -411,7 +411,14 @@ export class Engine implements ContainerEngine {
     options: archives.PutOptions,
     signal?: AbortSignal,
   ): Promise<void> {
-    return archives.putArchive(this.#context, { container: this.#get(reference), reference }, path, archive, options, signal)
+    return archives.putArchive(
+      this.#context,
+      { container: this.#get(reference), reference },
+      path,
+      archive,
+      options,
+      signal,
+    )
   }
 
   getArchive(reference: string, path: string): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {

@@ -101,7 +101,7 @@ class Packer {
       const fd = entry.stats.isFile() && entry.stats.size > 0 ? openContent(entry.fd) : entry.fd
       try {
         const size = this.#begin({ path: entry.path, stats: entry.stats, fd })
-        for (let position = 0; position < size; ) {
+        for (let position = 0; position < size;) {
           position += await this.#read(fd, position, size - position)
           if (this.#full.length > 0) yield* this.#full.splice(0)
         }

@@ -47,7 +47,10 @@ export function keptAttributes(fd: number): readonly (readonly [string, string])
     kept.push([name, value])
     bytes += value.length
     if (bytes > MAX_KEPT_BYTES)
-      throw invalidArgument('attributes-too-large', `a file has more than ${MAX_KEPT_BYTES} bytes of extended attributes`)
+      throw invalidArgument(
+        'attributes-too-large',
+        `a file has more than ${MAX_KEPT_BYTES} bytes of extended attributes`,
+      )
   }
   return kept
 }
