@@ -159,6 +159,7 @@ export class PackageTransfers {
     }
     await this.#connections.withClient(repository.domain, 'push', context.auth, upload, context.signal)
     context.progress({ status: `${tag}: digest: ${manifest.digest} size: ${manifest.size}` })
+    context.progress({ progressDetail: {}, aux: { Tag: tag, Digest: manifest.digest, Size: manifest.size } })
   }
 
   async #pulling<T>(
