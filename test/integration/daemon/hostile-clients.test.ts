@@ -157,7 +157,7 @@ for (const [sentence, request, answer] of [
   ['a path that is no URL', 'GET //[ HTTP/1.1\r\nHost: e\r\n\r\n', /^HTTP\/1\.1 (400|404) /],
   ['a malformed escape', 'GET /containers/%zz/json HTTP/1.1\r\nHost: e\r\n\r\n', /^HTTP\/1\.1 (400|404) /],
   ['a method that there is not', 'BREW /_ping HTTP/1.1\r\nHost: e\r\n\r\n', /^HTTP\/1\.1 (400|404|405) /],
-  ['an HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', /^HTTP\/1\.1 400 /],
+  ['a malformed HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n', /^HTTP\/1\.1 400 /],
   [
     'an upgrade whose length is a lie',
     'POST /containers/none/attach HTTP/1.1\r\nHost: e\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: -5\r\n\r\n',
