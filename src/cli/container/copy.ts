@@ -115,7 +115,8 @@ async function copyOut(
   const client = cli.client()
   const source = how.followLink ? await followed(client, container, path) : path
   const response = await client.raw('GET', archivePath(container), {
-    query: { path: source },
+    // The archive of `/` has no top folder, which `unpackFolder` needs. That of `/.` has one.
+    query: { path: target !== '-' && join('/', source) === '/' ? '/.' : source },
     signal: cli.signal,
   })
   if (target === '-') {

@@ -4,7 +4,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { DOCKER, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
+import { DOCKER, eventually, PRODUCT, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
@@ -371,6 +371,9 @@ test("docker cp of the root copies files and volumes, but not the kernel's files
     )
     assert.ok(readdirSync(join(to, 'bin')).includes('sh'))
   }
+  const own = contextOf({})
+  await runCommand(join(PRODUCT, 'bin/essaim'), ['cp', `${id}:/`, own], { env: env() })
+  assert.deepEqual(readdirSync(join(own, 'v')), ['a'])
   assert.match((await tryDocker('cp', `${id}:/v/a/`, '-')).stderr, /not a directory/)
   assert.ok((await tryDocker('cp', `${id}:/none`, '-')).stderr.includes(`/none in container ${id}`))
   await docker('rm', '--force', id)
