@@ -15,6 +15,8 @@ after(async () => fixture[Symbol.asyncDispose]())
 for (const line of linesOf('faults.txt', 'FOLDER')) {
   test(`docker ${line}`, async () => {
     const { docker, essaim } = await compareAtOnce(fixture.pair, line.replaceAll('FOLDER', fixture.folder))
-    assert.deepEqual(essaim, docker)
+    const answer = essaim as { readonly stderr: string }
+    const stderr = answer.stderr.replaceAll(/^.*\(Essaim only\)\n/gm, '')
+    assert.deepEqual({ ...answer, stderr }, docker)
   })
 }

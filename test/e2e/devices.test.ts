@@ -90,10 +90,11 @@ for (const runtime of ['crun', 'runc']) {
       devices: ['a', 'b'].map((name) => ({ name, containerEdits: { env: [`FPGA=${name}`], additionalGids: [44] } })),
       containerEdits: {
         mounts: [{ hostPath: library, containerPath: '/lib/fpga.so', options: ['ro', 'bind'] }],
+        // crun fails with EPIPE if a hook ends before it has received the container's state.
         hooks: stages.map((hookName) => ({
           hookName,
           path: '/bin/sh',
-          args: ['sh', '-c', `echo ${hookName} >>${log}`],
+          args: ['sh', '-c', `read state; echo ${hookName} >>${log}`],
         })),
       },
     })
