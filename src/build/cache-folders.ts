@@ -7,13 +7,13 @@
  */
 import { createHash } from 'node:crypto'
 import { chownSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
 import type { BuildCacheRecord } from '../engine-api/system.ts'
 import { treeSize } from '../runtime/snapshot/index.ts'
 import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
+import { deleteTree } from '../runtime/tree/index.ts'
 
 export interface CacheRequest {
   readonly id: string
@@ -57,7 +57,7 @@ export class CacheFolders {
   async start(): Promise<void> {
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     for (const name of readdirSync(this.#root))
-      if (name.endsWith(GONE)) await rm(join(this.#root, name), { recursive: true, force: true })
+      if (name.endsWith(GONE)) await deleteTree(join(this.#root, name))
   }
 
   /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
@@ -123,7 +123,7 @@ export class CacheFolders {
     if (this.#facts(name) === undefined) return
     // Rename first, so that a build that asks for this folder gets a new one.
     renameSync(join(this.#root, name), join(this.#root, `${name}${GONE}`))
-    await rm(join(this.#root, `${name}${GONE}`), { recursive: true, force: true })
+    await deleteTree(join(this.#root, `${name}${GONE}`))
   }
 
   #make(name: string, id: string, { holds, mode, uid, gid }: CacheRequest): void {

@@ -9,7 +9,7 @@
  * removed, they must also ask `usersOf`.
  */
 import { mkdirSync } from 'node:fs'
-import { mkdir, mkdtemp, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { unavailable } from '../base/errors.ts'
@@ -57,7 +57,7 @@ class ImageBuilder implements Builder {
   }
 
   async start(): Promise<void> {
-    await rm(this.#scratch, { recursive: true, force: true })
+    await deleteTree(this.#scratch)
     mkdirSync(this.#scratch, { recursive: true, mode: 0o700 })
     await this.#caches.start()
   }
