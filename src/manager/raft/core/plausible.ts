@@ -48,7 +48,9 @@ export function implausible(core: RaftCore, incoming: Message): string | undefin
   if (term < core.term) return undefined
   if (isAlone(core)) {
     const mayStand = mayHaveMadeVoters(core)
-    if (LEADERS_ONLY.has(incoming.type) && !(mayStand && term === core.term && core.vote === incoming.from))
+    // A leader that has just removed itself may still have messages on their way.
+    const mayLead = core.leader === incoming.from || (mayStand && core.vote === incoming.from)
+    if (LEADERS_ONLY.has(incoming.type) && !(mayLead && term === core.term))
       return 'the sender claims to be the leader, but cannot have been elected'
     if (term > core.term && !mayStand && !PRE_VOTES.has(incoming.type))
       return `only this member can start a term, and its last term is ${core.term}`
