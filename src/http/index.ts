@@ -71,7 +71,9 @@ export class HttpProxy implements AssignedProxy {
       request: (route: Route, request: LoggedRequest) => this.#record(route, request),
       waiting: () => this.#onWaiting?.(),
       // After a failure, the loop's back-off decides when to try again.
-      lost: () => void (this.#loop.failure === '' && this.#checkNow()),
+      lost: () => {
+        if (this.#loop.failure === '') this.#checkNow()
+      },
     }
     this.#haproxy = new Haproxy({ clock, logger, memory, listener }, join(execRoot, 'http'))
     this.#webhooks = new WebhookServer(components)

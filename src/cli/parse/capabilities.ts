@@ -28,6 +28,28 @@ export function capabilities(
   return { CapAdd: listed(add), CapDrop: listed(drop) }
 }
 
+interface ServiceCapabilities {
+  readonly CapabilityAdd?: readonly string[] | undefined
+  readonly CapabilityDrop?: readonly string[] | undefined
+}
+
+/**
+ * Applies the flags to a service's container spec; returns undefined without flags. As in docker, earlier values stay.
+ * Dropping an added capability, or adding a dropped one, restores its default. `RESET` empties a list.
+ */
+export function withCapabilities(spec: ServiceCapabilities, added: readonly string[] = [], dropped: readonly string[] = []): ServiceCapabilities | undefined {
+  if (added.length + dropped.length === 0) return undefined
+  const reset = normalised('RESET')
+  const [add, drop] = [new Set(added.map(normalised)), new Set(dropped.map(normalised))]
+  const oldAdd = new Set(add.delete(reset) ? [] : spec.CapabilityAdd?.map(normalised))
+  const oldDrop = new Set(drop.delete(reset) ? [] : spec.CapabilityDrop?.map(normalised))
+  const { CapAdd, CapDrop } = capabilities(
+    [...oldAdd.difference(drop), ...add.difference(oldDrop)],
+    [...oldDrop.difference(add), ...drop.difference(oldAdd)],
+  )
+  return { ...spec, ...((CapAdd ?? spec.CapabilityAdd) && { CapabilityAdd: CapAdd }), ...((CapDrop ?? spec.CapabilityDrop) && { CapabilityDrop: CapDrop }) }
+}
+
 /** Returns only `ALL` if the list contains it, because it includes all others. */
 function listed(names: readonly string[]): readonly string[] | undefined {
   if (names.length === 0) return undefined

@@ -6,7 +6,7 @@
  */
 import type { OptionSpec } from '../command.ts'
 import { taggedImage } from '../image/reference.ts'
-import { capabilitiesOf } from '../parse/capabilities.ts'
+import { withCapabilities } from '../parse/capabilities.ts'
 import { parseMount } from '../parse/mount.ts'
 import { parseServicePort } from '../parse/ports.ts'
 import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUlimit } from '../parse/references.ts'
@@ -164,16 +164,14 @@ const CONTAINER = [
     key: ({ Name }) => Name,
     order: (a, b) => (a.Name < b.Name ? -1 : 1),
   }),
-  computed(
-    'CapabilityAdd',
-    [{ flags: '--cap-add <list>', list: true, help: 'Add Linux capabilities' }],
-    ({ command, flags }) => (command === 'create' ? capabilitiesOf(flags).CapAdd : flags.list('cap-add')),
-  ),
-  computed(
-    'CapabilityDrop',
-    [{ flags: '--cap-drop <list>', list: true, help: 'Drop Linux capabilities' }],
-    ({ command, flags }) => (command === 'create' ? capabilitiesOf(flags).CapDrop : flags.list('cap-drop')),
-  ),
+  {
+    ...computed('', [
+      { flags: '--cap-add <list>', list: true, help: 'Add Linux capabilities' },
+      { flags: '--cap-drop <list>', list: true, help: 'Drop Linux capabilities' },
+    ], ({ flags }, container) => withCapabilities(container ?? {}, flags.list('cap-add'), flags.list('cap-drop'))),
+    // The two lists depend on each other, so this row changes the object that holds both.
+    path: [],
+  },
   computed(
     'Healthcheck',
     [
