@@ -56,8 +56,7 @@ export class CacheFolders {
 
   async start(): Promise<void> {
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
-    for (const name of readdirSync(this.#root))
-      if (name.endsWith(GONE)) await deleteTree(join(this.#root, name))
+    for (const name of readdirSync(this.#root)) if (name.endsWith(GONE)) await deleteTree(join(this.#root, name))
   }
 
   /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */

@@ -16,7 +16,10 @@ export const mayHaveRoutes = (labels: Labels): boolean => !('com.docker.swarm.ta
  * author of an image could take over any host name.
  */
 export function routedContainer(container: ContainerSummary, imageLabels: Labels): RoutedContainer | undefined {
-  const own = Object.entries(container.Labels).filter(([key, value]) => imageLabels[key] !== value)
+  const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
+  // An image that repeats the user's label must not remove the password from the user's router.
+  const protectsOwn = (key: string): boolean => isOwn(key.replace(/\.(middlewares|entrypoints)$/i, '.rule'))
+  const own = Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key))
   const labels = Object.fromEntries(own)
   if (!wantsRoutes(labels)) return undefined
   const name = container.Names[0]?.slice(1) ?? container.Id

@@ -37,7 +37,11 @@ interface ServiceCapabilities {
  * Applies the flags to a service's container spec; returns undefined without flags. As in docker, earlier values stay.
  * Dropping an added capability, or adding a dropped one, restores its default. `RESET` empties a list.
  */
-export function withCapabilities(spec: ServiceCapabilities, added: readonly string[] = [], dropped: readonly string[] = []): ServiceCapabilities | undefined {
+export function withCapabilities(
+  spec: ServiceCapabilities,
+  added: readonly string[] = [],
+  dropped: readonly string[] = [],
+): ServiceCapabilities | undefined {
   if (added.length + dropped.length === 0) return undefined
   const reset = normalised('RESET')
   const [add, drop] = [new Set(added.map(normalised)), new Set(dropped.map(normalised))]
@@ -47,7 +51,11 @@ export function withCapabilities(spec: ServiceCapabilities, added: readonly stri
     [...oldAdd.difference(drop), ...add.difference(oldDrop)],
     [...oldDrop.difference(add), ...drop.difference(oldAdd)],
   )
-  return { ...spec, ...((CapAdd ?? spec.CapabilityAdd) && { CapabilityAdd: CapAdd }), ...((CapDrop ?? spec.CapabilityDrop) && { CapabilityDrop: CapDrop }) }
+  return {
+    ...spec,
+    ...((CapAdd ?? spec.CapabilityAdd) && { CapabilityAdd: CapAdd }),
+    ...((CapDrop ?? spec.CapabilityDrop) && { CapabilityDrop: CapDrop }),
+  }
 }
 
 /** Returns only `ALL` if the list contains it, because it includes all others. */

@@ -165,10 +165,14 @@ const CONTAINER = [
     order: (a, b) => (a.Name < b.Name ? -1 : 1),
   }),
   {
-    ...computed('', [
-      { flags: '--cap-add <list>', list: true, help: 'Add Linux capabilities' },
-      { flags: '--cap-drop <list>', list: true, help: 'Drop Linux capabilities' },
-    ], ({ flags }, container) => withCapabilities(container ?? {}, flags.list('cap-add'), flags.list('cap-drop'))),
+    ...computed(
+      '',
+      [
+        { flags: '--cap-add <list>', list: true, help: 'Add Linux capabilities' },
+        { flags: '--cap-drop <list>', list: true, help: 'Drop Linux capabilities' },
+      ],
+      ({ flags }, container) => withCapabilities(container ?? {}, flags.list('cap-add'), flags.list('cap-drop')),
+    ),
     // The two lists depend on each other, so this row changes the object that holds both.
     path: [],
   },

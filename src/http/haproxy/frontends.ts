@@ -26,6 +26,20 @@ const NORMALISATION = [
   'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
 ]
 
+const HAS_ENCODED_SLASH = `{ path -m sub %2F %5C ${word('\\')} }`
+const ANY_SLASH = String.raw`(/|%2F|%5C|\x5C)`
+
+/**
+ * Some applications need `%2F` in a path, and others take it or a backslash for a slash. Such a path is refused if the
+ * second kind would see a dot segment in it, or a path of another route in the table.
+ */
+const AMBIGUOUS_PATHS = [
+  `http-request set-var(txn.decoded) ${word(`var(txn.key),regsub("${ANY_SLASH}+",/,g),map_beg(${TABLE_FILE},none)`)} if ${HAS_ENCODED_SLASH}`,
+  `acl ambiguous path -m reg ${word(`${ANY_SLASH}[.][.]?(${ANY_SLASH}|$)`)}`,
+  `acl ambiguous var(txn.key),map_beg(${TABLE_FILE},none),strcmp(txn.decoded) -m bool`,
+  'http-request deny deny_status 400 if { var(txn.decoded) -m found } ambiguous',
+]
+
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
 export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
@@ -73,6 +87,7 @@ function frontend(scheme: Scheme, listeners: Listeners, matching: readonly strin
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request allow if webhook',
     ...matching,
+    ...AMBIGUOUS_PATHS,
     'http-request lua.wait_for_task if { var(txn.route) -m end :waits } { var(txn.route),field(1,:),nbsrv eq 0 }',
     `use_backend successor-${scheme} if { stopping }`,
     'use_backend webhooks if webhook',
@@ -83,7 +98,7 @@ function frontend(scheme: Scheme, listeners: Listeners, matching: readonly strin
 /** Replaces what the client claims about itself, unless the client is a trusted proxy. */
 function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners): readonly string[] {
   // CGI and PHP do not tell "-" from "_".
-  const claims = ['x-forwarded- -m beg', 'x_forwarded -m beg', 'forwarded'].map(
+  const claims = ['x-forwarded -m beg', 'x_forwarded -m beg', 'x_real -m beg', 'x-real_ip', 'forwarded'].map(
     (name) => `http-request del-header ${name}`,
   )
   const facts = Object.entries({ for: '%ci', proto: scheme, host: '%[req.fhdr(host)]', port: ports[scheme] }).map(

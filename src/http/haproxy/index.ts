@@ -170,7 +170,7 @@ export class Haproxy {
         return
       }
       if (attempt === START_ATTEMPTS) throw unavailable('proxy-start', `HAProxy does not start: ${launch.error}`)
-      for (const line of launch.refusedLines) this.#refused.add(line)
+      for (const line of launch.refusedLines) this.#refused.add(line.replace(/^server \S+ \S+ /, ''))
       for (const port of launch.refusedPorts) this.busyPorts.add(port)
     }
   }
@@ -193,7 +193,11 @@ export class Haproxy {
   #unlessRefused(wanted: WantedRoute): WantedRoute {
     if (this.#refused.size === 0) return wanted
     const { route, profile } = wanted
-    const lines = [...profile.lines, ...profile.sections.flatMap((section) => section.split('\n'))]
+    const lines = [
+      profile.serverOptions,
+      ...profile.lines,
+      ...profile.sections.flatMap((section) => section.split('\n')),
+    ]
     const conditions = conditionsOf(route).flat()
     const isRuleBad = conditions.some((condition) => this.#refused.values().some((line) => line.endsWith(condition)))
     if (!isRuleBad && !lines.some((line) => this.#refused.has(line))) return wanted

@@ -114,6 +114,8 @@ function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>)
       'http-request deny deny_status 429 if { var(txn.login) -m str busy }',
       `http-request auth realm ${word(realm)} unless { var(txn.login) -m str valid }`,
       ...(userHeader === '' ? [] : [`http-request set-header ${userHeader} %[http_auth_user]`]),
+      // CGI and PHP would take a client's `X_User` for `X-User`.
+      ...(/^[a-z\d-]+$/i.test(userHeader) ? ['option http-restrict-req-hdr-names delete'] : []),
       ...(removesHeader ? ['http-request del-header authorization'] : []),
     ],
   }
@@ -161,19 +163,15 @@ function redirectByPattern({ pattern, replacement, permanent }: Of<'redirect'>, 
 }
 
 function stripPrefix({ prefixes }: Of<'stripPrefix'>, found: string): Rules {
-  const pattern = `^(?:${prefixes.map(escapePattern).join('|')})/?(.*)`
+  // Only whole segments count. Otherwise `/apiadmin` would avoid a router for `/api/admin`, and still become `/admin`.
+  const segments = (prefix: string): string => `${escapePattern(prefix.replace(/\/$/, ''))}(?:/|$)`
+  const remember = (prefix: string): string =>
+    `http-request set-var-fmt(${found}) ${word(literal(prefix))} if ${matches('path', 'reg', `^${segments(prefix)}`)}`
   return {
     request: [
-      ...prefixes
-        .toReversed()
-        .map(
-          (prefix) =>
-            `http-request set-var-fmt(${found}) ${word(literal(prefix))} if ${matches('path', 'beg', prefix)}`,
-        ),
+      ...prefixes.toReversed().map(remember),
       `http-request add-header x-forwarded-prefix %[var(${found})] if ${isSet(found)}`,
-      `http-request replace-path ${word(pattern)} ${word('/\\1')}`,
-      // `/api../secret` must not become `/../secret`.
-      'http-request deny deny_status 400 if { path -m reg ^/[.][.]?(/|$) }',
+      `http-request replace-path ${word(`^(?:${prefixes.map(segments).join('|')})(.*)`)} ${word('/\\1')}`,
     ],
   }
 }

@@ -135,8 +135,10 @@ export class LabelTree {
   /** Reads a duration such as `1m30s`. A number without a unit means seconds. */
   durationMs(key: string): number | undefined {
     const value = this.text(key, /^(\d{1,5}|(\d{1,5}(\.\d+)?(ms|s|m|h))+)$/, 'a duration such as 500ms, 10s or 1m')
-    return value
+    const ms = value
       ?.matchAll(/([\d.]+)([a-z]*)/g)
       .reduce((sum, [, count, unit = '']) => sum + Math.ceil(Number(count) * (UNITS_MS[unit] ?? 0)), 0)
+    if (ms !== undefined && ms > 24 * 3_600_000) throw this.invalid(key, 'must be at most 24h')
+    return ms
   }
 }

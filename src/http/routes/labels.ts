@@ -63,6 +63,9 @@ export interface Declarations {
 
 /** A service with more Traefik labels gets no routes, so that it cannot keep every node busy. */
 const LABEL_LIMIT = 1_000
+/** The same for the size of all its rules in normal form: their values, and some bytes for each condition. */
+const RULES_LIMIT_BYTES = 256 * 1024
+const CONDITION_BYTES = 100
 
 export const PRIORITY_LIMIT = 2 ** 52
 
@@ -100,7 +103,12 @@ export function parseRoutes(name: string, labels: Labels, ports: readonly number
   if (Object.keys(own).length > LABEL_LIMIT)
     return { ...nothing, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
   const defaultName = name.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
-  return new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), defaultName).read(ports)
+  const declared = new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), defaultName).read(ports)
+  const conditions = declared.routers.values().flatMap(({ terms }) => terms.flat())
+  const bytes = conditions.reduce((sum, each) => sum + CONDITION_BYTES + each.name.length + each.value.length, 0)
+  return bytes <= RULES_LIMIT_BYTES
+    ? declared
+    : { ...nothing, warnings: ['the rules are too large, so none has an effect'] }
 }
 
 /** Returns the sets of domain names for which the routers need certificates. Each set is sorted and occurs once. */

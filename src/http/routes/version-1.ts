@@ -30,7 +30,11 @@ export function fromVersion1(labels: Labels, name: string): Labels {
   }
   const entries = Object.entries(labels).flatMap(([key, value]) => Object.entries(translate(key, value)))
   const added = entries.flatMap(([key]) => (key.startsWith(middleware) && !(key in labels) ? [key.split('.')[3]] : []))
-  if (added.length > 0) entries.push([`${router}.middlewares`, [...new Set(added)].sort().join()])
+  const [key, named] = entries.find(([each]) => each.toLowerCase() === `${router}.middlewares`) ?? [
+    `${router}.middlewares`,
+    '',
+  ]
+  if (added.length > 0) entries.push([key, [named, ...[...new Set(added)].sort()].join()])
   return Object.fromEntries(entries)
 }
 

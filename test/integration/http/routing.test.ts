@@ -113,7 +113,8 @@ test('basic authentication accepts every hash of htpasswd, and no other password
   await node.serve([{ ...service, userFiles: { '/users': `filed:${crypt('-6', password)}` } }])
   assert.equal((await visit('http://app.test/')).headers['www-authenticate'], 'Basic realm="traefik"')
   for (const user of ['md5', 'sha', "o'b", 'filed', 'md5']) {
-    const { headers } = await received('http://app.test/', { auth: `${user}:${password}` })
+    const { headers } = await received('http://app.test/', { auth: `${user}:${password}`, headers: { x_user: 'root' } })
+    assert.equal(headers['x_user'], undefined)
     assert.deepEqual([headers['x-user'], headers.authorization], [user, undefined])
     for (const wrong of ['wrong', ''])
       assert.equal(await statusOf('http://app.test/', { auth: `${user}:${wrong}` }), 401)
@@ -136,6 +137,9 @@ test('no spelling of a path or a host leads around a protected router', async ()
     'http://app.test/admin',
   ])
     assert.equal(await statusOf('http://app.test/', { path }), 403, path)
+  for (const path of ['/x/..%2fadmin', '/%2Fadmin', '/x\\..\\admin'])
+    assert.equal(await statusOf('http://app.test/', { path }), 400, path)
+  assert.equal((await received('http://app.test/queues/%2F/a%2Fb')).url, '/queues/%2F/a%2Fb')
   for (const host of ['app.test:/x', 'app.test/x', 'x,app.test'])
     assert.notEqual(await statusOf('http://app.test/admin', { headers: { host } }), 200, host)
   await node.serve([routed('app', { ...admin, 'middlewares.m.plugin.login.on': 'true' })])
@@ -173,6 +177,7 @@ test('middlewares rewrite paths and redirect', async () => {
     ['stripprefix', { prefixes: '/x.y,/api' }, '/api/users?a=b', '/users?a=b'],
     ['stripprefix', { prefixes: '/x.y,/api' }, '/api', '/'],
     ['stripprefix', { prefixes: '/x.y,/api' }, '/x-y', '/x-y'],
+    ['stripprefix', { prefixes: '/api' }, '/apiadmin', '/apiadmin'],
     ['addprefix', { prefix: '/v%201' }, '/users?a', '/v%201/users?a'],
     ['replacepath', { path: '/$1' }, '/users?a', '/$1?a'],
     ['replacepathregex', { regex: '^/old/(\\d{1,3})/(.*)', replacement: '/$2/${1}' }, '/old/12/x?a', '/x/12?a'],
