@@ -94,7 +94,7 @@ export interface Answer {
 /** Sends a request to 127.0.0.1, with the host and the path of the URL exactly as they are written. */
 export function visit(
   url: string,
-  options: RequestOptions & { headers?: IncomingHttpHeaders } = {},
+  options: Omit<RequestOptions, 'headers'> & { headers?: IncomingHttpHeaders } = {},
   body?: Buffer,
 ): Promise<Answer> {
   const [, scheme, host, path] = /^(\w+):\/\/([^/]+)(.*)$/.exec(url)!
