@@ -137,6 +137,8 @@ test('a worker dies: its tasks run elsewhere, flows to it end at once, nobody is
   const lost = before.filter((task) => hostOfTask(task) === victim)
   const lostIds = new Set(lost.map(({ ID }) => ID))
   const entry = survivors[survivors.length - 1] ?? manager
+  // The newest task runs before the nodes have it in their load balancers. This waits for them.
+  await assertNoWayTo([], cluster.hosts)
   using inside = new Flows(await clientNamespace(manager), await virtualAddress(), ECHO_PORT, FLOWS)
   using outside = new Flows(cluster.network.outsideNetns, entry.address, PUBLISHED, FLOWS)
   using waiting = new Flows(cluster.network.outsideNetns, manager.address, PUBLISHED, FLOWS, 'quiet')

@@ -2,7 +2,6 @@
  * Brings a manager into its Raft group. It restarts with its log, creates a new or restored cluster, or asks the
  * members to add it.
  */
-import { rm } from 'node:fs/promises'
 import path from 'node:path'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { dataLoss, EssaimError, failedPrecondition, messageOf } from '../../base/errors.ts'
@@ -30,6 +29,7 @@ import type { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey } from './raft-key-file.ts'
 import { isManagerNoMore } from './removal.ts'
+import { removeFolder } from '../remove-folder.ts'
 
 /** Time limit for one manager to add this one to the group. */
 const ADD_TIMEOUT_MS = 15_000
@@ -146,7 +146,7 @@ export class GroupEntry {
     const keys = { current: newRaftKey() }
     const place = { address: advertiseAddress, raftPort, raftDir: path.join(stateDir, 'raft'), raftKey: keys.current }
     await removeMemberRecord(stateDir)
-    await rm(place.raftDir, { recursive: true, force: true })
+    await removeFolder(place.raftDir)
     const { credentials, raftId, node } = await restoreCluster(this.#components, start, place)
     await this.#components.secrets.found(credentials, keys, '')
     const recoveredAtMs = this.#components.clock.wallMs()
@@ -158,7 +158,7 @@ export class GroupEntry {
     const keys = await this.#components.secrets.keysToJoin()
     const reply = await this.#joinGroup()
     // An interrupted demotion may have left the log of an earlier membership.
-    await rm(path.join(this.#options.configuration.stateDir, 'raft'), { recursive: true, force: true })
+    await removeFolder(path.join(this.#options.configuration.stateDir, 'raft'))
     await writeMemberRecord(this.#options.configuration.stateDir, {
       raftId: reply.raftId,
       recoveredAtMs: reply.recoveredAtMs,

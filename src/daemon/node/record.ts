@@ -10,6 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import { dataLoss } from '../../base/errors.ts'
 import type { AskedAddresses } from './addresses.ts'
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
+import { removeFolder } from '../remove-folder.ts'
 
 export interface SwarmRecord {
   readonly nodeId: string
@@ -124,7 +125,7 @@ export class SwarmState {
    */
   async removeManagerFiles(): Promise<void> {
     await removeWithSpare(path.join(this.dir, 'member.json'))
-    await rm(path.join(this.dir, 'raft'), { recursive: true, force: true })
+    await removeFolder(path.join(this.dir, 'raft'))
     for (const name of ['raft-keys.json', 'manager.json', RESTORE_FILE])
       await removeWithSpare(path.join(this.dir, name))
   }
@@ -138,6 +139,6 @@ export class SwarmState {
     await this.removeManagerFiles()
     for (const name of ['swarm-node.crt', 'swarm-node.key', 'swarm-node.key.previous'])
       await removeWithSpare(path.join(this.certificatesDir, name))
-    if (!options.keepRoot) await rm(this.dir, { recursive: true, force: true })
+    if (!options.keepRoot) await removeFolder(this.dir)
   }
 }
