@@ -67,13 +67,17 @@ test('a container is on its networks while it runs, and each connection is repor
   ])
 })
 
-test('an unknown network is not found, for running and stopped containers', async () => {
+test('an unknown network is not found: at once for a running container, and at the start for a stopped one', async () => {
   const { Id } = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['sleep', '1000'] })).json<{
     Id: string
   }>()
-  for (const start of [false, true]) {
-    if (start) await daemon.call('POST', `/containers/${Id}/start`)
-    const reply = await daemon.call('POST', '/networks/nowhere/connect', { Container: Id })
+  const connect = () => daemon.call('POST', '/networks/nowhere/connect', { Container: Id })
+  await daemon.call('POST', `/containers/${Id}/start`)
+  const whileRunning = await connect()
+  await daemon.call('POST', `/containers/${Id}/stop?t=0`)
+  // As with dockerd, the network may be created before the next start.
+  assert.equal((await connect()).status, 200)
+  for (const reply of [whileRunning, await daemon.call('POST', `/containers/${Id}/start`)]) {
     assert.equal(reply.status, 404)
     assert.match(reply.json<{ message: string }>().message, /network nowhere not found/)
   }
