@@ -1,6 +1,6 @@
 /** What services ask of the scheduler, of updates and of jobs, in the containers, nodes and words that come of it. */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { PRODUCT, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
 import { nodeIdOf, runningTasksOf, settledTasks, tasksOf } from '../kit/service-tasks.ts'
@@ -99,6 +99,17 @@ test('a task stays with the data of its local volume, until the user says otherw
   await remove('books')
 })
 
+/** Returns what the kernel shows after this soft limit is set. Linux 7.3 accepts the value and ignores it. */
+function softLimitAsRead(bytes: string): string {
+  const group = mkdtempSync('/sys/fs/cgroup/memory/probe-')
+  try {
+    writeFileSync(`${group}/memory.soft_limit_in_bytes`, bytes)
+    return readFileSync(`${group}/memory.soft_limit_in_bytes`, 'utf8').trim()
+  } finally {
+    rmdirSync(group)
+  }
+}
+
 test('limits and reservations reach the cgroup; each generic resource is assigned to one task', async () => {
   await create(
     '--name',
@@ -135,7 +146,8 @@ test('limits and reservations reach the cgroup; each generic resource is assigne
       file('cpu', 'cpu.cfs_quota_us'),
       file('pids', 'pids.max'),
     ]
-    assert.deepEqual(amounts, ['67108864', '33554432', '50000', '77'])
+    assert.deepEqual(amounts, ['67108864', softLimitAsRead('33554432'), '50000', '77'])
+    assert.equal(await w1.docker('inspect', '--format', '{{.HostConfig.MemoryReservation}}', id), '33554432')
   }
   assert.deepEqual(given.sort(), ['g1', 'g2'])
   await remove('bound')
