@@ -52,6 +52,8 @@ export class ClusterProgrammer {
   #tries: ReadonlyMap<string, number> = new Map()
   #timer: Timer | undefined
   #dueMs = 0
+  /** The timer has fired, and its programming still waits in the plane's queue, perhaps behind `stop`. */
+  #isQueued = false
   /** End of the last programming. Infinity while programming waits or runs. */
   #idleSinceMs = -Infinity
   #programmed = -1
@@ -114,8 +116,12 @@ export class ClusterProgrammer {
     this.#timer = clock.after(delayMs, () => {
       this.#timer = undefined
       this.#idleSinceMs = Infinity
+      this.#isQueued = true
       void this.#o
-        .alone(() => this.programNow())
+        .alone(async () => {
+          this.#isQueued = false
+          if (!this.#closed) await this.programNow()
+        })
         .finally(() => (this.#idleSinceMs = clock.monotonicMs()))
         .catch((error: unknown) => {
           this.#o.logger.error({ error }, 'cannot program the network')
@@ -126,8 +132,9 @@ export class ClusterProgrammer {
 
   /** Programs at once what is scheduled. Must run in the plane's queue. */
   async flush(): Promise<void> {
-    if (this.#timer === undefined) return
-    this.#timer.clear()
+    if (this.#timer === undefined && !this.#isQueued) return
+    this.#isQueued = false
+    this.#timer?.clear()
     this.#timer = undefined
     await this.programNow()
   }
