@@ -53,7 +53,7 @@ test('accounts that are named like numbers, or have too large ids, do not make a
   const id = await host.launch('echo $(id -u) $(id -g); exec sleep 1000', { Image: 'accounts:1', User: '1000:1000' })
   await host.printed(id, '\n')
   assert.equal(await host.logs(id), '1000 1000\n')
-  assert.match((await host.exec(id, ['id'], { User: 'large' })).output, /unable to find user large/)
+  await assert.rejects(host.exec(id, ['id'], { User: 'large' }), /unable to find user large/)
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
@@ -85,7 +85,7 @@ test("a link from /etc/passwd to a file of the host does not give a container th
   writeFileSync(host.path('passwd'), 'intruder:x:4242:0::/:/bin/sh\n')
   const id = await host.launch(`mkdir -p /etc; ln -sf ${host.path('passwd')} /etc/passwd; echo ready; sleep 1000`)
   await host.printed(id, 'ready')
-  assert.match((await host.exec(id, ['id'], { User: 'intruder' })).output, /unable to find user intruder/)
+  await assert.rejects(host.exec(id, ['id'], { User: 'intruder' }), /unable to find user intruder/)
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
