@@ -41,6 +41,7 @@ function member(raftId: number, learner: boolean): CoreMember {
 
 export class World {
   readonly #places = new Map<number, Place>()
+  readonly #copies = new Map<number, Pick<Place, 'hardState' | 'snapshot' | 'log'>>()
   #wire: Message[] = []
   #out: string[] = []
   #read = 0
@@ -68,6 +69,8 @@ export class World {
     sync: ([id]) => this.#sync(this.#place(id)),
     crash: ([id]) => this.#crash(Number(id)),
     restart: ([id, cut]) => this.#restart(Number(id), cut === 'cut'),
+    'copy-disk': ([id]) => void this.#copies.set(Number(id), { ...this.#place(id) }),
+    'boot-copy': ([id]) => this.#bootCopy(Number(id)),
     read: ([id]) => this.#core(id).readIndex((this.#read += 1)),
     transfer: ([id, to]) => this.#core(id).transferLeadership(Number(to)),
     unreachable: ([id, peer]) => this.#core(id).unreachable(Number(peer)),
@@ -149,6 +152,12 @@ export class World {
     const entries = log.filter((entry) => entry.index > place.snapshot.index)
     const hardState = { ...place.hardState, catchingUp: place.hardState.catchingUp || cut }
     this.#places.set(id, this.#boot(id, hardState, place.snapshot, entries))
+  }
+
+  #bootCopy(id: number): void {
+    const copy = this.#copies.get(id)
+    if (copy === undefined) throw new Error(`the disk of ${id} was not copied`)
+    this.#places.set(id, this.#boot(id, copy.hardState, copy.snapshot, copy.log))
   }
 
   #compact(place: Place, index: number): void {

@@ -1,7 +1,7 @@
 /**
- * Recovery of a member that removed an incomplete write from the end of its log. It may have lost entries that it had
- * acknowledged. Until it has them again, its votes are weak (quorum.ts), and the leader must reset its record of this
- * member's log.
+ * Recovery of a member that may have lost entries that it had acknowledged. Either it removed an incomplete write from
+ * the end of its log, or a heartbeat shows that it runs on an old copy of its disk. Until it has the entries again, its
+ * votes are weak (quorum.ts), and the leader must reset its record of this member's log.
  *
  * The member refuses the leader's next append with context 1. The leader resets its progress and answers with an append
  * whose context is the leader's last index. Every entry that this member acknowledged and that is still needed is at or
@@ -18,6 +18,13 @@ export class CatchUp {
 
   get needed(): boolean {
     return this.#needed
+  }
+
+  /** Starts the recovery, unless it is under way. */
+  begin(): void {
+    if (this.#needed) return
+    this.#needed = true
+    this.#target = 0
   }
 
   /** Sets the index that the leader of `term` asks this member to reach. */

@@ -660,10 +660,13 @@ function onAppend(core: RaftCore, incoming: Message): void {
 }
 
 function onHeartbeat(core: RaftCore, incoming: Message): void {
+  const { log } = core
+  const { commit, logTerm } = incoming
+  // This member has acknowledged the entry at `commit`. If it lacks that entry, its disk has returned to an older state.
+  const isHeld = commit <= log.committed || (logTerm === 0 ? commit <= log.lastIndex : log.matches(commit, logTerm))
+  if (isHeld) log.commitTo(commit)
+  else core.catchUp.begin()
   asksForAim(core, incoming)
-  // The commit index of a heartbeat is never above what the leader knows to be in this log. It can be above only if
-  // this member lost the end of its log.
-  if (incoming.commit <= core.log.lastIndex) core.log.commitTo(incoming.commit)
   core.send(message('heartbeat-response', incoming.from, { context: incoming.context }))
 }
 
@@ -769,7 +772,8 @@ function broadcastHeartbeat(core: RaftCore): void {
     if (raftId === core.id) continue
     progress.unanswered += 1
     const commit = Math.min(progress.match, core.log.committed)
-    core.send(message('heartbeat', raftId, { commit, context: core.reads.lastRound }))
+    const logTerm = core.log.termAt(commit) ?? 0
+    core.send(message('heartbeat', raftId, { commit, logTerm, context: core.reads.lastRound }))
   }
 }
 

@@ -65,7 +65,10 @@ export interface Message {
   readonly from: number
   readonly to: number
   readonly term: number
-  /** append: term of the entry before `entries`. Votes: term of the last log entry. Refusal: term at `rejectHint`. */
+  /**
+   * append: term of the entry before `entries`. Votes: term of the last log entry. Refusal: term at `rejectHint`.
+   * heartbeat: term at `commit`, or 0 if the leader no longer has that entry.
+   */
   readonly logTerm: number
   /**
    * append: index of the entry before `entries`. Votes: last index of the log. Responses: index acknowledged or
