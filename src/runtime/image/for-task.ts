@@ -6,7 +6,7 @@
  * has failed.
  */
 import { sleep, type Clock } from '../../base/clock.ts'
-import { EssaimError, dataLoss, hasCode, messageOf, unavailable } from '../../base/errors.ts'
+import { EssaimError, dataLoss, hasCode, messageOf, permissionDenied, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 
 /**
@@ -35,6 +35,7 @@ export interface ImageSources<T> {
  *
  * @throws `no-space` when a node has the image but this node has no room for it
  * @throws data-loss `image-damaged` when the registry fails and a node has a damaged copy
+ * @throws permission-denied `image-refused` when the registry fails and a node refuses the ticket
  * @throws unavailable `image-not-found-yet` when a node has still not answered after 15 s
  * @throws the registry's error otherwise; at once when every node has answered
  */
@@ -61,10 +62,14 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
     if ('image' in again) return again.image
     silence = again.error
   }
-  if (!hasCode(silence, 'peer-damaged')) throw registry.error
-  throw dataLoss('image-damaged', `${messageOf(silence)}; from the registry: ${messageOf(registry.error)}`, {
-    cause: registry.error,
-  })
+  throw failureOf(silence, registry.error)
+}
+
+/** Returns the registry's error, unless a node may have the image and has not given it. */
+function failureOf(ofNodes: unknown, cause: unknown): unknown {
+  const message = `${messageOf(ofNodes)}; from the registry: ${messageOf(cause)}`
+  if (hasCode(ofNodes, 'peer-damaged')) return dataLoss('image-damaged', message, { cause })
+  return hasCode(ofNodes, 'ticket-refused') ? permissionDenied('image-refused', message, { cause }) : cause
 }
 
 async function attempt<T>(

@@ -157,6 +157,7 @@ export class RegistryTransfers implements ImageTransfers {
       throw invalidArgument('no-digest', 'images can be fetched from other nodes only by digest')
     let silence: Error | undefined
     let damage: Error | undefined
+    let refusal: Error | undefined
     for (const peer of sources) {
       try {
         const target = await peerManifest(peer, digest, context.signal)
@@ -176,11 +177,12 @@ export class RegistryTransfers implements ImageTransfers {
           'cannot fetch an image from another node',
         )
         damage ??= await damageAt(peer, error, context.signal)
+        if (hasCode(error, 'ticket-refused')) refusal ??= error
         if (error instanceof EssaimError && error.class === 'unavailable')
           silence ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, { cause: error })
       }
     }
-    throw silence ?? damage ?? notFound('no-peer', 'no other node has the image')
+    throw silence ?? damage ?? refusal ?? notFound('no-peer', 'no other node has the image')
   }
 
   async distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect> {

@@ -101,7 +101,7 @@ describe('images from another node', () => {
     const taker = await openStore(place, 'refused')
     await assert.rejects(
       taker.images.ensure(`127.0.0.1:1/demo/web@${target}`, { policy: 'missing', peers: () => [peer('forged')] }),
-      /connection refused/,
+      /node-a does not accept the ticket .*; from the registry: .*connection refused/,
     )
   })
 

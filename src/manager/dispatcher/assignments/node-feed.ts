@@ -79,6 +79,8 @@ export class NodeFeed {
     }
     if (uses !== undefined) this.#count(uses, 1)
     if (before !== undefined) this.#count(before.uses, -1)
+    // An earlier ticket may have expired, or the root that it leads to may have been replaced.
+    else for (const digest of uses?.images ?? []) this.#sendTicket(digest)
   }
 
   #count(uses: TaskUses, step: 1 | -1): void {
@@ -130,6 +132,7 @@ export class NodeFeed {
   }
 
   #sendTicket(digest: string): void {
+    if (this.pending.get(imageKey(digest))?.removed === false) return
     const ticket = this.#context.issueTicket(this.nodeId, digest)
     this.put(imageKey(digest), upsert({ $case: 'image', value: { digest, ticket } }))
   }

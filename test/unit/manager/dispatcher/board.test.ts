@@ -342,3 +342,16 @@ test('the increments add up to the complete set', async () => {
   const whole = news(board.open('w1')).map((text) => text.slice(1).replace(' serving', ''))
   assert.deepEqual([...held].sort(), whole.sort())
 })
+
+test('a new task brings a new ticket for its image, because the earlier one may no longer be valid', async () => {
+  const { board, write, news } = await setUp()
+  const feed = board.open('w1')
+  const spec = { runtime: { $case: 'container', value: { image: 'web@sha256:1' } } } as const
+  news(feed)
+  for (const id of ['t1', 't2']) {
+    await write((view) => view.create('task', assignedTask({ id, nodeId: 'w1', spec })))
+    assert.deepEqual(news(feed), ['+image sha256:1', `+task ${id}`])
+  }
+  await write((view) => setState(view, 't2', TaskState.RUNNING))
+  assert.deepEqual(news(feed), [])
+})
