@@ -1,5 +1,6 @@
 /** Creates all routes of the Engine API from the services of this node. */
 import { join } from 'node:path'
+import type { Node } from '../../proto/gen/objects.ts'
 import { createControlClient } from '../api/control-client.ts'
 import { clusterNetworks } from '../api/convert/networks.ts'
 import { buildRoutes } from '../api/routes/build.ts'
@@ -7,7 +8,7 @@ import { configRoutes } from '../api/routes/configs.ts'
 import { containerRoutes } from '../api/routes/containers.ts'
 import { distributionRoutes } from '../api/routes/distribution.ts'
 import { execRoutes } from '../api/routes/exec.ts'
-import { passedOn, type RemoteContainers } from '../api/routes/remote-containers.ts'
+import { passedOn, type RemoteContainers, type RemoteEngine } from '../api/routes/remote-containers.ts'
 import { httpRoutes } from '../api/routes/http.ts'
 import { imageRoutes } from '../api/routes/images.ts'
 import { networkRoutes } from '../api/routes/networks.ts'
@@ -82,7 +83,9 @@ const ALL_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 export function routesOf(parts: RouteParts): readonly Route[] {
   const { engine, images, volumes, plane, swarm, bus, clock } = parts
   const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
-  const resolver = createImageResolver(images)
+  const engineOf = (node: Node): RemoteEngine | undefined =>
+    node.id === swarm.identity()?.nodeId ? undefined : remoteEngine({ clock, identity: () => swarm.identity() }, node)
+  const resolver = createImageResolver(images, { control, remoteEngine: engineOf })
   return [
     ...systemRoutes(systemDeps(parts)),
     ...passedOn(ownContainerRoutes(engine, clock), engine, parts.remote),
@@ -124,14 +127,7 @@ export function routesOf(parts: RouteParts): readonly Route[] {
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
-    ...httpRoutes({
-      control,
-      proxy: parts.proxy,
-      remoteEngine: (node) =>
-        node.id === swarm.identity()?.nodeId
-          ? undefined
-          : remoteEngine({ clock, identity: () => swarm.identity() }, node),
-    }),
+    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: engineOf }),
   ]
 }
 

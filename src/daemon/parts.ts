@@ -33,6 +33,7 @@ import { fromServiceError } from '../manager/rpc/index.ts'
 import { containerExecutor, describeNode, parseGenericResource } from '../worker/index.ts'
 import { servedToManagers } from '../api/routes/remote-containers.ts'
 import { ownContainerRoutes } from './api-routes.ts'
+import { ownImageRoute } from './image-resolver.ts'
 import { BlobExchange } from './node/exchange.ts'
 import { callManager } from './node/call-manager.ts'
 import { ClusterWorker } from './node/agent.ts'
@@ -315,7 +316,11 @@ function blobsOf(parts: Parts): BlobExchange {
       containers: () =>
         createApiServer(
           {
-            routes: [...servedToManagers(ownContainerRoutes(engine, clock), engine), ...nodeHttpRoutes(parts.proxy)],
+            routes: [
+              ...servedToManagers(ownContainerRoutes(engine, clock), engine),
+              ...nodeHttpRoutes(parts.proxy),
+              ownImageRoute(images),
+            ],
             logger: logger.child({ part: 'managers' }),
           },
           { version: version.product },

@@ -26,6 +26,17 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
+test('a service finds its image by name although only another manager has it', async () => {
+  const [asked, builder] = [cluster.host('m1'), cluster.host('m2')]
+  await builder.docker('run', '--name=source', IMAGE, 'true')
+  await builder.docker('commit', 'source', 'built:1')
+  await builder.docker('rm', 'source')
+  const flags = ['--detach', '--name=built', '--constraint=node.role==worker']
+  assert.equal((await asked.tryDocker('service', 'create', ...flags, 'built:1', 'sleep', '600')).stderr, '')
+  await settledTasks(asked, 'built', 1)
+  await asked.docker('service', 'rm', 'built')
+})
+
 test('kill -9 of the leading manager process: writes resume, none that was acknowledged is lost, no task restarts', async () => {
   const leader = await leaderAmong(managers)
   const others = managers.filter((host) => host !== leader)

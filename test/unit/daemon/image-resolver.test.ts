@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict'
+import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { createImageResolver } from '../../../src/daemon/image-resolver.ts'
+import { NodeList } from '../../../proto/gen/control.ts'
+import { notFound } from '../../../src/base/errors.ts'
+import { createImageResolver, type OtherManagers } from '../../../src/daemon/image-resolver.ts'
 import { untilAborted } from '../../../src/base/lifecycle.ts'
 import type { DistributionInspect } from '../../../src/engine-api/images.ts'
 import type { ResolvedImage } from '../../../src/runtime/image/contract.ts'
@@ -23,12 +26,44 @@ const IN_REGISTRY: DistributionInspect = { Descriptor: { mediaType: '', digest: 
 const never = new Promise<never>(() => undefined)
 const asked = { auth: {}, signal: new AbortController().signal }
 
+/** @param digests of each manager's image: '' if it has none, an error if it cannot be reached */
+const managersWith = (digests: readonly (string | Error)[]): OtherManagers => ({
+  control: { listNodes: async () => NodeList.fromPartial({ nodes: digests.map((_, ordinal) => ({ ordinal })) }) },
+  remoteEngine: ({ ordinal }) => ({
+    async ask() {
+      const digest = digests[ordinal]
+      if (digest instanceof Error) throw digest
+      const body = Readable.from([Buffer.from(JSON.stringify({ Descriptor: { digest } }))])
+      return { status: digest === '' ? 404 : 200, headers: {}, upgraded: undefined, body }
+    },
+  }),
+})
+
 test("the registry's image is preferred, and the local one is used if the registry does not respond", async () => {
-  const silent = createImageResolver({
-    resolve: () => LOCAL,
-    distribution: (_reference, { signal }) => untilAborted(never, signal),
-  })
+  const silent = createImageResolver(
+    {
+      resolve: () => LOCAL,
+      distribution: (_reference, { signal }) => untilAborted(never, signal),
+    },
+    managersWith([]),
+  )
   assert.equal((await silent.distribution('web:1', asked)).Descriptor.digest, 'sha256:2')
-  const answering = createImageResolver({ resolve: () => LOCAL, distribution: () => Promise.resolve(IN_REGISTRY) })
+  const answering = createImageResolver(
+    { resolve: () => LOCAL, distribution: () => Promise.resolve(IN_REGISTRY) },
+    managersWith([]),
+  )
   assert.equal((await answering.distribution('web:1', asked)).Descriptor.digest, 'sha256:3')
+})
+
+test('an image of other managers is used if they agree about it', async () => {
+  const missing = (): never => {
+    throw notFound('no-such-image', 'No such image')
+  }
+  const pinnedWith = async (...digests: readonly (string | Error)[]): Promise<string | undefined> => {
+    const resolver = createImageResolver({ resolve: missing, distribution: missing }, managersWith(digests))
+    return (await resolver.resolve('web:1', '', asked.signal))?.reference
+  }
+  assert.equal(await pinnedWith('', new Error('down'), 'sha256:4', 'sha256:4'), 'web:1@sha256:4')
+  assert.equal(await pinnedWith('sha256:4', 'sha256:5'), undefined)
+  assert.equal(await pinnedWith('', ''), undefined)
 })
