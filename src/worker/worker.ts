@@ -85,6 +85,8 @@ export interface WorkerOptions {
 export interface NodeWorker extends Service {
   /** Returns the manager of the current session. Undefined without a session. */
   manager(): ManagerAddress | undefined
+  /** Returns why the leader has not heard this node for some seconds. '' if it has. */
+  trouble(): string
   managers(): readonly ManagerAddress[]
   /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
   suggestManagers(managers: readonly ManagerAddress[]): void
@@ -277,6 +279,10 @@ class TaskWorker implements NodeWorker {
 
   manager(): ManagerAddress | undefined {
     return this.#agent?.manager
+  }
+
+  trouble(): string {
+    return this.#agent?.trouble ?? ''
   }
 
   isPeer(nodeId: string): boolean {

@@ -110,11 +110,11 @@ export class ClusterWorker {
     return this.#worker
   }
 
-  /** Why the node has no agent, or why the agent still uses the old identity. '' if there is no problem. */
+  /** Why the node has no agent, or the agent has the old identity or does not reach the leader. '' if there is no problem. */
   get failure(): string {
     if (this.#identity !== undefined && this.#components.clock.monotonicMs() < this.#duplicateUntilMs)
       return 'another machine has the identity of this node, as after copying its disk: on the copy, run "docker swarm leave --force" and join again'
-    return this.#loop.failure
+    return this.#loop.failure || (this.#worker?.trouble() ?? '')
   }
 
   /** Stops the agent. With `returning`, the containers keep running and the next process continues with them. */

@@ -3,7 +3,7 @@ import { apiSwarm } from '../../api/convert/swarm.ts'
 import type { SwarmInfo } from '../../engine-api/system.ts'
 import type { SwarmNode } from './swarm.ts'
 
-/** @param agentFailure why the node has no agent; '' if it has one */
+/** @param agentFailure why the node's agent does not work; '' if it does */
 export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise<SwarmInfo> {
   const status = swarm.status()
   const cluster = await swarm.cluster()

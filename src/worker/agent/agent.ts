@@ -75,6 +75,8 @@ const FIRST_PATIENCE_MS = 3_000
 const LAST_PATIENCE_MS = 24_000
 /** Time limit for the managers to store that this node restarts. */
 const RESTART_NOTICE_MS = 2_000
+/** A shorter time without a leader or a session is a normal change of the manager, and is not shown to the user. */
+const BRIEF_TROUBLE_MS = 5_000
 
 export class Agent {
   readonly #components: AgentComponents
@@ -95,6 +97,8 @@ export class Agent {
   /** Shows in the session that this node is alive, until the first heartbeat is answered. */
   #keepAliveTimer: Timer | undefined
   #frames: Promise<void> = Promise.resolve()
+  /** Set while the leader does not hear this node. */
+  #trouble: { readonly text: string; readonly sinceMs: number } | undefined
 
   constructor(components: AgentComponents, worker: AgentWorker, managers: readonly ManagerAddress[]) {
     this.#components = components
@@ -139,6 +143,16 @@ export class Agent {
 
   get sessionId(): string {
     return this.#session?.sessionId ?? ''
+  }
+
+  /** Why the leader has not heard this node for some seconds. '' if it has. */
+  get trouble(): string {
+    const { text = '', sinceMs = 0 } = this.#trouble ?? {}
+    return this.#components.clock.monotonicMs() - sinceMs < BRIEF_TROUBLE_MS ? '' : text
+  }
+
+  #noteTrouble(text: string): void {
+    this.#trouble = { text, sinceMs: this.#trouble?.sinceMs ?? this.#components.clock.monotonicMs() }
   }
 
   /** Sets the managers to choose from when the next session is opened. */
@@ -219,6 +233,9 @@ export class Agent {
           onFrame: (frame) => this.#frame(session, frame),
           onEnd: (reason, error) => {
             logger.info({ manager: manager.address, reason }, 'session with the manager ended')
+            this.#noteTrouble(
+              `this node has no session with a manager; the last attempt was with ${manager.address}: ${reason}`,
+            )
             this.#ended()
             if (error !== undefined) this.#worker.sessionFailed(error, clock.monotonicMs() - welcomedMs)
             resolve()
@@ -319,9 +336,16 @@ export class Agent {
       this.#unheard = 0
       this.#keepAliveTimer?.clear()
     }
-    if (kind === 'healthy') return
-    if (kind === 'lost' || reason === 'unknown-session') session.end(`heartbeat: ${reason}`)
-    else void this.#lookForLeader(session)
+    if (kind === 'healthy') this.#trouble = undefined
+    else if (kind === 'lost' || reason === 'unknown-session') session.end(`heartbeat: ${reason}`)
+    else {
+      const what =
+        reason === 'no-leader'
+          ? 'has no leader: more than half of the managers must be online'
+          : 'does not apply changes'
+      this.#noteTrouble(`the manager ${session.manager.address} ${what}`)
+      void this.#lookForLeader(session)
+    }
   }
 
   /**

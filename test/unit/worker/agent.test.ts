@@ -76,8 +76,8 @@ class World {
     return stream
   }
 
-  hear(kind: HeartbeatReport['kind']): void {
-    this.#report({ sessionId: this.targets.at(-1)?.sessionId ?? '', kind, reason: '' })
+  hear(kind: HeartbeatReport['kind'], reason = ''): void {
+    this.#report({ sessionId: this.targets.at(-1)?.sessionId ?? '', kind, reason })
   }
 }
 
@@ -122,5 +122,20 @@ test('a node that changes while it is being described is described again before 
   world.agent.start()
   await world.clock.advance(1_000)
   assert.deepEqual([descriptions, world.targets.length], [2, 1])
+  await world.agent.stop()
+})
+
+test('the agent says why the leader does not hear it, once that has lasted some seconds', async () => {
+  const world = new World()
+  world.agent.start()
+  await world.clock.advance(100)
+  world.hear('lost')
+  assert.equal(world.agent.trouble, '')
+  await world.clock.advance(20_000)
+  assert.match(world.agent.trouble, /^this node has no session with a manager; the last attempt was with m: heartbeat/)
+  world.hear('unhealthy', 'no-leader')
+  assert.match(world.agent.trouble, /^the manager m has no leader/)
+  world.hear('healthy')
+  assert.equal(world.agent.trouble, '')
   await world.agent.stop()
 })
