@@ -5,7 +5,7 @@ import { ABSENT, PRESENT } from './ledger.ts'
 import type { Machine } from './machine.ts'
 import { noteUnlockKeys, setRole } from './operator.ts'
 import { namesIn } from './view.ts'
-import { IMAGE, pick, WEB, type World } from './world.ts'
+import { pick, WEB, type World } from './world.ts'
 
 export interface User {
   readonly world: World
@@ -36,7 +36,13 @@ export function createService(
   replicas: number,
   flags: readonly string[],
 ): Promise<void> {
-  const common = ['--detach', `--network=${WEB.network}`, '--env=TASK={{.Task.ID}}', '--restart-delay=1s', IMAGE]
+  const common = [
+    '--detach',
+    `--network=${WEB.network}`,
+    '--env=TASK={{.Task.ID}}',
+    '--restart-delay=1s',
+    world.pinnedImage,
+  ]
   return world.ledger.change(`service ${name}`, String(replicas), () =>
     world.command(manager, 'service', 'create', `--name=${name}`, `--replicas=${replicas}`, ...flags, ...common),
   )

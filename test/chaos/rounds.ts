@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { seededRandom, type Random } from '../../src/base/random.ts'
+import type { DistributionInspect } from '../../src/engine-api/images.ts'
 import { recovered, soon } from './checks.ts'
 import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
@@ -38,6 +39,8 @@ export async function formCluster(world: World): Promise<void> {
   await first.docker('network', 'create', '--driver=overlay', WEB.network)
   // The other machines fetch the image from this one.
   assert(await importImage(world, first, IMAGE))
+  const { Descriptor } = await first.get<DistributionInspect>(`/distribution/${IMAGE}/json`)
+  world.pinnedImage = `${IMAGE}@${Descriptor.digest}`
   world.ledger.settle((await viewFrom(first)).facts)
   world.inventory.settle(await inventoryOf(first, world.machines))
   for (const machine of others.slice(0, world.setting.managerCount - 1)) world.needRepair.add(machine)

@@ -30,6 +30,8 @@ export class World {
   readonly ledger = new Ledger()
   /** Promises about the facts of `inventoryOf`. */
   readonly inventory = new Ledger()
+  /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
+  pinnedImage = ''
   /** Unlock keys that managers have shown, the newest first. */
   unlockKeys: readonly string[] = []
   /** Machines that a fault or a user has put into a state that needs the operator. */
