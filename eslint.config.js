@@ -72,7 +72,7 @@ for (const pattern of PURE)
 const HOSTILE_TREES = {
   files: ['src/{engine,build,runtime}/**/*.ts'],
   // These implement the safe access, or extract into folders that no other process can write.
-  ignores: ['src/runtime/{snapshot,tree}/**', 'src/engine/running-root.ts'],
+  ignores: ['src/runtime/{snapshot,tree}/**', 'src/engine/files/running-root.ts'],
   rules: {
     'no-restricted-syntax': [
       'error',
@@ -93,7 +93,7 @@ const HOSTILE_TREES = {
       },
       {
         selector: 'TemplateLiteral > TemplateElement[value.raw=/^.root(.|$)/]',
-        message: 'The path may contain a symbolic link: use openRunningRoot (src/engine/running-root.ts).',
+        message: 'The path may contain a symbolic link: use openRunningRoot (src/engine/files/running-root.ts).',
       },
     ],
   },

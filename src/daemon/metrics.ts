@@ -12,9 +12,9 @@ import type { Clock } from '../base/clock.ts'
 import type { Service } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ManagerMetrics } from '../../proto/gen/local.ts'
-import type { ProductVersion } from './info.ts'
-import type { HostInfo } from './host-info.ts'
-import { parseMetricsAddress } from './metrics-address.ts'
+import type { ProductVersion } from './api/info.ts'
+import type { HostInfo } from './api/host-info.ts'
+import { parseMetricsAddress } from './config/metrics-address.ts'
 
 type Prometheus = typeof import('./prometheus.ts')
 

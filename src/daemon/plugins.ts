@@ -5,7 +5,7 @@ import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { NetworkDefinition } from '../overlay/contract.ts'
 import { ManagedPlugins, PluginAuthorization, PluginDirectory, type ManagedPluginOptions } from '../plugins/index.ts'
 import type { Volumes } from '../runtime/volume/index.ts'
-import type { EventBus } from './event-bus.ts'
+import type { EventBus } from './events/event-bus.ts'
 
 export interface NodePluginOptions extends Omit<ManagedPluginOptions, 'usersOf' | 'onEvent'> {
   readonly bus: EventBus

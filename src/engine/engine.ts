@@ -27,7 +27,7 @@ import {
   sample,
 } from '../runtime/container/index.ts'
 import { formatTimestampNs, planLog } from '../runtime/log/index.ts'
-import * as archives from './archive.ts'
+import * as archives from './files/archive.ts'
 import {
   DEFAULT_CGROUP_PARENT,
   DEFAULT_CONMON,
@@ -35,7 +35,7 @@ import {
   DEFAULT_RUNTIMES,
   type EngineOptions,
 } from './components.ts'
-import { connectNetwork, disconnectNetwork } from './connections.ts'
+import { connectNetwork, disconnectNetwork } from './network/connections.ts'
 import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, nowNs, remappingOf, timed, type EngineContext } from './context.ts'
 import type {
@@ -53,26 +53,26 @@ import type {
   WaitCondition,
   WaitResult,
 } from './contract.ts'
-import { createContainer } from './creation.ts'
+import { createContainer } from './create/creation.ts'
 import { ContainerDirectory } from './directory.ts'
-import { EndWatch } from './end-watch.ts'
-import { Ending, type RemoveOptions, type StopOptions } from './ending.ts'
+import { EndWatch } from './lifecycle/end-watch.ts'
+import { Ending, type RemoveOptions, type StopOptions } from './lifecycle/ending.ts'
 import { EventHub } from './event-hub.ts'
-import { ExecTable, type ExecStartOptions } from './exec.ts'
-import { HealthMonitor } from './health-monitor.ts'
-import { glanceAt, inspectContainer, statusOf } from './inspect.ts'
-import { Lifecycle } from './lifecycle.ts'
-import { findLink, removeLink, renameLinkTarget } from './links.ts'
-import { LogForwarding } from './log-forwarding.ts'
-import { Listing, prune, type ListOptions } from './listing.ts'
-import { readKernelFeatures } from './kernel-features.ts'
-import { networkKind } from './networks.ts'
-import { attach, LogRotation, openLog } from './output.ts'
-import { pause, unpause } from './pausing.ts'
+import { ExecTable, type ExecStartOptions } from './io/exec.ts'
+import { HealthMonitor } from './lifecycle/health-monitor.ts'
+import { glanceAt, inspectContainer, statusOf } from './queries/inspect.ts'
+import { Lifecycle } from './lifecycle/lifecycle.ts'
+import { findLink, removeLink, renameLinkTarget } from './network/links.ts'
+import { LogForwarding } from './io/log-forwarding.ts'
+import { Listing, prune, type ListOptions } from './queries/listing.ts'
+import { readKernelFeatures } from './create/kernel-features.ts'
+import { networkKind } from './network/networks.ts'
+import { attach, LogRotation, openLog } from './io/output.ts'
+import { pause, unpause } from './lifecycle/pausing.ts'
 import { RecordStore } from './record.ts'
-import { recover } from './recovery.ts'
-import { listProcesses } from './top.ts'
-import { applyUpdate } from './update.ts'
+import { recover } from './lifecycle/recovery.ts'
+import { listProcesses } from './queries/top.ts'
+import { applyUpdate } from './create/update.ts'
 
 /**
  * Interval for checking log sizes and processes. conmon does not report the size of logs, and may be unable to report

@@ -1,9 +1,9 @@
 /**
- * The fields of requests for containers and execs. `src/engine/fields.ts` describes the fields for creating a
+ * The fields of requests for containers and execs. `src/engine/create/fields.ts` describes the fields for creating a
  * container.
  */
-import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/fields.ts'
-import { DEVICE_LIMITS } from '../../engine/update.ts'
+import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/create/fields.ts'
+import { DEVICE_LIMITS } from '../../engine/create/update.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../convert/field.ts'
 import { DEVICE_REQUEST } from '../convert/task-spec.ts'
 

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { invalidArgument } from '../../base/errors.ts'
 import type { PluginConfig, PluginMount, PluginSettings } from '../../engine-api/plugins.ts'
-import { deviceNumbers, grantedDevices } from '../../engine/devices.ts'
+import { deviceNumbers, grantedDevices } from '../../engine/lifecycle/devices.ts'
 import type { OciNamespace } from '../../runtime/oci/runtime-spec.ts'
 import type { PlannedMount, SpecInput } from '../../runtime/spec/index.ts'
 

@@ -3,8 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { readCommandLine } from '../../../src/daemon/command-line.ts'
-import { flagByKey } from '../../../src/daemon/flags.ts'
+import { readCommandLine } from '../../../src/daemon/config/command-line.ts'
+import { flagByKey } from '../../../src/daemon/config/flags.ts'
 
 function withConfigFile<T>(text: string, run: (file: string) => T): T {
   const folder = mkdtempSync(join(tmpdir(), 'essaim-config-'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../../src/engine/fields.ts'
+import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../../src/engine/create/fields.ts'
 
 const SOURCE = readFileSync(new URL('../../../src/engine-api/containers.ts', import.meta.url), 'utf8')
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hostResolvConf } from '../../../src/engine/host-files.ts'
+import { hostResolvConf } from '../../../src/engine/network/host-files.ts'
 
 test("custom servers, domains and options replace the host's", () => {
   const text = hostResolvConf({ nameservers: ['9.9.9.9'], search: ['example'], options: ['ndots:2'] })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { linkVariables } from '../../../src/engine/links.ts'
+import { linkVariables } from '../../../src/engine/network/links.ts'
 
 test('a link sets variables for the lowest port, each port, the name and the environment', () => {
   const variables = linkVariables('web', {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hasCode } from '../../../src/base/errors.ts'
 import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
-import { mountRequests, type MountRequest } from '../../../src/engine/mount-requests.ts'
+import { mountRequests, type MountRequest } from '../../../src/engine/create/mount-requests.ts'
 import { whole } from './whole-request.ts'
 
 function mountsOf(request: ContainerCreateRequest): readonly MountRequest[] {

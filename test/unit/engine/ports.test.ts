@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hasCode } from '../../../src/base/errors.ts'
-import { checkHostAddresses, exposedPorts, portBindings, portList, portMap } from '../../../src/engine/ports.ts'
+import { checkHostAddresses, exposedPorts, portBindings, portList, portMap } from '../../../src/engine/network/ports.ts'
 import { whole } from './whole-request.ts'
 
 test('bindings become what the network plane publishes', () => {

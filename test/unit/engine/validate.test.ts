@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
 import { hasCode, messageOf } from '../../../src/base/errors.ts'
-import { validateAppArmor, validateContainer, validateProcessors } from '../../../src/engine/validate.ts'
+import { validateAppArmor, validateContainer, validateProcessors } from '../../../src/engine/create/validate.ts'
 import { whole } from './whole-request.ts'
 
 const REFUSED: readonly (readonly [string, ContainerCreateRequest, RegExp])[] = [

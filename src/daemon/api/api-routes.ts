@@ -1,0 +1,213 @@
+/** Creates all routes of the Engine API from the services of this node. */
+import { join } from 'node:path'
+import type { Node } from '../../../proto/gen/objects.ts'
+import { createControlClient } from '../../api/control-client.ts'
+import { clusterNetworks } from '../../api/convert/networks.ts'
+import { buildRoutes } from '../../api/routes/build.ts'
+import { configRoutes } from '../../api/routes/configs.ts'
+import { containerRoutes } from '../../api/routes/containers.ts'
+import { distributionRoutes } from '../../api/routes/distribution.ts'
+import { execRoutes } from '../../api/routes/exec.ts'
+import { passedOn, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
+import { httpRoutes } from '../../api/routes/http.ts'
+import { imageRoutes } from '../../api/routes/images.ts'
+import { networkRoutes } from '../../api/routes/networks.ts'
+import { nodeRoutes } from '../../api/routes/nodes.ts'
+import { pluginRoutes } from '../../api/routes/plugins.ts'
+import { secretRoutes } from '../../api/routes/secrets.ts'
+import { serviceRoutes } from '../../api/routes/services.ts'
+import { swarmRoutes } from '../../api/routes/swarm.ts'
+import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
+import { taskRoutes } from '../../api/routes/tasks.ts'
+import { volumeRoutes } from '../../api/routes/volumes.ts'
+import type { Route } from '../../api/route.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { systemRandom } from '../../base/ids.ts'
+import type { Buildkit } from '../../build/buildkit/index.ts'
+import type { Builder } from '../../build/contract.ts'
+import type { DiskUsage } from '../../engine-api/system.ts'
+import type { ContainerEngine } from '../../engine/contract.ts'
+import { fromServiceError } from '../../manager/rpc/index.ts'
+import type { NetworkPlane } from '../../overlay/contract.ts'
+import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
+import type { HttpProxy } from '../../http/index.ts'
+import { madeUpName } from '../../runtime/container/index.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
+import type { VolumeService } from '../../runtime/volume/contract.ts'
+import { readBuildFacts } from './build-facts.ts'
+import type { ClusterWorker } from '../node/agent.ts'
+import { withCommitSource } from './commit-source.ts'
+import type { Configuration } from '../config/configuration.ts'
+import { diskSpace, type DiskWatch } from '../disk-watch.ts'
+import type { EventBus } from '../events/event-bus.ts'
+import { createImageResolver } from './image-resolver.ts'
+import { systemInfo, versionReply, type ProductVersion } from './info.ts'
+import type { HostInfo } from './host-info.ts'
+import { PRODUCT_ROOT } from '../paths.ts'
+import type { NodePlugins } from '../plugins.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { swarmHeader, swarmInfo } from '../node/info.ts'
+import { toolVersions } from './tool-versions.ts'
+import { remoteEngine } from '../node/task-containers.ts'
+
+export interface RouteParts {
+  /** Returns the current configuration. SIGHUP changes some settings. */
+  readonly configuration: () => Configuration
+  readonly machine: HostInfo
+  readonly version: ProductVersion
+  readonly runtimes: ReadonlyMap<string, string>
+  readonly id: string
+  readonly clock: Clock
+  readonly bus: EventBus
+  readonly images: ImageService
+  readonly snapshots: SnapshotService
+  readonly volumes: VolumeService
+  readonly plugins: NodePlugins
+  readonly disk: Pick<DiskWatch, 'isNearlyFull'>
+  readonly devices: DeviceCatalog
+  readonly builder: Builder
+  readonly buildkit: Buildkit
+  readonly engine: ContainerEngine
+  readonly plane: NetworkPlane
+  readonly proxy: HttpProxy
+  readonly swarm: SwarmNode
+  readonly agent: ClusterWorker
+  readonly remote: RemoteContainers
+  /** Called after a successful action on a container. */
+  readonly acted: (action: 'commit', seconds: number) => void
+}
+
+const ALL_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
+
+export function routesOf(parts: RouteParts): readonly Route[] {
+  const { engine, images, volumes, plane, swarm, bus, clock } = parts
+  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  const engineOf = (node: Node): RemoteEngine | undefined =>
+    node.id === swarm.identity()?.nodeId ? undefined : remoteEngine({ clock, identity: () => swarm.identity() }, node)
+  const resolver = createImageResolver(images, { control, remoteEngine: engineOf })
+  return [
+    ...systemRoutes(systemDeps(parts)),
+    ...passedOn(ownContainerRoutes(engine, clock), engine, parts.remote),
+    ...imageRoutes({
+      images,
+      withCommitSource: (container, pause, action) =>
+        committed(parts, () => withCommitSource(engine, container, pause, action)),
+    }),
+    ...buildRoutes({
+      builder: parts.builder,
+      buildkit: parts.buildkit,
+      now: () => clock.wallMs(),
+      freeBytes: async () => (await diskSpace(parts.configuration().dataRoot)).freeBytes,
+      onPruned: (bytes) => bus.emit('builder', 'prune', '', { reclaimed: String(bytes) }),
+    }),
+    ...distributionRoutes({ images: resolver }),
+    ...pluginRoutes(parts.plugins.managed),
+    ...volumeRoutes({ volumes }),
+    ...networkRoutes({
+      plane,
+      engine,
+      defaults: parts.configuration().networkDefaults,
+      cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
+      requireCluster: () => {
+        swarm.controlChannel()
+        return clusterNetworks(control)
+      },
+      now: () => clock.wallMs(),
+      emit: (event) => bus.publish(event),
+    }),
+    ...swarmRoutes({ swarm, control }),
+    ...nodeRoutes({ control }),
+    ...serviceRoutes({
+      control,
+      resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
+      localNetworkName: (reference) => localNetwork(plane, reference),
+      generateName: () => madeUpName(systemRandom, 0),
+    }),
+    ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
+    ...secretRoutes({ control }),
+    ...configRoutes({ control }),
+    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: engineOf }),
+  ]
+}
+
+/** Returns the routes for this node's own containers. */
+export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly Route[] {
+  return [
+    ...containerRoutes(engine, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
+    ...execRoutes(engine),
+  ]
+}
+
+async function committed<T>({ clock, acted }: RouteParts, work: () => Promise<T>): Promise<T> {
+  const begunMs = clock.monotonicMs()
+  const result = await work()
+  acted('commit', (clock.monotonicMs() - begunMs) / 1_000)
+  return result
+}
+
+function nearlyFull(dataRoot: string): string {
+  return `WARNING: The disk of ${dataRoot} is nearly full, and new tasks of services start on other nodes; "docker system df" shows what uses the space`
+}
+
+function localNetwork(plane: NetworkPlane, reference: string): string | undefined {
+  const network = plane.network(reference)
+  return network?.scope === 'local' ? network.name : undefined
+}
+
+function systemDeps(parts: RouteParts): SystemDeps {
+  const { configuration, machine, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
+  const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
+  const tools = toolVersions({
+    runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
+    init: configuration().initPath,
+  })
+  return {
+    info: () =>
+      systemInfo({
+        id,
+        machine,
+        configuration: configuration(),
+        version,
+        runtimes,
+        plugins: parts.plugins,
+        containers: () => engine.counts(),
+        images: () => images.list({ filters: ALL_FILTERS }).length,
+        eventListeners: () => bus.listeners(),
+        swarm: () => swarmInfo(swarm, agent.failure),
+        notices: () => [
+          ...plane.notices().map(({ message }) => `WARNING: ${message}`),
+          ...(parts.disk.isNearlyFull ? [nearlyFull(configuration().dataRoot)] : []),
+        ],
+        tools,
+        devices: () => parts.devices.list(),
+        nowMs: () => clock.wallMs(),
+      }),
+    version: async () => versionReply(version, machine, build, await tools()),
+    diskUsage: (types) => diskUsage(parts, types),
+    login: (auth, signal) => images.login(auth, signal),
+    subscribe: (listener) => bus.subscribe(listener),
+    history: () => bus.history(),
+    swarmState: () => swarmHeader(swarm),
+    now: () => clock.wallMs(),
+  }
+}
+
+async function diskUsage(
+  { builder, engine, images, volumes }: RouteParts,
+  types: ReadonlySet<string>,
+): Promise<DiskUsage> {
+  const [containers, used, cache] = await Promise.all([
+    types.has('container') ? engine.list({ all: true, size: true, filters: ALL_FILTERS }) : [],
+    types.has('volume') ? volumes.usage() : [],
+    types.has('build-cache') ? builder.cache() : [],
+  ])
+  return {
+    LayersSize: types.has('image') ? images.layersSize() : 0,
+    Images: types.has('image') ? images.list({ filters: ALL_FILTERS, sharedSize: true, containerCount: true }) : [],
+    Containers: containers,
+    Volumes: used,
+    BuildCache: cache,
+    BuilderSize: cache.reduce((sum, { Shared, Size }) => sum + (Shared ? 0 : Size), 0),
+  }
+}

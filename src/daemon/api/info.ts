@@ -1,0 +1,253 @@
+/** Builds the responses of `GET /info` and `GET /version`. */
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { invalidArgument } from '../../base/errors.ts'
+import type { DeviceListing } from '../../runtime/cdi/index.ts'
+import { LOG_DRIVERS } from '../../runtime/log/index.ts'
+import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../../engine-api/system.ts'
+import type { BuildFacts } from './build-facts.ts'
+import { withoutCredentials, type Configuration } from '../config/configuration.ts'
+import { readOr, type HostInfo } from './host-info.ts'
+import type { NodePlugins } from '../plugins.ts'
+import type { ToolVersions } from './tool-versions.ts'
+
+/** Version of Essaim and the API versions it serves, which `src/api/router.ts` defines. */
+export interface ProductVersion {
+  readonly product: string
+  readonly api: string
+  readonly minApi: string
+}
+
+export interface InfoParts {
+  readonly id: string
+  readonly machine: HostInfo
+  readonly configuration: Configuration
+  readonly version: ProductVersion
+  readonly runtimes: ReadonlyMap<string, string>
+  containers(): { readonly running: number; readonly paused: number; readonly stopped: number }
+  readonly plugins: NodePlugins
+  images(): number
+  eventListeners(): number
+  swarm(): Promise<SwarmInfo>
+  notices(): readonly string[]
+  tools(): Promise<ToolVersions>
+  devices(): Promise<DeviceListing>
+  nowMs(): number
+}
+
+/** The release of Docker that has the same API version. */
+const DOCKER_RELEASE = '29.7.0'
+
+/**
+ * Returns the version for programs, which compare it with Docker's: Testcontainers for Java refuses everything below
+ * 1.6. Such comparisons ignore the part after `+`.
+ */
+function serverVersion({ product }: ProductVersion): string {
+  return `${DOCKER_RELEASE}+essaim.${product}`
+}
+
+export function versionReply(
+  version: ProductVersion,
+  machine: HostInfo,
+  build: BuildFacts,
+  tools: ToolVersions,
+): VersionReply {
+  const facts = {
+    ApiVersion: version.api,
+    MinAPIVersion: version.minApi,
+    Os: 'linux',
+    Arch: machine.goArchitecture,
+    KernelVersion: machine.kernelRelease,
+    GitCommit: build.commit,
+    // Clients print this field. Essaim does not use Go, so it shows the version of Node.
+    GoVersion: `node ${process.versions.node}`,
+    BuildTime: build.builtAt,
+  }
+  return {
+    Platform: { Name: 'Essaim' },
+    Components: [
+      { Name: 'Engine', Version: version.product, Details: { ...facts, Experimental: 'false' } },
+      ...[tools.runtime, tools.monitor].map((line) => {
+        const [name = '', number = ''] = line.split(' ')
+        return { Name: name, Version: number }
+      }),
+    ],
+    Version: serverVersion(version),
+    ...facts,
+  }
+}
+
+export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
+  const { machine, configuration, version } = parts
+  const { running, paused, stopped } = parts.containers()
+  const tools = await parts.tools()
+  const { devices, problems } = await parts.devices()
+  const has = (controller: string): boolean => machine.controllers.has(controller)
+  return {
+    ID: parts.id,
+    Containers: running + paused + stopped,
+    ContainersRunning: running,
+    ContainersPaused: paused,
+    ContainersStopped: stopped,
+    Images: parts.images(),
+    Driver: 'overlay2',
+    DriverStatus: [
+      ['Backing Filesystem', backingFilesystem(configuration.dataRoot)],
+      ['Supports d_type', 'true'],
+      ['Native Overlay Diff', 'true'],
+    ],
+    Plugins: {
+      Volume: ['local', ...parts.plugins.directory.names('volumedriver')],
+      Network: [
+        'bridge',
+        'host',
+        'ipvlan',
+        'macvlan',
+        'null',
+        'overlay',
+        ...parts.plugins.directory.names('networkdriver'),
+      ],
+      Authorization: parts.plugins.authorization.names().length > 0 ? parts.plugins.authorization.names() : null,
+      Log: [...LOG_DRIVERS],
+    },
+    MemoryLimit: has('memory'),
+    SwapLimit: has('memory') && machine.swapAccounting,
+    CpuCfsPeriod: has('cpu'),
+    CpuCfsQuota: has('cpu'),
+    CPUShares: has('cpu'),
+    CPUSet: has('cpuset'),
+    PidsLimit: has('pids'),
+    IPv4Forwarding: readOr('/proc/sys/net/ipv4/ip_forward', '0').trim() === '1',
+    BridgeNfIptables: machine.bridgeNfIptables,
+    BridgeNfIp6tables: machine.bridgeNfIp6tables,
+    Debug: configuration.logLevel === 'debug',
+    NFd: readdirSync('/proc/self/fd').length,
+    OomKillDisable: machine.cgroupVersion === '1' && has('memory'),
+    NGoroutines: 0,
+    SystemTime: new Date(parts.nowMs()).toISOString(),
+    LoggingDriver: configuration.logDriver,
+    CgroupDriver: 'cgroupfs',
+    CgroupVersion: machine.cgroupVersion,
+    NEventsListener: parts.eventListeners(),
+    KernelVersion: machine.kernelRelease,
+    OperatingSystem: machine.operatingSystem,
+    OSVersion: machine.osVersion,
+    OSType: 'linux',
+    Architecture: machine.architecture,
+    IndexServerAddress: 'https://index.docker.io/v1/',
+    RegistryConfig: registryConfig(configuration),
+    NCPU: machine.cpus,
+    MemTotal: machine.memoryBytes,
+    GenericResources:
+      configuration.genericResources.length === 0 ? null : configuration.genericResources.flatMap(parseGenericResource),
+    DockerRootDir: configuration.dataRoot,
+    HttpProxy: proxyOf('HTTP_PROXY'),
+    HttpsProxy: proxyOf('HTTPS_PROXY'),
+    NoProxy: process.env['NO_PROXY'] ?? process.env['no_proxy'] ?? '',
+    Name: machine.hostname,
+    Labels: configuration.labels,
+    ExperimentalBuild: false,
+    ServerVersion: serverVersion(version),
+    Runtimes: Object.fromEntries([...parts.runtimes].map(([name, path]) => [name, { path }])),
+    DefaultRuntime: configuration.defaultRuntime,
+    Swarm: await parts.swarm(),
+    LiveRestoreEnabled: true,
+    Isolation: '',
+    InitBinary: configuration.initPath === '' ? 'none' : configuration.initPath,
+    // Clients print these fields with the names of dockerd's programs. They contain the programs that Essaim uses
+    // instead.
+    ContainerdCommit: { ID: tools.monitor },
+    RuncCommit: { ID: tools.runtime },
+    InitCommit: { ID: tools.init },
+    FirewallBackend: { Driver: 'nftables' },
+    CDISpecDirs: configuration.cdiFolders,
+    ...(devices.length > 0 && {
+      DiscoveredDevices: devices.map(({ kind, name }) => ({ Source: 'cdi', ID: `${kind}=${name}` })),
+    }),
+    SecurityOptions: [
+      ...(machine.apparmor ? ['name=apparmor'] : []),
+      `name=seccomp,profile=${configuration.seccompProfile}`,
+      ...(machine.cgroupVersion === '2' ? ['name=cgroupns'] : []),
+      ...(configuration.usernsRemap === '' ? [] : ['name=userns']),
+      ...(configuration.noNewPrivileges ? ['name=no-new-privileges'] : []),
+    ],
+    ...(configuration.addressPools.length > 0 && {
+      DefaultAddressPools: configuration.addressPools.map(({ base, size }) => ({ Base: base, Size: size })),
+    }),
+    Warnings: warningsOf(parts, problems),
+  }
+}
+
+function warningsOf({ machine, notices }: InfoParts, cdiProblems: readonly string[]): readonly string[] | null {
+  const missing = (['memory', 'pids', 'cpu', 'cpuset'] as const)
+    .filter((name) => !machine.controllers.has(name))
+    .map((name) => `WARNING: No ${name} limit support`)
+  const warnings = [
+    ...missing,
+    ...(machine.swapAccounting ? [] : ['WARNING: No swap limit support']),
+    ...notices(),
+    ...cdiProblems.map((problem) => `WARNING: CDI: ${problem}`),
+  ]
+  return warnings.length === 0 ? null : warnings
+}
+
+/** As in Docker, registries on 127.0.0.0/8 may always be used without TLS. */
+function registryConfig({ insecureRegistries, registryMirrors }: Configuration): SystemInfo['RegistryConfig'] {
+  const cidrs = insecureRegistries.filter((entry) => /\/\d+$/.test(entry))
+  const names = insecureRegistries.filter((entry) => !cidrs.includes(entry))
+  const mirrors = registryMirrors.map((mirror) => `${mirror}/`)
+  return {
+    InsecureRegistryCIDRs: [...cidrs, '::1/128', '127.0.0.0/8'],
+    IndexConfigs: {
+      'docker.io': { Name: 'docker.io', Mirrors: mirrors, Secure: true, Official: true },
+      ...Object.fromEntries(names.map((name) => [name, { Name: name, Mirrors: [], Secure: false, Official: false }])),
+    },
+    Mirrors: mirrors,
+  }
+}
+
+/**
+ * Returns the type of the file system that holds the data root. It is the one with the longest matching mount point.
+ */
+function backingFilesystem(dataRoot: string): string {
+  const best = readOr('/proc/self/mounts', '')
+    .split('\n')
+    .map((line) => line.split(' '))
+    .filter(([, point = '']) => point !== '' && `${dataRoot}/`.startsWith(point === '/' ? '/' : `${point}/`))
+    .sort(([, a = ''], [, b = '']) => b.length - a.length)[0]
+  return best?.[2] ?? 'unknown'
+}
+
+/** Parses a resource. `gpu=UUID1` is a named resource, and `ssd=3` is a count. */
+export function parseGenericResource(entry: string): readonly GenericResourceInfo[] {
+  const [kind = '', value = ''] = entry.split(/=(.*)/s)
+  if (kind === '' || value === '')
+    throw invalidArgument('configuration', `--node-generic-resource: "${entry}" must be kind=value`)
+  return [
+    /^\d+$/.test(value)
+      ? { DiscreteResourceSpec: { Kind: kind, Value: Number(value) } }
+      : { NamedResourceSpec: { Kind: kind, Value: value } },
+  ]
+}
+
+/** Returns the OCI runtimes: those found in PATH, and those from the configuration. */
+export function findRuntimes(
+  configured: ReadonlyMap<string, string>,
+  path = process.env['PATH'] ?? '',
+): ReadonlyMap<string, string> {
+  const found = ['crun', 'runc'].flatMap((name) => {
+    const folder = path.split(':').find((each) => existsSync(`${each}/${name}`))
+    return folder === undefined ? [] : [[name, `${folder}/${name}`] as const]
+  })
+  return new Map([...found, ...configured])
+}
+
+/** Returns the version from Essaim's package.json. */
+export function productVersion(root: string): string {
+  return (JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as { version: string }).version
+}
+
+/** Returns the proxy without its credentials, in Docker's form. */
+function proxyOf(variable: string): string {
+  const proxy = process.env[variable] ?? process.env[variable.toLowerCase()] ?? ''
+  return withoutCredentials(proxy)
+}

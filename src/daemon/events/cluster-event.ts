@@ -1,0 +1,107 @@
+/** Converts a change of the cluster's store to an event, as dockerd's managers report it. Pure. */
+import type { WatchEvent } from '../../../proto/gen/control.ts'
+import type { Node, Service, StoreAction } from '../../../proto/gen/objects.ts'
+import { StoreActionKind } from '../../../proto/gen/objects.ts'
+import { apiNode } from '../../api/convert/nodes.ts'
+import { serviceToJson } from '../../api/convert/services.ts'
+
+type Attributes = Readonly<Record<string, string>>
+
+/** The kinds of objects whose changes are events. */
+export const EVENT_KINDS = ['node', 'service', 'network', 'secret', 'config'] as const
+type Target = Extract<StoreAction['target'], { $case: ClusterEvent['type'] }>
+
+const targetOf = (action: StoreAction | undefined): Target | undefined =>
+  EVENT_KINDS.some((kind) => kind === action?.target?.$case) ? (action?.target as Target) : undefined
+
+export interface ClusterEvent {
+  readonly type: (typeof EVENT_KINDS)[number]
+  readonly action: 'create' | 'update' | 'remove'
+  readonly id: string
+  readonly attributes: Attributes
+}
+
+const ACTIONS: Readonly<Record<number, ClusterEvent['action']>> = {
+  [StoreActionKind.CREATE]: 'create',
+  [StoreActionKind.UPDATE]: 'update',
+  [StoreActionKind.REMOVE]: 'remove',
+}
+
+/**
+ * Returns the event, or undefined if the change matters to no user: the first message of a watch, an assigned address,
+ * a heartbeat.
+ */
+export function clusterEventOf({ action, previous }: WatchEvent): ClusterEvent | undefined {
+  const now = targetOf(action)
+  const before = targetOf(previous)
+  const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]
+  // The event of a removal may contain only the id, so use the previous object.
+  const target = verb === 'remove' ? (before ?? now) : now
+  if (verb === undefined || target === undefined) return undefined
+  const changes = verb === 'update' ? changesOf(before, target) : {}
+  if (changes === undefined) return undefined
+  return { type: target.$case, action: verb, id: target.value.id, attributes: { name: nameOf(target), ...changes } }
+}
+
+function nameOf(target: Target): string {
+  const name = target.value.spec?.annotations?.name ?? ''
+  return target.$case === 'node' && name === '' ? (target.value.description?.hostname ?? '') : name
+}
+
+/** Returns attributes `<what>.old` and `<what>.new` for each change. Undefined if no change matters to a user. */
+function changesOf(before: Target | undefined, after: Target): Attributes | undefined {
+  if (before === undefined) return {}
+  if (after.$case === 'node' && before.$case === 'node') return nodeChanges(before.value, after.value)
+  if (after.$case === 'service' && before.$case === 'service') return serviceChanges(before.value, after.value)
+  return JSON.stringify(before.value.spec) === JSON.stringify(after.value.spec) ? undefined : {}
+}
+
+function nodeChanges(before: Node, after: Node): Attributes | undefined {
+  const [left, right] = [apiNode(before), apiNode(after)]
+  const changes = {
+    ...change('availability', left.Spec.Availability, right.Spec.Availability),
+    ...change('role', left.Spec.Role, right.Spec.Role),
+    ...change('state', left.Status.State, right.Status.State),
+    ...(left.ManagerStatus && right.ManagerStatus
+      ? {
+          ...change('leader', String(left.ManagerStatus.Leader ?? false), String(right.ManagerStatus.Leader ?? false)),
+          ...change('reachability', left.ManagerStatus.Reachability, right.ManagerStatus.Reachability),
+        }
+      : {}),
+  }
+  const sameSpec = JSON.stringify(left.Spec) === JSON.stringify(right.Spec)
+  return sameSpec && Object.keys(changes).length === 0 ? undefined : changes
+}
+
+function serviceChanges(before: Service, after: Service): Attributes | undefined {
+  const [left, right] = [serviceToJson(before), serviceToJson(after)]
+  const changes = {
+    ...change('image', left.Spec.TaskTemplate?.ContainerSpec?.Image, right.Spec.TaskTemplate?.ContainerSpec?.Image),
+    ...change('replicas', replicas(left), replicas(right)),
+    ...change('updatestate', left.UpdateStatus?.State, right.UpdateStatus?.State),
+    ...automationNews(before, after),
+  }
+  return before.specVersion === after.specVersion && Object.keys(changes).length === 0 ? undefined : changes
+}
+
+/** Says what the autoscaler, the schedule or an image check has decided. */
+function automationNews(before: Service, { scaling, schedule, imageUpdate }: Service): Attributes {
+  return {
+    ...(scaling && scaling.replicas !== before.scaling?.replicas && { 'scale.reason': scaling.reason }),
+    ...(schedule && schedule.lastRunMs !== (before.schedule?.lastRunMs ?? 0) && { schedule: 'started' }),
+    ...(schedule && schedule.lastSkipMs !== (before.schedule?.lastSkipMs ?? 0) && { schedule: 'skipped' }),
+    ...(imageUpdate &&
+      imageUpdate.message !== (before.imageUpdate?.message ?? '') && { 'image.check': imageUpdate.message }),
+  }
+}
+
+function replicas({ Spec }: ReturnType<typeof serviceToJson>): string | undefined {
+  const count = Spec.Mode?.Replicated?.Replicas
+  return count === undefined || count === null ? undefined : String(count)
+}
+
+/** As in dockerd, an empty value is left out. */
+function change(what: string, before: string | undefined, after: string | undefined): Attributes {
+  if ((before ?? '') === (after ?? '')) return {}
+  return { ...(before ? { [`${what}.old`]: before } : {}), ...(after ? { [`${what}.new`]: after } : {}) }
+}

@@ -1,0 +1,80 @@
+/**
+ * Publishes changes of nodes, services, networks, secrets and configs for `GET /events` on a manager. Their scope is
+ * swarm.
+ *
+ * The source is a watch on the store of this node's manager. As in dockerd, changes are lost while there is no watch,
+ * for example while the manager process restarts.
+ */
+import type { WatchEvent, WatchRequest } from '../../../proto/gen/control.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { Logger } from '../../base/logger.ts'
+import { clusterEventOf, EVENT_KINDS } from './cluster-event.ts'
+import type { EventBus } from './event-bus.ts'
+
+/** Interval at which this node checks whether it has a running manager. */
+const RETRY_MS = 1_000
+
+export interface ClusterEventsComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly bus: Pick<EventBus, 'emit'>
+  readonly control: { watch(request: WatchRequest, signal?: AbortSignal): AsyncIterable<WatchEvent> }
+  /** Whether this node has a running manager. */
+  isManager(): boolean
+}
+
+export class ClusterEvents {
+  readonly #components: ClusterEventsComponents
+  readonly #stopped = new AbortController()
+  #loop: Promise<void> | undefined
+  /** Ends the pause before the next attempt. */
+  #pause = new AbortController()
+  #standing = Promise.withResolvers<undefined>()
+
+  constructor(components: ClusterEventsComponents) {
+    this.#components = components
+  }
+
+  start(): void {
+    this.#loop ??= this.#run(this.#stopped.signal)
+  }
+
+  /** Resolves when the watch is active: later changes are then published. Rejects with the signal's reason. */
+  async standing(signal: AbortSignal): Promise<void> {
+    this.#pause.abort(new Error('somebody waits'))
+    await untilAborted(this.#standing.promise, signal)
+  }
+
+  async stop(): Promise<void> {
+    this.#stopped.abort(new Error('the daemon is stopping'))
+    await this.#loop
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    const { clock, logger, isManager } = this.#components
+    while (!signal.aborted) {
+      try {
+        if (isManager()) await this.#watch(signal)
+      } catch (error) {
+        logger.debug({ reason: messageOf(error) }, 'stream of cluster events ended')
+      }
+      this.#pause = new AbortController()
+      await sleep(clock, RETRY_MS, AbortSignal.any([signal, this.#pause.signal])).catch(() => undefined)
+    }
+  }
+
+  async #watch(signal: AbortSignal): Promise<void> {
+    const { bus, control } = this.#components
+    try {
+      for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
+        if (event.established) this.#standing.resolve(undefined)
+        const told = clusterEventOf(event)
+        if (told !== undefined) bus.emit(told.type, told.action, told.id, told.attributes, 'swarm')
+      }
+    } finally {
+      this.#standing = Promise.withResolvers()
+    }
+  }
+}

@@ -1,0 +1,299 @@
+/** Creates a container from a request. If a step fails, everything created before it is removed. */
+import { mkdir } from 'node:fs/promises'
+import { hostname as hostHostname } from 'node:os'
+import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { newLocalId, systemRandom } from '../../base/ids.ts'
+import type { ContainerCreateRequest } from '../../engine-api/containers.ts'
+import { madeUpName, signalNumber } from '../../runtime/container/index.ts'
+import { planLog } from '../../runtime/log/index.ts'
+import {
+  hasRecursiveReadOnly,
+  parseDeviceRule,
+  planCapabilities,
+  planResources,
+  planUlimits,
+} from '../../runtime/spec/index.ts'
+import type { ResolvedImage } from '../../runtime/image/contract.ts'
+import { DEFAULT_LOG_DRIVER, DEFAULT_SHM_BYTES } from '../components.ts'
+import { Container } from '../container.ts'
+import { nowNs, type EngineContext } from '../context.ts'
+import type { CreateOptions } from '../contract.ts'
+import { completeRequest, type WholeRequest } from './create-request.ts'
+import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
+import type { ContainerDirectory } from '../directory.ts'
+import { prepareImages, snapshotIdsOf, withImageIds } from '../files/image-mounts.ts'
+import { checkLinks } from '../network/links.ts'
+import { mountRequests } from './mount-requests.ts'
+import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
+import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
+import type { ContainerRecord, MountRecord } from '../record.ts'
+import { securityOptions } from '../lifecycle/spec-input.ts'
+import { validateAppArmor, validateContainer, validateProcessors, validateRemapped } from './validate.ts'
+import { abandonVolumes, adoptVolumes } from '../files/volumes.ts'
+
+/** Number of attempts to find a free generated name. */
+const NAME_ATTEMPTS = 8
+
+export async function createContainer(
+  context: EngineContext,
+  options: CreateOptions,
+): Promise<{ readonly container: Container; readonly warnings: readonly string[] }> {
+  const { images } = context.options
+  const { request } = options
+  if (!request.Image) throw invalidArgument('no-image', 'no image specified: config.Image is empty')
+  const image = images.resolve(request.Image)
+  checkPlatform(image, request.Image, options.platform)
+  const id = newLocalId()
+  const made = context.directory.expect(id, image.id)
+  try {
+    return await createOf(context, id, image, options)
+  } finally {
+    made()
+  }
+}
+
+async function createOf(
+  context: EngineContext,
+  id: string,
+  image: ResolvedImage,
+  options: CreateOptions,
+): Promise<{ readonly container: Container; readonly warnings: readonly string[] }> {
+  const { request } = options
+  const whole = wholeRequest(context, id, request, image)
+  const warnings = [
+    ...check(context, whole, options.task !== undefined),
+    ...(options.platform ? [] : platformWarnings(image, context.machine.architecture)),
+  ]
+  const name = options.name ? context.directory.reserve(options.name, id) : makeUpName(context, id)
+  try {
+    const container = await build(context, id, name, image, whole, options)
+    return { container, warnings }
+  } catch (error) {
+    context.directory.release(name)
+    throw error
+  }
+}
+
+function checkPlatform(image: ResolvedImage, reference: string, platform: string | undefined): void {
+  if (!platform) return
+  const [os, architecture, variant] = platform.split('/')
+  const differs =
+    (os && os !== image.os) ||
+    (architecture && architecture !== image.architecture) ||
+    (variant && image.variant && variant !== image.variant)
+  if (differs)
+    throw notFound(
+      'wrong-platform',
+      `image with reference ${reference} was found but its platform (${image.os}/${image.architecture}) does not match the specified platform (${platform})`,
+    )
+}
+
+function platformWarnings({ os, architecture }: ResolvedImage, hostArchitecture: string): readonly string[] {
+  if (architecture === hostArchitecture) return []
+  return [
+    `The requested image's platform (${os}/${architecture}) does not match the detected host platform (linux/${hostArchitecture}) and no specific platform was requested`,
+  ]
+}
+
+function wholeRequest(
+  context: EngineContext,
+  id: string,
+  request: ContainerCreateRequest,
+  image: ResolvedImage,
+): WholeRequest {
+  const { options } = context
+  const whole = completeRequest(id, request, image.config, {
+    network: options.defaultNetwork ?? 'bridge',
+    logConfig: { Type: options.logDriver ?? DEFAULT_LOG_DRIVER, Config: options.logOptions ?? {} },
+    runtime: options.defaultRuntime ?? 'crun',
+    shmBytes: options.shmBytes ?? DEFAULT_SHM_BYTES,
+    cgroupNamespace: options.defaultCgroupNamespace ?? (context.cgroups.version === 2 ? 'private' : 'host'),
+    ipcMode: options.defaultIpcMode ?? 'private',
+  })
+  return { ...whole, endpoints: endpointsByName(options.plane, whole.endpoints) }
+}
+
+/** Checks everything that can be checked before anything is created. @returns warnings */
+function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): readonly string[] {
+  const { config, hostConfig } = whole
+  if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
+  validateContainer(config, hostConfig)
+  validateProcessors(hostConfig, context.machine)
+  validateAppArmor(hostConfig, context.machine)
+  if (context.options.remapping !== undefined) validateRemapped(hostConfig)
+  context.runtime(hostConfig.Runtime)
+  if (
+    !hasRecursiveReadOnly(context.machine) &&
+    hostConfig.Mounts?.some((mount) => mount.BindOptions?.ReadOnlyForceRecursive)
+  )
+    throw invalidArgument(
+      'bad-mount',
+      'rro is not supported: kernel does not support recursive read-only mounts (Linux 5.12)',
+    )
+  planLog(hostConfig.LogConfig.Type, hostConfig.LogConfig.Config ?? {})
+  if (config.StopSignal) signalNumber(config.StopSignal)
+  planCapabilities(
+    { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] },
+    context.machine.capabilities,
+  )
+  for (const rule of hostConfig.DeviceCgroupRules ?? []) parseDeviceRule(rule)
+  for (const mapping of hostConfig.Devices ?? []) grantedDevices(mapping)
+  deviceRequestsOf(hostConfig)
+  securityOptions(hostConfig.SecurityOpt ?? [])
+  checkHostAddresses(portBindings(hostConfig))
+  exposedPorts(config)
+  for (const mode of [hostConfig.NetworkMode, hostConfig.PidMode, hostConfig.IpcMode]) {
+    const other = /^container:(.+)$/.exec(mode)?.[1]
+    if (other !== undefined) otherContainer(context.directory, other)
+  }
+  for (const [name, settings] of Object.entries(whole.endpoints)) {
+    const reference = settings.NetworkID || name
+    // The network may belong to the cluster. As in dockerd, this is checked when the container starts.
+    if (context.options.clusterNetworks !== undefined && context.options.plane.network(reference) === undefined)
+      continue
+    const network = requireNetwork(context.options.plane, reference)
+    checkEndpoint(network, settings)
+    if (!ofTask) checkNotIngress(network)
+  }
+  const ulimits = planUlimits(hostConfig.Ulimits ?? [], [], context.machine.hardCeiling)
+  const limits = planResources(hostConfig, [], context.machine.cgroups, deviceNumbers)
+  const published =
+    hostConfig.NetworkMode === 'host' &&
+    (Object.keys(hostConfig.PortBindings ?? {}).length > 0 || hostConfig.PublishAllPorts)
+  return [
+    ...ulimits.warnings,
+    ...limits.warnings,
+    ...(published ? ['Published ports are discarded when using host network mode'] : []),
+  ]
+}
+
+function makeUpName(context: EngineContext, id: string): string {
+  for (let attempt = 0; attempt < NAME_ATTEMPTS; attempt += 1) {
+    const name = madeUpName(systemRandom, attempt)
+    if (context.directory.isFree(name)) return context.directory.reserve(name, id)
+  }
+  return context.directory.reserve(id.slice(0, 12), id)
+}
+
+/**
+ * Returns the host name of a container that shares the network, and so the host files, of the machine or another
+ * container.
+ */
+function namesOfHost(
+  context: EngineContext,
+  { config, hostConfig }: WholeRequest,
+): { readonly Hostname: string; readonly Domainname?: string } {
+  if (config.Hostname !== '') return { Hostname: config.Hostname }
+  const other = hostConfig.NetworkMode.startsWith('container:')
+    ? context.directory.find(hostConfig.NetworkMode.slice('container:'.length))
+    : undefined
+  return other === undefined
+    ? { Hostname: hostHostname() }
+    : { Hostname: other.facts.config.Hostname, Domainname: other.facts.config.Domainname }
+}
+
+async function build(
+  context: EngineContext,
+  id: string,
+  name: string,
+  image: ResolvedImage,
+  whole: WholeRequest,
+  options: CreateOptions,
+): Promise<Container> {
+  const { records, directory, options: services } = context
+  const inherited = inheritedMounts(context, whole.hostConfig.VolumesFrom ?? [])
+  let mounts: readonly MountRecord[] = []
+  await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
+  try {
+    mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
+    mounts = withImageIds(services, mounts)
+    if (options.readOnlyNonRecursive === true)
+      mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
+    await prepareImages(services.snapshots, id, mounts)
+    await services.snapshots.prepareRootfs(id, image.id)
+    const record: ContainerRecord = {
+      format: 1,
+      facts: {
+        id,
+        name,
+        createdNs: String(nowNs(context)),
+        imageId: image.id,
+        platform: image.os,
+        architecture: image.architecture,
+        path: whole.path,
+        args: whole.args,
+        config: { ...whole.config, ...namesOfHost(context, whole) },
+        hostConfig: whole.hostConfig,
+        endpoints: whole.endpoints,
+        mounts,
+        ...(options.temporary === true ? { temporary: true } : {}),
+        ...(options.task
+          ? {
+              task: {
+                taskId: options.task.taskId,
+                serviceId: options.task.serviceId,
+                addresses: Object.fromEntries(options.task.addresses),
+              },
+            }
+          : {}),
+      },
+      progress: {
+        status: 'created',
+        paused: false,
+        exitCode: 0,
+        error: '',
+        oomKilled: false,
+        startedNs: '',
+        finishedNs: '',
+        restartCount: 0,
+        stoppedByUser: false,
+      },
+    }
+    const container = new Container(record)
+    container.memoryFiles = options.memoryFiles ?? []
+    checkLinks(context, container)
+    await records.create(record, { durable: hasToLast(record) })
+    directory.add(container)
+    context.events.container(container, 'create')
+    return container
+  } catch (error) {
+    await abandonVolumes(services.volumes, id, mounts)
+    for (const snapshot of snapshotIdsOf(id, mounts)) await services.snapshots.remove(snapshot)
+    await records.remove(id)
+    if (error instanceof EssaimError) throw error
+    throw invalidArgument('create-failed', messageOf(error), { cause: error })
+  }
+}
+
+/**
+ * Returns whether the record must survive a power failure from the start. This is not needed for a container that
+ * removes itself, because the next start would remove it. It is not needed for a task either, because the task is
+ * created again or replaced. But an anonymous volume of a task would be left over.
+ */
+function hasToLast({ facts }: ContainerRecord): boolean {
+  if (facts.hostConfig.AutoRemove || facts.temporary === true) return false
+  return facts.task === undefined || facts.mounts.some((mount) => mount.anonymous === true)
+}
+
+/**
+ * Finds another container from which the new one shares something. The error is not "not found", because clients would
+ * then try to pull the image.
+ * @throws invalid-argument `no-such-container`
+ */
+function otherContainer(directory: ContainerDirectory, reference: string): Container {
+  const found = directory.find(reference)
+  if (!found) throw invalidArgument('no-such-container', `No such container: ${reference}`)
+  return found
+}
+
+/** Parses `name[:ro|rw]`. @throws invalid-argument `no-such-container` */
+function inheritedMounts(context: EngineContext, references: readonly string[]): readonly MountRecord[] {
+  return references.flatMap((text) => {
+    const [reference = '', mode] = text.split(':')
+    if (mode !== undefined && !['ro', 'rw', 'z', 'Z'].includes(mode))
+      throw invalidArgument('bad-mount', `invalid mode: ${mode} in volumes-from '${text}'`)
+    return otherContainer(context.directory, reference)
+      .mounts.filter((mount) => mount.kind !== 'tmpfs')
+      .map((mount) => ({ ...mount, rw: mode === 'ro' ? false : mount.rw }))
+  })
+}

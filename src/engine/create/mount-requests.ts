@@ -1,0 +1,237 @@
+/** Combines a container's mounts from `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's volumes. Pure. */
+import { invalidArgument, notImplemented } from '../../base/errors.ts'
+import type { ContainerConfig, HostConfig, Mount } from '../../engine-api/containers.ts'
+import type { MountRecord } from '../record.ts'
+
+export interface MountRequest extends MountRecord {
+  /** For a bind: create a missing source folder. `-v` does this, `--mount` does not. */
+  readonly createSource?: boolean
+  readonly driverOptions?: Readonly<Record<string, string>>
+  readonly labels?: Readonly<Record<string, string>>
+}
+
+const PROPAGATIONS = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rslave']
+
+/**
+ * Returns all mounts. For the same destination, a later source takes precedence: image, volumes-from, then `-v`,
+ * `--mount` and `--tmpfs`.
+ */
+export function mountRequests(
+  config: ContainerConfig,
+  hostConfig: HostConfig,
+  inherited: readonly MountRecord[],
+): readonly MountRequest[] {
+  const explicit = [
+    ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
+    ...(hostConfig.Mounts ?? []).map(parseMount),
+    ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsRequest(target, options)),
+  ]
+  const seen = new Set<string>()
+  for (const request of explicit) {
+    if (seen.has(request.destination))
+      throw invalidArgument('duplicate-mount', `Duplicate mount point: ${request.destination}`)
+    seen.add(request.destination)
+  }
+  const requested = new Map<string, MountRequest>()
+  for (const target of Object.keys(config.Volumes ?? {})) {
+    const destination = cleanDestination(target)
+    requested.set(destination, {
+      kind: 'volume',
+      ...(hostConfig.VolumeDriver ? { driver: hostConfig.VolumeDriver } : {}),
+      source: '',
+      destination,
+      mode: '',
+      rw: true,
+      propagation: '',
+      anonymous: true,
+    })
+  }
+  for (const mount of inherited) requested.set(mount.destination, { ...mount, anonymous: false })
+  for (const request of explicit) requested.set(request.destination, request)
+  return [...requested.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
+}
+
+/** Normalises a path: `/a/../b/` becomes `/b`. @throws invalid-argument for relative paths and for `/` */
+export function cleanDestination(path: string): string {
+  if (!path.startsWith('/'))
+    throw invalidArgument('bad-mount', `invalid mount path: '${path}' mount path must be absolute`)
+  const parts: string[] = []
+  for (const part of path.split('/')) {
+    if (part === '..') parts.pop()
+    else if (part !== '' && part !== '.') parts.push(part)
+  }
+  if (parts.length === 0) throw invalidArgument('bad-mount', `invalid volume specification: destination can't be '/'`)
+  return `/${parts.join('/')}`
+}
+
+/** Parses `src:dst[:mode]` or `dst`. */
+function parseBind(text: string, driver: string): MountRequest {
+  const parts = text.split(':')
+  const malformed = (): never => {
+    throw invalidArgument('bad-mount', `invalid volume specification: '${text}'`)
+  }
+  if (parts.length > 3 || parts.some((part) => part === '')) malformed()
+  const [first = '', second, mode = ''] = parts
+  if (second === undefined)
+    return {
+      kind: 'volume',
+      source: '',
+      destination: cleanDestination(first),
+      mode: '',
+      rw: true,
+      propagation: '',
+      anonymous: true,
+    }
+  const flags = parseMode(mode, text)
+  const destination = cleanDestination(second)
+  if (first.startsWith('/')) {
+    return {
+      kind: 'bind',
+      source: first,
+      destination,
+      mode,
+      rw: flags.rw,
+      propagation: flags.propagation || 'rprivate',
+      createSource: true,
+    }
+  }
+  if ((driver || 'local') === 'local' && !/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(first)) {
+    throw invalidArgument(
+      'bad-mount',
+      `create ${first}: "${first}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path`,
+    )
+  }
+  return {
+    kind: 'volume',
+    name: first,
+    ...(driver ? { driver } : {}),
+    source: '',
+    destination,
+    mode: mode || 'z',
+    rw: flags.rw,
+    propagation: '',
+    ...(flags.noCopy ? { noCopy: true } : {}),
+  }
+}
+
+function parseMode(
+  mode: string,
+  whole: string,
+): { readonly rw: boolean; readonly propagation: string; readonly noCopy: boolean } {
+  const flags = mode === '' ? [] : mode.split(',')
+  for (const flag of flags) {
+    // z and Z set SELinux labels, and the consistency words are for Docker Desktop. As in Docker, they have no effect
+    // here.
+    const known = [
+      'ro',
+      'rw',
+      'z',
+      'Z',
+      'nocopy',
+      'consistent',
+      'cached',
+      'delegated',
+      'default',
+      ...PROPAGATIONS,
+    ].includes(flag)
+    if (!known) throw invalidArgument('bad-mount', `invalid mode: ${mode} in volume specification: '${whole}'`)
+  }
+  return {
+    rw: !flags.includes('ro'),
+    propagation: flags.find((flag) => PROPAGATIONS.includes(flag)) ?? '',
+    noCopy: flags.includes('nocopy'),
+  }
+}
+
+function parseMount(mount: Mount): MountRequest {
+  const destination = cleanDestination(mount.Target ?? '')
+  const refuse = (reason: string): never => {
+    throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
+  }
+  const rw = !(mount.ReadOnly ?? false)
+  switch (mount.Type) {
+    case 'bind': {
+      const source = mount.Source ?? ''
+      if (source === '') refuse('field Source must not be empty')
+      if (!source.startsWith('/')) refuse(`invalid mount path: '${source}' mount path must be absolute`)
+      const propagation = mount.BindOptions?.Propagation || 'rprivate'
+      if (!PROPAGATIONS.includes(propagation)) refuse(`invalid propagation mode: ${propagation}`)
+      if (mount.BindOptions?.ReadOnlyForceRecursive) {
+        if (rw) refuse('ReadOnlyForceRecursive requires ReadOnly')
+        if (mount.BindOptions.NonRecursive || mount.BindOptions.ReadOnlyNonRecursive)
+          refuse('ReadOnlyForceRecursive conflicts with NonRecursive and ReadOnlyNonRecursive')
+        if (propagation !== 'rprivate') refuse('ReadOnlyForceRecursive requires Propagation "rprivate"')
+      }
+      return {
+        ...{
+          kind: 'bind',
+          source,
+          destination,
+          mode: '',
+          rw,
+          propagation,
+          createSource: mount.BindOptions?.CreateMountpoint ?? false,
+        },
+        ...(mount.BindOptions?.NonRecursive ? { nonRecursive: true } : {}),
+        ...(mount.BindOptions?.ReadOnlyNonRecursive ? { readOnlyNonRecursive: true } : {}),
+      }
+    }
+    case 'volume': {
+      const options = mount.VolumeOptions
+      const volumeDriver = options?.DriverConfig?.Name
+      if (leavesRoot(options?.Subpath ?? '')) refuse('must be a relative path within the volume')
+      return {
+        ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },
+        ...(mount.Source ? { name: mount.Source } : { anonymous: true }),
+        ...(volumeDriver ? { driver: volumeDriver } : {}),
+        ...(options?.NoCopy ? { noCopy: true } : {}),
+        ...(options?.Subpath ? { subpath: options.Subpath } : {}),
+        ...(options?.DriverConfig?.Options ? { driverOptions: options.DriverConfig.Options } : {}),
+        ...(options?.Labels ? { labels: options.Labels } : {}),
+      }
+    }
+    case 'image': {
+      const source = mount.Source || refuse('field Source must not be empty')
+      const subpath = mount.ImageOptions?.Subpath ?? ''
+      if (leavesRoot(subpath)) refuse('subpath must be a relative path within the image')
+      return {
+        kind: 'image',
+        source,
+        destination,
+        mode: '',
+        rw: false,
+        propagation: 'rprivate',
+        subpath: subpath || '.',
+      }
+    }
+    case 'tmpfs': {
+      if (mount.Source) refuse('field Source must not be specified')
+      const options = mount.TmpfsOptions
+      const texts = [
+        ...(options?.SizeBytes ? [`size=${options.SizeBytes}`] : []),
+        ...(options?.Mode ? [`mode=${options.Mode.toString(8)}`] : []),
+        ...(options?.Options ?? []).map((pair) => pair.join('=')),
+      ]
+      return { kind: 'tmpfs', source: '', destination, mode: '', rw, propagation: '', options: texts }
+    }
+    default:
+      throw notImplemented('mount-type', `mount type "${mount.Type ?? ''}" is not supported`)
+  }
+}
+
+function leavesRoot(subpath: string): boolean {
+  return subpath.startsWith('/') || subpath.split('/').includes('..')
+}
+
+function tmpfsRequest(target: string, options: string): MountRequest {
+  const texts = options.split(',').filter((text) => text !== '')
+  return {
+    kind: 'tmpfs',
+    source: '',
+    destination: cleanDestination(target),
+    mode: '',
+    rw: !texts.includes('ro'),
+    propagation: '',
+    options: texts.filter((text) => text !== 'ro' && text !== 'rw'),
+  }
+}

@@ -1,0 +1,71 @@
+/** Refuses volumes in folders that the OCI runtime uses while it creates a container. */
+import { closeSync, constants, readlinkSync } from 'node:fs'
+import { dirname, join, relative, resolve } from 'node:path'
+import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/index.ts'
+
+const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
+
+/**
+ * Refuses a volume that would replace a container's devices or processes, also if a link in the image leads there.
+ * Containers and images fill volumes, and older runtimes follow the links in them. For example, if `/dev/null` is a
+ * link, runc before 1.2.8 exposes files that it should hide (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881).
+ * @throws invalid-argument `volume-in-system-folder`
+ */
+export function refuseSystemFolder(rootfs: string, destination: string): void {
+  if (!SYSTEM_FOLDERS.test(placeInRoot(rootfs, destination))) return
+  throw invalidArgument(
+    'volume-in-system-folder',
+    `a volume cannot be mounted at ${destination}: this is a system folder of the container; choose another path, or remove VOLUME ${destination} from the image`,
+  )
+}
+
+/** As many as the kernel follows. */
+const MAX_LINKS = 40
+
+/**
+ * Follows all links of a path. Returns the result relative to the root. Parts that do not exist stay unchanged, but links
+ * to them are followed: `/proc` is empty until the runtime mounts it.
+ */
+function placeInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
+  return withRoot(root, (rootFd) => {
+    for (let existing = path; ; existing = dirname(existing)) {
+      try {
+        const place = openInRoot(rootFd, existing, OPEN_PATH)
+        try {
+          const found = relative(readlinkSync(`/proc/self/fd/${rootFd}`), readlinkSync(`/proc/self/fd/${place}`))
+          return join(found, relative(existing, path))
+        } finally {
+          closeSync(place)
+        }
+      } catch (error) {
+        if (systemErrorCode(error) !== 'ENOENT' || existing === '/') throw error
+        const target = danglingTarget(rootFd, existing)
+        if (target === undefined) continue
+        if (linksLeft === 0) throw invalidArgument('bad-mount', `too many links at ${path}`)
+        return placeInRoot(root, join(target, relative(existing, path)), linksLeft - 1)
+      }
+    }
+  })
+}
+
+/** Returns where a link leads whose target does not exist. Undefined if there is no link at the path. */
+function danglingTarget(rootFd: number, path: string): string | undefined {
+  let fd: number
+  try {
+    fd = openInRoot(rootFd, path, OPEN_PATH | constants.O_NOFOLLOW)
+  } catch {
+    return undefined
+  }
+  try {
+    const [root, own] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
+    const target = readLink(fd).toString()
+    const parts = target.split('/').filter((part) => part !== '' && part !== '.')
+    // Where `name/..` leads is unknown, because `name` may be a link to something that does not exist yet.
+    if (parts.slice(parts.findIndex((part) => part !== '..')).includes('..'))
+      throw invalidArgument('bad-mount', `a link in the image leads to ${target}, which cannot be checked`)
+    return resolve('/', dirname(relative(root, own)), target)
+  } finally {
+    closeSync(fd)
+  }
+}

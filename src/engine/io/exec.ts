@@ -1,0 +1,371 @@
+/** Runs additional processes in containers, for `docker exec` and health probes. */
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { sleep } from '../../base/clock.ts'
+import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { newLocalId } from '../../base/ids.ts'
+import type { ExecCreateRequest, ExecInspect } from '../../engine-api/containers.ts'
+import {
+  killQuietly,
+  resizeTerminal,
+  StreamHub,
+  type OutputChunk,
+  type Subscription,
+} from '../../runtime/container/index.ts'
+import { planCapabilities, processCapabilities, resolveUser, specJson } from '../../runtime/spec/index.ts'
+import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
+import type { Container } from '../container.ts'
+import { bundleFolder, digestOf, type EngineContext } from '../context.ts'
+import type { AttachedStreams } from '../contract.ts'
+import { mergeEnvironment } from '../create/create-request.ts'
+import { linkEnvironment } from '../network/links.ts'
+import { accountsOf } from '../files/running-root.ts'
+import { environment } from '../lifecycle/spec-input.ts'
+import { inputOf } from './streams.ts'
+
+/** Number of finished execs per container that can still be inspected. Beyond it, the oldest is removed. */
+const KEPT_EXECS = 64
+/** How long a resize waits for an exec to start. dockerd waits equally long before it reports an error. */
+const RESIZE_PATIENCE_MS = 10_000
+
+interface Exec {
+  readonly id: string
+  readonly container: Container
+  readonly request: ExecCreateRequest
+  readonly hub: StreamHub
+  state: 'created' | 'running' | 'ended'
+  exitCode: number | null
+  pid: number
+  /** Resolves when the exit code is known. */
+  readonly done: Promise<undefined>
+  readonly finish: () => void
+  /** Resolves when the terminal exists. If it never does, only `done` resolves. */
+  readonly began: PromiseWithResolvers<undefined>
+}
+
+export interface ExecStartOptions {
+  readonly detach: boolean
+  readonly tty: boolean
+  readonly height?: number
+  readonly width?: number
+  /** Gives up a start that has not finished. */
+  readonly deadline?: AbortSignal
+}
+
+export class ExecTable {
+  readonly #context: EngineContext
+  readonly #execs = new Map<string, Exec>()
+
+  constructor(context: EngineContext) {
+    this.#context = context
+  }
+
+  /** Creates an exec. @throws conflict if the container is not running */
+  create(container: Container, request: ExecCreateRequest): string {
+    requireRunning(container)
+    if (!request.Cmd?.length) throw invalidArgument('no-command', 'No exec command specified')
+    // After the start, an error could only be written into the command's output.
+    if (request.User) resolveUser(request.User, [], accountsOf(container))
+    const id = newLocalId()
+    this.#forgetOldest(container)
+    const { promise, resolve } = Promise.withResolvers<undefined>()
+    this.#execs.set(id, {
+      id,
+      container,
+      request,
+      hub: new StreamHub(),
+      state: 'created',
+      exitCode: null,
+      pid: 0,
+      done: promise,
+      finish: () => resolve(undefined),
+      began: Promise.withResolvers<undefined>(),
+    })
+    container.execIds.add(id)
+    this.#context.events.container(container, `exec_create: ${request.Cmd.join(' ')}`, { execID: id })
+    return id
+  }
+
+  #forgetOldest(container: Container): void {
+    if (container.execIds.size < KEPT_EXECS) return
+    for (const id of container.execIds) {
+      if (this.#execs.get(id)?.state === 'running') continue
+      this.#execs.delete(id)
+      container.execIds.delete(id)
+      return
+    }
+  }
+
+  /**
+   * Resolves when no command in the container is running or starting. The kernel ends them together with the
+   * container's first process, and conmon then reports it.
+   */
+  async allEnded(container: Container): Promise<void> {
+    await Promise.all(this.running(container).flatMap((id) => this.#execs.get(id)?.done ?? []))
+  }
+
+  forgetContainer(container: Container): void {
+    for (const id of container.execIds) {
+      const exec = this.#execs.get(id)
+      exec?.hub.finish()
+      this.#execs.delete(id)
+    }
+    container.execIds.clear()
+  }
+
+  /** Returns the ids that `inspect` of the container shows. */
+  running(container: Container): readonly string[] {
+    return [...container.execIds].filter((id) => this.#execs.get(id)?.state === 'running')
+  }
+
+  #get(id: string): Exec {
+    const exec = this.#execs.get(id)
+    if (!exec) throw notFound('no-such-exec', `No such exec instance: ${id}`)
+    return exec
+  }
+
+  async start(id: string, options: ExecStartOptions, signal: AbortSignal): Promise<AttachedStreams | undefined> {
+    const exec = this.#get(id)
+    if (exec.state === 'ended') throw conflict('exec-ended', `Error: Exec command ${id} has already run`)
+    if (exec.state === 'running') throw conflict('exec-running', `Error: Exec command ${id} is already running`)
+    requireRunning(exec.container)
+    const { request } = exec
+    const tty = request.Tty ?? false
+    const wanted = options.detach
+      ? []
+      : [
+          ...(request.AttachStdout ? ['stdout' as const] : []),
+          ...(request.AttachStderr || tty ? ['stderr' as const] : []),
+        ]
+    const subscription = options.detach ? undefined : exec.hub.subscribe(wanted)
+    try {
+      await this.#run(exec, options)
+    } catch (error) {
+      subscription?.close()
+      throw error
+    }
+    if (!subscription) return undefined
+    return attached(exec, tty, subscription, signal)
+  }
+
+  async #run(exec: Exec, options: ExecStartOptions): Promise<void> {
+    const { container, request } = exec
+    exec.state = 'running'
+    const folder = join(bundleFolder(this.#context, container.id), 'x', digestOf(exec.id))
+    const specPath = join(folder, 'process.json')
+    let release = (): void => undefined
+    try {
+      mkdirSync(folder, { recursive: true, mode: 0o700 })
+      const spec = this.#process(exec, options)
+      const { consoleSize } = spec
+      writeFileSync(specPath, specJson(spec), { mode: 0o600 })
+      const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({
+        containerId: container.id,
+        folder,
+        specPath,
+        terminal: request.Tty ?? false,
+        stdin: request.AttachStdin ?? false,
+        signal: options.deadline,
+        onExit: (exitCode) => {
+          this.#ended(exec, folder, exitCode)
+        },
+      })
+      release = launch.release
+      await launch.attachable
+      if (exec.hub.wanted || !options.detach) exec.hub.connect(folder)
+      launch.release()
+      exec.pid = await launch.started
+      // crun 1.8 ignores the size in the spec of an exec. This fails only if the command has ended already.
+      if (consoleSize) await resizeTerminal(folder, consoleSize.height, consoleSize.width).catch(() => undefined)
+      exec.began.resolve(undefined)
+      this.#context.events.container(container, `exec_start: ${(request.Cmd ?? []).join(' ')}`, { execID: exec.id })
+    } catch (thrown) {
+      release()
+      const error = execError(thrown, request.Cmd?.[0] ?? '')
+      exec.state = 'ended'
+      exec.exitCode = /permission denied/.test(error.message) ? 126 : 127
+      exec.hub.finish()
+      exec.finish()
+      rmSync(folder, { recursive: true, force: true })
+      throw error
+    }
+  }
+
+  #ended(exec: Exec, folder: string, exitCode: number | undefined): void {
+    // If conmon disappears, there is no exit code. 255 is what Docker shows for a lost container.
+    exec.exitCode = exitCode ?? 255
+    exec.state = 'ended'
+    exec.hub.finish()
+    exec.finish()
+    rmSync(folder, { recursive: true, force: true })
+    this.#context.events.container(exec.container, 'exec_die', { execID: exec.id, exitCode: String(exec.exitCode) })
+  }
+
+  #process(exec: Exec, options: ExecStartOptions): OciProcess {
+    const { container, request } = exec
+    const { config } = container.facts
+    const spec = JSON.parse(
+      readFileSync(join(bundleFolder(this.#context, container.id), 'config.json'), 'utf8'),
+    ) as OciSpec
+    const user = resolveUser(
+      request.User || config.User,
+      request.User ? [] : (container.facts.hostConfig.GroupAdd ?? []),
+      accountsOf(container),
+    )
+    const tty = request.Tty ?? false
+    const linked = linkEnvironment(container, this.#context.options.plane, this.#context.directory)
+    const requested = {
+      privileged: container.facts.hostConfig.Privileged || (request.Privileged ?? false),
+      add: container.facts.hostConfig.CapAdd ?? [],
+      drop: container.facts.hostConfig.CapDrop ?? [],
+    }
+    const [height, width] = [
+      options.height ?? request.ConsoleSize?.[0] ?? 0,
+      options.width ?? request.ConsoleSize?.[1] ?? 0,
+    ]
+    return {
+      terminal: tty,
+      ...(tty && height > 0 && width > 0 ? { consoleSize: { height, width } } : {}),
+      user: {
+        uid: user.uid,
+        gid: user.gid,
+        ...(user.additionalGids.length > 0 ? { additionalGids: user.additionalGids } : {}),
+      },
+      args: request.Cmd ?? [],
+      env: environment(
+        [...mergeEnvironment(linked, config.Env), ...(request.Env ?? [])],
+        config.Hostname,
+        tty,
+        user.home,
+      ),
+      cwd: request.WorkingDir || config.WorkingDir || '/',
+      capabilities: processCapabilities(planCapabilities(requested, this.#context.machine.capabilities), user.uid),
+      rlimits: spec.process.rlimits ?? [],
+      noNewPrivileges: spec.process.noNewPrivileges ?? false,
+      oomScoreAdj: spec.process.oomScoreAdj ?? 0,
+      ...(spec.process.apparmorProfile === undefined ? {} : { apparmorProfile: spec.process.apparmorProfile }),
+    }
+  }
+
+  async resize(id: string, height: number, width: number): Promise<void> {
+    const exec = this.#get(id)
+    // Clients send the size as soon as they are connected, which may be before the terminal exists.
+    if (exec.pid === 0 && exec.state !== 'ended') {
+      const enough = new AbortController()
+      const patience = sleep(this.#context.options.clock, RESIZE_PATIENCE_MS, enough.signal).catch(() => undefined)
+      await Promise.race([exec.began.promise, exec.done, patience])
+      enough.abort()
+    }
+    if (exec.pid === 0 || exec.state === 'ended')
+      throw conflict('exec-not-running', `Exec command ${id} is not running`)
+    await resizeTerminal(join(bundleFolder(this.#context, exec.container.id), 'x', digestOf(exec.id)), height, width)
+  }
+
+  inspect(id: string): ExecInspect {
+    const exec = this.#get(id)
+    const [entrypoint = '', ...args] = exec.request.Cmd ?? []
+    return {
+      ID: id,
+      Running: exec.state === 'running',
+      ExitCode: exec.exitCode,
+      ProcessConfig: {
+        tty: exec.request.Tty ?? false,
+        entrypoint,
+        arguments: args,
+        privileged: exec.request.Privileged ?? false,
+        ...(exec.request.User ? { user: exec.request.User } : {}),
+      },
+      OpenStdin: exec.request.AttachStdin ?? false,
+      OpenStderr: exec.request.AttachStderr ?? false,
+      OpenStdout: exec.request.AttachStdout ?? false,
+      CanRemove: exec.state === 'ended',
+      ContainerID: exec.container.id,
+      DetachKeys: exec.request.DetachKeys ?? '',
+      Pid: exec.pid,
+    }
+  }
+
+  /** Runs a command to its end. Kills it if `signal` aborts, and returns its output until then. */
+  async probe(
+    container: Container,
+    command: readonly string[],
+    limitBytes: number,
+    signal: AbortSignal,
+  ): Promise<{ readonly exitCode: number; readonly output: string }> {
+    const id = this.create(container, { Cmd: command, AttachStdout: true, AttachStderr: true })
+    const exec = this.#get(id)
+    const kill = (): void => {
+      if (exec.pid > 0 && exec.state === 'running') killQuietly(exec.pid)
+    }
+    signal.addEventListener('abort', kill, { once: true })
+    try {
+      const streams = await this.start(id, { detach: false, tty: false, deadline: signal }, signal)
+      // The time limit was reached before there was a process to kill.
+      if (signal.aborted) kill()
+      const chunks: Buffer[] = []
+      let size = 0
+      for await (const { data } of streams?.output ?? []) {
+        if (size < limitBytes) chunks.push(data.subarray(0, limitBytes - size))
+        size += data.length
+      }
+      return { exitCode: exec.exitCode ?? 255, output: Buffer.concat(chunks).toString('utf8') }
+    } finally {
+      signal.removeEventListener('abort', kill)
+      this.#execs.delete(id)
+      container.execIds.delete(id)
+    }
+  }
+}
+
+function attached(exec: Exec, tty: boolean, subscription: Subscription, signal: AbortSignal): AttachedStreams {
+  const close = (): void => {
+    subscription.close()
+    if (exec.request.AttachStdin) exec.hub.closeStdin()
+  }
+  if (signal.aborted) close()
+  else signal.addEventListener('abort', close, { once: true })
+  return {
+    tty,
+    stdin: exec.request.AttachStdin ? inputOf(exec.hub, true) : undefined,
+    output: untilDone(subscription, exec.done, signal),
+    close,
+  }
+}
+
+/**
+ * Ends the output only when the exit code is known. Clients ask for it as soon as the output ends, but conmon reports
+ * it slightly later. conmon also reports a killed command, so the wait always ends.
+ */
+async function* untilDone(
+  subscription: Subscription,
+  done: Promise<undefined>,
+  signal: AbortSignal,
+): AsyncGenerator<OutputChunk> {
+  yield* subscription.output
+  if (!signal.aborted && !subscription.closed()) await done
+}
+
+function requireRunning(container: Container): void {
+  if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
+  if (container.progress.paused)
+    throw conflict('container-paused', `Container ${container.facts.name} is paused, unpause the container before exec`)
+}
+
+function execError(thrown: unknown, command: string): EssaimError {
+  if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
+  const said = messageOf(thrown).trim()
+  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(said)
+  const reason = folder
+    ? `chdir to cwd ("${folder[1] ?? ''}") set in config.json failed: ${(folder[2] ?? '').toLowerCase()}`
+    : /executable file .* not found|No such file or directory/i.test(said)
+      ? `exec: "${command}": executable file not found in $PATH`
+      : /permission denied|^open executable: Operation not permitted/i.test(said)
+        ? `exec: "${command}": permission denied`
+        : said
+  return new EssaimError({
+    class: 'invalid-argument',
+    code: 'cannot-run-command',
+    message: `OCI runtime exec failed: exec failed: unable to start container process: ${reason}: unknown`,
+    cause: thrown,
+  })
+}

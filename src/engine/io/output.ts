@@ -1,0 +1,149 @@
+/** Reads and rotates the logs of containers, and attaches clients to their streams. */
+import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { type Subscription } from '../../runtime/container/index.ts'
+import { logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/index.ts'
+import type { Container } from '../container.ts'
+import { bundleFolder, logPath, type EngineContext } from '../context.ts'
+import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream } from '../contract.ts'
+import { tagWords, type LogForwarding } from './log-forwarding.ts'
+import { inputEndsWithClient, inputOf } from './streams.ts'
+
+/** @throws invalid-argument `no-stream`; not-implemented `no-log` */
+export function openLog(
+  context: EngineContext,
+  container: Container,
+  options: LogOptions,
+  signal: AbortSignal,
+): LogStream {
+  const { config, hostConfig } = container.facts
+  const { Type, Config } = hostConfig.LogConfig
+  if (!options.stdout && !options.stderr)
+    throw invalidArgument('no-stream', 'Bad parameters: you must choose at least one stream')
+  const plan = planLog(Type, Config ?? {})
+  if (!plan.readable)
+    throw new EssaimError({
+      class: 'not-implemented',
+      code: 'no-log',
+      message: 'configured logging driver does not support reading',
+    })
+  const attributes = logAttributes(Config ?? {}, { labels: config.Labels, env: config.Env, words: tagWords(container) })
+  return {
+    tty: config.Tty,
+    attributes,
+    batches: readLog(logPath(context, container.id), plan.maxFiles, options, (ended) => container.onEnd(ended), signal),
+  }
+}
+
+/** Rotates the logs of all running containers. Does nothing if another run is active. */
+export class LogRotation {
+  readonly #context: EngineContext
+  readonly #forwarding: LogForwarding
+  #busy = false
+
+  constructor(context: EngineContext, forwarding: LogForwarding) {
+    this.#context = context
+    this.#forwarding = forwarding
+  }
+
+  async run(): Promise<void> {
+    if (this.#busy) return
+    this.#busy = true
+    try {
+      for (const container of this.#context.directory.all()) await this.#rotate(container)
+    } finally {
+      this.#busy = false
+    }
+  }
+
+  async #rotate(container: Container): Promise<void> {
+    if (!container.running) return
+    const { Type, Config } = container.facts.hostConfig.LogConfig
+    try {
+      const plan = planLog(Type, Config ?? {})
+      // Do not compress a file that is not completely forwarded, because an interrupted forwarder continues in the
+      // plain file.
+      const compress = plan.compress && !this.#forwarding.behind(container.id)
+      if (plan.kept)
+        await maybeRotate(logPath(this.#context, container.id), bundleFolder(this.#context, container.id), {
+          ...plan,
+          compress,
+        })
+    } catch (error) {
+      this.#context.options.logger.warn(
+        { container: container.id, reason: messageOf(error) },
+        'a log could not be rotated',
+      )
+    }
+  }
+}
+
+export async function attach(
+  context: EngineContext,
+  container: Container,
+  options: AttachOptions,
+  signal: AbortSignal,
+): Promise<AttachedStreams> {
+  if (container.progress.paused)
+    throw conflict('container-paused', `container ${container.id} is paused, unpause the container before attach`)
+  if (container.progress.status === 'restarting')
+    throw conflict(
+      'container-restarting',
+      `container ${container.id} is restarting, wait until the container is running`,
+    )
+  const { config } = container.facts
+  const wanted = [...(options.stdout ? ['stdout' as const] : []), ...(options.stderr ? ['stderr' as const] : [])]
+  const live =
+    options.stream &&
+    (container.running || container.progress.status === 'created' || container.progress.status === 'exited')
+  const subscription = live ? container.hub.subscribe(wanted) : undefined
+  if (live && !container.running) container.hub.expectRun()
+  if (live && container.running && !container.hub.connected) connectLate(context, container, subscription)
+  const hasInput = live && options.stdin && config.OpenStdin
+  const { hub } = container
+  const closes = inputEndsWithClient(config)
+  const close = (): void => {
+    subscription?.close()
+    if (hasInput && closes) hub.closeStdin()
+  }
+  signal.addEventListener('abort', close, { once: true })
+  context.events.container(container, 'attach')
+  const history = options.logs
+    ? openLog(context, container, { stdout: options.stdout, stderr: options.stderr, follow: false }, signal).batches
+    : undefined
+  return {
+    tty: config.Tty,
+    stdin: hasInput ? inputOf(hub, closes) : undefined,
+    output: joined(history, subscription?.output),
+    close,
+  }
+}
+
+/**
+ * Connects to a running container's streams. conmon may already have ended with the container, although the end is not
+ * recorded yet.
+ */
+function connectLate(context: EngineContext, container: Container, subscription: Subscription | undefined): void {
+  try {
+    container.hub.connect(bundleFolder(context, container.id))
+  } catch (cause) {
+    subscription?.close()
+    throw conflict('container-not-running', `container ${container.id} is not running`, { cause })
+  }
+}
+
+type Chunk = { readonly stream: 'stdout' | 'stderr'; readonly data: Buffer }
+
+async function* joined(
+  history: AsyncIterable<readonly LogEntry[]> | undefined,
+  live: AsyncIterable<Chunk> | undefined,
+): AsyncGenerator<Chunk> {
+  if (history) {
+    for await (const batch of history) for (const { stream, line } of batch.map(copyOf)) yield { stream, data: line }
+  }
+  if (live) yield* live
+}
+
+/** Copies a line, because the log reader reuses its buffer. */
+function copyOf({ stream, timestampNs, line }: LogEntry): LogEntry {
+  return { stream, timestampNs, line: Buffer.from(line) }
+}

@@ -1,0 +1,67 @@
+/**
+ * Detects the end of containers that conmon cannot report, because it was killed or stopped.
+ *
+ * Normally conmon writes an exit file, and the end is known at once. This regular check of the processes ensures that
+ * no end is missed.
+ */
+import { isAlive, signalProcess } from '../../runtime/container/index.ts'
+import type { Container } from '../container.ts'
+import type { EngineContext } from '../context.ts'
+import type { ProcessIdentity } from '../../runtime/container/index.ts'
+
+/** Exit code of a container whose end was not observed, because of a power failure or because conmon was killed. */
+export const EXIT_UNKNOWN = 255
+/**
+ * Number of checks after which a conmon that does not report an end is killed. Normally it needs milliseconds, unless
+ * the machine is very busy.
+ */
+const LOOKS_LIMIT = 15
+
+export class EndWatch {
+  readonly #context: EngineContext
+  readonly #onEnd: (container: Container, exitCode: number) => void
+  /** Number of checks since a process ended without a report from its conmon. */
+  readonly #looks = new WeakMap<ProcessIdentity, number>()
+
+  constructor(context: EngineContext, onEnd: (container: Container, exitCode: number) => void) {
+    this.#context = context
+    this.#onEnd = onEnd
+  }
+
+  /** Checks all running containers. Call this every few seconds. */
+  look(): void {
+    for (const container of this.#context.directory.all()) if (container.running) this.#lookAt(container)
+  }
+
+  #lookAt(container: Container): void {
+    const { process, monitor } = container.progress
+    if (process !== undefined && isAlive(process)) {
+      if (monitor !== undefined && !isAlive(monitor)) this.#endWithoutMonitor(container, process)
+      return
+    }
+    // Check conmon before reading the exit file. If conmon has ended, the file is complete.
+    const mayReport = monitor === undefined || isAlive(monitor)
+    const exitCode = this.#context.exits.exitCode(container.id)
+    if (exitCode === undefined && mayReport && this.#waitsFor(monitor, process)) return
+    this.#onEnd(container, exitCode ?? EXIT_UNKNOWN)
+  }
+
+  /**
+   * Kills a container without conmon. Nobody reads its output any more, so it would fail or block at its next line. As
+   * with containerd, the restart policy then applies.
+   */
+  #endWithoutMonitor(container: Container, process: ProcessIdentity): void {
+    this.#context.options.logger.warn({ container: container.id }, 'conmon was killed; stopping its container')
+    signalProcess(process, 'SIGKILL')
+  }
+
+  /** Returns whether to keep waiting for conmon. After the last check, conmon is killed. */
+  #waitsFor(monitor: ProcessIdentity | undefined, process: ProcessIdentity | undefined): boolean {
+    const key = monitor ?? process
+    const looks = key === undefined ? LOOKS_LIMIT : (this.#looks.get(key) ?? 0) + 1
+    if (key !== undefined) this.#looks.set(key, looks)
+    // A stopped conmon continues and then reports the exit code.
+    if (monitor) signalProcess(monitor, looks < LOOKS_LIMIT ? 'SIGCONT' : 'SIGKILL')
+    return looks < LOOKS_LIMIT
+  }
+}

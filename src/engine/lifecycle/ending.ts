@@ -1,0 +1,281 @@
+/** Stops, restarts, kills and removes containers. */
+import { sleep } from '../../base/clock.ts'
+import { conflict, EssaimError, messageOf } from '../../base/errors.ts'
+import { isAlive, signalNumber, wouldDropSignal } from '../../runtime/container/index.ts'
+import type { Container } from '../container.ts'
+import { cgroupOf, type EngineContext } from '../context.ts'
+import type { ExecTable } from '../io/exec.ts'
+import { statusOf } from '../queries/inspect.ts'
+import type { Lifecycle } from './lifecycle.ts'
+
+const DEFAULT_STOP_SECONDS = 10
+/** Time limit for a process to end after SIGKILL. It ends at once, unless it is blocked in a device driver. */
+const KILL_PATIENCE_MS = 10_000
+/**
+ * The same limit while the machine shuts down. If the end of a container is not recorded by then, it counts as lost at
+ * the next boot, and its restart policy still applies.
+ */
+const LAST_PATIENCE_MS = 3_000
+/** Longest time to wait until a program handles a signal. `stop` waits for its grace period instead. */
+const HANDLER_PATIENCE_MS = 10_000
+/** Pauses between checks whether a program handles a signal. They grow from the first to the last value. */
+const FIRST_HANDLER_LOOK_MS = 5
+const LAST_HANDLER_LOOK_MS = 200
+
+export interface StopOptions {
+  readonly signal?: string
+  /** A negative value means no limit. */
+  readonly timeoutSeconds?: number
+}
+
+export interface RemoveOptions {
+  readonly force: boolean
+  readonly volumes: boolean
+  readonly link?: boolean
+}
+
+export class Ending {
+  readonly #context: EngineContext
+  readonly #lifecycle: Lifecycle
+  readonly #execs: ExecTable
+
+  constructor(context: EngineContext, lifecycle: Lifecycle, execs: ExecTable) {
+    this.#context = context
+    this.#lifecycle = lifecycle
+    this.#execs = execs
+  }
+
+  async stop(container: Container, options: StopOptions): Promise<void> {
+    // A stop takes precedence over a restart in progress.
+    container.restarts = 0
+    await settled(container)
+    const restarting = await this.#settleRestart(container)
+    if (!restarting && !container.running)
+      throw new EssaimError({ class: 'not-modified', code: 'not-running', message: 'container already stopped' })
+    await this.#stop(container, options)
+    this.#context.events.container(container, 'stop')
+  }
+
+  /** Cancels a scheduled restart, or waits for one that has begun. @returns whether there was a restart */
+  async #settleRestart(container: Container): Promise<boolean> {
+    if (container.progress.status !== 'restarting') return false
+    container.progress.stoppedByUser = true
+    container.restartTimer?.clear()
+    // A start in progress must finish before the container can be stopped.
+    await container.queue.run(() => Promise.resolve())
+    if (!container.running) this.#cancelRestart(container)
+    return true
+  }
+
+  #cancelRestart(container: Container): void {
+    container.restartTimer?.clear()
+    container.restartTimer = undefined
+    container.progress.status = 'exited'
+    container.progress.stoppedByUser = true
+    this.#context.records.note(container.record)
+    container.runEnded({ exitCode: container.progress.exitCode })
+  }
+
+  async #stop(container: Container, options: StopOptions): Promise<void> {
+    if (!container.running) return
+    const signal = signalNumber(options.signal ?? container.facts.config.StopSignal ?? 'SIGTERM')
+    const seconds = options.timeoutSeconds ?? container.facts.config.StopTimeout ?? DEFAULT_STOP_SECONDS
+    container.progress.stoppedByUser = true
+    const graceMs = seconds < 0 ? undefined : seconds * 1000
+    void this.#sendWhenHandled(container, signal, graceMs)
+    this.#context.events.container(container, 'kill', { signal: String(signal) })
+    if (await this.#endsWithin(container, graceMs)) return
+    this.#send(container, signalNumber('SIGKILL'))
+    this.#context.events.container(container, 'kill', { signal: '9' })
+    if (!(await this.#endsWithin(container, KILL_PATIENCE_MS)))
+      throw new EssaimError({
+        class: 'internal',
+        code: 'still-running',
+        message: `container ${container.id} is still running after SIGKILL`,
+      })
+  }
+
+  /**
+   * Ends all containers because the machine shuts down. As in dockerd, they do not count as stopped by a user, so their
+   * restart policies apply at the next start.
+   */
+  async withMachine(containers: readonly Container[], withinMs: number): Promise<void> {
+    this.#lifecycle.machineEnds = true
+    for (const container of containers) container.restartTimer?.clear()
+    const longestMs = Math.max(0, withinMs - LAST_PATIENCE_MS)
+    await Promise.all(containers.map((container) => this.#endWithMachine(container, longestMs)))
+  }
+
+  async #endWithMachine(container: Container, longestMs: number): Promise<void> {
+    await settled(container)
+    if (!container.running) return
+    const { StopSignal: signal = 'SIGTERM', StopTimeout: seconds = DEFAULT_STOP_SECONDS } = container.facts.config
+    const graceMs = seconds < 0 ? longestMs : Math.min(seconds * 1000, longestMs)
+    void this.#sendWhenHandled(container, signalNumber(signal), graceMs)
+    if (await this.#endsWithin(container, graceMs)) return
+    this.#send(container, signalNumber('SIGKILL'))
+    if (!(await this.#endsWithin(container, LAST_PATIENCE_MS)))
+      this.#context.options.logger.warn({ container: container.id }, 'container still runs after SIGKILL')
+  }
+
+  #endsWithin(container: Container, ms: number | undefined): Promise<boolean> {
+    if (ms === undefined) return container.ended.then(() => true)
+    return new Promise((resolve) => {
+      const timer = this.#context.options.clock.after(ms, () => {
+        resolve(!container.running)
+      })
+      void container.ended.then(() => {
+        timer.clear()
+        resolve(true)
+      })
+    })
+  }
+
+  /**
+   * Sends a signal as soon as the program handles it. Before that, the kernel discards signals to the container's first
+   * process, so a program that has just started would miss its stop signal.
+   */
+  async #sendWhenHandled(container: Container, signal: number, patienceMs = HANDLER_PATIENCE_MS): Promise<void> {
+    const { clock } = this.#context.options
+    const { progress } = container
+    const run = progress.process
+    const untilMs = clock.monotonicMs() + patienceMs
+    let waitMs = FIRST_HANDLER_LOOK_MS
+    // A paused program cannot install a handler. The signal resumes it.
+    while (run && !progress.paused && wouldDropSignal(run.pid, signal) && clock.monotonicMs() < untilMs) {
+      await sleep(clock, waitMs)
+      if (progress.process !== run) return
+      waitMs = Math.min(waitMs * 2, LAST_HANDLER_LOOK_MS)
+    }
+    this.#send(container, signal)
+  }
+
+  #send(container: Container, signal: number): void {
+    const { process: identity } = container.progress
+    if (!identity || !isAlive(identity)) return
+    try {
+      process.kill(identity.pid, signal)
+    } catch (error) {
+      this.#context.options.logger.debug(
+        { container: container.id, reason: messageOf(error) },
+        'container exited before the signal was sent',
+      )
+    }
+    // A frozen process handles the signal only after it resumes.
+    const cgroup = cgroupOf(this.#context, container)
+    if (container.progress.paused || this.#context.cgroups.isFrozen(cgroup)) {
+      this.#context.cgroups.freeze(cgroup, false)
+      container.progress.paused = false
+    }
+  }
+
+  async restart(container: Container, options: StopOptions): Promise<void> {
+    await settled(container)
+    await this.#settleRestart(container)
+    container.restarts += 1
+    let isWanted = true
+    try {
+      await this.#stop(container, options)
+      // Wait until the end is recorded, so that it counts as part of the restart. Otherwise the task would count as
+      // ended.
+      await container.ended
+    } finally {
+      isWanted = container.restarts > 0
+      if (isWanted) container.restarts -= 1
+    }
+    if (!isWanted) {
+      container.staysDown()
+      throw conflict('container-stopped', `container ${container.id} was stopped while it was being restarted`)
+    }
+    try {
+      await this.#lifecycle.start(container)
+    } catch (error) {
+      // Another caller has already started it.
+      if (!(error instanceof EssaimError && error.class === 'not-modified')) throw error
+    }
+    this.#context.events.container(container, 'restart')
+  }
+
+  /** @param reference the container as the user named it */
+  async kill(container: Container, reference: string, signal: string): Promise<void> {
+    const number = signalNumber(signal)
+    await settled(container)
+    if ((await this.#settleRestart(container)) && !container.running) return
+    if (!container.running)
+      throw conflict(
+        'container-not-running',
+        `cannot kill container: ${reference}: container ${container.id} is not running`,
+      )
+    const stops =
+      number === signalNumber('SIGKILL') || number === signalNumber(container.facts.config.StopSignal ?? 'SIGTERM')
+    if (stops) container.progress.stoppedByUser = true
+    void this.#sendWhenHandled(container, number)
+    this.#context.events.container(container, 'kill', { signal: String(number) })
+    if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_PATIENCE_MS)
+  }
+
+  /** @param reference the container as the user named it */
+  async remove(container: Container, reference: string, options: RemoveOptions): Promise<void> {
+    if (container.removing) throw removalInProgress(reference)
+    // Use the queue, so that no start is in progress or begins between the check and the mark.
+    await container.queue.run(() => {
+      markRemoved(container, reference, options)
+      return Promise.resolve()
+    })
+    try {
+      await this.#settleRestart(container)
+      await this.#stop(container, { signal: 'SIGKILL' })
+      await container.queue.run(async () => {
+        this.#execs.forgetContainer(container)
+        await this.#lifecycle.erase(container, { volumes: options.volumes })
+      })
+    } catch (error) {
+      container.removing = false
+      throw error
+    }
+  }
+
+  autoRemove(container: Container): void {
+    // Another caller is already removing it completely.
+    if (container.removing) return
+    container.removing = true
+    void container.queue
+      .run(async () => {
+        this.#execs.forgetContainer(container)
+        await this.#lifecycle.erase(container, { volumes: true })
+      })
+      .catch((error: unknown) => {
+        container.removing = false
+        this.#context.options.logger.error({ container: container.id, error }, 'a container could not be removed')
+      })
+  }
+}
+
+/**
+ * Resolves when earlier changes of the container are complete. A start in progress must finish before the container can
+ * be ended.
+ */
+function settled(container: Container): Promise<void> {
+  return container.queue.run(() => Promise.resolve())
+}
+
+function removalInProgress(reference: string): Error {
+  return conflict('removal-in-progress', `removal of container ${reference} is already in progress`)
+}
+
+/** Marks the container as being removed. It can no longer be started. @throws conflict */
+function markRemoved(container: Container, reference: string, { force }: RemoveOptions): void {
+  if (container.removing) throw removalInProgress(reference)
+  const status = statusOf(container)
+  if (!force && (container.running || status === 'restarting')) {
+    const advice =
+      status === 'paused'
+        ? 'unpause and then stop the container before removing or force remove'
+        : 'stop the container before removing or force remove'
+    throw conflict(
+      'container-running',
+      `cannot remove container "/${container.facts.name}": container is ${status}: ${advice}`,
+    )
+  }
+  container.removing = true
+}

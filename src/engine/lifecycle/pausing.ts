@@ -1,0 +1,52 @@
+/** Pauses and unpauses containers. All processes of a paused container are frozen. */
+import { sleep } from '../../base/clock.ts'
+import { conflict, internalError } from '../../base/errors.ts'
+import type { Container } from '../container.ts'
+import { cgroupOf, type EngineContext } from '../context.ts'
+
+/** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
+const FREEZE_PATIENCE_MS = 5_000
+const FREEZE_LOOK_MS = 5
+
+/** @throws conflict; internal `still-running` */
+export function pause(context: EngineContext, container: Container): Promise<void> {
+  return container.queue.run(async () => {
+    if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
+    if (container.progress.paused) throw conflict('container-paused', `container ${container.id} is already paused`)
+    const cgroup = cgroupOf(context, container)
+    context.cgroups.freeze(cgroup, true)
+    if (!(await standsStill(context, cgroup))) {
+      context.cgroups.freeze(cgroup, false)
+      throw internalError(
+        'still-running',
+        `cannot pause container ${container.id}: not all of its processes could be stopped`,
+      )
+    }
+    container.progress.paused = true
+    context.records.note(container.record)
+    context.events.container(container, 'pause')
+  })
+}
+
+/** Waits until all processes are frozen. It polls, because the kernel sends no notification. */
+async function standsStill(context: EngineContext, cgroup: string): Promise<boolean> {
+  for (let waitedMs = 0; waitedMs <= FREEZE_PATIENCE_MS; waitedMs += FREEZE_LOOK_MS) {
+    const state = context.cgroups.freezing(cgroup)
+    // No process is frozen: the container has ended, or a signal has resumed it.
+    if (state !== 'partly') return state === 'whole'
+    await sleep(context.options.clock, FREEZE_LOOK_MS)
+  }
+  return false
+}
+
+/** @throws conflict `container-not-paused` */
+export function unpause(context: EngineContext, container: Container): Promise<void> {
+  return container.queue.run(() => {
+    if (!container.progress.paused) throw conflict('container-not-paused', `container ${container.id} is not paused`)
+    context.cgroups.freeze(cgroupOf(context, container), false)
+    container.progress.paused = false
+    context.records.note(container.record)
+    context.events.container(container, 'unpause')
+    return Promise.resolve()
+  })
+}

@@ -1,0 +1,77 @@
+/** Releases the resources of a container's run: network, mounts, cgroups and the runtime's state. */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { sleep } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import { detachMount } from '../../runtime/container/index.ts'
+import { detach } from '../network/attachments.ts'
+import { tellNetworks } from '../network/connections.ts'
+import type { Container } from '../container.ts'
+import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
+import { networkKind } from '../network/networks.ts'
+import { unmountSources } from '../files/volumes.ts'
+
+/** Time limit for the end of commands. conmon reports it at once, unless the machine is heavily overloaded. */
+const COMMANDS_PATIENCE_MS = 5_000
+
+/**
+ * Releases a run that has ended, was interrupted or never began. It may already be released. The log and the written
+ * files stay. Never rejects: errors are logged.
+ * @param commandsEnded resolves when the commands of `docker exec` in the container have ended
+ */
+export async function releaseRun(
+  context: EngineContext,
+  container: Container,
+  commandsEnded: () => Promise<void>,
+): Promise<void> {
+  const { options, cgroups } = context
+  const id = container.id
+  const bundle = bundleFolder(context, id)
+  // The network takes longest, so its thread starts first. This thread then releases cgroups and mounts, while libuv's
+  // threads delete files.
+  const network = networkKind(container) === 'sandbox' ? releaseNetwork(context, container) : Promise.resolve()
+  const removal = cgroups.remove(cgroupOf(context, container), options.clock)
+  options.snapshots.unmountRootfs(id)
+  if (container.memoryFiles.length > 0 || existsSync(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
+  if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
+  const forgotten = context.runtime(container.facts.hostConfig.Runtime).forget(id)
+  const outcomes = await Promise.allSettled([
+    network,
+    removal,
+    unmountSources(options.volumes, container),
+    // Hooks run in the bundle when the runtime forgets the container.
+    Promise.allSettled([withPatience(context, commandsEnded()), forgotten]).then(() =>
+      rm(bundle, { recursive: true, force: true }),
+    ),
+    forgotten,
+  ])
+  for (const outcome of outcomes) {
+    if (outcome.status === 'rejected')
+      options.logger.warn(
+        { container: id, reason: messageOf(outcome.reason) },
+        'cannot release a resource of an exited container',
+      )
+  }
+}
+
+/**
+ * Waits for commands, because a command that is starting creates files in the bundle. The wait is limited, so that a
+ * blocked command does not delay the report of the container's end.
+ */
+async function withPatience(context: EngineContext, commandsEnded: Promise<void>): Promise<void> {
+  const late = new AbortController()
+  const patience = sleep(context.options.clock, COMMANDS_PATIENCE_MS, late.signal).catch(() => undefined)
+  await Promise.race([commandsEnded, patience])
+  late.abort()
+}
+
+async function releaseNetwork(context: EngineContext, container: Container): Promise<void> {
+  const { options } = context
+  try {
+    if (options.plane.sandbox(container.id) !== undefined) tellNetworks(context, container, 'disconnect')
+    await options.plane.destroySandbox(container.id)
+  } finally {
+    await detach(options, container)
+  }
+}

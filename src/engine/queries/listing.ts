@@ -1,0 +1,133 @@
+/** Lists containers, measures their size, and removes stopped ones. */
+import pLimit from 'p-limit'
+import { EssaimError, invalidArgument } from '../../base/errors.ts'
+import type { ContainerSummary } from '../../engine-api/containers.ts'
+import { parseTimestampNs } from '../../runtime/log/index.ts'
+import type { Container } from '../container.ts'
+import { nowNs, type EngineContext } from '../context.ts'
+import type { Filters } from '../contract.ts'
+import { statusOf, summarise } from './inspect.ts'
+import { linkNames } from '../network/links.ts'
+import { containerTests, newestFirst, matchesLabel } from './list-filters.ts'
+
+/** Number of containers measured at the same time. Each measurement reads a whole directory tree. */
+const SIZE_WALKS = 2
+
+export interface ListOptions {
+  readonly all: boolean
+  readonly limit?: number
+  readonly size: boolean
+  readonly filters: Filters
+}
+
+export class Listing {
+  readonly #context: EngineContext
+  readonly #walks = pLimit(SIZE_WALKS)
+
+  constructor(context: EngineContext) {
+    this.#context = context
+  }
+
+  async list(options: ListOptions): Promise<readonly ContainerSummary[]> {
+    const test = containerTests(this.#context, options.filters)
+    const limited = options.limit !== undefined && options.limit > 0
+    const anyState =
+      options.all || limited || ['status', 'exited', 'before', 'since'].some((key) => options.filters.has(key))
+    const found = newestFirst(this.#context.directory.all()).filter(
+      (container) => (anyState || container.running || statusOf(container) === 'restarting') && test(container),
+    )
+    const shown = limited ? found.slice(0, options.limit) : found
+    const summaries = await Promise.all(shown.map((container) => this.#summary(container, options.size)))
+    const links = linkNames(this.#context.directory)
+    return summaries
+      .filter((summary) => summary !== undefined)
+      .map((summary) => ({ ...summary, Names: [...summary.Names, ...(links.get(summary.Id) ?? [])] }))
+  }
+
+  /**
+   * Returns the summary of a container. If it is being removed, its size may be missing. Undefined if it no longer
+   * exists.
+   */
+  async #summary(container: Container, withSize: boolean): Promise<ContainerSummary | undefined> {
+    if (!withSize) return summarise(this.#context, container, undefined)
+    try {
+      return summarise(this.#context, container, await this.sizeOf(container))
+    } catch (error) {
+      if (!container.removing) throw error
+      return this.#context.directory.find(container.id) === undefined
+        ? undefined
+        : summarise(this.#context, container, undefined)
+    }
+  }
+
+  sizeOf(container: Container): Promise<{ readonly rw: number; readonly root: number }> {
+    return this.#walks(async () => {
+      const rw = await this.#context.options.snapshots.writableSize(container.id)
+      let layers = 0
+      try {
+        layers = this.#context.options.images.resolve(container.facts.imageId).size
+      } catch {
+        // The image was removed by force. Its layers still exist below the container, but their size is unknown.
+        layers = 0
+      }
+      return { rw, root: rw + layers }
+    })
+  }
+}
+
+/** Removes stopped containers. @param remove must refuse a container that is running again */
+export async function prune(
+  context: EngineContext,
+  filters: Filters,
+  remove: (container: Container) => Promise<void>,
+): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }> {
+  const test = pruneTest(context, filters)
+  const deleted: string[] = []
+  let spaceReclaimed = 0
+  for (const container of context.directory.all()) {
+    if (container.removing || !['created', 'exited', 'dead'].includes(statusOf(container)) || !test(container)) continue
+    try {
+      const size = await context.options.snapshots.writableSize(container.id)
+      await remove(container)
+      deleted.push(container.id)
+      spaceReclaimed += size
+    } catch (error) {
+      // The container was started or removed meanwhile. Continue with the others.
+      if (!(error instanceof EssaimError) || !['conflict', 'not-found'].includes(error.class)) throw error
+    }
+  }
+  context.events.emit('container', 'prune', '', { reclaimed: String(spaceReclaimed) })
+  return { deleted, spaceReclaimed }
+}
+
+// Selects the stopped containers that `docker container prune` removes.
+
+const UNITS_NS: Readonly<Record<string, number>> = { ms: 1e6, s: 1e9, m: 60e9, h: 3600e9 }
+
+/** @throws invalid-argument `bad-filter` */
+function pruneTest(context: EngineContext, filters: Filters): (container: Container) => boolean {
+  for (const key of filters.keys())
+    if (!['label', 'label!', 'until'].includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
+  const untils = (filters.get('until') ?? []).map((text) => untilNs(text, nowNs(context)))
+  const [labels, notLabels] = [filters.get('label') ?? [], filters.get('label!') ?? []]
+  return ({ facts }) =>
+    untils.every((until) => BigInt(facts.createdNs) < until) &&
+    labels.every((label) => matchesLabel(facts.config.Labels, label)) &&
+    !notLabels.some((label) => matchesLabel(facts.config.Labels, label))
+}
+
+/** Parses `10m`, `1h30m`, Unix seconds or an RFC 3339 time. */
+function untilNs(text: string, now: bigint): bigint {
+  const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/g)]
+  if (parts.length > 0 && parts.map(([whole]) => whole).join('') === text) {
+    return (
+      now -
+      parts.reduce((sum, [, value, unit = 's']) => sum + BigInt(Math.round(Number(value) * (UNITS_NS[unit] ?? 0))), 0n)
+    )
+  }
+  if (/^\d+(\.\d+)?$/.test(text)) return BigInt(Math.round(Number(text) * 1000)) * 1_000_000n
+  const time = parseTimestampNs(/[Zz]|[+-]\d\d:\d\d$/.test(text) ? text : `${text}Z`)
+  if (time === undefined)
+    throw invalidArgument('bad-filter', `invalid filter 'until=${text}': failed to parse value as time or duration`)
+  return time
+}
