@@ -5,7 +5,7 @@
  * `serve` can be called for several `node:http(s)` servers. The code that creates a server decides who can connect to
  * it.
  */
-import { ServerResponse, type IncomingMessage, type Server, type ServerOptions } from 'node:http'
+import { ServerResponse, IncomingMessage, type Server, type ServerOptions } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { systemClock, type Clock } from '../base/clock.ts'
@@ -19,7 +19,6 @@ import { KNOWN_ROUTES } from './known-routes.ts'
 import type { Query, Route, Method } from './route.ts'
 import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type Router } from './router.ts'
 import { replyOfError } from './status.ts'
-import { requestClass } from './takeover.ts'
 
 /** Limits for clients. */
 export interface ApiLimits {
@@ -247,4 +246,35 @@ export function unservedRoutes(served: readonly Route[]): readonly Route[] {
       handle: () => Promise.reject(notImplemented('route-not-served', `${route} is not served by this engine yet`)),
     }
   })
+}
+
+/**
+ * Returns the request class for the API's servers. It lets a request take over its connection: after the headers and
+ * the declared body, the connection is a raw stream.
+ *
+ * By default, Node only provides the raw connection if the client sends both upgrade headers. dockerd takes over the
+ * connection regardless of the headers, and some clients rely on this: they send standard input right after the
+ * request. Node would read it as the next request.
+ *
+ * Node reads `upgrade` after parsing the headers, and here the route decides its value.
+ */
+function requestClass(router: Router): typeof IncomingMessage {
+  return class ApiRequest extends IncomingMessage {
+    #takenOver: boolean | undefined
+
+    get upgrade(): boolean {
+      return (this.#takenOver ??= isTakenOver(this, router))
+    }
+
+    // Node sets this to the result of its parser. Ignore it.
+    set upgrade(_found: boolean) {}
+  }
+}
+
+function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router: Router): boolean {
+  // No route has this method. Node closes the connection.
+  if (method === 'CONNECT') return true
+  if (router.find(method, splitVersion(splitTarget(url).path).path)?.route.takesOver !== true) return false
+  // Only Node's parser can read chunks. Clients that request an upgrade may announce chunks but never send any.
+  return headers['transfer-encoding'] === undefined || headers.upgrade !== undefined
 }

@@ -1,6 +1,8 @@
 /** Prepares the mounts of `RUN --mount`, and removes their traces, so that nothing of them stays in the image. */
-import { closeSync, lstatSync, rmdirSync, unlinkSync } from 'node:fs'
-import { posix } from 'node:path'
+import { closeSync, lstatSync, rmdirSync, unlinkSync, chmodSync, chownSync, mkdtempSync, openSync } from 'node:fs'
+import { posix, join } from 'node:path'
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import type { Mount } from '../engine-api/containers.ts'
 import type { MemoryFile } from '../engine/contract.ts'
 import type { RunMount } from '../runtime/dockerfile/index.ts'
@@ -9,8 +11,7 @@ import { resolveWithin } from '../runtime/snapshot/index.ts'
 import { OPEN_FOLDER, openInRoot, withRoot } from '../runtime/tree/index.ts'
 import { invalidArgument, notImplemented } from '../base/errors.ts'
 import type { CacheFolders } from './cache-folders.ts'
-import type { BuildRequest } from './contract.ts'
-import { serveAgent } from './ssh-socket.ts'
+import type { BuildRequest, SshAgent } from './contract.ts'
 
 export interface MountParts {
   readonly request: BuildRequest
@@ -160,4 +161,50 @@ function removeEmpty(root: string, path: string): boolean {
       return false
     }
   })
+}
+
+/** Further connections are closed at once. Each running ssh needs one. */
+const MAX_CONNECTIONS = 64
+
+/**
+ * Offers the client's SSH agent to one RUN instruction, on a new socket below `scratch`. The keys stay with the client.
+ * `close` also ends all connections.
+ */
+async function serveAgent(
+  agent: SshAgent,
+  scratch: string,
+  { uid, gid, mode }: RunMount,
+): Promise<{ readonly path: string; readonly close: () => void }> {
+  const folder = mkdtempSync(join(scratch, 'ssh-'))
+  const folderFd = openSync(folder, OPEN_FOLDER)
+  const open = new Set<() => void>()
+  const server = createServer({ allowHalfOpen: true }, (socket) => {
+    const gone = new AbortController()
+    const end = (): void => {
+      open.delete(end)
+      gone.abort()
+      socket.destroy()
+    }
+    open.add(end)
+    socket.on('error', end).once('close', end)
+    agent(socket, gone.signal).catch(end)
+  })
+  server.maxConnections = MAX_CONNECTIONS
+  // A connection that cannot be accepted is an error of the command, which sees it.
+  server.on('error', () => undefined)
+  const close = (): void => {
+    server.close(() => closeSync(folderFd))
+    for (const end of open) end()
+  }
+  try {
+    // The address of a socket has at most 107 bytes, and the path of the data root may be longer.
+    await once(server.listen(`/proc/self/fd/${folderFd}/agent`), 'listening')
+    const path = join(folder, 'agent')
+    chownSync(path, uid, gid)
+    chmodSync(path, mode)
+    return { path, close }
+  } catch (error) {
+    close()
+    throw error
+  }
 }

@@ -1,6 +1,6 @@
 /** The `essaimd` program. */
-import { writeSync } from 'node:fs'
-import { EssaimError, messageOf } from '../base/errors.ts'
+import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { EssaimError, messageOf, failedPrecondition } from '../base/errors.ts'
 import { systemClock } from '../base/clock.ts'
 import { createLogger } from '../base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
@@ -9,7 +9,6 @@ import { createEssaimd } from './essaimd.ts'
 import { keepSmallOnceStarted } from './heap-growth.ts'
 import { productVersion } from './api/info.ts'
 import { PRODUCT_ROOT } from './paths.ts'
-import { claimPidFile } from './pid-file.ts'
 import { machineStops, notifySystemd } from './systemd.ts'
 
 /**
@@ -93,3 +92,34 @@ function fail(error: unknown): never {
 }
 
 main().catch(fail)
+
+/**
+ * Creates the pid file. As in dockerd, only one daemon may use it. A pid counts only if it belongs to a running
+ * essaimd.
+ */
+function claimPidFile(path: string): { release(): void } {
+  const holder = holderOf(path)
+  if (holder !== undefined && holder !== process.pid) {
+    throw failedPrecondition('pid-file', `process with PID ${String(holder)} is still running`, {
+      hint: `it holds ${path}; stop it, or give this daemon another --pidfile`,
+    })
+  }
+  writeFileSync(path, String(process.pid))
+  return {
+    release() {
+      if (holderOf(path) === process.pid) rmSync(path, { force: true })
+    },
+  }
+}
+
+/** Returns the pid in the file if an essaimd has it. The kernel may have given the pid to another program since. */
+function holderOf(path: string): number | undefined {
+  try {
+    const pid = Number(readFileSync(path, 'utf8').trim())
+    const commandLine = readFileSync(`/proc/${String(pid)}/cmdline`, 'utf8')
+    return commandLine.includes('essaimd') ? pid : undefined
+  } catch {
+    // There is no file, no number in it, or no such process.
+    return undefined
+  }
+}

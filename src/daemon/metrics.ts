@@ -14,7 +14,7 @@ import type { Logger } from '../base/logger.ts'
 import type { ManagerMetrics } from '../../proto/gen/local.ts'
 import type { ProductVersion } from './api/info.ts'
 import type { HostInfo } from './api/host-info.ts'
-import { parseMetricsAddress } from './config/metrics-address.ts'
+import { parseMetricsAddress } from './config/network-configuration.ts'
 
 type Prometheus = typeof import('./prometheus.ts')
 

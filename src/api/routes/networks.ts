@@ -3,24 +3,10 @@
  */
 import { EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'
-import type {
-  NetworkConnectRequest,
-  NetworkCreateRequest,
-  NetworkDisconnectRequest,
-  NetworkResource,
-} from '../../engine-api/networks.ts'
+import type { NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest, NetworkResource } from '../../engine-api/networks.ts'
 import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
-import { networkServices, networkStatus } from '../convert/network-usage.ts'
-import {
-  clusterNetworks,
-  containersOf,
-  localNetworkRequest,
-  localNetworkToJson,
-  withDefaults,
-  type ClusterNetworks,
-  type NetworkDefaults,
-} from '../convert/networks.ts'
+import { networkServices, networkStatus, clusterNetworks, containersOf, localNetworkRequest, localNetworkToJson, withDefaults, type ClusterNetworks, type NetworkDefaults } from '../convert/networks.ts'
 import { bodyOf } from '../fields/index.ts'
 import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
 

@@ -11,14 +11,13 @@ const copy: Module = async () => [(await import('../container/copy.ts')).cp]
 const exec: Module = async () => [(await import('../container/exec.ts')).execCommand]
 const logs: Module = async () => [(await import('../container/logs.ts')).logs]
 const stats: Module = async () => [(await import('../container/stats.ts')).stats]
-const inspect: Module = async () => [(await import('../container/inspect.ts')).inspect]
 const running: Module = async () => {
   const { attach, create, run } = await import('../container/commands.ts')
   return [attach, create, run]
 }
 const details: Module = async () => {
-  const { commit, diff, exportCommand, port, top } = await import('../container/details.ts')
-  return [commit, diff, exportCommand, port, top]
+  const { commit, diff, exportCommand, inspect, port, top } = await import('../container/details.ts')
+  return [commit, diff, exportCommand, inspect, port, top]
 }
 const lifecycle: Module = async () => {
   const { kill, pause, prune, rename, restart, rm, start, stop, unpause, update, wait } =
@@ -33,9 +32,8 @@ const MODULES: Readonly<Record<string, Module>> = {
   ...named(exec, 'exec'),
   ...named(logs, 'logs'),
   ...named(stats, 'stats'),
-  ...named(inspect, 'inspect'),
   ...named(running, 'attach', 'create', 'run'),
-  ...named(details, 'commit', 'diff', 'export', 'port', 'top'),
+  ...named(details, 'commit', 'diff', 'export', 'inspect', 'port', 'top'),
   ...named(
     lifecycle,
     'kill',

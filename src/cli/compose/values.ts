@@ -1,9 +1,9 @@
 /** Converts values of compose files to those of the Engine API. */
 import { invalidArgument } from '../../base/errors.ts'
 import { parseDuration, parseSize } from '../values.ts'
-import { pairsOf } from './merge.ts'
+import { pairsOf, type Tree } from './merge.ts'
 
-export type Tree = Readonly<Record<string, unknown>>
+export type { Tree }
 
 export const tree = (value: unknown): Tree =>
   typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Tree) : {}

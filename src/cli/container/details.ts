@@ -1,4 +1,4 @@
-/** The commands `top`, `port`, `diff`, `commit` and `export`. */
+/** The commands `inspect`, `top`, `port`, `diff`, `commit` and `export`. */
 import { pipeline } from 'node:stream/promises'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../engine-api/containers.ts'
@@ -6,6 +6,7 @@ import type { CommandSpec } from '../command.ts'
 import { checkReference, splitReference } from '../image/reference.ts'
 import { writeOutput } from '../output-file.ts'
 import { renderTable } from '../output/table.ts'
+import { inspectObjects } from '../inspect.ts'
 
 const path = (reference: string): string => `/containers/${encodeURIComponent(reference)}`
 
@@ -117,4 +118,22 @@ export const exportCommand: CommandSpec = {
     await (output === undefined ? pipeline(response, cli.stdout, { end: false }) : writeOutput(response, output))
     return 0
   },
+}
+
+const inspect: CommandSpec = {
+  name: 'inspect',
+  arguments: '<container...>',
+  help: 'Display detailed information on one or more containers',
+  options: [
+    { flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" },
+    { flags: '-s, --size', help: 'Display total file sizes' },
+  ],
+  run: (cli, args, options) =>
+    inspectObjects(cli, args, {
+      get: (reference) =>
+        cli.client().json('GET', `/containers/${encodeURIComponent(reference)}/json`, {
+          query: { size: options['size'] === true },
+        }),
+      format: options['format'] as string | undefined,
+    }),
 }

@@ -10,7 +10,7 @@ import { distributionRoutes } from '../../api/routes/distribution.ts'
 import { execRoutes } from '../../api/routes/exec.ts'
 import { passedOn, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
 import { httpRoutes } from '../../api/routes/http.ts'
-import { imageRoutes } from '../../api/routes/images.ts'
+import { imageRoutes, type CommitSource } from '../../api/routes/images.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { pluginRoutes } from '../../api/routes/plugins.ts'
@@ -35,21 +35,21 @@ import { madeUpName } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
-import { readBuildFacts } from './build-facts.ts'
 import type { ClusterWorker } from '../node/agent.ts'
-import { withCommitSource } from './commit-source.ts'
 import type { Configuration } from '../config/configuration.ts'
 import { diskSpace, type DiskWatch } from '../disk-watch.ts'
 import type { EventBus } from '../events/event-bus.ts'
-import { createImageResolver } from './image-resolver.ts'
-import { systemInfo, versionReply, type ProductVersion } from './info.ts'
-import type { HostInfo } from './host-info.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 import type { NodePlugins } from '../plugins.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { swarmHeader, swarmInfo } from '../node/info.ts'
-import { toolVersions } from './tool-versions.ts'
 import { remoteEngine } from '../node/task-containers.ts'
+import type { ContainerConfig } from '../../engine-api/containers.ts'
+import type { ImageConfig } from '../../engine-api/images.ts'
+import { readBuildFacts, systemInfo, versionReply, type ProductVersion } from './info.ts'
+import { createImageResolver } from './image-resolver.ts'
+import type { HostInfo } from './host-info.ts'
+import { toolVersions } from './tool-versions.ts'
 
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
@@ -210,4 +210,35 @@ async function diskUsage(
     BuildCache: cache,
     BuilderSize: cache.reduce((sum, { Shared, Size }) => sum + (Shared ? 0 : Size), 0),
   }
+}
+
+/**
+ * Reads what `docker commit` needs from a container. A running container is paused during the action if `pause` is set.
+ */
+async function withCommitSource<T>(
+  engine: ContainerEngine,
+  reference: string,
+  pause: boolean,
+  action: (source: CommitSource) => Promise<T>,
+): Promise<T> {
+  const container = await engine.inspect(reference)
+  const source: CommitSource = {
+    containerId: container.Id,
+    parentId: container.Image,
+    config: imageConfigOf(container.Config),
+    createdBy: [container.Path, ...container.Args].join(' '),
+  }
+  const paused = pause && container.State.Running && !container.State.Paused
+  if (!paused) return action(source)
+  await engine.pause(container.Id)
+  try {
+    return await action(source)
+  } finally {
+    await engine.unpause(container.Id)
+  }
+}
+
+/** Returns the part of a container's config that an image keeps. Leaves out undefined fields. */
+function imageConfigOf(config: ContainerConfig): ImageConfig {
+  return Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined))
 }

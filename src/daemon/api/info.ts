@@ -1,13 +1,15 @@
 /** Builds the responses of `GET /info` and `GET /version`. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { randomUUID } from 'node:crypto'
 import { invalidArgument } from '../../base/errors.ts'
 import type { DeviceListing } from '../../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../../engine-api/system.ts'
-import type { BuildFacts } from './build-facts.ts'
 import { withoutCredentials, type Configuration } from '../config/configuration.ts'
-import { readOr, type HostInfo } from './host-info.ts'
 import type { NodePlugins } from '../plugins.ts'
+import { readWithSpare, writeWithSpareSync } from '../../base/checked-file.ts'
+import { readOr, type HostInfo } from './host-info.ts'
 import type { ToolVersions } from './tool-versions.ts'
 
 /** Version of Essaim and the API versions it serves, which `src/api/router.ts` defines. */
@@ -250,4 +252,34 @@ export function productVersion(root: string): string {
 function proxyOf(variable: string): string {
   const proxy = process.env[variable] ?? process.env[variable.toLowerCase()] ?? ''
   return withoutCredentials(proxy)
+}
+
+interface BuildFacts {
+  /** 'unknown' if built outside a git checkout, or if the sources run without a build. */
+  readonly commit: string
+  /** RFC 3339. '' if unknown. */
+  readonly builtAt: string
+}
+
+const UNKNOWN_BUILD: BuildFacts = { commit: 'unknown', builtAt: '' }
+
+/** Reads the commit and time of the build. `scripts/build.ts` writes them beside the bundles. */
+export function readBuildFacts(file: string): BuildFacts {
+  try {
+    const parsed: unknown = JSON.parse(readFileSync(file, 'utf8'))
+    return { ...UNKNOWN_BUILD, ...(parsed as Partial<BuildFacts>) }
+  } catch {
+    // The file does not exist: the sources run without a build.
+    return UNKNOWN_BUILD
+  }
+}
+
+/** Returns the engine's id. It is created once and kept in the data root. */
+export function engineId(dataRoot: string): string {
+  const file = join(dataRoot, 'engine-id')
+  const known = readWithSpare(file)
+  if (known !== undefined) return known.trim()
+  const id = randomUUID()
+  writeWithSpareSync(file, id)
+  return id
 }

@@ -7,8 +7,7 @@ import type { NetworkDefaults } from '../../api/convert/networks.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
 import { FLAGS, flagByKey, type Flag } from './flags.ts'
-import { parseMetricsAddress } from './metrics-address.ts'
-import { bridgeSettings, checkedAddress, parseAddressPool, parseNetworkDefaults } from './network-configuration.ts'
+import { parseMetricsAddress, bridgeSettings, checkedAddress, parseAddressPool, parseNetworkDefaults } from './network-configuration.ts'
 
 export type SettingValue = string | boolean | number | readonly string[]
 export type Settings = ReadonlyMap<string, SettingValue>

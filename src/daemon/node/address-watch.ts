@@ -1,7 +1,7 @@
 /** Compares the addresses in the node's record with the machine's current ones. */
 import { hostOf } from '../../manager/rpc/handler-adapter.ts'
 import { currentAddresses, hasAddress } from './own-addresses.ts'
-import { addressesOf } from './membership.ts'
+import { addressesOf } from './identity-store.ts'
 import type { NodeAddresses } from './addresses.ts'
 import type { SwarmComponents, SwarmOptions } from './contract.ts'
 import type { SwarmRecord } from './record.ts'

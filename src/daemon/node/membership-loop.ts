@@ -22,7 +22,7 @@ import {
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
-import { addressesOf, issuingManagers, placesOf, type NodeMembership } from './membership.ts'
+import { addressesOf, issuingManagers, placesOf, type NodeMembership } from './identity-store.ts'
 import type { KnownManager, SwarmRecord } from './record.ts'
 import type { AddressWatch } from './address-watch.ts'
 import { planMembership, type ClusterWord, type MembershipStep, type NodeFacts } from './membership-plan.ts'

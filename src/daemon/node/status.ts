@@ -1,7 +1,7 @@
 /** Describes the node's state in the swarm for `docker info`, in Docker's terms. */
 import { ManagerPhase, type ManagerState } from '../../../proto/gen/local.ts'
 import { lifeOf } from '../../manager/ca/index.ts'
-import type { NodeMembership } from './membership.ts'
+import type { NodeMembership } from './identity-store.ts'
 import type { LocalNodeState, SwarmStatus } from './contract.ts'
 import type { SwarmRecord } from './record.ts'
 import { copiedNode } from './refusals.ts'

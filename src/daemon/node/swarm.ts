@@ -47,7 +47,7 @@ import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
-import { addressesOf, NodeMembership, placesOf } from './membership.ts'
+import { addressesOf, NodeMembership, placesOf } from './identity-store.ts'
 import { addressesTowards, ownAddresses } from './own-addresses.ts'
 import {
   askedOf,

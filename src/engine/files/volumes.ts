@@ -9,10 +9,11 @@ import type { Remapping } from '../../runtime/userns/index.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { Container } from '../container.ts'
 import type { MemoryFile } from '../contract.ts'
-import { withMountedImage } from './image-mounts.ts'
 import type { MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
+import type { Owner } from '../../runtime/tree/index.ts'
+import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
 
 const MS_NOSUID = 2
@@ -161,11 +162,6 @@ export function mountMemory(folder: string): void {
   } catch {
     mountFilesystem('ramfs', folder, 'ramfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, 'mode=0711')
   }
-}
-
-export interface Owner {
-  readonly uid: number
-  readonly gid: number
 }
 
 /** Mounts the secrets and configs of a task. Each is a file in memory, bound at its target. */

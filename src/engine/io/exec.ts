@@ -21,7 +21,7 @@ import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
 import { accountsOf } from '../files/running-root.ts'
 import { environment } from '../lifecycle/spec-input.ts'
-import { inputOf } from './streams.ts'
+import { inputOf } from './output.ts'
 
 /** Number of finished execs per container that can still be inspected. Beyond it, the oldest is removed. */
 const KEPT_EXECS = 64

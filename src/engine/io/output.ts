@@ -1,12 +1,13 @@
 /** Reads and rotates the logs of containers, and attaches clients to their streams. */
+import { Duplex } from 'node:stream'
 import { conflict, EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
-import { type Subscription } from '../../runtime/container/index.ts'
+import type { Subscription, StreamHub } from '../../runtime/container/index.ts'
 import { logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream } from '../contract.ts'
+import type { ContainerConfig } from '../../engine-api/containers.ts'
 import { tagWords, type LogForwarding } from './log-forwarding.ts'
-import { inputEndsWithClient, inputOf } from './streams.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */
 export function openLog(
@@ -146,4 +147,32 @@ async function* joined(
 /** Copies a line, because the log reader reuses its buffer. */
 function copyOf({ stream, timestampNs, line }: LogEntry): LogEntry {
   return { stream, timestampNs, line: Buffer.from(line) }
+}
+
+/**
+ * Returns whether standard input ends when the first client disconnects. It does not with a terminal, because the user
+ * may attach again.
+ */
+export function inputEndsWithClient({
+  OpenStdin,
+  StdinOnce,
+  Tty,
+}: Pick<ContainerConfig, 'OpenStdin' | 'StdinOnce' | 'Tty'>): boolean {
+  return OpenStdin && StdinOnce && !Tty
+}
+
+/** @param closes whether the end of this stream closes the container's standard input */
+export function inputOf(hub: StreamHub, closes: boolean): Duplex {
+  return new Duplex({
+    read() {
+      this.push(null)
+    },
+    write(chunk: Buffer, _encoding, done) {
+      hub.write(chunk).then(() => done(), done)
+    },
+    final(done) {
+      if (closes) hub.closeStdin()
+      done()
+    },
+  })
 }

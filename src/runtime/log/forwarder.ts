@@ -5,15 +5,64 @@
  * are sent later, unless rotation has deleted them. A line is sent twice only after a power failure, or if this process
  * is killed between sending the line and storing its position.
  */
+import { closeSync, constants, openSync, readFileSync, writeSync } from 'node:fs'
 import { sleep, type Clock } from '../../base/clock.ts'
-import { messageOf } from '../../base/errors.ts'
+import { messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { closeAll, openLogFiles } from './files.ts'
 import { LogFollower, type Ending, type PlacedBatch } from './follow.ts'
 import { LineReader } from './lines.ts'
 import { MessageAssembly } from './messages.ts'
-import { PlaceFile, readPlace, type Place } from './place.ts'
 import type { LogMessage, LogTarget } from './targets/contract.ts'
+
+/** How far a log has been forwarded. It is stored beside the log, and the next daemon continues from there. */
+interface Place {
+  /** Inode of a log file. */
+  readonly inode: number
+  /** Offset in that file, in bytes. */
+  readonly offset: number
+  /** Number of lines after the offset that were forwarded as well. */
+  readonly lines: number
+}
+
+/**
+ * The file always has this length and is written in one call. After a crash it holds either the old or the new
+ * position.
+ */
+const LENGTH = 64
+
+/** Reads the stored position. Returns undefined when nothing was forwarded yet. */
+function readPlace(path: string): Place | undefined {
+  try {
+    const [inode, offset, lines] = readFileSync(path, 'latin1').trim().split(' ').map(Number)
+    return inode === undefined ||
+      offset === undefined ||
+      lines === undefined ||
+      [inode, offset, lines].some((value) => !Number.isSafeInteger(value))
+      ? undefined
+      : { inode, offset, lines }
+  } catch (error) {
+    if (systemErrorCode(error) === 'ENOENT') return undefined
+    throw error
+  }
+}
+
+class PlaceFile {
+  readonly #fd: number
+
+  constructor(path: string) {
+    this.#fd = openSync(path, constants.O_WRONLY | constants.O_CREAT, 0o600)
+  }
+
+  /** The file is not synced. After a power failure, the last lines may be sent twice. */
+  write({ inode, offset, lines }: Place): void {
+    writeSync(this.#fd, `${`${inode} ${offset} ${lines}`.padEnd(LENGTH - 1)}\n`, 0, 'latin1')
+  }
+
+  close(): void {
+    closeSync(this.#fd)
+  }
+}
 
 const FIRST_RETRY_MS = 250
 const LONGEST_RETRY_MS = 10_000

@@ -9,15 +9,7 @@
  *
  * Meanwhile the node's containers keep running, and status reports wait in the reporter.
  */
-import type {
-  AgentHello,
-  Assignments,
-  DispatcherFrame,
-  LogBatch,
-  LogSubscription,
-  ManagerAddress,
-  Welcome,
-} from '../../../proto/gen/dispatcher.ts'
+import type { AgentHello, Assignments, DispatcherFrame, LogBatch, LogSubscription, ManagerAddress, Welcome, HeartbeatReply } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../proto/gen/usage.ts'
 import { sleep, type Clock, type Timer } from '../../base/clock.ts'
@@ -25,10 +17,9 @@ import { messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
-import type { ConnectDispatcher, CredentialsProvider } from './connection.ts'
+import type { ConnectDispatcher, CredentialsProvider, NodeCredentials } from './connection.ts'
 import type { Heartbeats } from './heartbeats.ts'
 import { ManagerPicker } from './managers.ts'
-import { knowsLeader } from './probe.ts'
 import type { StatusReporter } from './reporter.ts'
 import { ManagerSession } from './session.ts'
 
@@ -77,6 +68,8 @@ const LAST_PATIENCE_MS = 24_000
 const RESTART_NOTICE_MS = 2_000
 /** A shorter time without a leader or a session is a normal change of the manager, and is not shown to the user. */
 const BRIEF_TROUBLE_MS = 5_000
+/** Time limit for asking a manager whether it knows a leader. */
+const PROBE_MS = 1_000
 
 export class Agent {
   readonly #components: AgentComponents
@@ -365,4 +358,27 @@ export class Agent {
       this.#probing = false
     }
   }
+}
+
+/** Asks a manager whether it knows a leader, without a session. Returns false if it does not answer in time. */
+function knowsLeader(
+  { clock, connect }: { readonly clock: Clock; readonly connect: ConnectDispatcher },
+  manager: ManagerAddress,
+  credentials: NodeCredentials | undefined,
+): Promise<boolean> {
+  return new Promise((resolve) => {
+    const client = connect(manager.address, credentials)
+    const stream = client.heartbeat()
+    const done = (answer: boolean): void => {
+      timer.clear()
+      stream.cancel()
+      client.close()
+      resolve(answer)
+    }
+    const timer = clock.after(PROBE_MS, () => done(false))
+    stream.on('data', (reply: HeartbeatReply) => done(reply.healthy))
+    stream.on('error', () => done(false))
+    stream.on('end', () => done(false))
+    stream.write({ sessionId: '', stallMs: 0, programmedSequence: 0 })
+  })
 }

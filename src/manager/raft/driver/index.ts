@@ -7,8 +7,11 @@
  *
  * The caller must call `start` first, end the process on `onFatal`, and call `stop` at the end.
  */
+import type { StateMachine } from '../contract.ts'
+import { localApplier } from './applier.ts'
+import { RaftDriver } from './driver.ts'
+import type { DriverComponents, DriverSettings } from './options.ts'
 export { RaftDriver } from './driver.ts'
-export { createLocalRaftNode } from './local.ts'
 export { localApplier, type Applier } from './applier.ts'
 export {
   DEFAULT_TIMINGS,
@@ -17,3 +20,14 @@ export {
   type DriverComponents,
   type DriverSettings,
 } from './options.ts'
+
+/**
+ * Creates a node on the caller's thread from the given components. Used by simulations, by tests and by the Raft
+ * thread.
+ */
+export function createLocalRaftNode(
+  settings: DriverSettings,
+  components: Omit<DriverComponents, 'applier'> & { readonly stateMachine: StateMachine },
+): RaftDriver {
+  return new RaftDriver(settings, { ...components, applier: localApplier(components.stateMachine) })
+}

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { MessageAssembly } from '../../../../src/runtime/log/messages.ts'
 import type { LogMessage } from '../../../../src/runtime/log/targets/contract.ts'
 import { entryHead, journalEntry } from '../../../../src/runtime/log/targets/journal-entry.ts'
-import { syslogMessage, withLength } from '../../../../src/runtime/log/targets/syslog-message.ts'
+import { syslogMessage, withLength } from '../../../../src/runtime/log/targets/syslog.ts'
 import type { SyslogFormat } from '../../../../src/runtime/log/targets/syslog-options.ts'
 
 process.env['TZ'] = 'UTC'
