@@ -79,17 +79,24 @@ function repeatable(field: string, usage: string): Omit<Row, 'value'> & { readon
   }
 }
 
-/** A repeatable flag with `key=value` pairs. */
-export function pairs(field: string, usage: string): Row {
+/** Returns `key` for `key=value` and for `key`. */
+export const keyOfPair = (text: string): string => text.replace(/=.*/s, '')
+
+/**
+ * A repeatable flag with `key=value` pairs. A key that is both removed and added gets the new value.
+ *
+ * @param parseKey converts a value of `-rm` to a key
+ */
+export function pairs(field: string, usage: string, parseKey = (text: string): string => text): Row {
   const { name, ...row } = repeatable(field, usage)
   return {
     ...row,
     value({ command, flags }, before) {
       const added = flags.list(command === 'create' ? name : `${name}-add`)
-      const removed = flags.list(`${name}-rm`)
+      const removed = flags.list(`${name}-rm`)?.map(parseKey)
       if (!added && !removed) return undefined
-      const all = { ...(before as Json | undefined), ...parsePairs(added) }
-      return Object.fromEntries(Object.entries(all).filter(([key]) => !removed?.includes(key)))
+      const kept = Object.entries(before ?? {}).filter(([key]) => !removed?.includes(key))
+      return { ...Object.fromEntries(kept), ...parsePairs(added) }
     },
   }
 }
@@ -103,6 +110,8 @@ export interface Items<T> {
   readonly key?: (item: T) => unknown
   /** Converts a value of `-rm` to keys. Default: the value is the key. */
   readonly parseKey?: Parser<string>
+  /** Replaces `key` for `-rm`: returns the items that remain after one value of the flag. */
+  readonly without?: (items: readonly T[], text: string) => readonly T[]
   /** Replaces `key` for `-add`. */
   readonly addKey?: (item: T) => unknown
   /** Sorts the items of a new service. */
@@ -115,16 +124,17 @@ export const TEXTS: Items<string> = { parse: (text) => text }
 export function list<T>(field: string, usage: string, items: Items<T>): Row {
   const { name, ...row } = repeatable(field, usage)
   const { parse, key = String, addKey = key, parseKey = TEXTS.parse, order = () => 0 } = items
+  const { without = (all, text) => all.filter((item) => key(item) !== text) } = items
   return {
     ...row,
     async value(input, before) {
       const old = (before ?? []) as readonly T[]
       const added = await parseAll(input, input.command === 'create' ? name : `${name}-add`, parse)
-      const removed = new Set<unknown>(await parseAll(input, `${name}-rm`, parseKey))
-      if (added.length === 0 && removed.size === 0) return undefined
+      const removed = await parseAll(input, `${name}-rm`, parseKey)
+      if (added.length === 0 && removed.length === 0) return undefined
       if (input.command === 'create') return [...old, ...added.sort(order)]
       const replaced = new Set(added.map((item) => addKey(item)))
-      return [...old.filter((item) => !removed.has(key(item)) && !replaced.has(addKey(item))), ...added]
+      return [...removed.reduce(without, old).filter((item) => !replaced.has(addKey(item))), ...added]
     },
   }
 }

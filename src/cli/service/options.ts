@@ -14,19 +14,20 @@ import { securityOption } from '../parse/security-option.ts'
 import { parseDevice, parseGpus } from '../container/devices.ts'
 import { splitWords } from '../parse/words.ts'
 import type { PortConfig, ServiceSpec } from '../swarm-types.ts'
-import { parsePairs } from '../values.ts'
-import { Flags, givenOrNone, type Json } from '../parse/given-flags.ts'
-import { computed, list, only, pairs, single, TEXTS, under, type Items, type Row } from './option-rows.ts'
+import { Flags, type Json } from '../parse/given-flags.ts'
+import { computed, keyOfPair, list, only, pairs, single, TEXTS, under, type Items, type Row } from './option-rows.ts'
 import {
+  changedHealth,
+  changedLogDriver,
   changedMode,
   checkEnv,
   credentialSpecOf,
   envEntry,
-  healthOf,
   hostEntry,
   modeOf,
   preferenceOf,
   readEnvFile,
+  withoutHost,
 } from './values.ts'
 import { ROUTES } from './routes.ts'
 
@@ -35,16 +36,20 @@ const ENV: Items<string> = {
     checkEnv(flags, flag)
     return envEntry(text, env)
   },
-  key: (entry) => entry.split('=', 1)[0],
+  key: keyOfPair,
 }
 
 const portKey = (port: PortConfig): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
+const portKeyWithMode = (port: PortConfig): string => `${portKey(port)}/${port.PublishMode ?? 'ingress'}`
 
-/** A target port can be published several times. `--publish-rm` accepts `80`, `80/udp` or `8080:80`, and removes all. */
+/**
+ * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp`, `8080:80` or
+ * `target=80,mode=host`, and removes all that have this target, protocol and mode.
+ */
 const PORTS: Items<PortConfig> = {
   parse: parseServicePort,
-  key: portKey,
-  parseKey: (text, flag) => parseServicePort(text, flag).map(portKey),
+  key: portKeyWithMode,
+  parseKey: (text, flag) => parseServicePort(text, flag).map(portKeyWithMode),
   addKey: (port) => `${portKey(port)}:${port.PublishedPort ?? 0}`,
 }
 
@@ -63,6 +68,8 @@ const files = (flag: 'secret' | 'config', kind: 'Secret' | 'Config'): Items<Json
     return { File, [`${kind}ID`]: await lookup[flag](source), [`${kind}Name`]: source }
   },
   key: (reference) => reference[`${kind}Name`],
+  // A service may have the same secret or config in several files.
+  addKey: (reference) => JSON.stringify([reference[`${kind}Name`], (reference['File'] as Json | undefined)?.['Name']]),
 })
 
 const nanoCpus = (_text: string, flag: string, flags: Flags): number => Math.round((flags.decimal(flag) ?? 0) * 1e9)
@@ -157,11 +164,12 @@ const CONTAINER = [
   list('DNSConfig.Nameservers', '--dns', TEXTS),
   list('DNSConfig.Search', '--dns-search', TEXTS),
   list('DNSConfig.Options', '--dns-option', TEXTS),
-  list('Hosts', '--host', { parse: hostEntry, parseKey: (text) => (/[:=]/.test(text) ? hostEntry(text) : text) }),
-  pairs('Sysctls', '--sysctl'),
+  list('Hosts', '--host', { parse: hostEntry, without: withoutHost }),
+  pairs('Sysctls', '--sysctl', keyOfPair),
   list('Ulimits', '--ulimit', {
     parse: parseUlimit,
     key: ({ Name }) => Name,
+    parseKey: keyOfPair,
     order: (a, b) => (a.Name < b.Name ? -1 : 1),
   }),
   {
@@ -193,10 +201,7 @@ const CONTAINER = [
       { flags: '--health-timeout <duration>', help: 'Maximum time to allow one check to run (ms|s|m|h)' },
       { flags: '--no-healthcheck', help: 'Disable any container-specified HEALTHCHECK' },
     ],
-    ({ flags }, before) => {
-      const health = healthOf(flags)
-      return health === undefined || 'Test' in health ? health : { ...(before as Json | undefined), ...health }
-    },
+    ({ flags }, before) => changedHealth(before as Json | undefined, flags),
   ),
   single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)'),
   single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
@@ -268,10 +273,7 @@ const TASK = [
       { flags: '--log-driver <string>', help: 'Logging driver for service' },
       { flags: '--log-opt <list>', list: true, help: 'Logging driver options' },
     ],
-    ({ flags }) => {
-      const options = flags.list('log-opt')
-      return givenOrNone({ Name: flags.text('log-driver'), Options: options && parsePairs(options) })
-    },
+    ({ flags }, before) => changedLogDriver(before as Json | undefined, flags),
   ),
   only(
     'update',

@@ -4,6 +4,7 @@ import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { flagError } from '../parse/csv.ts'
 import type { ServiceSpec } from '../swarm-types.ts'
 import { Flags, given, type Json } from '../parse/given-flags.ts'
+import { parsePairs } from '../values.ts'
 
 /** Finds the ids of secrets and configs by their names. */
 export interface Lookup {
@@ -46,6 +47,18 @@ export function hostEntry(entry: string): string {
   return `${found[2].replace(/^\[|\]$/g, '')} ${found[1]}`
 }
 
+/** Removes `host`, or `host:1.2.3.4` with this address only, from lines of /etc/hosts. A line can have several names. */
+export function withoutHost(lines: readonly string[], text: string): readonly string[] {
+  const [onlyAddress, host] = /[:=]/.test(text) ? hostEntry(text).split(' ') : [undefined, text]
+  return lines.flatMap((line) => {
+    const [address = '', ...names] = line.trim().split(/\s+/)
+    if (onlyAddress !== undefined && address !== onlyAddress) return [line]
+    const kept = names.filter((name) => name !== host)
+    return kept.length === 0 ? [] : [[address, ...kept].join(' ')]
+  })
+}
+
+/** Returns the fields of a health check that the flags set. An empty command selects the command of the image. */
 export function healthOf(flags: Flags): Json | undefined {
   const test = flags.text('health-cmd')
   const timing = given({
@@ -62,7 +75,24 @@ export function healthOf(flags: Flags): Json | undefined {
   }
   return test === undefined && Object.keys(timing).length === 0
     ? undefined
-    : { ...(test !== undefined && { Test: ['CMD-SHELL', test] }), ...timing }
+    : { ...(test !== undefined && { Test: test === '' ? [] : ['CMD-SHELL', test] }), ...timing }
+}
+
+/** Applies the flags to a health check, and keeps its other fields. Any `--health-*` flag enables a disabled check. */
+export function changedHealth(before: Json | undefined, flags: Flags): Json | undefined {
+  const change = healthOf(flags)
+  if (change === undefined || isDisabled(change)) return change
+  return { ...before, ...(isDisabled(before) && { Test: [] }), ...change }
+}
+
+const isDisabled = (health: Json | undefined): boolean => (health?.['Test'] as string[] | undefined)?.[0] === 'NONE'
+
+/** `--log-driver` replaces the driver and all its options. `--log-opt` alone changes options of the current driver. */
+export function changedLogDriver(before: Json | undefined, flags: Flags): Json | undefined {
+  const name = flags.text('log-driver')
+  const options = flags.list('log-opt')
+  if (name !== undefined) return given({ Name: name, Options: options && parsePairs(options) })
+  return options && { ...before, Options: { ...(before?.['Options'] as Json | undefined), ...parsePairs(options) } }
 }
 
 export function preferenceOf(text: string): Json {
