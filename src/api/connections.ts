@@ -23,7 +23,7 @@ interface Connection {
 }
 
 /** Minimum time between two log messages about the limit. */
-const COMPLAINT_PERIOD_MS = 10_000
+const WARNING_PERIOD_MS = 10_000
 
 const REFUSAL = (() => {
   const body = `${JSON.stringify({ message: 'too many connections: all of them are busy; try again later' })}\n`
@@ -43,7 +43,7 @@ export class ConnectionBound {
    * addresses.
    */
   readonly #peers = new Map<string, Connection>()
-  #complainedMs = Number.NEGATIVE_INFINITY
+  #warnedMs = Number.NEGATIVE_INFINITY
 
   constructor(most: number, clock: Clock, logger: Logger) {
     this.#most = most
@@ -79,7 +79,7 @@ export class ConnectionBound {
 
   #makeRoom(newest: Connection): void {
     const [longest] = this.#idle
-    this.#complain()
+    this.#warnOfLimit()
     if (longest !== undefined && longest !== newest) {
       this.#forget(longest)
       longest.socket.destroy()
@@ -100,10 +100,10 @@ export class ConnectionBound {
     this.#idle.delete(connection)
   }
 
-  #complain(): void {
+  #warnOfLimit(): void {
     const nowMs = this.#clock.monotonicMs()
-    if (nowMs - this.#complainedMs < COMPLAINT_PERIOD_MS) return
-    this.#complainedMs = nowMs
+    if (nowMs - this.#warnedMs < WARNING_PERIOD_MS) return
+    this.#warnedMs = nowMs
     this.#logger.warn({ most: this.#most }, 'too many API connections; closing idle ones')
   }
 

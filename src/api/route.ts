@@ -72,7 +72,7 @@ export interface JsonStream {
   readonly closed: boolean
 }
 
-export interface Route {
+export interface ApiRoute {
   readonly method: Method
   /** For example `/containers/{id}/json` or `/images/{name...}/json`. */
   readonly path: string

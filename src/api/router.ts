@@ -1,28 +1,28 @@
 /** Finds the route for a method and a path. */
-import type { ApiVersion, Method, Route } from './route.ts'
+import type { ApiVersion, Method, ApiRoute } from './route.ts'
 
 /** The oldest and newest supported API versions, as minor numbers of 1.x. */
 export const OLDEST_API_VERSION = 24
 export const NEWEST_API_VERSION = 55
 
 interface CompiledRoute {
-  readonly route: Route
+  readonly route: ApiRoute
   readonly pattern: RegExp
   readonly names: readonly string[]
 }
 
 export interface Match {
-  readonly route: Route
+  readonly route: ApiRoute
   readonly params: Readonly<Record<string, string>>
 }
 
-export interface Router {
+export interface ApiRouter {
   /** Returns undefined when no route has this method and path. */
   find(method: string, path: string): Match | undefined
 }
 
 /** Creates a router. It tries routes in the given order, but only those with the same first path segment. */
-export function createRouter(routes: readonly Route[]): Router {
+export function createRouter(routes: readonly ApiRoute[]): ApiRouter {
   const byFirstSegment = new Map<string, CompiledRoute[]>()
   for (const route of routes) {
     const first = firstSegment(route.path)
@@ -53,7 +53,7 @@ function methodFits(offered: Method, asked: string): boolean {
 }
 
 /** Compiles a route's path. `{id}` matches one segment, `{name...}` one or more. */
-function compile(route: Route): CompiledRoute {
+function compile(route: ApiRoute): CompiledRoute {
   const names: string[] = []
   const source = route.path
     .split(/(\{[a-zA-Z]+(?:\.\.\.)?\})/)

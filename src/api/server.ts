@@ -16,8 +16,8 @@ import { ConnectionBound } from './connections.ts'
 import { Exchange } from './exchange.ts'
 import { takeOverHttp2 } from './http2-preface.ts'
 import { KNOWN_ROUTES } from './known-routes.ts'
-import type { Query, Route, Method } from './route.ts'
-import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type Router } from './router.ts'
+import type { Query, ApiRoute, Method } from './route.ts'
+import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type ApiRouter } from './router.ts'
 import { replyOfError } from './status.ts'
 
 /** Limits for clients. */
@@ -54,7 +54,7 @@ const MALFORMED: Readonly<Record<string, readonly [status: string, message: stri
 }
 
 export interface ApiServerComponents {
-  readonly routes: readonly Route[]
+  readonly routes: readonly ApiRoute[]
   readonly logger: Logger
   readonly clock?: Clock
   readonly authorization?: Authorization
@@ -154,7 +154,7 @@ function refuseMalformed(error: Error, socket: Duplex): void {
   )
 }
 
-function isLong({ long = false }: Route, query: Query): boolean {
+function isLong({ long = false }: ApiRoute, query: Query): boolean {
   return typeof long === 'function' ? long(query) : long
 }
 
@@ -180,7 +180,7 @@ function isOurs(error: unknown, status: number): boolean {
 }
 
 async function handle(
-  router: Router,
+  router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
   { version, limits, bound, clock, logger, socket, share, authorization }: Serving,
@@ -236,7 +236,7 @@ async function handle(
 
 // Routes of the Engine API that are not implemented. They return 501 with their name.
 
-export function unservedRoutes(served: readonly Route[]): readonly Route[] {
+export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[] {
   const has = new Set(served.map((route) => `${route.method} ${route.path}`))
   return KNOWN_ROUTES.filter((route) => !has.has(route)).map((route) => {
     const [method, path] = route.split(' ') as [Method, string]
@@ -258,7 +258,7 @@ export function unservedRoutes(served: readonly Route[]): readonly Route[] {
  *
  * Node reads `upgrade` after parsing the headers, and here the route decides its value.
  */
-function requestClass(router: Router): typeof IncomingMessage {
+function requestClass(router: ApiRouter): typeof IncomingMessage {
   return class ApiRequest extends IncomingMessage {
     #takenOver: boolean | undefined
 
@@ -271,7 +271,7 @@ function requestClass(router: Router): typeof IncomingMessage {
   }
 }
 
-function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router: Router): boolean {
+function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router: ApiRouter): boolean {
   // No route has this method. Node closes the connection.
   if (method === 'CONNECT') return true
   if (router.find(method, splitVersion(splitTarget(url).path).path)?.route.takesOver !== true) return false

@@ -6,7 +6,7 @@
  * `nvidia.com/gpu`. A kind consists of a vendor and a class.
  */
 
-export interface DeviceRequest {
+export interface RequestedDevices {
   /** A vendor (`nvidia`), a kind (`nvidia.com/gpu`), `cdi` if the ids are full names, or '' for any vendor. */
   readonly driver: string
   /** Number of devices, or `ALL_DEVICES`. 0 if the request has ids. */
@@ -36,13 +36,13 @@ export function isDeviceName(text: string): boolean {
 }
 
 /** Returns a request for those of the paths that are CDI names. Users write both after `--device`. */
-export function requestsAmong(paths: readonly string[]): readonly DeviceRequest[] {
+export function requestsAmong(paths: readonly string[]): readonly RequestedDevices[] {
   const ids = paths.filter(isDeviceName)
   return ids.length === 0 ? [] : [{ driver: 'cdi', count: 0, ids, capabilities: [] }]
 }
 
 /** Returns why a request is invalid on every node, or undefined if it is valid. */
-export function problemOf({ driver, count, ids, capabilities }: DeviceRequest): string | undefined {
+export function problemOf({ driver, count, ids, capabilities }: RequestedDevices): string | undefined {
   if (count < ALL_DEVICES) return `invalid Count ${count} in device request: a number of devices, or -1 for all`
   if (count !== 0 && ids.length > 0) return 'cannot set both Count and DeviceIDs on device request'
   if (driver === '' && capabilities.length === 0) return 'a device request needs a Driver or Capabilities'
@@ -53,7 +53,7 @@ export function problemOf({ driver, count, ids, capabilities }: DeviceRequest): 
 }
 
 /** Returns the kind that a request means, or undefined if none of the kinds fits. */
-export function kindFor({ driver, capabilities }: DeviceRequest, kinds: Iterable<string>): string | undefined {
+export function kindFor({ driver, capabilities }: RequestedDevices, kinds: Iterable<string>): string | undefined {
   const fitting = [...kinds].filter(isDeviceKind).filter((kind) => {
     const [vendor = '', deviceClass = ''] = kind.split('/')
     if (driver === '') return capabilities.includes(deviceClass)
@@ -74,7 +74,7 @@ export function distinctDevices(names: readonly string[]): readonly string[] {
 }
 
 /** Returns the full names of the devices for a request, or undefined if the node does not have them. */
-export function selectDevices(request: DeviceRequest, devices: DevicesByKind): readonly string[] | undefined {
+export function selectDevices(request: RequestedDevices, devices: DevicesByKind): readonly string[] | undefined {
   const kind = kindFor(request, devices.keys()) ?? ''
   const chosen = namesFor(request, devices.get(kind) ?? [])?.map((id) => (id.includes('=') ? id : `${kind}=${id}`))
   const exists = (fullName: string): boolean => {
@@ -84,7 +84,7 @@ export function selectDevices(request: DeviceRequest, devices: DevicesByKind): r
   return chosen?.every(exists) === true ? chosen : undefined
 }
 
-function namesFor({ count, ids }: DeviceRequest, ofKind: readonly string[]): readonly string[] | undefined {
+function namesFor({ count, ids }: RequestedDevices, ofKind: readonly string[]): readonly string[] | undefined {
   if (count === 0) return ids
   const distinct = distinctDevices(ofKind)
   if (distinct.length < Math.max(count, 1)) return undefined
@@ -93,7 +93,7 @@ function namesFor({ count, ids }: DeviceRequest, ofKind: readonly string[]): rea
 }
 
 /** Describes a request for messages: `gpu`, `nvidia gpu 0` or `vendor.com/class=name`. */
-export function requestText({ driver, ids, capabilities }: DeviceRequest): string {
+export function requestText({ driver, ids, capabilities }: RequestedDevices): string {
   const words = driver === 'cdi' ? [ids.join(',')] : [driver, capabilities.join(','), ids.join(',')]
   return words.filter((word) => word !== '').join(' ')
 }

@@ -14,7 +14,7 @@ export interface GlobOptions {
   readonly backwards?: boolean
 }
 
-interface Step {
+interface GlobToken {
   readonly matches: (character: string) => boolean
   /** True when the step can match any number of characters, including none. */
   readonly repeats: boolean
@@ -26,7 +26,7 @@ interface Step {
 const MAX_PATTERN_LENGTH = 4_096
 
 export class Glob {
-  readonly #steps: readonly Step[]
+  readonly #steps: readonly GlobToken[]
   /** For each step, the steps that can be reached from it without reading a character. The step itself comes first. */
   readonly #reached: readonly (readonly number[])[]
   /** The pattern itself, if it has no special characters. */
@@ -114,19 +114,19 @@ export class Glob {
 
 const TOKENS = /(\*\*\/)|\*+|\?|\\([\s\S])|\[([!^]?)((?:\\.|[^\]\\])+)\]|[\s\S]/g
 
-const one = (matches: Step['matches']): Step => ({ matches, repeats: false, free: [] })
-const many = (matches: Step['matches']): Step => ({ matches, repeats: true, free: [1] })
+const one = (matches: GlobToken['matches']): GlobToken => ({ matches, repeats: false, free: [] })
+const many = (matches: GlobToken['matches']): GlobToken => ({ matches, repeats: true, free: [1] })
 const isAny = (): boolean => true
 const isSlash = (character: string): boolean => character === '/'
 const isNoSlash = (character: string): boolean => character !== '/'
 /** Continues with the next step, or skips the next two steps. */
-const FORK: Step = { matches: () => false, repeats: false, free: [1, 3] }
+const FORK: GlobToken = { matches: () => false, repeats: false, free: [1, 3] }
 
-function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOptions): Step[] {
+function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOptions): GlobToken[] {
   const isSign = slashes ? isAny : isNoSlash
   // Several `**/` in a row match the same as one, but would take longer.
   const text = folders ? pattern.replaceAll(/(?:\*\*\/)+/g, '**/') : pattern
-  return [...text.matchAll(TOKENS)].flatMap(([token, above, escaped, negation = '', set]): readonly Step[] => {
+  return [...text.matchAll(TOKENS)].flatMap(([token, above, escaped, negation = '', set]): readonly GlobToken[] => {
     if (above !== undefined) return folders ? [FORK, many(isAny), one(isSlash)] : [many(isSign), one(isSlash)]
     if (token.startsWith('*')) return [many(folders && token.length > 1 ? isAny : isSign)]
     if (token === '?') return [one(isSign)]
@@ -135,7 +135,7 @@ function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOpti
   })
 }
 
-function setOf(set: string, negation: string, folders: boolean): Step['matches'] {
+function setOf(set: string, negation: string, folders: boolean): GlobToken['matches'] {
   const sign = negation === '!' && !folders ? '^' : negation
   try {
     const expression = new RegExp(`^[${sign}${set.replaceAll('[', '\\[')}]$`, 's')

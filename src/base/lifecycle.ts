@@ -1,7 +1,7 @@
 import pLimit from 'p-limit'
 
 /** A component that can be started and stopped. Calling either method a second time changes nothing. */
-export interface Service {
+export interface Startable {
   start(): Promise<void>
   stop(): Promise<void>
 }

@@ -131,7 +131,7 @@ function unpack(archive: Readable, folder: string, signal: AbortSignal): Promise
     archive,
     folder,
     options: EXTRACT_OPTIONS,
-    complaint: 'Error processing tar file(exit status 1): ',
+    errorPrefix: 'Error processing tar file(exit status 1): ',
     signal,
   })
 }

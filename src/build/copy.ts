@@ -18,9 +18,9 @@ import {
   type CopyOptions as TreeCopyOptions,
   type Owner,
 } from '../runtime/tree/index.ts'
-import type { Source } from './files.ts'
+import type { CopySource } from './files.ts'
 
-export interface CopyOptions {
+export interface CopyInstructionOptions {
   /** COPY or ADD, for error messages. */
   readonly instruction: string
   /** Undefined keeps the owner of each file. */
@@ -44,7 +44,12 @@ const EXTRACT_OPTIONS = [
  * Copies a source into the tree. @param destination an absolute path; a slash at its end means a folder
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
-export async function copyInto(tree: string, source: Source, destination: string, options: CopyOptions): Promise<void> {
+export async function copyInto(
+  tree: string,
+  source: CopySource,
+  destination: string,
+  options: CopyInstructionOptions,
+): Promise<void> {
   const isFolder = withRoot(tree, (root) => statInRoot(root, destination)?.isDirectory() === true)
   const isInto = source.isFolder || destination.endsWith('/') || isFolder
   const [name = ''] = source.names
@@ -63,14 +68,14 @@ export async function unpackInto(
   archive: string,
   destination: string,
   scratch: string,
-  options: CopyOptions,
+  options: CopyInstructionOptions,
 ): Promise<void> {
   const staging = await mkdtemp(join(scratch, 'archive-'))
   await extract({
     archive: createReadStream(archive),
     folder: staging,
     options: EXTRACT_OPTIONS,
-    complaint: `${options.instruction} failed: `,
+    errorPrefix: `${options.instruction} failed: `,
     signal: options.signal,
   })
   await withFolders(staging, tree, destination, options, (from, to) =>
@@ -78,7 +83,7 @@ export async function unpackInto(
   )
 }
 
-function attributesOf({ owner, mode, signal }: CopyOptions): TreeCopyOptions {
+function attributesOf({ owner, mode, signal }: CopyInstructionOptions): TreeCopyOptions {
   return {
     signal,
     ...(owner === undefined ? {} : { owner: () => owner }),
@@ -91,7 +96,7 @@ async function withFolders(
   source: string,
   tree: string,
   destination: string,
-  { instruction, owner }: CopyOptions,
+  { instruction, owner }: CopyInstructionOptions,
   copy: (from: number, to: number) => Promise<void>,
 ): Promise<void> {
   const failed = (why: string, cause: unknown): Error =>

@@ -11,7 +11,7 @@ import { ENTRIES_AT_ONCE, toBytes, walk } from '../runtime/tree/index.ts'
 import { checksumOf } from './checksums.ts'
 
 /** One file or folder that an instruction names. */
-export interface Source {
+export interface CopySource {
   /** The folder that contains the files. */
   readonly folder: string
   /** Paths below the folder, parents first. For a folder they are byte strings, because not all are UTF-8. */
@@ -39,7 +39,7 @@ export interface SourceOptions {
 const KEPT_CONTEXTS = 4
 const KEPT_NAMES = 100_000
 
-const kept = new Map<string, { readonly version: string; readonly sources: Map<string, Source>; names: number }>()
+const kept = new Map<string, { readonly version: string; readonly sources: Map<string, CopySource>; names: number }>()
 
 /** Lets `findSources` reuse its results for a context, until this is called with another version of it. */
 export function keepSources(root: string, version: string): void {
@@ -57,8 +57,8 @@ export async function findSources(
   root: string,
   patterns: readonly string[],
   options: SourceOptions,
-): Promise<readonly Source[]> {
-  const sources: Source[] = []
+): Promise<readonly CopySource[]> {
+  const sources: CopySource[] = []
   for (const pattern of patterns)
     for (const path of matching(root, pattern, options.instruction))
       sources.push(await keptSourceAt(root, path, options))
@@ -106,7 +106,7 @@ function entriesOf(root: string, path: string): readonly string[] {
   return folder !== undefined && lstatSync(folder).isDirectory() ? readdirSync(folder).sort() : []
 }
 
-async function keptSourceAt(root: string, path: string, options: SourceOptions): Promise<Source> {
+async function keptSourceAt(root: string, path: string, options: SourceOptions): Promise<CopySource> {
   const context = kept.get(root)
   const key = JSON.stringify([path, options.excluded, options.parents, options.owners])
   const source = context?.sources.get(key) ?? (await sourceAt(root, path, options))
@@ -117,7 +117,7 @@ async function keptSourceAt(root: string, path: string, options: SourceOptions):
   return source
 }
 
-async function sourceAt(root: string, path: string, options: SourceOptions): Promise<Source> {
+async function sourceAt(root: string, path: string, options: SourceOptions): Promise<CopySource> {
   const real = resolveWithin(root, path)
   if (real === undefined)
     throw invalidArgument(
@@ -145,7 +145,7 @@ interface Entry {
   readonly stats: Stats
 }
 
-async function withParents(root: string, path: string, isFolder: boolean, options: SourceOptions): Promise<Source> {
+async function withParents(root: string, path: string, isFolder: boolean, options: SourceOptions): Promise<CopySource> {
   const above = path.split('/').map((_part, index, parts) => {
     const name = parts.slice(0, index + 1).join('/')
     return { name: toBytes(name), stats: lstatSync(join(root, name)) }
@@ -166,7 +166,7 @@ async function entriesIn(root: string, path: string, excluded: readonly string[]
   return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<Source> {
+async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<CopySource> {
   const prefix = toBytes(folder)
   const all = createHash('sha256')
   for (let at = 0; at < entries.length; at += ENTRIES_AT_ONCE) {
@@ -191,7 +191,7 @@ async function describe(path: Buffer, { name, stats }: Entry, { owners }: Source
 }
 
 /** Returns Docker's name for the copied files: `file:…`, `dir:…` or `multi:…`. */
-export function digestOfSources(sources: readonly Source[]): string {
+export function digestOfSources(sources: readonly CopySource[]): string {
   const [first, ...others] = sources
   if (first !== undefined && others.length === 0) return `${first.isFolder ? 'dir' : 'file'}:${first.hash}`
   return `multi:${createHash('sha256')

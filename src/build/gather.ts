@@ -7,11 +7,11 @@ import type { Readable } from 'node:stream'
 import { invalidArgument } from '../base/errors.ts'
 import type { CopyAction } from '../runtime/dockerfile/index.ts'
 import { saveTo } from './context.ts'
-import { findSources, type Source, type SourceOptions } from './files.ts'
+import { findSources, type CopySource, type SourceOptions } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
 
 export interface Gathered {
-  readonly source: Source
+  readonly source: CopySource
   readonly downloaded: boolean
 }
 
@@ -39,7 +39,7 @@ export async function gatherSources(
   return gathered
 }
 
-async function fetched(url: string, action: CopyAction, options: GatherOptions): Promise<Source> {
+async function fetched(url: string, action: CopyAction, options: GatherOptions): Promise<CopySource> {
   const { scratch, signal } = options
   const folder = await mkdtemp(join(scratch, 'remote-'))
   if (isRepository(url)) {

@@ -17,14 +17,14 @@ import {
   type ConfigInstruction,
   type Escape,
   type Instruction,
-  type Lookup,
+  type VariableLookup,
   type RunMount,
 } from '../runtime/dockerfile/index.ts'
 import type { BuildStep } from '../runtime/image/index.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { BuildParts } from './parts.ts'
 import { copyInto, isArchive, ownerOf, unpackInto } from './copy.ts'
-import { digestOfSources, findSources, type Source } from './files.ts'
+import { digestOfSources, findSources, type CopySource } from './files.ts'
 import { gatherSources, type Gathered } from './gather.ts'
 import { prepareMounts, removeMountPoints } from './run-mounts.ts'
 import { runCommand } from './run.ts'
@@ -87,7 +87,7 @@ export class StageRun {
   }
 
   /** Looks up variables of the image first, then build arguments. */
-  get #lookup(): Lookup {
+  get #lookup(): VariableLookup {
     const values = new Map(this.#context.arguments.visible(this.#config.Env ?? []).shown)
     for (const entry of this.#config.Env ?? []) values.set(...(entry.split(/=(.*)/s, 2) as [string, string]))
     return (name) => values.get(name)
@@ -305,7 +305,7 @@ export class StageRun {
   }
 }
 
-const fileOf = ({ folder, names }: Source): string => join(folder, names[0] ?? '')
+const fileOf = ({ folder, names }: CopySource): string => join(folder, names[0] ?? '')
 
 /** Returns whether ADD unpacks a source. By default it unpacks archives from the context, but not downloaded ones. */
 async function unpacks(instruction: Copy, { source, downloaded }: Gathered): Promise<boolean> {

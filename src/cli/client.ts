@@ -4,7 +4,7 @@ import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex, Readable } from 'node:stream'
 import { EssaimError, failedPrecondition, systemErrorCode, unavailable, type ErrorClass } from '../base/errors.ts'
-import type { Endpoint } from './endpoint.ts'
+import type { EngineEndpoint } from './endpoint.ts'
 import { dial, open } from './transport.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
@@ -13,7 +13,7 @@ export const NEWEST_API_VERSION = 55
 export type QueryValue =
   string | number | boolean | undefined | readonly string[] | Readonly<Record<string, readonly string[]>>
 
-export interface CallOptions {
+export interface ApiCallOptions {
   readonly query?: Readonly<Record<string, QueryValue>>
   readonly body?: unknown
   /** A body that is not JSON. */
@@ -24,22 +24,22 @@ export interface CallOptions {
 }
 
 export interface EngineClient {
-  readonly endpoint: Endpoint
+  readonly endpoint: EngineEndpoint
   /** Returns the minor number of the API version in use. It is negotiated with the first call. */
   version(): Promise<number>
   /**
    * Returns the response's JSON, or undefined when the response is empty.
    * @throws the engine's error, with its status in `facts.status`
    */
-  json<T = unknown>(method: string, path: string, options?: CallOptions): Promise<T>
+  json<T = unknown>(method: string, path: string, options?: ApiCallOptions): Promise<T>
   /** Returns the response without reading its body. */
-  raw(method: string, path: string, options?: CallOptions): Promise<IncomingMessage>
+  raw(method: string, path: string, options?: ApiCallOptions): Promise<IncomingMessage>
   /** Yields the JSON messages of a streamed response (pull, push, load, events). */
-  messages<T = unknown>(method: string, path: string, options?: CallOptions): AsyncGenerator<T>
+  messages<T = unknown>(method: string, path: string, options?: ApiCallOptions): AsyncGenerator<T>
   /** Opens a plain connection to the engine. Returns before it is connected. */
   dial(): Promise<Socket>
   /** Upgrades a call for attach or exec. Returns the raw connection and the response's content type. */
-  hijack(path: string, options?: CallOptions): Promise<{ readonly socket: Duplex; readonly contentType: string }>
+  hijack(path: string, options?: ApiCallOptions): Promise<{ readonly socket: Duplex; readonly contentType: string }>
 }
 
 const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
@@ -53,14 +53,14 @@ const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
   503: 'unavailable',
 }
 
-export function createEngineClient(endpoint: Endpoint, apiVersion?: string): EngineClient {
+export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string): EngineClient {
   let negotiated: Promise<number> | undefined
   const version = (): Promise<number> =>
     (negotiated ??= apiVersion === undefined ? negotiate(endpoint) : Promise.resolve(Number(apiVersion.split('.')[1])))
   const send = async (
     method: string,
     path: string,
-    options: CallOptions,
+    options: ApiCallOptions,
     extra: RequestOptions = {},
   ): Promise<ClientRequest> => {
     const request = await open(endpoint, {
@@ -74,7 +74,7 @@ export function createEngineClient(endpoint: Endpoint, apiVersion?: string): Eng
     else request.end(options.body === undefined ? undefined : JSON.stringify(options.body))
     return request
   }
-  const raw = async (method: string, path: string, options: CallOptions = {}): Promise<IncomingMessage> => {
+  const raw = async (method: string, path: string, options: ApiCallOptions = {}): Promise<IncomingMessage> => {
     const request = await send(method, path, options)
     const response = await responseOf(request, endpoint)
     if ((response.statusCode ?? 500) >= 400) throw await errorOf(response)
@@ -85,11 +85,11 @@ export function createEngineClient(endpoint: Endpoint, apiVersion?: string): Eng
     version,
     raw,
     dial: () => dial(endpoint),
-    async json<T>(method: string, path: string, options?: CallOptions) {
+    async json<T>(method: string, path: string, options?: ApiCallOptions) {
       const text = await textOf(await raw(method, path, options))
       return (text.trim() === '' ? undefined : JSON.parse(text)) as T
     },
-    async *messages<T>(method: string, path: string, options?: CallOptions) {
+    async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
       for await (const line of linesOf(await raw(method, path, options))) yield JSON.parse(line) as T
     },
     async hijack(path, options = {}) {
@@ -119,7 +119,7 @@ function sendStream(stream: Readable, request: ClientRequest): void {
   })
 }
 
-function bodyHeaders(method: string, options: CallOptions): Record<string, string> {
+function bodyHeaders(method: string, options: ApiCallOptions): Record<string, string> {
   if (options.stream !== undefined)
     return { 'Content-Type': options.contentType ?? 'application/x-tar', 'Transfer-Encoding': 'chunked' }
   if (options.body !== undefined)
@@ -130,7 +130,7 @@ function bodyHeaders(method: string, options: CallOptions): Record<string, strin
   return method === 'POST' ? { 'Content-Length': '0' } : {}
 }
 
-function queryOf(query: CallOptions['query'] = {}): string {
+function queryOf(query: ApiCallOptions['query'] = {}): string {
   const params = new URLSearchParams()
   for (const [key, value] of Object.entries(query)) {
     if (value === undefined || value === false || value === '') continue
@@ -141,7 +141,7 @@ function queryOf(query: CallOptions['query'] = {}): string {
   return text === '' ? '' : `?${text}`
 }
 
-async function negotiate(endpoint: Endpoint): Promise<number> {
+async function negotiate(endpoint: EngineEndpoint): Promise<number> {
   const request = await open(endpoint, { method: 'HEAD', path: '/_ping', headers: { Host: 'docker' } })
   request.end()
   const response = await responseOf(request, endpoint)
@@ -150,7 +150,7 @@ async function negotiate(endpoint: Endpoint): Promise<number> {
   return Math.min(offered, NEWEST_API_VERSION)
 }
 
-async function responseOf(request: ClientRequest, endpoint: Endpoint): Promise<IncomingMessage> {
+async function responseOf(request: ClientRequest, endpoint: EngineEndpoint): Promise<IncomingMessage> {
   try {
     const [response] = (await once(request, 'response')) as [IncomingMessage]
     return response
@@ -159,7 +159,7 @@ async function responseOf(request: ClientRequest, endpoint: Endpoint): Promise<I
   }
 }
 
-function connectionError(error: unknown, endpoint: Endpoint): Error {
+function connectionError(error: unknown, endpoint: EngineEndpoint): Error {
   const code = systemErrorCode(error)
   if (code === 'EACCES')
     return failedPrecondition(
@@ -173,7 +173,10 @@ function connectionError(error: unknown, endpoint: Endpoint): Error {
   })
 }
 
-async function upgradeOf(request: ClientRequest, endpoint: Endpoint): Promise<{ socket: Duplex; contentType: string }> {
+async function upgradeOf(
+  request: ClientRequest,
+  endpoint: EngineEndpoint,
+): Promise<{ socket: Duplex; contentType: string }> {
   return new Promise((resolve, reject) => {
     request.once('error', (error) => reject(connectionError(error, endpoint)))
     request.once('upgrade', (response: IncomingMessage, socket: Duplex, head: Buffer) => {

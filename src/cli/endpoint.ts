@@ -14,7 +14,7 @@ export interface TlsFiles {
   readonly verify: boolean
 }
 
-export type Endpoint =
+export type EngineEndpoint =
   | { readonly kind: 'unix'; readonly path: string; readonly url: string }
   | {
       readonly kind: 'tcp'
@@ -34,7 +34,7 @@ export interface SshDestination {
   readonly socket?: string
 }
 
-export interface EndpointOptions {
+export interface ConnectionFlags {
   readonly host?: string
   readonly context?: string
   readonly configDir: string
@@ -58,7 +58,7 @@ export function defaultConfigDir(env: NodeJS.ProcessEnv): string {
  *
  * @throws invalid-argument `host` for an invalid address
  */
-export function endpointOf(options: EndpointOptions, env: NodeJS.ProcessEnv): Endpoint {
+export function endpointOf(options: ConnectionFlags, env: NodeJS.ProcessEnv): EngineEndpoint {
   const fromHost = options.host ?? (options.context === undefined ? env['DOCKER_HOST'] : undefined)
   if (fromHost !== undefined && fromHost !== '') return parseHost(fromHost, tlsOf(options, env))
   const context = options.context ?? env['DOCKER_CONTEXT'] ?? currentContext(options.configDir)
@@ -80,7 +80,7 @@ function defaultSocket(): string {
   return existing ?? DEFAULT_SOCKETS[0]
 }
 
-export function parseHost(text: string, tls: TlsFiles | undefined): Endpoint {
+export function parseHost(text: string, tls: TlsFiles | undefined): EngineEndpoint {
   const full = text.includes('://') ? text : `tcp://${text}`
   if (full.startsWith('unix://')) return { kind: 'unix', path: full.slice('unix://'.length), url: full }
   if (full.startsWith('ssh://')) return { kind: 'ssh', destination: sshDestination(full), url: full }
@@ -115,7 +115,7 @@ function sshDestination(text: string): SshDestination {
   }
 }
 
-function tlsOf(options: EndpointOptions, env: NodeJS.ProcessEnv): TlsFiles | undefined {
+function tlsOf(options: ConnectionFlags, env: NodeJS.ProcessEnv): TlsFiles | undefined {
   const verify = options.tlsVerify ?? (env['DOCKER_TLS_VERIFY'] ?? '') !== ''
   if (!verify && options.tls !== true) return undefined
   const folder = env['DOCKER_CERT_PATH'] ?? options.configDir
@@ -155,7 +155,7 @@ function currentContext(configDir: string): string | undefined {
 }
 
 /** Reads a context from contexts/meta/<SHA-256 of the name>/meta.json. */
-function endpointOfContext(configDir: string, name: string): Endpoint {
+function endpointOfContext(configDir: string, name: string): EngineEndpoint {
   const id = createId(name)
   try {
     const meta = JSON.parse(readFileSync(join(configDir, 'contexts/meta', id, 'meta.json'), 'utf8')) as {

@@ -5,7 +5,7 @@ import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors
 import { createEngineClient, type EngineClient } from './client.ts'
 import type { CommandSpec, OptionSpec, OptionValues, Cli } from './command.ts'
 import { configFault, readConfigFile } from './config-file.ts'
-import { defaultConfigDir, endpointOf, type Endpoint, type EndpointOptions } from './endpoint.ts'
+import { defaultConfigDir, endpointOf, type EngineEndpoint, type ConnectionFlags } from './endpoint.ts'
 import { flagOf, parseFlags, shown } from './flags/index.ts'
 import { FLAG_STATUS, helpOf, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
 import { GROUPS, loadGroups, sectionsOf, UNSERVED } from './groups.ts'
@@ -71,7 +71,7 @@ function cliOf(globals: GlobalOptions, signal: AbortSignal): Cli {
   }
 }
 
-function engineEndpoint(globals: GlobalOptions, env: NodeJS.ProcessEnv): Endpoint {
+function engineEndpoint(globals: GlobalOptions, env: NodeJS.ProcessEnv): EngineEndpoint {
   try {
     return endpointOf(endpointOptions(globals, env), env)
   } catch (error) {
@@ -80,7 +80,7 @@ function engineEndpoint(globals: GlobalOptions, env: NodeJS.ProcessEnv): Endpoin
   }
 }
 
-function endpointOptions(globals: GlobalOptions, env: NodeJS.ProcessEnv): EndpointOptions {
+function endpointOptions(globals: GlobalOptions, env: NodeJS.ProcessEnv): ConnectionFlags {
   return {
     configDir: globals.config ?? defaultConfigDir(env),
     ...(globals.host !== undefined && { host: globals.host }),

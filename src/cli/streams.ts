@@ -6,14 +6,14 @@ import type { Readable } from 'node:stream'
 
 const HEAD_BYTES = 8
 
-export interface OutputChunk {
+export interface StreamFrame {
   /** 0 is stdin, 1 stdout, 2 stderr, 3 an error of the engine. */
   readonly stream: number
   readonly data: Buffer
 }
 
 /** Yields the chunks of a multiplexed stream. Chunks that arrive in parts are joined. */
-export async function* demultiplex(source: Readable): AsyncGenerator<OutputChunk> {
+export async function* demultiplex(source: Readable): AsyncGenerator<StreamFrame> {
   let pending: Buffer = Buffer.alloc(0)
   for await (const chunk of source as AsyncIterable<Buffer>) {
     pending = pending.length === 0 ? chunk : Buffer.concat([pending, chunk])

@@ -5,10 +5,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { invalidArgument } from '../base/errors.ts'
 import type { CommandSpec, OptionValues, Cli } from './command.ts'
-import { pemFile, specWithFlags, type Swarm, type SwarmSpec, type TlsInfo } from './swarm-spec.ts'
+import { pemFile, specWithFlags, type SwarmObject, type SwarmSpecObject, type TlsInfoObject } from './swarm-spec.ts'
 
 /** Polling interval. A rotation takes seconds, or until all nodes that are down have returned. */
-const LOOK_MS = 500
+const POLL_MS = 500
 /** Flags that are only valid with --rotate. */
 const ROTATION_FLAGS = {
   caCert: 'ca-cert',
@@ -18,7 +18,7 @@ const ROTATION_FLAGS = {
 } as const
 
 interface NodeTls {
-  readonly Description: { readonly TLSInfo?: TlsInfo }
+  readonly Description: { readonly TLSInfo?: TlsInfoObject }
 }
 
 export const ca: CommandSpec = {
@@ -46,7 +46,7 @@ export const ca: CommandSpec = {
   async run(cli, _args, options) {
     checkFlags(options)
     const client = cli.client()
-    const swarm = await client.json<Swarm>('GET', '/swarm')
+    const swarm = await client.json<SwarmObject>('GET', '/swarm')
     if (options['rotate'] === true) {
       await client.json('POST', '/swarm/update', {
         query: { version: swarm.Version.Index },
@@ -55,7 +55,7 @@ export const ca: CommandSpec = {
       if (options['detach'] === true) return 0
       await converged(cli, options['quiet'] === true)
     }
-    const { TLSInfo } = await client.json<Swarm>('GET', '/swarm')
+    const { TLSInfo } = await client.json<SwarmObject>('GET', '/swarm')
     cli.stdout.write(`${(TLSInfo?.TrustRoot ?? '').trimEnd()}\n`)
     return 0
   },
@@ -84,7 +84,7 @@ function checkFlags(options: OptionValues): void {
   }
 }
 
-function rotatedSpec(before: SwarmSpec, options: OptionValues): SwarmSpec {
+function rotatedSpec(before: SwarmSpecObject, options: OptionValues): SwarmSpecObject {
   const spec = specWithFlags(before, options)
   const pem = (name: 'caCert' | 'caKey'): string => (typeof options[name] === 'string' ? pemFile(options[name]) : '')
   const [certificate, key] = [pem('caCert'), pem('caKey')]
@@ -98,7 +98,7 @@ async function converged(cli: Cli, quiet: boolean): Promise<void> {
   let shown = ''
   for (;;) {
     const [{ TLSInfo, RootRotationInProgress }, nodes] = await Promise.all([
-      client.json<Swarm>('GET', '/swarm'),
+      client.json<SwarmObject>('GET', '/swarm'),
       client.json<readonly NodeTls[]>('GET', '/nodes'),
     ])
     const issued = nodes.filter(
@@ -109,6 +109,6 @@ async function converged(cli: Cli, quiet: boolean): Promise<void> {
     if (!quiet && line !== shown) cli.stdout.write(line)
     shown = line
     if (RootRotationInProgress !== true && issued === nodes.length && trusting === nodes.length) return
-    await pause(LOOK_MS, undefined, { signal: cli.signal })
+    await pause(POLL_MS, undefined, { signal: cli.signal })
   }
 }

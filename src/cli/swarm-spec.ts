@@ -4,13 +4,13 @@ import { invalidArgument, messageOf, systemErrorCode } from '../base/errors.ts'
 import type { OptionValues } from './command.ts'
 import { parseDuration } from './values.ts'
 
-export interface TlsInfo {
+export interface TlsInfoObject {
   readonly TrustRoot?: string
   readonly CertIssuerSubject?: string
   readonly CertIssuerPublicKey?: string
 }
 
-export interface SwarmSpec {
+export interface SwarmSpecObject {
   readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number }
   readonly Raft: Record<string, number>
   readonly Dispatcher: { readonly HeartbeatPeriod?: number }
@@ -19,17 +19,17 @@ export interface SwarmSpec {
   readonly [key: string]: unknown
 }
 
-export interface Swarm {
+export interface SwarmObject {
   readonly ID: string
   readonly Version: { readonly Index: number }
-  readonly Spec: SwarmSpec
+  readonly Spec: SwarmSpecObject
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
-  readonly TLSInfo?: TlsInfo
+  readonly TLSInfo?: TlsInfoObject
   readonly RootRotationInProgress?: boolean
 }
 
 /** Returns the spec with the changes that the flags request. */
-export function specWithFlags(spec: SwarmSpec, options: OptionValues): SwarmSpec {
+export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): SwarmSpecObject {
   const integer = (name: string): number | undefined => {
     const text = options[name]
     if (text === undefined) return undefined

@@ -34,7 +34,7 @@ export interface NodeObject extends Versioned {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string; readonly Addr: string }
 }
 
-export interface PortConfig {
+export interface PortConfigObject {
   readonly Name?: string
   readonly Protocol?: string
   readonly TargetPort?: number
@@ -57,14 +57,14 @@ export interface TaskObject extends Versioned {
     readonly Message?: string
     readonly Err?: string
     readonly ContainerStatus?: { readonly ContainerID?: string; readonly PID?: number; readonly ExitCode?: number }
-    readonly PortStatus?: { readonly Ports?: readonly PortConfig[] }
+    readonly PortStatus?: { readonly Ports?: readonly PortConfigObject[] }
   }
   readonly DesiredState: string
   readonly JobIteration?: { readonly Index: number }
   readonly Labels?: Readonly<Record<string, string>>
 }
 
-export interface ServiceSpec {
+export interface ServiceSpecObject {
   readonly Name: string
   readonly Labels?: Readonly<Record<string, string>>
   readonly TaskTemplate: Readonly<Record<string, unknown>> & {
@@ -76,15 +76,15 @@ export interface ServiceSpec {
     readonly ReplicatedJob?: { readonly MaxConcurrent?: number; readonly TotalCompletions?: number }
     readonly GlobalJob?: object
   }
-  readonly EndpointSpec?: { readonly Mode?: string; readonly Ports?: readonly PortConfig[] }
+  readonly EndpointSpec?: { readonly Mode?: string; readonly Ports?: readonly PortConfigObject[] }
   readonly [key: string]: unknown
 }
 
 export interface ServiceObject extends Versioned, ServiceAutomation {
-  readonly Spec: ServiceSpec
-  readonly PreviousSpec?: ServiceSpec
+  readonly Spec: ServiceSpecObject
+  readonly PreviousSpec?: ServiceSpecObject
   readonly Endpoint?: {
-    readonly Ports?: readonly PortConfig[]
+    readonly Ports?: readonly PortConfigObject[]
     readonly VirtualIPs?: readonly { readonly NetworkID: string; readonly Addr: string }[]
   }
   readonly UpdateStatus?: {

@@ -6,10 +6,10 @@ import { request as httpRequest, type ClientRequest, type RequestOptions } from 
 import { connect, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { failedPrecondition, unavailable } from '../base/errors.ts'
-import type { Endpoint, SshDestination, TlsFiles } from './endpoint.ts'
+import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
 /** Creates a request. Its headers are not sent yet. */
-export async function open(endpoint: Endpoint, options: RequestOptions): Promise<ClientRequest> {
+export async function open(endpoint: EngineEndpoint, options: RequestOptions): Promise<ClientRequest> {
   switch (endpoint.kind) {
     case 'unix':
       return httpRequest({ ...options, socketPath: endpoint.path, agent: false })
@@ -33,7 +33,7 @@ export async function open(endpoint: Endpoint, options: RequestOptions): Promise
  * Opens a plain connection. Returns before it is connected.
  * @throws failed-precondition `dial` for ssh
  */
-export async function dial(endpoint: Endpoint): Promise<Socket> {
+export async function dial(endpoint: EngineEndpoint): Promise<Socket> {
   switch (endpoint.kind) {
     case 'unix':
       return connect({ path: endpoint.path, allowHalfOpen: true })

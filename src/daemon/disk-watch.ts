@@ -41,8 +41,8 @@ export class DiskWatch {
   }
 
   async start(): Promise<void> {
-    this.#timer ??= this.#parts.clock.every(PERIOD_MS, () => void this.look())
-    await this.look()
+    this.#timer ??= this.#parts.clock.every(PERIOD_MS, () => void this.check())
+    await this.check()
   }
 
   stop(): void {
@@ -51,7 +51,7 @@ export class DiskWatch {
   }
 
   /** Checks the free space. Never rejects: if it cannot be read, the state does not change. */
-  async look(): Promise<void> {
+  async check(): Promise<void> {
     try {
       const space = await this.#parts.space()
       const leastBytes = Math.min(space.totalBytes * LEAST_SHARE, LEAST_BYTES)

@@ -7,17 +7,17 @@
 import { chmodSync, mkdirSync } from 'node:fs'
 import { createApiServer, type ApiServer } from '../api/server.ts'
 import { systemClock, type Clock } from '../base/clock.ts'
-import type { Service } from '../base/lifecycle.ts'
+import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import { routesOf } from './api/api-routes.ts'
 import type { Configuration } from './config/configuration.ts'
-import { checkListeners, openListeners, type Listeners } from './api/listeners.ts'
+import { checkListeners, openListeners, type ApiListeners } from './api/listeners.ts'
 import { checkDefaultRuntime } from './config/part-settings.ts'
 import { Parts } from './parts.ts'
 import { changedForRestart, pickReloadable, reloadAttributes } from './config/reload.ts'
 import { taskContainers } from './node/task-containers.ts'
 
-export interface Essaimd extends Service {
+export interface Essaimd extends Startable {
   /**
    * Applies the settings that can change while the daemon runs (RELOADABLE). Logs a warning for each other changed
    * setting.
@@ -54,7 +54,7 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
   const api = apiServerOf(parts)
   const unsubscribe = forwardEvents(parts)
   const listening = { hosts: configuration.hosts, group: configuration.group, tls: configuration.tls }
-  let listeners: Listeners | undefined
+  let listeners: ApiListeners | undefined
   return {
     async start() {
       // Check these first: a start that is refused because of its settings must not change anything.
@@ -92,7 +92,7 @@ async function startParts(parts: Parts): Promise<void> {
   await parts.metrics.start()
 }
 
-async function stopParts(parts: Parts, listeners: Listeners | undefined, withMachine: boolean): Promise<void> {
+async function stopParts(parts: Parts, listeners: ApiListeners | undefined, withMachine: boolean): Promise<void> {
   parts.attachments.stop()
   parts.collection.stop()
   parts.disk.stop()
@@ -116,7 +116,7 @@ async function stopParts(parts: Parts, listeners: Listeners | undefined, withMac
 }
 
 function reload(parts: Parts, next: Configuration): void {
-  const { logger, bus, id, machine } = parts
+  const { logger, bus, id, hostInfo: machine } = parts
   checkDefaultRuntime(next, parts.runtimes)
   for (const name of changedForRestart(parts.configuration, next))
     logger.warn({ setting: name }, 'changed setting takes effect after a restart')
@@ -126,7 +126,7 @@ function reload(parts: Parts, next: Configuration): void {
 }
 
 function apiServerOf(parts: Parts): ApiServer {
-  const { clock, logger, id, machine, version, runtimes, bus, metrics } = parts
+  const { clock, logger, id, hostInfo: machine, version, runtimes, bus, metrics } = parts
   const { images, snapshots, builder, buildkit, volumes, disk, engine, plane, swarm, agent, control } = parts
   const remote = taskContainers({
     control,
@@ -138,7 +138,7 @@ function apiServerOf(parts: Parts): ApiServer {
     remote,
     proxy: parts.proxy,
     configuration: () => parts.configuration,
-    machine,
+    hostInfo: machine,
     version,
     runtimes,
     id,

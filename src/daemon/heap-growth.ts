@@ -102,7 +102,7 @@ export class HeapGrowth {
 
   /** Sets the flags by the number of tasks, now and at each commit. Returns a function that ends this. */
   follow(store: Store): () => void {
-    const look = (): void => {
+    const check = (): void => {
       this.#turn(
         flagFor(
           store.view((view) => view.count('task')),
@@ -110,8 +110,8 @@ export class HeapGrowth {
         ),
       )
     }
-    look()
-    return store.onCommit(look)
+    check()
+    return store.onCommit(check)
   }
 
   #turn(flag: string): void {

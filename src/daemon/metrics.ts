@@ -9,7 +9,7 @@ import { createServer, type Server } from 'node:http'
 import type { Gauge, Histogram, Registry } from 'prom-client'
 import { failedPrecondition, messageOf, systemErrorCode } from '../base/errors.ts'
 import type { Clock } from '../base/clock.ts'
-import type { Service } from '../base/lifecycle.ts'
+import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ManagerMetrics } from '../../proto/gen/local.ts'
 import type { ProductVersion } from './api/info.ts'
@@ -25,7 +25,7 @@ const MAX_CONNECTIONS = 64
 
 export interface MetricsComponents {
   readonly id: string
-  readonly machine: HostInfo
+  readonly hostInfo: HostInfo
   readonly version: ProductVersion
   readonly clock: Clock
   readonly logger: Logger
@@ -43,9 +43,9 @@ export interface MetricsOptions {
 }
 
 const ACTIONS = ['changes', 'commit', 'create', 'delete', 'start'] as const
-export type Action = (typeof ACTIONS)[number]
+export type MeasuredAction = (typeof ACTIONS)[number]
 
-export class MetricsServer implements Service {
+export class MetricsServer implements Startable {
   readonly #components: MetricsComponents
   readonly #address: string
   #server: Server | undefined
@@ -57,7 +57,7 @@ export class MetricsServer implements Service {
   }
 
   /** Records a successful action on a container. */
-  acted(action: Action, seconds: number): void {
+  acted(action: MeasuredAction, seconds: number): void {
     this.#actions?.observe({ action }, seconds)
   }
 
@@ -166,7 +166,7 @@ function counter(
 }
 
 function registerEngine(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
-  const { machine, version } = parts
+  const { hostInfo: machine, version } = parts
   gauge(prometheus, registry, {
     name: 'engine_daemon_engine_info',
     help: 'The information related to the engine and the OS it is running on',

@@ -70,7 +70,7 @@ export class Parts {
   readonly clock: Clock
   readonly logger: Logger
   readonly id: string
-  readonly machine: HostInfo
+  readonly hostInfo: HostInfo
   readonly runtimes: ReadonlyMap<string, string>
   readonly remapping: Remapping | undefined
   readonly bus: EventBus
@@ -100,7 +100,7 @@ export class Parts {
     this.configuration = configuration
     this.clock = clock
     this.logger = logger
-    this.machine = readHostInfo(logger)
+    this.hostInfo = readHostInfo(logger)
     this.runtimes = findRuntimes(configuration.runtimes)
     checkDefaultRuntime(configuration, this.runtimes)
     this.remapping = remappingOf(configuration)
@@ -199,8 +199,19 @@ function attachmentsOf(parts: Parts): NetworkAttachments {
 }
 
 function engineOf(parts: Parts): ContainerEngine {
-  const { configuration, clock, logger, machine, runtimes, remapping, images, snapshots, volumes, plane, attachments } =
-    parts
+  const {
+    configuration,
+    clock,
+    logger,
+    hostInfo: machine,
+    runtimes,
+    remapping,
+    images,
+    snapshots,
+    volumes,
+    plane,
+    attachments,
+  } = parts
   const { dataRoot, execRoot } = configuration
   return createContainerEngine({
     dataRoot,
@@ -288,7 +299,10 @@ function swarmOf(parts: Parts): SwarmNode {
       logger: logger.child({ part: 'swarm' }),
       findsTwin: (query) => parts.blobs.twins.finds(query),
       settled: async (nodeId, signal) => {
-        await Promise.all([parts.clusterEvents.standing(signal), untilDescribed(parts.control, clock, nodeId, signal)])
+        await Promise.all([
+          parts.clusterEvents.untilActive(signal),
+          untilDescribed(parts.control, clock, nodeId, signal),
+        ])
       },
     },
     {
@@ -384,11 +398,11 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
 }
 
 function metricsOf(parts: Parts): MetricsServer {
-  const { configuration, clock, logger, id, machine, version, bus, engine, swarm } = parts
+  const { configuration, clock, logger, id, hostInfo: machine, version, bus, engine, swarm } = parts
   return new MetricsServer(
     {
       id,
-      machine,
+      hostInfo: machine,
       version,
       clock,
       logger: logger.child({ part: 'metrics' }),

@@ -39,7 +39,7 @@ export class Container {
   readonly #waiters = new Set<Waiter>()
   readonly #endListeners = new Set<() => void>()
   /** Result of a task's run that a restart has ended. Waiting callers do not know it yet. */
-  #untold: WaitResult | undefined
+  #unreported: WaitResult | undefined
   #ended = deferred()
 
   constructor(record: ContainerRecord) {
@@ -101,7 +101,7 @@ export class Container {
 
   runBegins(): void {
     this.#ended = deferred()
-    this.#untold = undefined
+    this.#unreported = undefined
   }
 
   /**
@@ -110,8 +110,8 @@ export class Container {
    */
   runEnded(result: WaitResult): void {
     this.#runOver()
-    if (this.facts.task !== undefined && this.restarts > 0) this.#untold = result
-    else this.#tell(['not-running', 'next-exit'], result)
+    if (this.facts.task !== undefined && this.restarts > 0) this.#unreported = result
+    else this.#resolveWaiters(['not-running', 'next-exit'], result)
   }
 
   /** Records a failed start. It is not reported as an exit, because the caller of `start` receives the error. */
@@ -122,18 +122,18 @@ export class Container {
 
   /** Reports the end of a run that a restart has ended, because the restart will not start the container again. */
   staysDown(): void {
-    if (this.#untold) this.#tell(['not-running', 'next-exit'], this.#untold)
-    this.#untold = undefined
+    if (this.#unreported) this.#resolveWaiters(['not-running', 'next-exit'], this.#unreported)
+    this.#unreported = undefined
   }
 
   /** Whether the container belongs to a task and has run. False while a restart is in progress. */
   get taskIsOver(): boolean {
-    return this.facts.task !== undefined && this.progress.startedNs !== '' && this.#untold === undefined
+    return this.facts.task !== undefined && this.progress.startedNs !== '' && this.#unreported === undefined
   }
 
   removed(result: WaitResult): void {
     this.#runOver()
-    this.#tell(['not-running', 'next-exit', 'removed'], result)
+    this.#resolveWaiters(['not-running', 'next-exit', 'removed'], result)
   }
 
   wait(condition: WaitCondition, signal: AbortSignal): Promise<WaitResult> {
@@ -141,7 +141,7 @@ export class Container {
       condition === 'not-running' &&
       !this.running &&
       this.progress.status !== 'restarting' &&
-      this.#untold === undefined
+      this.#unreported === undefined
     )
       return Promise.resolve({ exitCode: this.progress.exitCode })
     return new Promise((resolve, reject) => {
@@ -165,7 +165,7 @@ export class Container {
     })
   }
 
-  #tell(conditions: readonly WaitCondition[], result: WaitResult): void {
+  #resolveWaiters(conditions: readonly WaitCondition[], result: WaitResult): void {
     for (const waiter of this.#waiters) {
       if (!conditions.includes(waiter.condition)) continue
       this.#waiters.delete(waiter)

@@ -18,7 +18,7 @@ export interface EngineContext {
   readonly exits: ExitWatch
   readonly cgroups: Cgroups
   readonly leaving: CgroupLeaving
-  readonly machine: KernelFeatures
+  readonly kernel: KernelFeatures
   readonly runtimes: readonly OciRuntime[]
   /** @throws invalid-argument `unknown-runtime` */
   runtime(name: string): OciRuntime

@@ -111,7 +111,7 @@ export interface CreateOptions {
 }
 
 /** The part of `inspect` that is available without any lookup. */
-export type ContainerGlance = Pick<ContainerInspect, 'Id' | 'State' | 'Config'>
+export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'>
 
 /** What another part needs to run containers that the engine does not manage. */
 export interface ContainerHost {
@@ -164,7 +164,7 @@ export interface ContainerEngine {
     readonly size: boolean
     readonly filters: Filters
   }): Promise<readonly ContainerSummary[]>
-  glance(reference: string): Promise<ContainerGlance>
+  inspectBriefly(reference: string): Promise<BriefInspect>
   inspect(reference: string, options?: { readonly size?: boolean }): Promise<ContainerInspect>
   top(reference: string, psArguments: string): Promise<ContainerTop>
   changes(reference: string): Promise<readonly FilesystemChange[]>

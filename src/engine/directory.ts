@@ -9,7 +9,7 @@ export class ContainerDirectory {
   /** Ids by name, including containers that are being created. */
   readonly #names = new Map<string, string>()
   /** Images of containers that are being created, by container id. */
-  readonly #coming = new Map<string, string>()
+  readonly #creating = new Map<string, string>()
 
   /** @throws not-found `no-such-container`; invalid-argument `ambiguous-reference` */
   get(reference: string): Container {
@@ -53,8 +53,8 @@ export class ContainerDirectory {
 
   /** Protects an image from removal while a container is created from it. @returns a function that ends this */
   expect(id: string, imageId: string): () => void {
-    this.#coming.set(id, imageId)
-    return () => this.#coming.delete(id)
+    this.#creating.set(id, imageId)
+    return () => this.#creating.delete(id)
   }
 
   /** Returns the containers of an image, including those that mount it and those being created. */
@@ -62,10 +62,10 @@ export class ContainerDirectory {
     const present = this.all().filter(
       ({ facts }) => facts.imageId === imageId || facts.mounts.some((mount) => mount.imageId === imageId),
     )
-    const coming = [...this.#coming].filter(([id, image]) => image === imageId && !this.#byId.has(id))
+    const creating = [...this.#creating].filter(([id, image]) => image === imageId && !this.#byId.has(id))
     return [
       ...present.map((container) => ({ id: container.id, container })),
-      ...coming.map(([id]) => ({ id, container: undefined })),
+      ...creating.map(([id]) => ({ id, container: undefined })),
     ]
   }
 

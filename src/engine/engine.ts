@@ -43,7 +43,7 @@ import type {
   AttachOptions,
   ContainerEngine,
   ContainerHost,
-  ContainerGlance,
+  BriefInspect,
   CreateOptions,
   Filters,
   LogOptions,
@@ -56,15 +56,15 @@ import type {
 import { createContainer } from './create/creation.ts'
 import { ContainerDirectory } from './directory.ts'
 import { EndWatch } from './lifecycle/end-watch.ts'
-import { Ending, type RemoveOptions, type StopOptions } from './lifecycle/ending.ts'
+import { Ending, type ContainerRemoveOptions, type StopOptions } from './lifecycle/ending.ts'
 import { EventHub } from './event-hub.ts'
 import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
-import { glanceAt, inspectContainer, statusOf } from './queries/inspect.ts'
+import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
 import { Lifecycle } from './lifecycle/lifecycle.ts'
 import { findLink, removeLink, renameLinkTarget } from './network/links.ts'
 import { LogForwarding } from './io/log-forwarding.ts'
-import { Listing, prune, type ListOptions } from './queries/listing.ts'
+import { Listing, prune, type ContainerQuery } from './queries/listing.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
 import { networkKind } from './network/networks.ts'
 import { attach, LogRotation, openLog } from './io/output.ts'
@@ -80,7 +80,7 @@ import { applyUpdate } from './create/update.ts'
  */
 const ROUND_PERIOD_MS = 2_000
 /** Time limit for changes in progress at stop. The daemon must end within 5 s, even if a start or a removal hangs. */
-const SETTLE_PATIENCE_MS = 3_000
+const SETTLE_TIMEOUT_MS = 3_000
 
 export class Engine implements ContainerEngine {
   readonly #context: EngineContext
@@ -135,7 +135,7 @@ export class Engine implements ContainerEngine {
       exits,
       cgroups,
       leaving,
-      machine: readKernelFeatures(cgroups, options.apparmor ?? false),
+      kernel: readKernelFeatures(cgroups, options.apparmor ?? false),
       runtimes: [...runtimes.values()],
       runtime(name) {
         const found = runtimes.get(name)
@@ -161,7 +161,7 @@ export class Engine implements ContainerEngine {
   }
 
   host(stateRoot: string): ContainerHost {
-    const { options, runtimes, runtime, machine } = this.#context
+    const { options, runtimes, runtime, kernel: machine } = this.#context
     return {
       runtimes: runtimes.map((each) => each.withStateIn(stateRoot)),
       defaultRuntime: runtime(options.defaultRuntime ?? 'crun').withStateIn(stateRoot),
@@ -182,7 +182,7 @@ export class Engine implements ContainerEngine {
     await recover(this.#context, this.#lifecycle, this.#health, this.#forwarding)
     this.#context.exits.start()
     this.#roundTimer = this.#options.clock.every(ROUND_PERIOD_MS, () => {
-      this.#ends.look()
+      this.#ends.checkAll()
       this.#context.records.retry()
       void this.#rotation.run()
     })
@@ -209,7 +209,7 @@ export class Engine implements ContainerEngine {
     const containers = this.#context.directory.all()
     for (const container of containers) container.restartTimer?.clear()
     const { promise: late, resolve } = Promise.withResolvers<'late'>()
-    const timer = this.#options.clock.after(SETTLE_PATIENCE_MS, () => {
+    const timer = this.#options.clock.after(SETTLE_TIMEOUT_MS, () => {
       resolve('late')
     })
     const quiet = Promise.all(containers.map((container) => container.queue.run(() => Promise.resolve())))
@@ -307,7 +307,7 @@ export class Engine implements ContainerEngine {
     return { warnings }
   }
 
-  async remove(reference: string, options: RemoveOptions): Promise<void> {
+  async remove(reference: string, options: ContainerRemoveOptions): Promise<void> {
     if (options.link) removeLink(this.#context, reference)
     else await this.#ending.remove(this.#get(reference), reference, options)
   }
@@ -322,12 +322,12 @@ export class Engine implements ContainerEngine {
     )
   }
 
-  async list(options: ListOptions): Promise<readonly ContainerSummary[]> {
+  async list(options: ContainerQuery): Promise<readonly ContainerSummary[]> {
     return this.#listing.list(options)
   }
 
-  glance(reference: string): Promise<ContainerGlance> {
-    return Promise.resolve().then(() => glanceAt(this.#get(reference)))
+  inspectBriefly(reference: string): Promise<BriefInspect> {
+    return Promise.resolve().then(() => briefInspect(this.#get(reference)))
   }
 
   async inspect(reference: string, options: { readonly size?: boolean } = {}): Promise<ContainerInspect> {

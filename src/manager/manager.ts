@@ -6,7 +6,7 @@ import { MembershipService } from '../../proto/gen/membership.ts'
 import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '../../proto/gen/objects.ts'
 import type { Clock } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
-import type { Service } from '../base/lifecycle.ts'
+import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
 import { createAcmeLoop } from './acme/index.ts'
@@ -77,7 +77,7 @@ export interface ManagerOptions {
   readonly dispatcher?: Omit<DispatcherOptions, 'nodeId'>
 }
 
-export interface Manager extends Service {
+export interface Manager extends Startable {
   readonly store: Store
   readonly raft: RaftNode
   readonly dispatcher: Dispatcher
@@ -147,7 +147,7 @@ class ComposedManager implements Manager {
     this.#tagQueries = new TagQueries(clock)
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
-      ...createControlHandlers({ store, machineClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
+      ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
       ...this.#tagQueries.verbs,
       ...createClusterVerbs({ store, random, clock, credentials }),
       ...createNodeVerbs({ store, clock: store.clock, raft: this.raft }),
@@ -326,7 +326,7 @@ class ComposedManager implements Manager {
       others.map((id) =>
         this.store.update((view) => {
           const node = view.get('node', id)
-          if (node) view.update('node', asUnheardWorker(node))
+          if (node) view.update('node', asUnknownWorker(node))
         }),
       ),
     )
@@ -338,7 +338,7 @@ class ComposedManager implements Manager {
  * Returns a node for a recovered cluster, as a worker with an unknown state, because its state in the store is out of
  * date.
  */
-function asUnheardWorker(node: Node): Node {
+function asUnknownWorker(node: Node): Node {
   const status: NodeStatus = {
     address: node.status?.address ?? '',
     state: node.status?.state === NodeState.DOWN ? NodeState.DOWN : NodeState.DISCONNECTED,

@@ -2,7 +2,7 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import { EssaimError, messageOf } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
-import type { ClusterNetworkState, PortBinding } from './contract.ts'
+import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { addressesOf, meshPorts } from './plan/desired.ts'
 import type { PlaneState } from './plane-state.ts'
@@ -99,9 +99,9 @@ export class ClusterProgrammer {
     const { state } = this.#o
     const cluster = state.store.loadCluster()
     state.setCluster(cluster)
-    const living = new Set((cluster?.endpoints ?? []).flatMap((endpoint) => addressesOf(cluster, endpoint)))
+    const liveAddresses = new Set((cluster?.endpoints ?? []).flatMap((endpoint) => addressesOf(cluster, endpoint)))
     const flows = state.store.loadFlowsToEnd()
-    for (const address of flows?.dead ?? []) if (!living.has(address)) this.#ended.add(address)
+    for (const address of flows?.dead ?? []) if (!liveAddresses.has(address)) this.#ended.add(address)
     for (const address of flows?.moved ?? []) this.#moved.add(address)
     for (const address of flows?.silent ?? []) this.#silent.add(address)
   }
@@ -250,6 +250,6 @@ export class ClusterProgrammer {
 
 const isAny = ({ dead, moved, silent = [] }: FlowsToEnd): boolean => dead.length + moved.length + silent.length > 0
 
-function binding(protocol: PortBinding['protocol'], port: number): PortBinding {
+function binding(protocol: HostPortBinding['protocol'], port: number): HostPortBinding {
   return { protocol, containerPort: port, hostAddress: '', hostPort: port }
 }

@@ -59,7 +59,7 @@ export interface NetworkDefinition {
 
 export type PortProtocol = 'tcp' | 'udp' | 'sctp'
 
-export interface PortBinding {
+export interface HostPortBinding {
   readonly protocol: PortProtocol
   readonly containerPort: number
   /** Address on the host. '' for all addresses, '0.0.0.0' for all IPv4 and '::' for all IPv6 addresses. */
@@ -144,7 +144,7 @@ export interface SandboxRequest {
   readonly hostname: string
   readonly dns: DnsOptions
   readonly endpoints: readonly EndpointRequest[]
-  readonly ports: readonly PortBinding[]
+  readonly ports: readonly HostPortBinding[]
   /** Exposed ports to publish on ports that the plane chooses (`docker run -P`). */
   readonly publishAll?: readonly { readonly protocol: PortProtocol; readonly containerPort: number }[]
   /** Whether the container turns IPv6 off. It then gets no IPv6 addresses on local networks. */
@@ -167,7 +167,7 @@ export interface SandboxState {
   /** Path of the namespace, for the OCI runtime. It is a bind mount in the plane's run directory. */
   readonly netnsPath: string
   readonly endpoints: readonly EndpointState[]
-  readonly ports: readonly PortBinding[]
+  readonly ports: readonly HostPortBinding[]
   /** Required content of the container's /etc/resolv.conf. */
   readonly resolvConf: string
 }

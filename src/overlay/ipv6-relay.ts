@@ -17,7 +17,7 @@ const CLIENT_LIMIT = 1_024
  * Interval of the check for inactive UDP clients. A client without traffic for a whole interval is dropped. The kernel
  * drops such flows after two minutes.
  */
-const LOOK_MS = 60_000
+const CHECK_MS = 60_000
 
 /** Returns where to send a new client. The container's address changes with its networks. */
 type Target = () => RelayTarget | undefined
@@ -121,7 +121,7 @@ class DatagramRelay implements Served {
     this.#socket.on('error', onError).on('message', (data, client) => this.#pass(data, client))
     this.#socket.bind({ fd })
     this.#socket.unref()
-    this.#timer = clock.every(LOOK_MS, () => this.#forgetSilent())
+    this.#timer = clock.every(CHECK_MS, () => this.#forgetSilent())
   }
 
   #pass(data: Buffer, client: RemoteInfo): void {

@@ -7,7 +7,7 @@
  */
 import { connect } from 'node:net'
 
-const PATIENCE_MS = 1_000
+const TIMEOUT_MS = 1_000
 
 /**
  * Resolves within one second.
@@ -16,7 +16,7 @@ const PATIENCE_MS = 1_000
  */
 export function answersOnDataPath(address: string, port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect({ host: address, port, timeout: PATIENCE_MS })
+    const socket = connect({ host: address, port, timeout: TIMEOUT_MS })
     const done = (answers: boolean): void => {
       socket.destroy()
       resolve(answers)

@@ -173,21 +173,21 @@ export class PlaneState {
     after: ClusterNetworkState | undefined,
     nowMs: number,
   ): readonly string[] {
-    const living = clusterAddresses(after)
+    const liveAddresses = clusterAddresses(after)
     const died: string[] = []
     for (const endpoint of before?.endpoints ?? []) {
       const entry = { networkId: endpoint.networkId, address: addressPart(endpoint.address), diedAtMs: nowMs }
-      if (living.has(entry) || this.#dead.has(entry)) continue
+      if (liveAddresses.has(entry) || this.#dead.has(entry)) continue
       this.#dead.add(entry)
       died.push(...addressesOf(before, endpoint))
     }
-    for (const entry of living) this.#dead.delete(entry)
-    this.forgetOldDeaths(nowMs)
+    for (const entry of liveAddresses) this.#dead.delete(entry)
+    this.forgetEndedEndpoints(nowMs)
     return died
   }
 
   /** Forgets endpoints that ended long ago. Returns true when the rules must be updated for this. */
-  forgetOldDeaths(nowMs: number): boolean {
+  forgetEndedEndpoints(nowMs: number): boolean {
     const oldestFirst = [...this.#dead].sort((left, right) => left.diedAtMs - right.diedAtMs)
     const excess = oldestFirst.length - DEAD_LIMIT
     const forgotten = oldestFirst.filter(({ diedAtMs }, index) => index < excess || nowMs - diedAtMs > DEAD_MEMORY_MS)

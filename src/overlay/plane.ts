@@ -110,8 +110,8 @@ export class Plane implements NetworkPlane {
       for (const listener of this.#early.splice(0)) parts.cluster.onProgrammed(listener)
       const { clock } = this.#options
       this.#timers = [
-        clock.every(AUDIT_MS, () => void this.#look((audit) => audit.run())),
-        clock.every(RULES_MS, () => void this.#look((audit) => audit.watchRules())),
+        clock.every(AUDIT_MS, () => void this.#runAudit((audit) => audit.run())),
+        clock.every(RULES_MS, () => void this.#runAudit((audit) => audit.watchRules())),
       ]
     })
   }
@@ -408,7 +408,7 @@ export class Plane implements NetworkPlane {
     }
   }
 
-  async #look(what: (audit: Audit) => Promise<void>): Promise<void> {
+  async #runAudit(what: (audit: Audit) => Promise<void>): Promise<void> {
     try {
       if (this.#parts !== undefined) await what(this.#parts.audit)
     } catch (error) {

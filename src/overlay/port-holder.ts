@@ -7,7 +7,7 @@ import type { OpenedSocket } from './kernel/steps.ts'
 import { conflict, EssaimError, invalidArgument } from '../base/errors.ts'
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { PortBinding, PortProtocol } from './contract.ts'
+import type { HostPortBinding, PortProtocol } from './contract.ts'
 
 const WILDCARD = '0.0.0.0'
 const WILDCARD6 = '::'
@@ -46,8 +46,8 @@ export class PortHolder {
    * @param both whether bindings for all addresses are opened for IPv6, too
    * @returns the bindings with the chosen ports
    */
-  async hold(bindings: readonly PortBinding[], both = false): Promise<readonly PortBinding[]> {
-    const done: PortBinding[] = []
+  async hold(bindings: readonly HostPortBinding[], both = false): Promise<readonly HostPortBinding[]> {
+    const done: HostPortBinding[] = []
     try {
       for (const binding of bindings) {
         if (binding.routed) done.push(binding)
@@ -66,7 +66,7 @@ export class PortHolder {
   }
 
   /** Releases the ports. */
-  async release(bindings: readonly PortBinding[]): Promise<void> {
+  async release(bindings: readonly HostPortBinding[]): Promise<void> {
     for (const binding of bindings) {
       const address = normal(binding.hostAddress)
       const held = [...this.#held].find(
@@ -111,7 +111,7 @@ export class PortHolder {
   }
 
   /** Opens the same port for IPv4 and IPv6. Tries the next port when it is in use for IPv6. */
-  async #holdBoth(binding: PortBinding): Promise<readonly PortBinding[]> {
+  async #holdBoth(binding: HostPortBinding): Promise<readonly HostPortBinding[]> {
     const last = binding.hostPortEnd ?? binding.hostPort
     for (let tries = BOTH_TRIES, from = binding.hostPort; ; tries -= 1) {
       const first = await this.#holdOne({ ...binding, hostPort: from })
@@ -126,7 +126,7 @@ export class PortHolder {
     }
   }
 
-  async #holdOne(binding: PortBinding): Promise<PortBinding> {
+  async #holdOne(binding: HostPortBinding): Promise<HostPortBinding> {
     const address = normal(binding.hostAddress)
     const last = binding.hostPortEnd ?? binding.hostPort
     if (binding.hostPort < 0 || last > 65_535 || last < binding.hostPort) {

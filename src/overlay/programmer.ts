@@ -203,8 +203,13 @@ export class Programmer {
     if (state === 'same') return false
     const tables = [applied.host, applied.bridge, applied.host6].filter((table) => table !== undefined)
     for (let round = 0; round < REPAIR_ROUNDS; round += 1) {
-      const looking = tables.map(({ family, table }): KernelStep => ({ do: 'nft.describe', ns: '', family, table }))
-      const [generation, ...found] = (await this.#kernel.run([{ do: 'nft.generation', ns: '' }, ...looking])) as [
+      const describeSteps = tables.map(({ family, table }): KernelStep => ({
+        do: 'nft.describe',
+        ns: '',
+        family,
+        table,
+      }))
+      const [generation, ...found] = (await this.#kernel.run([{ do: 'nft.generation', ns: '' }, ...describeSteps])) as [
         number,
         ...string[],
       ]

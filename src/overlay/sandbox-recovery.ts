@@ -38,7 +38,7 @@ export async function recoverSandboxes(
       await adopt(options, record, held.get(record.containerId))
     else state.store.removeSandbox(record.containerId)
   }
-  await resolvers.dropStrays(held, (containerId) => state.sandbox(containerId)?.resolver !== undefined)
+  await resolvers.closeUnused(held, (containerId) => state.sandbox(containerId)?.resolver !== undefined)
 }
 
 /** Removes namespaces whose creation or removal was interrupted, and files that are not mounted any more. */

@@ -96,7 +96,7 @@ export class SandboxResolvers {
   }
 
   /** Closes sockets whose container was removed or has no DNS server. */
-  async dropStrays(held: ReadonlyMap<string, HeldSockets>, isServed: (containerId: string) => boolean): Promise<void> {
+  async closeUnused(held: ReadonlyMap<string, HeldSockets>, isServed: (containerId: string) => boolean): Promise<void> {
     for (const { name, udp, tcp } of held.values()) {
       if (isServed(name)) continue
       await this.#o.kernel.run([

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { failedPrecondition, notFound, permissionDenied } from '../base/errors.ts'
 import { newLocalId, systemRandom } from '../base/ids.ts'
 import type { AddressBook } from './address-book.ts'
-import type { EndpointRequest, NetworkDefinition, PluginLink, PortBinding, SandboxRequest } from './contract.ts'
+import type { EndpointRequest, NetworkDefinition, PluginLink, HostPortBinding, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
@@ -191,7 +191,7 @@ export class Sandboxes {
     }
   }
 
-  async #hold(request: SandboxRequest, record: SandboxRecord): Promise<readonly PortBinding[]> {
+  async #hold(request: SandboxRequest, record: SandboxRecord): Promise<readonly HostPortBinding[]> {
     if (record.netnsPath === '' || !record.endpoints.some((endpoint) => endpoint.hostInterface !== '')) return []
     const all = (request.publishAll ?? [])
       .filter(
@@ -200,7 +200,7 @@ export class Sandboxes {
             (binding) => binding.containerPort === port.containerPort && binding.protocol === port.protocol,
           ),
       )
-      .map((port): PortBinding => ({ ...port, hostAddress: '', hostPort: 0 }))
+      .map((port): HostPortBinding => ({ ...port, hostAddress: '', hostPort: 0 }))
     const network = this.#o.state.find(record.endpoints[0]?.networkId ?? '')
     const fallback = network?.options[OPTION_HOST_BINDING] ?? this.#o.defaultHostAddress
     const bindings = [...request.ports, ...all].map((port) =>

@@ -22,7 +22,7 @@ export class PluginAuthorization {
   async start(): Promise<void> {
     for (const name of this.names()) {
       await this.#directory
-        .patiently(() => this.#directory.find('authz', name))
+        .withRetries(() => this.#directory.find('authz', name))
         .catch((error: unknown) => {
           throw failedPrecondition(
             'authorization-plugin-missing',

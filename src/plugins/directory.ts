@@ -6,7 +6,7 @@ import { list, object, text } from './shape.ts'
 import { addressIn, findPluginFile, socketPluginNames, type PluginFile } from './socket-plugins.ts'
 
 /** Time for a plugin that is starting, as in Docker. After it, the call fails. */
-const PATIENCE_MS = 15_000
+const RETRY_FOR_MS = 15_000
 const RETRY_MS = 200
 const ACTIVATE = { method: 'Plugin.Activate', reply: object({ Implements: list(text) }), timeoutMs: 5_000 }
 
@@ -49,12 +49,12 @@ export class PluginDirectory {
 
   /** Calls a plugin that should exist, and waits for it if it is starting. No call is delivered twice. */
   call<T>(capability: Capability, name: string, call: Call<T>): Promise<T> {
-    return this.patiently(async () => await callPlugin((await this.find(capability, name)).address, call))
+    return this.withRetries(async () => await callPlugin((await this.find(capability, name)).address, call))
   }
 
   /** Repeats an attempt while its plugin is missing or accepts no connection. */
-  async patiently<T>(attempt: () => Promise<T>): Promise<T> {
-    const limitMs = this.#clock.monotonicMs() + PATIENCE_MS
+  async withRetries<T>(attempt: () => Promise<T>): Promise<T> {
+    const limitMs = this.#clock.monotonicMs() + RETRY_FOR_MS
     for (;;) {
       try {
         return await attempt()

@@ -32,7 +32,7 @@ export function volumePlugins(directory: PluginDirectory): VolumePlugins {
     list: async (driver) => await listVolumes(await find(driver)),
     get: async (driver, name) => await getVolume(await find(driver), name),
     async provide(driver, name, options) {
-      const existing = await directory.patiently(async () => await getVolume(await find(driver), name))
+      const existing = await directory.withRetries(async () => await getVolume(await find(driver), name))
       if (existing) return existing
       await change(driver, 'Create', { Name: name, Opts: options }, nothing)
       return { name, driver, scope: await scopeOf(await find(driver)), status: {} }

@@ -15,7 +15,7 @@ export interface Check {
   readonly name: string
   /** Why Essaim needs it. */
   readonly purpose: string
-  look(machine: Machine): Judgement | Promise<Judgement>
+  run(machine: Machine): Judgement | Promise<Judgement>
 }
 
 export interface Finding extends Judgement {

@@ -68,7 +68,7 @@ export function judgeFirewall(ruleset: string, legacy: string): Judgement {
 export const FIREWALL: Check = {
   name: 'firewall',
   purpose: 'packets between containers, nodes and the outside',
-  async look(machine) {
+  async run(machine) {
     // The iptables-legacy command would load kernel modules. So run it only if its table is already in use.
     const used = machine.read('/proc/net/ip_tables_names')?.split('\n').includes('filter') ?? false
     const legacy = used ? ((await machine.output('iptables-legacy', '-S')) ?? '') : ''

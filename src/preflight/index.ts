@@ -20,9 +20,9 @@ export const CHECKS: readonly Check[] = [...KERNEL, CONTROL_GROUPS, ...PROGRAMS,
 /** Returns the findings of all checks, in their order. A check that throws an error is reported as a finding. */
 export function examine(machine: Machine, checks = CHECKS): Promise<readonly Finding[]> {
   return Promise.all(
-    checks.map(async ({ name, purpose, look }) => {
+    checks.map(async ({ name, purpose, run }) => {
       try {
-        return { name, purpose, ...(await look(machine)) }
+        return { name, purpose, ...(await run(machine)) }
       } catch (error) {
         return {
           name,

@@ -107,7 +107,7 @@ function missingTool(failure: string): keyof typeof TOOLS | undefined {
 const check = ({ name, purpose, script, remedy, optional }: Feature): Check => ({
   name,
   purpose,
-  async look(machine) {
+  async run(machine) {
     const failure = await machine.attempt(script)
     if (failure === undefined) return fit('works')
     const tool = missingTool(failure)
@@ -128,13 +128,13 @@ export function judgeRelease(release: string): Judgement {
 const RELEASE: Check = {
   name: 'kernel',
   purpose: 'everything',
-  look: (machine) => judgeRelease(machine.read('/proc/sys/kernel/osrelease')?.trim() ?? '0'),
+  run: (machine) => judgeRelease(machine.read('/proc/sys/kernel/osrelease')?.trim() ?? '0'),
 }
 
 const SECCOMP: Check = {
   name: 'seccomp',
   purpose: 'the system call filter of every container',
-  look: (machine) =>
+  run: (machine) =>
     machine.read('/proc/sys/kernel/seccomp/actions_avail')?.includes('errno')
       ? fit('works')
       : unfit('not in this kernel', 'a kernel with CONFIG_SECCOMP_FILTER'),
@@ -178,7 +178,7 @@ export function judgeControlGroups(mountinfo: string, unified: string): Judgemen
 export const CONTROL_GROUPS: Check = {
   name: 'control groups',
   purpose: 'limits of memory, CPU and processes',
-  look: (machine) =>
+  run: (machine) =>
     judgeControlGroups(
       machine.read('/proc/self/mountinfo') ?? '',
       machine.read('/sys/fs/cgroup/cgroup.controllers') ?? '',

@@ -59,28 +59,28 @@ export const LIMITS: readonly Check[] = [
   {
     name: 'open files',
     purpose: 'connections and containers',
-    look: (machine) => judgeOpenFiles(machine.read('/proc/self/limits') ?? ''),
+    run: (machine) => judgeOpenFiles(machine.read('/proc/self/limits') ?? ''),
   },
   {
     name: 'connection tracking',
     purpose: 'published ports and load balancing',
-    look: (machine) => judgeTracking(machine.read('/proc/sys/net/netfilter/nf_conntrack_max')),
+    run: (machine) => judgeTracking(machine.read('/proc/sys/net/netfilter/nf_conntrack_max')),
   },
   {
     name: 'reverse path filter',
     purpose: 'packets between nodes',
-    look: (machine) => judgeReversePath(machine.read('/proc/sys/net/ipv4/conf/all/rp_filter')),
+    run: (machine) => judgeReversePath(machine.read('/proc/sys/net/ipv4/conf/all/rp_filter')),
   },
   {
     name: 'clock',
     purpose: 'certificates',
-    look: async (machine) =>
+    run: async (machine) =>
       judgeClock(await machine.ask('timedatectl', 'show', '--property', 'NTPSynchronized', '--value')),
   },
   {
     name: 'memory',
     purpose: 'daemon, manager and containers',
-    look(machine) {
+    run(machine) {
       const total = bytes(machine.read('/proc/meminfo'), 'MemTotal')
       return total >= MEMORY ? fit(shown(total)) : limited(shown(total), `${shown(MEMORY)} or more`)
     },
@@ -88,7 +88,7 @@ export const LIMITS: readonly Check[] = [
   {
     name: 'disk',
     purpose: `images, volumes and the log of managers (${DATA_ROOT})`,
-    look(machine) {
+    run(machine) {
       const free = machine.freeBytes(DATA_ROOT)
       if (free === 0) return unfit('full', 'make room')
       return free >= DISK ? fit(`${shown(free)} free`) : limited(`${shown(free)} free`, `${shown(DISK)} or more`)

@@ -30,7 +30,7 @@ export function judgePort(bound: boolean, holder: string | undefined, otherwise:
 const port = (number: number, protocol: 'tcp' | 'udp', purpose: string, otherwise: string): Check => ({
   name: `port ${number}/${protocol}`,
   purpose,
-  look(machine) {
+  run(machine) {
     const inode = boundSocket(
       number,
       protocol,
@@ -60,7 +60,7 @@ export function judgeDocker(pid: string | undefined, bridge: string): Judgement 
 const DOCKER: Check = {
   name: 'other engines',
   purpose: 'the bridge docker0 and its addresses',
-  async look(machine) {
+  async run(machine) {
     const pid = await machine.ask('pgrep', '--exact', 'dockerd')
     return judgeDocker(pid, (await machine.ask('ip', '-o', 'link', 'show', 'docker0')) ?? '')
   },

@@ -10,7 +10,7 @@ const program = (
 ): Check => ({
   name,
   purpose,
-  async look(machine) {
+  async run(machine) {
     const version = await machine.ask(name, versionFlag)
     return version === undefined ? judge('not found', `apt-get install ${debianPackage}`) : fit(version)
   },
@@ -19,7 +19,7 @@ const program = (
 const RUNTIME: Check = {
   name: 'crun or runc',
   purpose: 'running containers',
-  async look(machine) {
+  async run(machine) {
     const [crun, runc] = [await machine.ask('crun', '--version'), await machine.ask('runc', '--version')]
     if (crun !== undefined) return fit(crun)
     return runc === undefined

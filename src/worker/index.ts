@@ -14,7 +14,7 @@
  *   running;
  * - call `leave` before `stop` if the node leaves the cluster.
  */
-export type { CredentialsProvider, NodeCredentials } from './agent/connection.ts'
+export type { CredentialsProvider, AgentCredentials } from './agent/connection.ts'
 export { describeNode, parseGenericResource, type NodeFactsOptions, type NodeFactsSource } from './describe-node.ts'
 export type { TaskEngine, TaskImages } from './executor/container-controller.ts'
 export {

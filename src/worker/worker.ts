@@ -4,7 +4,7 @@ import type { Assignments, ManagerAddress, Welcome } from '../../proto/gen/dispa
 import { TaskState, type Node, type NodeDescription, type TaskStatus } from '../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
-import type { Service } from '../base/lifecycle.ts'
+import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
 import type { AssignedProxy } from '../http/contract.ts'
@@ -82,7 +82,7 @@ export interface WorkerOptions {
   readonly statusMergeMs?: number
 }
 
-export interface NodeWorker extends Service {
+export interface NodeWorker extends Startable {
   /** Returns the manager of the current session. Undefined without a session. */
   manager(): ManagerAddress | undefined
   /** Returns why the leader has not heard this node for some seconds. '' if it has. */

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import type { DispatcherFrame } from '../../proto/gen/dispatcher.ts'
 import { NodeState, TaskState, TaskStatus } from '../../proto/gen/objects.ts'
-import { dispatcherClient, type NodeCredentials } from '../../src/worker/agent/connection.ts'
+import { dispatcherClient, type AgentCredentials } from '../../src/worker/agent/connection.ts'
 import { ManagerGroup, until } from '../kit/manager-group.ts'
 import { TestAgent } from '../kit/test-agent.ts'
 
@@ -26,7 +26,7 @@ interface SimulatedAgent {
 }
 
 /** An agent without a database or a data plane: it takes what comes and says RUNNING. */
-function simulate(address: string, credentials: NodeCredentials): SimulatedAgent {
+function simulate(address: string, credentials: AgentCredentials): SimulatedAgent {
   const client = dispatcherClient(address, credentials)
   const stream = client.session()
   const beats = client.heartbeat()

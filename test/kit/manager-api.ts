@@ -12,7 +12,7 @@ import { nodeRoutes } from '../../src/api/routes/nodes.ts'
 import { secretRoutes } from '../../src/api/routes/secrets.ts'
 import { serviceRoutes } from '../../src/api/routes/services.ts'
 import { taskRoutes } from '../../src/api/routes/tasks.ts'
-import type { Route } from '../../src/api/route.ts'
+import type { ApiRoute } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { TagQueries } from '../../src/manager/automation/index.ts'
@@ -82,7 +82,7 @@ export class ManagerApi implements AsyncDisposable {
     await rm(this.folder, { recursive: true, force: true })
   }
 
-  #routes(): readonly Route[] {
+  #routes(): readonly ApiRoute[] {
     const control = createControlClient({
       channel: () => (this.isManager ? this.#channel : undefined),
       errorOf: fromServiceError,

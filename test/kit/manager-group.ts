@@ -26,7 +26,7 @@ import {
   type LeaderView,
 } from '../../src/manager/rpc/index.ts'
 import { createStore, type Proposer, type Store } from '../../src/manager/store/index.ts'
-import type { NodeCredentials } from '../../src/worker/agent/connection.ts'
+import type { AgentCredentials } from '../../src/worker/agent/connection.ts'
 import { MemoryProposer } from './memory-proposer.ts'
 
 export const CLUSTER_ID = 'testcluster'
@@ -44,7 +44,7 @@ export class TestManager {
   constructor(
     group: ManagerGroup,
     nodeId: string,
-    credentials: NodeCredentials,
+    credentials: AgentCredentials,
     clock: Clock,
     options: Partial<DispatcherOptions>,
   ) {
@@ -193,7 +193,7 @@ export class ManagerGroup implements AsyncDisposable {
     })
   }
 
-  async credentials(nodeId: string, role: 'worker' | 'manager'): Promise<NodeCredentials> {
+  async credentials(nodeId: string, role: 'worker' | 'manager'): Promise<AgentCredentials> {
     const { privateKeyPem, csrPem } = await createRequest()
     const certificate = await this.#signer.sign(csrPem, { nodeId, role, clusterId: CLUSTER_ID }, 3_600_000)
     return { ca: this.#root.certificatePem, certificate, privateKey: privateKeyPem }

@@ -17,7 +17,9 @@ export const OLD_BUGS: Readonly<Record<string, readonly SourceEdit[]>> = {
     { file: 'src/worker/state/agent-store.ts', find: 'if (!this.#db.isDamage(error)) throw', put: 'throw' },
   ],
   /** Only conmon reports the end of a container. */
-  'unwatched-container': [{ file: 'src/engine/lifecycle/end-watch.ts', find: 'this.#lookAt(container)', put: 'continue' }],
+  'unwatched-container': [
+    { file: 'src/engine/lifecycle/end-watch.ts', find: 'this.#check(container)', put: 'continue' },
+  ],
   /** A start that fails half-way, or a damaged record, leaves the container's network behind. */
   'leaked-sandbox': [
     { file: 'src/engine/lifecycle/lifecycle.ts', find: 'await Promise.allSettled([network])', put: '' },

@@ -3,7 +3,7 @@ import { sameValue } from './same-value.ts'
 import { NodeState, TaskState, type Node, type Task } from '../../proto/gen/objects.ts'
 import type { Commit, ObjectKind, ReadView } from '../../src/manager/store/index.ts'
 import { isEnded } from '../../src/manager/allocator/tasks.ts'
-import type { Configuration } from '../../src/manager/raft/core/index.ts'
+import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import type { SimManager } from './cluster-manager.ts'
 import type { SimWorker } from './cluster-worker.ts'
 
@@ -101,7 +101,7 @@ export class ClusterCheckers {
     this.counts['elections'] = (this.counts['elections'] ?? 0) + 1
   }
 
-  #membersOf(manager: SimManager, members: Configuration): void {
+  #membersOf(manager: SimManager, members: RaftConfiguration): void {
     manager.seenMembers = members
     for (const member of members) {
       const known = this.#raftIds.get(member.raftId)

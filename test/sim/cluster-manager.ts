@@ -8,7 +8,7 @@ import { NodeRole } from '../../proto/gen/objects.ts'
 import { createManager, type Manager, type ManagerOptions } from '../../src/manager/index.ts'
 import type { RelayConnector } from '../../src/manager/dispatcher/index.ts'
 import type { Member, RaftStart } from '../../src/manager/raft/contract.ts'
-import type { Configuration } from '../../src/manager/raft/core/index.ts'
+import type { RaftConfiguration } from '../../src/manager/raft/core/index.ts'
 import { createLocalRaftNode, type RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import type { MemoryNetwork } from '../../src/manager/raft/transport/memory.ts'
 import {
@@ -57,7 +57,7 @@ export class SimManager {
   /** Of the group that it is in; 0 for the first. */
   recoveredAtMs = 0
   /** The configuration that the checkers have looked at. */
-  seenMembers: Configuration | undefined
+  seenMembers: RaftConfiguration | undefined
   readonly #around: ManagerOverrides
 
   constructor(around: ManagerOverrides, member: Member) {

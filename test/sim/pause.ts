@@ -80,7 +80,7 @@ export class Stoppable {
       setPeers: (peers) => transport.setPeers(peers),
       send: (messages) => transport.send(messages),
       sendSnapshot: (message, open, signal) => transport.sendSnapshot(message, open, signal),
-      tellRemoved: (raftId) => transport.tellRemoved(raftId),
+      notifyRemoved: (raftId) => transport.notifyRemoved(raftId),
       isReachable: (raftId) => transport.isReachable(raftId),
       setCredentials: (credentials) => transport.setCredentials(credentials),
       refuseNodes: (nodeIds) => transport.refuseNodes(nodeIds),

@@ -9,7 +9,7 @@ import { SerialQueue } from '../../src/base/lifecycle.ts'
 import { managerConfigurationOf } from '../../src/daemon/manager/start.ts'
 import { ClusterWorker } from '../../src/daemon/node/agent.ts'
 import { MembershipLoop } from '../../src/daemon/node/membership-loop.ts'
-import { addressesOf, NodeMembership, type MembershipFiles } from '../../src/daemon/node/identity-store.ts'
+import { addressesOf, NodeIdentityStore, type IdentityFiles } from '../../src/daemon/node/identity-store.ts'
 import type { SwarmRecord } from '../../src/daemon/node/record.ts'
 import { roleName, swarmLocked, type IssuedIdentity } from '../../src/manager/ca/index.ts'
 import type { NodeRoleName } from '../../src/manager/rpc/identity.ts'
@@ -57,14 +57,14 @@ export class SimNode {
   async start(): Promise<void> {
     if (this.isUp) return
     const components = this.#daemon.boot()
-    const membership = new NodeMembership(this.#files(components.clock))
+    const membership = new NodeIdentityStore(this.#files(components.clock))
     const queue = new SerialQueue()
     const loop = this.#membershipLoop(components, membership, queue)
     this.loop = loop
     const swarm: ConstructorParameters<typeof ClusterWorker>[0]['swarm'] = {
       onIdentity: (listener) => membership.onIdentity(listener),
       noticeManagers: (managers) => loop.heardOfManagers(managers),
-      noticeCertificate: (notice) => loop.told({ ...notice, role: roleName(notice.role) }),
+      noticeCertificate: (notice) => loop.onNotice({ ...notice, role: roleName(notice.role) }),
       noticeRemoval: () => this.#scene.checkers.found(`${this.nodeId} believes that it was removed`),
       dialAddress: (address) => address,
     }
@@ -82,7 +82,7 @@ export class SimNode {
     if (power) this.process.kill(true)
   }
 
-  #membershipLoop(components: WorkerComponents, membership: NodeMembership, queue: SerialQueue): MembershipLoop {
+  #membershipLoop(components: WorkerComponents, membership: NodeIdentityStore, queue: SerialQueue): MembershipLoop {
     const now = addressesOf(this.record)
     return new MembershipLoop({
       ...{ ...components, membership, queue, supervisor: this.process },
@@ -95,7 +95,7 @@ export class SimNode {
   }
 
   /** The clock of a dead process stands still, so its writes never happen. */
-  #files(clock: Clock): MembershipFiles {
+  #files(clock: Clock): IdentityFiles {
     const write = async (change: () => void): Promise<void> => {
       await sleep(clock, this.#scene.random.below(SLOWEST_WRITE_MS))
       if (this.isDiskFull) throw new Error('no space left on device')

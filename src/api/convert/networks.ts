@@ -1,14 +1,33 @@
 /** Converts networks between the Engine API, the node's data plane and the cluster's objects. */
 import { hasCode, invalidArgument, EssaimError } from '../../base/errors.ts'
-import type { NetworkContainer, NetworkCreateRequest, NetworkIpamConfig, NetworkResource } from '../../engine-api/networks.ts'
-import type { NetworkDefinition, NetworkDriver, NetworkPlane, SandboxState, SubnetDefinition } from '../../overlay/contract.ts'
-import type { CreateNetworkRequest, Empty, GetRequest, ListRequest, NetworkList, NetworkUsage, RemoveRequest } from '../../../proto/gen/control.ts'
+import type {
+  NetworkContainer,
+  NetworkCreateRequest,
+  NetworkIpamConfig,
+  NetworkResource,
+} from '../../engine-api/networks.ts'
+import type {
+  NetworkDefinition,
+  NetworkDriver,
+  NetworkPlane,
+  SandboxState,
+  SubnetDefinition,
+} from '../../overlay/contract.ts'
+import type {
+  CreateNetworkRequest,
+  Empty,
+  GetRequest,
+  ListRequest,
+  NetworkList,
+  NetworkUsage,
+  RemoveRequest,
+} from '../../../proto/gen/control.ts'
 import { NetworkSpec, type IpamConfig, type Network } from '../../../proto/gen/objects.ts'
 import { addressPart, pairedAddress, pairOf, Prefix } from '../../overlay/ipam/index.ts'
 import { timeToJson } from './json.ts'
 
 /** The cluster's networks. Only available on managers. */
-export interface ClusterNetworks {
+export interface SwarmNetworks {
   list(signal?: AbortSignal): Promise<readonly NetworkResource[]>
   /** Finds a network by its id, name or unique id prefix. Returns undefined when there is none. */
   get(reference: string, signal?: AbortSignal): Promise<NetworkResource | undefined>
@@ -28,7 +47,7 @@ export interface NetworkControl {
   removeNetwork(request: RemoveRequest, signal?: AbortSignal): Promise<Empty>
 }
 
-export function clusterNetworks(control: NetworkControl): ClusterNetworks {
+export function clusterNetworks(control: NetworkControl): SwarmNetworks {
   return {
     list: async (signal) => (await control.listNetworks({ filters: {} }, signal)).networks.map(clusterNetworkToJson),
     async get(reference, signal) {

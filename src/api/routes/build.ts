@@ -12,7 +12,7 @@ import type { ProgressMessage } from '../../engine-api/images.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
 import { buildRequestOf, parametersOf, registryConfigOf } from '../convert/build.ts'
 import { readFields, REQUESTS } from '../fields/index.ts'
-import { checkFilterKeys, type JsonStream, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 
 export interface BuildRouteDeps {
   readonly builder: Builder
@@ -23,7 +23,7 @@ export interface BuildRouteDeps {
   readonly onPruned: (reclaimedBytes: number) => void
 }
 
-export function buildRoutes(deps: BuildRouteDeps): readonly Route[] {
+export function buildRoutes(deps: BuildRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'POST', path: '/build', long: true, handle: (ctx) => build(ctx, deps) },
     { method: 'POST', path: '/build/prune', since: 31, handle: (ctx) => prune(ctx, deps) },

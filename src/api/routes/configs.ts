@@ -4,7 +4,7 @@ import type { Config } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../base/errors.ts'
 import type { ControlClient } from '../control-client.ts'
 import { configSpecFromJson, configToJson } from '../convert/configs.ts'
-import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 
 export interface ConfigRouteDeps {
@@ -16,7 +16,7 @@ const SINCE = 30
 /** Number of configs that a list reads at once. Each has up to 1 MB. */
 const READ_AT_ONCE = 16
 
-export function configRoutes(deps: ConfigRouteDeps): readonly Route[] {
+export function configRoutes(deps: ConfigRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/configs', since: SINCE, handle: (ctx) => list(ctx, deps) },
     { method: 'POST', path: '/configs/create', since: SINCE, handle: (ctx) => create(ctx, deps) },

@@ -3,7 +3,7 @@ import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { ContainerStats } from '../../engine-api/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { bodyOf } from '../fields/index.ts'
-import { follows, type Route, type RouteContext } from '../route.ts'
+import { follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { containerFor, containerSummaryFor, createRequestFrom, createWarnings } from '../versions/containers.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { logs } from './container-logs.ts'
@@ -17,7 +17,7 @@ export interface ContainerRouteOptions {
 
 const STATS_PERIOD_MS = 1000
 
-export function containerRoutes(engine: ContainerEngine, options: ContainerRouteOptions): readonly Route[] {
+export function containerRoutes(engine: ContainerEngine, options: ContainerRouteOptions): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/containers/json', handle: (ctx) => list(ctx, engine) },
     { method: 'POST', path: '/containers/create', handle: (ctx) => create(ctx, engine) },

@@ -1,6 +1,6 @@
 /** The route `/distribution/{name}/json`, which returns a registry's information about an image. */
 import type { AuthConfig, DistributionInspect } from '../../engine-api/images.ts'
-import type { Route } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
 import { registryAuth } from './images.ts'
 
 export interface DistributionRouteDeps {
@@ -12,7 +12,7 @@ export interface DistributionRouteDeps {
   }
 }
 
-export function distributionRoutes({ images }: DistributionRouteDeps): readonly Route[] {
+export function distributionRoutes({ images }: DistributionRouteDeps): readonly ApiRoute[] {
   return [
     {
       method: 'GET',

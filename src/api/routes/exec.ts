@@ -3,11 +3,11 @@ import { messageOf } from '../../base/errors.ts'
 import type { ExecCreateRequest, ExecStartRequest } from '../../engine-api/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { bodyOf, readFields } from '../fields/index.ts'
-import type { Route, RouteContext } from '../route.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { frame, pump, streamType, terminalSize } from './stdio-stream.ts'
 
-export function execRoutes(engine: ContainerEngine): readonly Route[] {
+export function execRoutes(engine: ContainerEngine): readonly ApiRoute[] {
   return [
     { method: 'POST', path: '/containers/{id}/exec', handle: (ctx) => create(ctx, engine) },
     { method: 'POST', path: '/exec/{id}/start', long: true, takesOver: true, handle: (ctx) => start(ctx, engine) },

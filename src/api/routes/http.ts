@@ -18,7 +18,7 @@ import type {
 import { percentile, type HttpProxy } from '../../http/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { bodyOf } from '../fields/index.ts'
-import type { Route, RouteContext } from '../route.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
 import { jsonOf, type RemoteEngine } from './remote-containers.ts'
 
 export interface HttpRouteDeps {
@@ -35,7 +35,7 @@ const NODE_TIMEOUT_MS = 10_000
 const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
 const TAIL_LIMIT = 10_000
 
-export function httpRoutes(deps: HttpRouteDeps): readonly Route[] {
+export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/http', handle: (ctx) => status(ctx, deps) },
     { method: 'POST', path: '/http/enable', handle: (ctx) => enable(ctx, deps) },
@@ -46,7 +46,7 @@ export function httpRoutes(deps: HttpRouteDeps): readonly Route[] {
 }
 
 /** Returns the routes that managers may call on this node. */
-export function nodeHttpRoutes(proxy: HttpProxy): readonly Route[] {
+export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
   return [
     { method: 'GET', path: `${OF_NODE}/http`, handle: async (ctx) => ctx.json(200, await proxy.report()) },
     {

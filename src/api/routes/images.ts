@@ -3,7 +3,7 @@ import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { AuthConfig, ImageConfig, ImageDeleteItem } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
-import { checkFilterKeys, type ApiVersion, type JsonStream, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiVersion, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
 import { sendStream } from './streamed-answer.ts'
 
@@ -51,7 +51,7 @@ export interface ImageRouteDeps {
   ) => Promise<T>
 }
 
-export function imageRoutes(deps: ImageRouteDeps): readonly Route[] {
+export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
   const { images } = deps
   return [
     { method: 'GET', path: '/images/json', handle: (ctx) => list(ctx, images) },

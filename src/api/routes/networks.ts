@@ -3,26 +3,41 @@
  */
 import { EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'
-import type { NetworkConnectRequest, NetworkCreateRequest, NetworkDisconnectRequest, NetworkResource } from '../../engine-api/networks.ts'
+import type {
+  NetworkConnectRequest,
+  NetworkCreateRequest,
+  NetworkDisconnectRequest,
+  NetworkResource,
+} from '../../engine-api/networks.ts'
 import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
-import { networkServices, networkStatus, clusterNetworks, containersOf, localNetworkRequest, localNetworkToJson, withDefaults, type ClusterNetworks, type NetworkDefaults } from '../convert/networks.ts'
+import {
+  networkServices,
+  networkStatus,
+  clusterNetworks,
+  containersOf,
+  localNetworkRequest,
+  localNetworkToJson,
+  withDefaults,
+  type SwarmNetworks,
+  type NetworkDefaults,
+} from '../convert/networks.ts'
 import { bodyOf } from '../fields/index.ts'
-import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 
-export { clusterNetworks, type ClusterNetworks }
+export { clusterNetworks, type SwarmNetworks }
 
 export interface NetworkRouteDeps {
   readonly plane: Pick<NetworkPlane, 'networks' | 'network' | 'createNetwork' | 'removeNetwork' | 'sandboxes'>
   readonly engine: Pick<ContainerEngine, 'connectNetwork' | 'disconnectNetwork'>
   readonly defaults?: NetworkDefaults
   /** Returns undefined when this node is not a manager. */
-  readonly cluster: () => ClusterNetworks | undefined
+  readonly cluster: () => SwarmNetworks | undefined
   /**
    * Returns the cluster's networks, for actions that need a manager.
    * @throws Docker's error for a worker, a locked manager, or a node outside a swarm
    */
-  readonly requireCluster: () => ClusterNetworks
+  readonly requireCluster: () => SwarmNetworks
   /** Returns milliseconds since the Unix epoch. */
   readonly now: () => number
   /** Sends an event when a network is created or removed. */
@@ -33,7 +48,7 @@ const LIST_FILTERS = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'typ
 const PRUNE_FILTERS = ['label', 'label!', 'until']
 const PREDEFINED: readonly string[] = ['bridge', 'host', 'none']
 
-export function networkRoutes(deps: NetworkRouteDeps): readonly Route[] {
+export function networkRoutes(deps: NetworkRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/networks', handle: (ctx) => list(ctx, deps) },
     { method: 'POST', path: '/networks/create', handle: (ctx) => create(ctx, deps) },

@@ -3,7 +3,7 @@ import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } f
 import type { Node } from '../../../proto/gen/objects.ts'
 import { apiNode, nodeSpecOf } from '../convert/nodes.ts'
 import { bodyOf } from '../fields/index.ts'
-import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { versionOf } from './swarm.ts'
 
 const FILTERS = ['id', 'label', 'engine.label', 'membership', 'name', 'node.label', 'role']
@@ -20,7 +20,7 @@ export interface NodeRouteDeps {
   readonly control: NodeControl
 }
 
-export function nodeRoutes(deps: NodeRouteDeps): readonly Route[] {
+export function nodeRoutes(deps: NodeRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/nodes', handle: (ctx) => list(ctx, deps) },
     {

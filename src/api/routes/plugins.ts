@@ -2,14 +2,14 @@
 import { invalidArgument } from '../../base/errors.ts'
 import type { ManagedPlugins } from '../../plugins/index.ts'
 import type { TransferContext } from '../../runtime/image/transfers.ts'
-import { checkFilterKeys, type Method, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type Method, type ApiRoute, type RouteContext } from '../route.ts'
 import { progressTo, registryAuth } from './images.ts'
 
 const nameOf = (ctx: RouteContext): string => ctx.params['name'] ?? ''
 const remoteOf = (ctx: RouteContext): string => ctx.query.text('remote') ?? ''
 const forceOf = (ctx: RouteContext): { force: boolean } => ({ force: ctx.query.flag('force') })
 
-export function pluginRoutes(plugins: ManagedPlugins): readonly Route[] {
+export function pluginRoutes(plugins: ManagedPlugins): readonly ApiRoute[] {
   return [
     reading('/plugins', (ctx) => {
       checkFilterKeys(ctx.query.filters(), ['capability', 'enabled'])
@@ -39,15 +39,18 @@ export function pluginRoutes(plugins: ManagedPlugins): readonly Route[] {
   ]
 }
 
-function reading(path: string, read: (ctx: RouteContext) => unknown): Route {
+function reading(path: string, read: (ctx: RouteContext) => unknown): ApiRoute {
   return { method: 'GET', path, since: 25, handle: async (ctx) => ctx.json(200, await read(ctx)) }
 }
 
-function changing(method: Method, path: string, status: number, change: Route['handle']): Route {
+function changing(method: Method, path: string, status: number, change: ApiRoute['handle']): ApiRoute {
   return { method, path, since: 25, handle: (ctx) => change(ctx).then(() => ctx.empty(status)) }
 }
 
-function transferring(path: string, transfer: (ctx: RouteContext, context: TransferContext) => Promise<void>): Route {
+function transferring(
+  path: string,
+  transfer: (ctx: RouteContext, context: TransferContext) => Promise<void>,
+): ApiRoute {
   const handle = async (ctx: RouteContext): Promise<void> => {
     const { sink, end } = progressTo(ctx)
     await transfer(ctx, { auth: registryAuth(ctx), signal: ctx.signal, progress: sink })

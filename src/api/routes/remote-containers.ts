@@ -13,7 +13,7 @@ import type { Duplex, Readable } from 'node:stream'
 import { EssaimError, hasCode, notFound, unavailable } from '../../base/errors.ts'
 import type { ContainerSummary } from '../../engine-api/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
-import type { Route, RouteContext } from '../route.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'
 
 /** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
@@ -91,10 +91,14 @@ export interface RemoteContainers {
   find(reference: string, signal: AbortSignal): Promise<RemoteContainer | undefined>
 }
 
-const keyOf = (route: Route): string => `${route.method} ${route.path}`
+const keyOf = (route: ApiRoute): string => `${route.method} ${route.path}`
 
 /** Returns the routes. Those in PASSED_ON also find containers on other nodes. */
-export function passedOn(routes: readonly Route[], local: Parts['local'], remote: RemoteContainers): readonly Route[] {
+export function passedOn(
+  routes: readonly ApiRoute[],
+  local: Parts['local'],
+  remote: RemoteContainers,
+): readonly ApiRoute[] {
   const execs = new Map<string, RemoteEngine>()
   return routes.map((route) => {
     const key = keyOf(route)
@@ -109,7 +113,7 @@ export function passedOn(routes: readonly Route[], local: Parts['local'], remote
   })
 }
 
-async function passOnExec(ctx: RouteContext, route: Route, execs: ReadonlyMap<string, RemoteEngine>): Promise<void> {
+async function passOnExec(ctx: RouteContext, route: ApiRoute, execs: ReadonlyMap<string, RemoteEngine>): Promise<void> {
   const id = ctx.params['id'] ?? ''
   const engine = execs.get(id)
   if (engine === undefined) await route.handle(ctx)
@@ -117,12 +121,12 @@ async function passOnExec(ctx: RouteContext, route: Route, execs: ReadonlyMap<st
 }
 
 interface Parts {
-  readonly local: Pick<ContainerEngine, 'glance' | 'list'>
+  readonly local: Pick<ContainerEngine, 'inspectBriefly' | 'list'>
   readonly remote: RemoteContainers
   readonly execs: Map<string, RemoteEngine>
 }
 
-async function passOnContainer(ctx: RouteContext, route: Route, parts: Parts): Promise<void> {
+async function passOnContainer(ctx: RouteContext, route: ApiRoute, parts: Parts): Promise<void> {
   const found = await findTask(ctx, parts)
   if (found === undefined) await route.handle(ctx)
   else if (keyOf(route) === CREATES_EXEC) await createExec(ctx, route, found, parts.execs)
@@ -170,7 +174,7 @@ async function findElsewhere(
  */
 async function matchOf(local: Parts['local'], reference: string): Promise<'whole' | 'beginning' | 'none'> {
   try {
-    const { Id } = await local.glance(reference)
+    const { Id } = await local.inspectBriefly(reference)
     return reference.length < SHORT_ID && Id.startsWith(reference) ? 'beginning' : 'whole'
   } catch (error) {
     if (hasCode(error, 'ambiguous-reference')) return 'beginning'
@@ -182,7 +186,7 @@ async function matchOf(local: Parts['local'], reference: string): Promise<'whole
 /** Creates an exec on another node. Remembers the node, because only that node knows the exec's id. */
 async function createExec(
   ctx: RouteContext,
-  route: Route,
+  route: ApiRoute,
   { engine, containerId }: RemoteContainer,
   execs: Map<string, RemoteEngine>,
 ): Promise<void> {
@@ -212,7 +216,7 @@ export async function jsonOf(body: Readable, limitBytes = LONGEST_REPLY): Promis
   }
 }
 
-async function ask(ctx: RouteContext, route: Route, engine: RemoteEngine, id: string): Promise<RemoteAnswer> {
+async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<RemoteAnswer> {
   const key = keyOf(route)
   const query = ctx.query.toString()
   const streamed = key === STREAMED
@@ -230,7 +234,7 @@ async function ask(ctx: RouteContext, route: Route, engine: RemoteEngine, id: st
 /** Headers to forward from the node's response. The others belong to the connection. */
 const ANSWER_HEADERS = ['content-length', 'x-docker-container-path-stat']
 
-async function passOn(ctx: RouteContext, route: Route, engine: RemoteEngine, id: string): Promise<void> {
+async function passOn(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<void> {
   const { status, headers, upgraded, body } = await ask(ctx, route, engine, id)
   const type = headers['content-type'] ?? 'application/json'
   if (upgraded !== undefined) {
@@ -256,9 +260,9 @@ async function join(client: Duplex, container: Duplex): Promise<void> {
 
 /** Returns the routes that managers may call on this node: those in PASSED_ON, for containers of tasks. */
 export function servedToManagers(
-  routes: readonly Route[],
-  engine: Pick<ContainerEngine, 'glance' | 'execInspect'>,
-): readonly Route[] {
+  routes: readonly ApiRoute[],
+  engine: Pick<ContainerEngine, 'inspectBriefly' | 'execInspect'>,
+): readonly ApiRoute[] {
   return routes
     .filter((route) => PASSED_ON.has(keyOf(route)))
     .map((route) => ({
@@ -266,7 +270,7 @@ export function servedToManagers(
       async handle(ctx: RouteContext) {
         const id = ctx.params['id'] ?? ''
         const container = route.path.startsWith('/exec/') ? (await engine.execInspect(id)).ContainerID : id
-        const { Config } = await engine.glance(container)
+        const { Config } = await engine.inspectBriefly(container)
         if (Config.Labels[TASK_LABEL] === undefined) throw notFound('no-such-container', `No such container: ${id}`)
         await route.handle(ctx)
       },

@@ -1,7 +1,7 @@
 /** The routes `/secrets`: list, create, inspect, update, remove. */
 import type { ControlClient } from '../control-client.ts'
 import { secretSpecFromJson, secretToJson } from '../convert/secrets.ts'
-import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 
 export interface SecretRouteDeps {
@@ -11,7 +11,7 @@ export interface SecretRouteDeps {
 const FILTERS = ['id', 'label', 'name', 'names']
 const SINCE = 25
 
-export function secretRoutes(deps: SecretRouteDeps): readonly Route[] {
+export function secretRoutes(deps: SecretRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/secrets', since: SINCE, handle: (ctx) => list(ctx, deps) },
     { method: 'POST', path: '/secrets/create', since: SINCE, handle: (ctx) => create(ctx, deps) },

@@ -8,11 +8,11 @@ import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } 
 import type { ControlClient } from '../control-client.ts'
 import { withDefaults } from '../convert/defaults.ts'
 import { serviceSpecFromJson, serviceToJson } from '../convert/services.ts'
-import { checkFilterKeys, follows, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
 import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 
-export interface ResolvedImage {
+export interface PinnedImage {
   /** For example `name:tag@sha256:…`. */
   readonly reference: string
   readonly platforms: readonly { readonly architecture: string; readonly os: string }[]
@@ -26,7 +26,7 @@ export interface ServiceRouteDeps {
    *
    * @param registryAuth the header X-Registry-Auth, or ''
    */
-  resolveImage(image: string, registryAuth: string, signal: AbortSignal): Promise<ResolvedImage | undefined>
+  resolveImage(image: string, registryAuth: string, signal: AbortSignal): Promise<PinnedImage | undefined>
   /** Returns the name of a network that only exists on this node, by its name or id. */
   localNetworkName(reference: string): string | undefined
   /** Returns a name such as `adjective_name`, for services without one. */
@@ -41,7 +41,7 @@ const FILTERS = ['id', 'name', 'label', 'mode', 'runtime']
 const CLIENT_PINS_SINCE = 30
 const STATUS_SINCE = 41
 
-export function serviceRoutes(deps: ServiceRouteDeps): readonly Route[] {
+export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/services', handle: (ctx) => list(ctx, deps) },
     { method: 'POST', path: '/services/create', handle: (ctx) => create(ctx, deps) },
@@ -167,7 +167,7 @@ async function readSpec(
 /** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
 async function withPinnedMounts(
   spec: ServiceSpec,
-  resolve: (image: string) => Promise<ResolvedImage | undefined>,
+  resolve: (image: string) => Promise<PinnedImage | undefined>,
 ): Promise<ServiceSpec> {
   if (spec.task?.runtime?.$case !== 'container') return spec
   const container = spec.task.runtime.value

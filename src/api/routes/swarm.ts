@@ -8,10 +8,10 @@ import { ClusterSpec, type Cluster, type NodeAvailability } from '../../../proto
 import { availabilityOf } from '../convert/nodes.ts'
 import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec, updatedSpec } from '../convert/swarm.ts'
 import { bodyOf } from '../fields/index.ts'
-import type { Route, RouteContext } from '../route.ts'
+import type { ApiRoute, RouteContext } from '../route.ts'
 
 /** The node's membership in the swarm. */
-export interface SwarmMembership {
+export interface SwarmCommands {
   init(request: {
     readonly listenAddr: string
     readonly advertiseAddr: string
@@ -51,11 +51,11 @@ export interface ClusterControl {
 }
 
 export interface SwarmRouteDeps {
-  readonly swarm: SwarmMembership
+  readonly swarm: SwarmCommands
   readonly control: ClusterControl
 }
 
-export function swarmRoutes(deps: SwarmRouteDeps): readonly Route[] {
+export function swarmRoutes(deps: SwarmRouteDeps): readonly ApiRoute[] {
   return [
     {
       method: 'GET',

@@ -4,7 +4,7 @@ import type { EngineEvent } from '../../engine-api/events.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
 import { badAuthField } from '../../engine-api/registry-auth.ts'
 import type { DiskUsage, SystemInfo, VersionReply } from '../../engine-api/system.ts'
-import { checkFilterKeys, type JsonStream, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
 import { eventFits, EVENT_FILTERS } from './event-filters.ts'
 
@@ -27,7 +27,7 @@ export interface SystemDeps {
   now(): number
 }
 
-export function systemRoutes(deps: SystemDeps): readonly Route[] {
+export function systemRoutes(deps: SystemDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/_ping', handle: async (ctx) => ping(ctx, deps, 'OK') },
     { method: 'HEAD', path: '/_ping', handle: async (ctx) => ping(ctx, deps, '') },

@@ -3,7 +3,7 @@ import type { Network, Task } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../control-client.ts'
 import { taskSpecToJson } from '../convert/task-spec.ts'
 import { taskToJson } from '../convert/tasks.ts'
-import { checkFilterKeys, follows, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
 import { listRequest } from './cluster-requests.ts'
 
@@ -15,7 +15,7 @@ export interface TaskRouteDeps {
 
 const FILTERS = ['id', 'name', 'label', 'service', 'node', 'desired-state', '_up-to-date', 'runtime']
 
-export function taskRoutes(deps: TaskRouteDeps): readonly Route[] {
+export function taskRoutes(deps: TaskRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/tasks', handle: (ctx) => list(ctx, deps) },
     { method: 'GET', path: '/tasks/{id}', handle: (ctx) => inspect(ctx, deps) },

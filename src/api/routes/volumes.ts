@@ -2,7 +2,7 @@
 import type { Volume, VolumeCreateRequest, VolumesPruneReport } from '../../engine-api/volumes.ts'
 import type { Filters } from '../../engine/contract.ts'
 import { readFields } from '../fields/index.ts'
-import { checkFilterKeys, type Route, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 
 /** The functions of the volume service that these routes use. */
 export interface VolumeRouteService {
@@ -20,7 +20,7 @@ export interface VolumeRouteDeps {
 
 const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 
-export function volumeRoutes({ volumes }: VolumeRouteDeps): readonly Route[] {
+export function volumeRoutes({ volumes }: VolumeRouteDeps): readonly ApiRoute[] {
   return [
     { method: 'GET', path: '/volumes', handle: (ctx) => list(ctx, volumes) },
     { method: 'POST', path: '/volumes/create', handle: (ctx) => create(ctx, volumes) },

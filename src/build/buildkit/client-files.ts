@@ -16,7 +16,7 @@ import { ignorePatterns } from '../../engine-api/dockerignore.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
 import type { BuildRequest, ContextSource, SshAgent } from '../contract.ts'
 import { receiveFolder } from './file-sync.ts'
-import type { Attributes } from './request.ts'
+import type { FrontendAttributes } from './request.ts'
 import type { Session } from './session.ts'
 import type { Trace } from './trace.ts'
 import { readTextInRoot } from '../../runtime/tree/index.ts'
@@ -105,7 +105,7 @@ export class ClientFiles implements ContextSource {
 
 /** Returns the context that the client asks for. @throws not-implemented `no-such-context` */
 export function contextOf(
-  attributes: Attributes,
+  attributes: FrontendAttributes,
   session: Session,
   files: ContextSource,
   signal: AbortSignal,

@@ -221,7 +221,7 @@ class Receiver {
     for (const { path, original } of this.#links)
       linkSync(join(this.#request.destination, original), join(this.#request.destination, path))
     // Adding files changes a folder's modification time, so set it last. Inner folders come first.
-    for (const stat of [...this.#folders.values()].reverse()) if (stat !== undefined) this.#dress(stat)
+    for (const stat of [...this.#folders.values()].reverse()) if (stat !== undefined) this.#setAttributes(stat)
     return this.#bytes
   }
 
@@ -249,7 +249,7 @@ class Receiver {
     } else if (has(mode, MODE.link)) {
       if (isThere) return
       symlinkSync(linkName, target)
-      this.#dress(stat)
+      this.#setAttributes(stat)
     } else if ([MODE.device, MODE.pipe, MODE.socket, MODE.irregular].some((bit) => has(mode, bit))) {
       // Skip devices, pipes and sockets.
     } else if (linkName !== '') {
@@ -300,7 +300,7 @@ class Receiver {
     this.#expected.delete(id)
     this.#open.delete(id)
     closeSync(fd)
-    this.#dress(stat)
+    this.#setAttributes(stat)
   }
 
   #create(id: number, { path }: FileStat): { readonly fd: number; readonly writer: FileWriter } {
@@ -313,7 +313,7 @@ class Receiver {
   }
 
   /** Sets mode and modification time. The owner is root, as in every build context. */
-  #dress({ path, mode, modifiedNs }: FileStat): void {
+  #setAttributes({ path, mode, modifiedNs }: FileStat): void {
     const target = join(this.#request.destination, path)
     const special =
       (has(mode, MODE.setUser) ? 0o4000 : 0) |

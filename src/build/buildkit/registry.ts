@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.ts'
 import { notFound } from '../../base/errors.ts'
 
 /** Time limit for waiting until an object is added. */
-const PATIENCE_MS = 20_000
+const TIMEOUT_MS = 20_000
 
 export class Registry<T> {
   readonly #clock: Clock
@@ -43,7 +43,7 @@ export class Registry<T> {
     const { promise, resolve, reject } = Promise.withResolvers<T>()
     const waiting = this.#waiting.get(id) ?? new Set()
     const abort = (): void => reject(signal.reason as Error)
-    const timer = this.#clock.after(PATIENCE_MS, () => reject(notFound('no-such-id', `no such ${this.#what}: ${id}`)))
+    const timer = this.#clock.after(TIMEOUT_MS, () => reject(notFound('no-such-id', `no such ${this.#what}: ${id}`)))
     this.#waiting.set(id, waiting.add(resolve))
     signal.addEventListener('abort', abort, { once: true })
     try {

@@ -7,7 +7,7 @@ import { invalidArgument, notImplemented } from '../../base/errors.ts'
 import type { HostConfig } from '../../engine-api/containers.ts'
 import type { BuildRequest } from '../contract.ts'
 
-export type Attributes = Readonly<Record<string, string>>
+export type FrontendAttributes = Readonly<Record<string, string>>
 
 /** The parts of a build request that do not come from the client's session. */
 export type AskedBuild = Omit<BuildRequest, 'context' | 'credentials' | 'secret' | 'sshAgent'>
@@ -45,7 +45,11 @@ const PLAIN = new Set([
 ])
 
 /** Converts the frontend's attributes. @throws not-implemented `no-such-attribute`; invalid-argument `bad-attribute` */
-export function askedBuild(attributes: Attributes, tags: readonly string[], cacheFrom: readonly string[]): AskedBuild {
+export function askedBuild(
+  attributes: FrontendAttributes,
+  tags: readonly string[],
+  cacheFrom: readonly string[],
+): AskedBuild {
   for (const [name, value] of Object.entries(attributes)) check(name, value)
   return {
     dockerfile: attributes['filename'] || 'Dockerfile',
@@ -83,7 +87,7 @@ function check(name: string, value: string): void {
     throw notImplemented('no-such-attribute', `${name} is not supported by this engine's builder`)
 }
 
-function withPrefix(attributes: Attributes, prefix: string): Attributes {
+function withPrefix(attributes: FrontendAttributes, prefix: string): FrontendAttributes {
   return Object.fromEntries(
     Object.entries(attributes).flatMap(([name, value]) =>
       name.startsWith(prefix) ? [[name.slice(prefix.length), value]] : [],
@@ -91,7 +95,7 @@ function withPrefix(attributes: Attributes, prefix: string): Attributes {
   )
 }
 
-function containerOf(attributes: Attributes): Partial<HostConfig> {
+function containerOf(attributes: FrontendAttributes): Partial<HostConfig> {
   const hosts = listOf(attributes['add-hosts'])
   const ulimits = listOf(attributes['ulimit'])
   return {

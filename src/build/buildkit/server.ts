@@ -37,7 +37,7 @@ import { ClientFiles, contextOf, credentialsOf, secretOf, sshAgentOf } from './c
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
 import { Registry } from './registry.ts'
-import { askedBuild, cacheSources, exportOf, type AskedBuild, type Attributes } from './request.ts'
+import { askedBuild, cacheSources, exportOf, type AskedBuild, type FrontendAttributes } from './request.ts'
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
 
@@ -48,14 +48,14 @@ const BUILD_ID = 'buildkit-controlapi-buildid'
 interface Job {
   readonly trace: Trace
   /** Options of the build that the client returned as frontend. Undefined if it returned no result to build. */
-  readonly asked: PromiseWithResolvers<Attributes | undefined>
+  readonly asked: PromiseWithResolvers<FrontendAttributes | undefined>
   readonly ended: PromiseWithResolvers<void>
-  options?: Attributes
+  options?: FrontendAttributes
 }
 
 interface Making {
   readonly asked: AskedBuild
-  readonly attributes: Attributes
+  readonly attributes: FrontendAttributes
   readonly session: Session
   readonly trace: Trace
   readonly signal: AbortSignal
@@ -150,7 +150,7 @@ export class BuildkitServer {
   async build(
     sessionId: string,
     asked: AskedBuild,
-    context: Attributes,
+    context: FrontendAttributes,
     follow: (status: Uint8Array) => Promise<void>,
     call: AbortSignal,
   ): Promise<string> {
@@ -173,7 +173,7 @@ export class BuildkitServer {
   async #build(
     { trace }: Job,
     request: SolveRequest,
-    attributes: Attributes,
+    attributes: FrontendAttributes,
     call: AbortSignal,
   ): Promise<Readonly<Record<string, string>>> {
     const { tags, files } = exportOf(request)
@@ -265,7 +265,11 @@ export class BuildkitServer {
 const jobOf = (metadata: Metadata): string => String(metadata.get(BUILD_ID)[0] ?? '')
 
 /** Checks the frontend and returns its options. @throws not-implemented `no-such-frontend` */
-function frontendOptions(frontend: string, options: Attributes, inputs: Readonly<Record<string, unknown>>): Attributes {
+function frontendOptions(
+  frontend: string,
+  options: FrontendAttributes,
+  inputs: Readonly<Record<string, unknown>>,
+): FrontendAttributes {
   if (frontend !== 'dockerfile.v0')
     throw notImplemented('no-such-frontend', `frontend ${frontend} is not supported (allowed: dockerfile.v0)`)
   const { requestid: request, ...others } = options
@@ -288,7 +292,7 @@ function frontendOptions(frontend: string, options: Attributes, inputs: Readonly
 
 const PERIOD_MS = 2_000
 /** Time limit for an answer. A client may be busy with files for some time. */
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 /** Checks the client's health every 2 seconds. Closes the session when a check fails. */
 async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
@@ -304,7 +308,7 @@ async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
 
 async function answer(session: Session, clock: Clock): Promise<void> {
   const late = new AbortController()
-  const timer = clock.after(PATIENCE_MS, () =>
+  const timer = clock.after(TIMEOUT_MS, () =>
     late.abort(unavailable('session-silent', 'the client no longer responds')),
   )
   try {

@@ -94,7 +94,7 @@ export class Trace implements BuildReporter {
   ): Promise<T> {
     const started = this.#now()
     const vertex = { ...this.#vertex(name), started }
-    await this.#tell({ vertexes: [vertex] })
+    await this.#sendStatus({ vertexes: [vertex] })
     try {
       const result = await work(
         (id, current, done) =>
@@ -106,10 +106,10 @@ export class Trace implements BuildReporter {
             ...(done ? { completed: this.#now() } : {}),
           }),
       )
-      await this.#tell({ vertexes: [{ ...vertex, completed: this.#now() }] })
+      await this.#sendStatus({ vertexes: [{ ...vertex, completed: this.#now() }] })
       return result
     } catch (error) {
-      await this.#tell({ vertexes: [{ ...vertex, completed: this.#now(), error: messageOf(error) }] })
+      await this.#sendStatus({ vertexes: [{ ...vertex, completed: this.#now(), error: messageOf(error) }] })
       throw error
     }
   }
@@ -120,7 +120,7 @@ export class Trace implements BuildReporter {
     for (const [index, step] of shown.entries())
       this.#shared.vertices.set(step, this.#vertex(`[${prefix}${index + 1}/${shown.length}] ${titleOf(step)}`))
     if (stage !== '') this.#shared.stages.add(stage)
-    void this.#tell({ vertexes: shown.flatMap((step) => this.#shared.vertices.get(step) ?? []) })
+    void this.#sendStatus({ vertexes: shown.flatMap((step) => this.#shared.vertices.get(step) ?? []) })
   }
 
   #isShown(step: Instruction): boolean {
@@ -145,7 +145,7 @@ export class Trace implements BuildReporter {
 
   async output(stream: 'stdout' | 'stderr', data: Buffer): Promise<void> {
     if (this.#current === undefined) return
-    await this.#tell({
+    await this.#sendStatus({
       logs: [
         VertexLog.fromPartial({
           vertex: this.#current.digest,
@@ -171,7 +171,7 @@ export class Trace implements BuildReporter {
   async warn(text: string): Promise<void> {
     const vertex = this.#current ?? [...this.#shared.vertices.values()][0]
     if (vertex !== undefined)
-      await this.#tell({
+      await this.#sendStatus({
         warnings: [VertexWarning.fromPartial({ vertex: vertex.digest, level: 1, short: Buffer.from(text) })],
       })
   }
@@ -216,24 +216,24 @@ export class Trace implements BuildReporter {
   async #start(vertex: Vertex): Promise<void> {
     await this.#complete({})
     this.#current = { ...vertex, started: this.#now() }
-    await this.#tell({ vertexes: [this.#current] })
+    await this.#sendStatus({ vertexes: [this.#current] })
   }
 
   async #complete(ending: { readonly cached?: boolean; readonly error?: string }): Promise<void> {
     const current = this.#current
     if (current === undefined) return
     this.#current = undefined
-    await this.#tell({ vertexes: [{ ...current, ...ending, completed: this.#now() }] })
+    await this.#sendStatus({ vertexes: [{ ...current, ...ending, completed: this.#now() }] })
   }
 
   async #status(status: Partial<VertexStatus>): Promise<void> {
     const vertex = status.vertex ?? this.#current?.digest
     if (vertex !== undefined)
-      await this.#tell({ statuses: [VertexStatus.fromPartial({ ...status, vertex, timestamp: this.#now() })] })
+      await this.#sendStatus({ statuses: [VertexStatus.fromPartial({ ...status, vertex, timestamp: this.#now() })] })
   }
 
-  async #tell(told: Partial<StatusResponse>): Promise<void> {
-    const response = { vertexes: [], statuses: [], logs: [], warnings: [], ...told }
+  async #sendStatus(update: Partial<StatusResponse>): Promise<void> {
+    const response = { vertexes: [], statuses: [], logs: [], warnings: [], ...update }
     this.#shared.kept?.push(response)
     if ((this.#shared.kept?.length ?? 0) > MAX_KEPT) this.#shared.kept?.shift()
     const taken = Promise.all([...this.#shared.readers].map((reader) => reader(response)))

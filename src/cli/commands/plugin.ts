@@ -10,7 +10,7 @@ import { tarArchive } from '../image/build-context.ts'
 import { checkReference, taggedImage } from '../image/reference.ts'
 import { inspectObjects } from '../inspect.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { showProgress, type ProgressMessage } from '../output/progress.ts'
+import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
@@ -54,7 +54,7 @@ async function download(cli: Cli, { route, name, remote, grantAll, warning = '' 
   const question = [warning, grantAll || lines.length === 0 ? '' : request].filter((part) => part !== '').join('\n')
   if (question !== '' && !(await confirmed(cli, question)))
     throw canceled('plugin-not-granted', `permission denied while installing plugin ${remote}`)
-  await showProgress(cli.client().messages<ProgressMessage>('POST', route, { ...call, body: privileges }), cli.stdout, {
+  await showProgress(cli.client().messages<ProgressLine>('POST', route, { ...call, body: privileges }), cli.stdout, {
     quiet: false,
   })
 }
@@ -145,7 +145,7 @@ const push: CommandSpec = {
   options: [NO_TRUST],
   async run(cli, [name = '']) {
     const call = { headers: credentialsFor(cli, name), signal: cli.signal }
-    await showProgress(cli.client().messages<ProgressMessage>('POST', `${path(name)}/push`, call), cli.stdout, {
+    await showProgress(cli.client().messages<ProgressLine>('POST', `${path(name)}/push`, call), cli.stdout, {
       quiet: false,
     })
     return 0

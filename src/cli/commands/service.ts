@@ -13,9 +13,9 @@ import { logsCommand } from '../service/logs.ts'
 import { CREATE_OPTIONS, UPDATE_OPTIONS } from '../service/options.ts'
 import { showConvergence } from '../service/progress.ts'
 import { changedSpec, specOfFlags } from '../service/spec.ts'
-import type { Lookup } from '../service/values.ts'
+import type { FileIdLookup } from '../service/values.ts'
 import type { Json } from '../parse/given-flags.ts'
-import type { NamedObject, PortConfig, ServiceObject, ServiceSpec, TaskObject } from '../swarm-types.ts'
+import type { NamedObject, PortConfigObject, ServiceObject, ServiceSpecObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, nodeReference, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 
@@ -23,7 +23,7 @@ const DETACHABLE = [
   { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the service to converge' },
 ] as const
 
-function lookupOf(client: EngineClient): Lookup {
+function lookupOf(client: EngineClient): FileIdLookup {
   const find = async (kind: 'secret' | 'config', name: string): Promise<string> => {
     const found = await client.json<NamedObject[]>('GET', `/${kind}s`, { query: { filters: { name: [name] } } })
     const object = found.find(({ Spec }) => Spec.Name === name)
@@ -82,7 +82,7 @@ interface UpdateExtras {
 async function sendUpdate(
   cli: Cli,
   service: ServiceObject,
-  spec: Json | ServiceSpec,
+  spec: Json | ServiceSpecObject,
   extras: UpdateExtras = {},
 ): Promise<void> {
   const reply = await cli
@@ -167,7 +167,7 @@ export function replicasOf(service: ServiceObject): string {
 }
 
 /** Formats published ports. Consecutive ports are shown as a range: `*:8000-8002->80-82/tcp`. */
-export function portsText(ports: readonly PortConfig[]): string {
+export function portsText(ports: readonly PortConfigObject[]): string {
   const sorted = ports
     .filter((port) => port.PublishMode !== 'host')
     .sort(

@@ -10,7 +10,7 @@ import { registryAuthOf } from '../registry-auth.ts'
 import { withOwnFields } from '../service/own-fields.ts'
 import { showConvergence } from '../service/progress.ts'
 import { startOrder, untilReady } from '../stack/dependencies.ts'
-import { createFiles, failing, FILE_KINDS, pruneFiles, type ChosenFile, type FileKind } from '../stack/files.ts'
+import { createFiles, failing, FILE_KINDS, pruneFiles, type ChosenFile, type StackFileKind } from '../stack/files.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
@@ -147,7 +147,7 @@ async function checkExternal(client: EngineClient, name: string): Promise<void> 
 }
 
 type Json = Record<string, unknown>
-type Files = Readonly<Record<FileKind, ReadonlyMap<string, ChosenFile>>>
+type Files = Readonly<Record<StackFileKind, ReadonlyMap<string, ChosenFile>>>
 
 /** Replaces the names of secrets and configs in a service spec by their current versions. */
 function withFiles(spec: Json, files: Files): Json {

@@ -2,7 +2,7 @@
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
-import { specWithFlags, type Swarm, type SwarmSpec } from '../swarm-spec.ts'
+import { specWithFlags, type SwarmObject, type SwarmSpecObject } from '../swarm-spec.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 
 interface Info {
@@ -54,11 +54,14 @@ const ADDRESS_OPTIONS: readonly OptionSpec[] = [
   },
 ]
 
-const EMPTY_SPEC: SwarmSpec = { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {}, EncryptionConfig: {} }
+const EMPTY_SPEC: SwarmSpecObject = { Orchestration: {}, Raft: {}, Dispatcher: {}, CAConfig: {}, EncryptionConfig: {} }
 
 async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   const client = cli.client()
-  const [swarm, info] = await Promise.all([client.json<Swarm>('GET', '/swarm'), client.json<Info>('GET', '/info')])
+  const [swarm, info] = await Promise.all([
+    client.json<SwarmObject>('GET', '/swarm'),
+    client.json<Info>('GET', '/info'),
+  ])
   const address = info.Swarm.RemoteManagers?.find(({ NodeID }) => NodeID === info.Swarm.NodeID)?.Addr ?? ''
   const token = role === 'worker' ? swarm.JoinTokens.Worker : swarm.JoinTokens.Manager
   return `To add a ${role} to this swarm, run the following command:\n\n    essaim swarm join --token ${token} ${address}\n\n`
@@ -160,7 +163,7 @@ const joinToken: CommandSpec = {
     const [role] = args
     if (role !== 'worker' && role !== 'manager') throw invalidArgument('role', `unknown role ${role ?? ''}`)
     if (options['rotate'] === true) {
-      const swarm = await client.json<Swarm>('GET', '/swarm')
+      const swarm = await client.json<SwarmObject>('GET', '/swarm')
       const rotate = role === 'worker' ? { rotateWorkerToken: true } : { rotateManagerToken: true }
       await client.json('POST', '/swarm/update', {
         query: { version: swarm.Version.Index, ...rotate },
@@ -169,7 +172,7 @@ const joinToken: CommandSpec = {
       if (options['quiet'] !== true) cli.stdout.write(`Successfully rotated ${role} join token.\n\n`)
     }
     if (options['quiet'] === true) {
-      const { JoinTokens } = await client.json<Swarm>('GET', '/swarm')
+      const { JoinTokens } = await client.json<SwarmObject>('GET', '/swarm')
       cli.stdout.write(`${role === 'worker' ? JoinTokens.Worker : JoinTokens.Manager}\n`)
       return 0
     }
@@ -196,7 +199,7 @@ const update: CommandSpec = {
   needsFlags: true,
   async run(cli, _args, options) {
     const client = cli.client()
-    const swarm = await client.json<Swarm>('GET', '/swarm')
+    const swarm = await client.json<SwarmObject>('GET', '/swarm')
     const locked = swarm.Spec.EncryptionConfig.AutoLockManagers === true
     await client.json('POST', '/swarm/update', {
       query: { version: swarm.Version.Index },
@@ -218,7 +221,7 @@ const unlockKey: CommandSpec = {
   async run(cli, _args, options) {
     const client = cli.client()
     if (options['rotate'] === true) {
-      const swarm = await client.json<Swarm>('GET', '/swarm')
+      const swarm = await client.json<SwarmObject>('GET', '/swarm')
       if (swarm.Spec.EncryptionConfig.AutoLockManagers !== true)
         throw invalidArgument('autolock', 'cannot rotate because autolock is not turned on')
       await client.json('POST', '/swarm/update', {

@@ -4,7 +4,7 @@ import type { Cli } from '../command.ts'
 import type { NameKind } from './plan.ts'
 
 /** Time limit for the engine's response. The user is waiting at the prompt, so a slower engine offers no names. */
-const PATIENCE_MS = 3_000
+const TIMEOUT_MS = 3_000
 
 type Lister = (client: EngineClient, signal: AbortSignal) => Promise<readonly string[]>
 
@@ -71,7 +71,7 @@ export async function namesOf(kind: NameKind, cli: Cli): Promise<readonly string
     const { listContexts } = await import('../context/store.ts')
     return ['default', ...listContexts(cli.configDir).map(({ Name }) => Name)]
   }
-  const signal = AbortSignal.timeout(PATIENCE_MS)
+  const signal = AbortSignal.timeout(TIMEOUT_MS)
   const found = await Promise.all(LISTERS[kind].map(async (list) => list(cli.client(), signal).catch(() => [])))
   return [...new Set(found.flat())].sort()
 }

@@ -20,19 +20,19 @@ export interface ComposeFile {
   readonly tree: Tree
 }
 
-export type LoadOptions = DocumentOptions
+export type ComposeLoadOptions = DocumentOptions
 
 /** Maximum depth of files that include or extend each other. A greater depth means a cycle. */
 const MAX_DEPTH = 30
 
-export function loadComposeFiles(files: readonly string[], options: LoadOptions): ComposeFile {
+export function loadComposeFiles(files: readonly string[], options: ComposeLoadOptions): ComposeFile {
   const [first] = files
   if (first === undefined) throw invalidArgument('compose-file', 'Specify a Compose file (with --compose-file)')
   const workingDir = first === '-' ? process.cwd() : dirname(resolve(first))
   return { workingDir, tree: withoutIncludes(loadTogether(files, { ...options, workingDir, depth: 0 })) }
 }
 
-interface Loading extends LoadOptions {
+interface Loading extends ComposeLoadOptions {
   readonly workingDir: string
   readonly depth: number
 }

@@ -88,7 +88,7 @@ const each =
     Array.isArray(value) ? value.map((item: unknown, index) => change(item, `${place}[${index}]`)) : value
 
 /** Keys for which 0 or false differs from an omitted value. */
-const TELLING = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init']
+const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init']
 
 /** Converts a map. The known keys come first, in the given order. Empty values and defaults are omitted. */
 function part(keys: readonly string[], changes: Readonly<Record<string, Change>> = {}): Change {
@@ -108,7 +108,7 @@ function part(keys: readonly string[], changes: Readonly<Record<string, Change>>
           item === null ||
           item === '' ||
           (Array.isArray(item) && item.length === 0) ||
-          ((item === false || item === 0) && !TELLING.includes(name))
+          ((item === false || item === 0) && !KEPT_WHEN_ZERO.includes(name))
         )
           return []
         return [[name, changes[name]?.(item, `${place}.${name}`) ?? item] as const]

@@ -6,22 +6,22 @@
 import { invalidArgument } from '../../base/errors.ts'
 import { placeOf, type Path } from './interpolate.ts'
 
-export type Shape =
+export type ComposeShape =
   | { readonly is: 'text' | 'number' | 'bool' | 'scalar' | 'any' }
-  | { readonly is: 'list'; readonly of: Shape }
-  | { readonly is: 'map'; readonly of: Shape }
-  | { readonly is: 'object'; readonly keys: Readonly<Record<string, Shape>> }
-  | { readonly is: 'either'; readonly of: readonly Shape[]; readonly said: string }
+  | { readonly is: 'list'; readonly of: ComposeShape }
+  | { readonly is: 'map'; readonly of: ComposeShape }
+  | { readonly is: 'object'; readonly keys: Readonly<Record<string, ComposeShape>> }
+  | { readonly is: 'either'; readonly of: readonly ComposeShape[]; readonly description: string }
 
-const text: Shape = { is: 'text' }
-const number: Shape = { is: 'number' }
-const bool: Shape = { is: 'bool' }
-const scalar: Shape = { is: 'scalar' }
-const any: Shape = { is: 'any' }
-const list = (of: Shape): Shape => ({ is: 'list', of })
-const map = (of: Shape): Shape => ({ is: 'map', of })
-const object = (keys: Readonly<Record<string, Shape>>): Shape => ({ is: 'object', keys })
-const either = (said: string, ...of: Shape[]): Shape => ({ is: 'either', of, said })
+const text: ComposeShape = { is: 'text' }
+const number: ComposeShape = { is: 'number' }
+const bool: ComposeShape = { is: 'bool' }
+const scalar: ComposeShape = { is: 'scalar' }
+const any: ComposeShape = { is: 'any' }
+const list = (of: ComposeShape): ComposeShape => ({ is: 'list', of })
+const map = (of: ComposeShape): ComposeShape => ({ is: 'map', of })
+const object = (keys: Readonly<Record<string, ComposeShape>>): ComposeShape => ({ is: 'object', keys })
+const either = (description: string, ...of: ComposeShape[]): ComposeShape => ({ is: 'either', of, description })
 
 const strings = either('a string or a list of strings', text, list(scalar))
 const listOrMap = either('a map or a list', map(scalar), list(scalar))
@@ -121,7 +121,7 @@ const dependsOn = either(
   map(object({ condition: text, restart: bool, required: bool })),
 )
 
-export const SERVICE_KEYS: Readonly<Record<string, Shape>> = {
+export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   image: text,
   command: either('a string, a list or null', text, list(scalar)),
   entrypoint: either('a string, a list or null', text, list(scalar)),
@@ -258,7 +258,7 @@ const fileObject = object({
   template_driver: text,
 })
 
-export const FILE_KEYS: Readonly<Record<string, Shape>> = {
+export const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),
@@ -288,7 +288,7 @@ interface Problem {
 }
 
 /** Returns what is wrong with a value, or undefined when it is valid. */
-function problem(value: unknown, shape: Shape, path: Path): Problem | undefined {
+function problem(value: unknown, shape: ComposeShape, path: Path): Problem | undefined {
   const must = (what: string): Problem => ({ path, message: `${placeOf(path)} must be ${what}` })
   switch (shape.is) {
     case 'any':
@@ -328,12 +328,12 @@ function problem(value: unknown, shape: Shape, path: Path): Problem | undefined 
           (isRecord(value) && (each.is === 'object' || each.is === 'map')) ||
           (Array.isArray(value) && each.is === 'list'),
       )
-      return index < 0 ? must(shape.said) : problems[index]
+      return index < 0 ? must(shape.description) : problems[index]
     }
   }
 }
 
-function objectProblem(value: unknown, keys: Readonly<Record<string, Shape>>, path: Path): Problem | undefined {
+function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShape>>, path: Path): Problem | undefined {
   if (!isRecord(value)) return { path, message: `${placeOf(path)} must be a map` }
   for (const [key, each] of Object.entries(value)) {
     if (key.startsWith('x-')) continue

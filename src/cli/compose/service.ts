@@ -9,7 +9,7 @@ import { capabilities } from '../parse/capabilities.ts'
 import { parseServicePort } from '../parse/ports.ts'
 import { splitWords } from '../parse/words.ts'
 import { hostEntry } from '../service/values.ts'
-import type { PortConfig } from '../swarm-types.ts'
+import type { PortConfigObject } from '../swarm-types.ts'
 import type { Environment } from './interpolate.ts'
 import { hostsOf } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
@@ -421,7 +421,7 @@ function updateConfig(place: string, value: unknown): Record<string, unknown> | 
  * Parses `[address:][published:]target[/protocol]`. Calls `warn` when an address is given: as in Docker, a service is
  * published on all addresses.
  */
-export function shortPort(place: string, text: string, warn: (text: string) => void): readonly PortConfig[] {
+export function shortPort(place: string, text: string, warn: (text: string) => void): readonly PortConfigObject[] {
   const [, address, port = text] = /^(\[[^\]]*\]|[^:]+):([^:]*:[^:]+)$/.exec(text) ?? []
   if (address !== undefined) warn(`ignoring IP-address (${text}) service will listen on '0.0.0.0'`)
   try {

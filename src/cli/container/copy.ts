@@ -92,8 +92,8 @@ async function containerStat(client: EngineClient, container: string, path: stri
  */
 async function tar(args: readonly string[], io: { readonly input?: Readable }): Promise<void> {
   const child = spawn('tar', args, { stdio: ['pipe', 'ignore', 'pipe'] })
-  let complaint = ''
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (complaint += text))
+  let errorText = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
   const closed = once(child, 'close') as Promise<[number | null]>
   // If tar ends early, the pipe breaks. tar's own error output says why.
   if (io.input === undefined) child.stdin.end()
@@ -102,7 +102,7 @@ async function tar(args: readonly string[], io: { readonly input?: Readable }): 
       if (systemErrorCode(error) !== 'EPIPE') throw error
     })
   const [status] = await closed
-  if (status !== 0) throw failedPrecondition('tar', complaint.trim() === '' ? 'tar failed' : complaint.trim())
+  if (status !== 0) throw failedPrecondition('tar', errorText.trim() === '' ? 'tar failed' : errorText.trim())
 }
 
 async function copyOut(
@@ -211,12 +211,12 @@ async function copyIn(
     return 0
   }
   const child = spawn('tar', place.tarArgs, { stdio: ['ignore', 'pipe', 'pipe'] })
-  let complaint = ''
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (complaint += text))
+  let errorText = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
   const closed = once(child, 'close') as Promise<[number | null]>
   await client.json('PUT', archivePath(container), { query, stream: child.stdout })
   const [status] = await closed
-  if (status !== 0) throw failedPrecondition('tar', complaint.trim())
+  if (status !== 0) throw failedPrecondition('tar', errorText.trim())
   report(cli, how, place.size, `${container}:${path}`)
   return 0
 }

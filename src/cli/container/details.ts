@@ -120,7 +120,7 @@ export const exportCommand: CommandSpec = {
   },
 }
 
-const inspect: CommandSpec = {
+export const inspect: CommandSpec = {
   name: 'inspect',
   arguments: '<container...>',
   help: 'Display detailed information on one or more containers',

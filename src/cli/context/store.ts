@@ -117,13 +117,13 @@ export function changeConfig(configDir: string, change: (config: Record<string, 
   writeConfigFile(configDir, config)
 }
 
-export interface Wanted {
+export interface ContextChoice {
   readonly host?: string
   readonly name?: string
 }
 
 /** Returns the name of the context that commands use. With `-H` or DOCKER_HOST, this is the default context. */
-export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: Wanted): string {
+export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: ContextChoice): string {
   if (wanted.name !== undefined) return wanted.name
   if (wanted.host !== undefined || (env['DOCKER_HOST'] ?? '') !== '') return DEFAULT_CONTEXT
   const fromEnv = env['DOCKER_CONTEXT'] ?? ''

@@ -41,7 +41,7 @@ class Reader {
   readonly #flags: readonly Flag[]
   readonly #rest: string[]
   /** All values given for each flag, in order. */
-  readonly #said = new Map<string, (string | boolean)[]>()
+  readonly #givenValues = new Map<string, (string | boolean)[]>()
   readonly #args: string[] = []
 
   constructor(flags: readonly Flag[], argv: readonly string[]) {
@@ -49,7 +49,10 @@ class Reader {
     this.#rest = [...argv]
   }
 
-  read(interspersed: boolean): { said: ReadonlyMap<string, readonly (string | boolean)[]>; args: readonly string[] } {
+  read(interspersed: boolean): {
+    givenValues: ReadonlyMap<string, readonly (string | boolean)[]>
+    args: readonly string[]
+  } {
     for (let word = this.#rest.shift(); word !== undefined; word = this.#rest.shift()) {
       if (word === '--') break
       if (word.startsWith('--')) this.#long(word)
@@ -59,7 +62,7 @@ class Reader {
         if (!interspersed) break
       }
     }
-    return { said: this.#said, args: [...this.#args, ...this.#rest] }
+    return { givenValues: this.#givenValues, args: [...this.#args, ...this.#rest] }
   }
 
   #long(word: string): void {
@@ -127,9 +130,9 @@ class Reader {
   }
 
   #say(flag: Flag, value: string | boolean): void {
-    const said = this.#said.get(flag.long)
-    if (said === undefined) this.#said.set(flag.long, [value])
-    else said.push(value)
+    const givenValues = this.#givenValues.get(flag.long)
+    if (givenValues === undefined) this.#givenValues.set(flag.long, [value])
+    else givenValues.push(value)
   }
 }
 
@@ -153,7 +156,7 @@ export function parseFlags(
   interspersed: boolean,
 ): ParsedFlags {
   try {
-    const { said, args } = new Reader(options.map(flagOf), argv).read(interspersed)
+    const { givenValues: said, args } = new Reader(options.map(flagOf), argv).read(interspersed)
     return { is: 'parsed', options: valuesOf(options, said), args }
   } catch (error) {
     if (error instanceof HelpAsked) return { is: 'help' }
@@ -181,7 +184,7 @@ function keyOf(long: string): { readonly key: string; readonly negated: boolean 
  */
 function valuesOf(
   options: readonly OptionSpec[],
-  said: ReadonlyMap<string, readonly (string | boolean)[]>,
+  givenValues: ReadonlyMap<string, readonly (string | boolean)[]>,
 ): OptionValues {
   const values: Record<string, OptionValues[string]> = {}
   for (const option of options) {
@@ -189,7 +192,7 @@ function valuesOf(
     const { key, negated } = keyOf(flag.long)
     if (option.default !== undefined) values[key] = option.default
     if (negated) values[key] = true
-    const of = said.get(flag.long)
+    const of = givenValues.get(flag.long)
     const last = of?.at(-1)
     if (of === undefined || last === undefined) continue
     if (option.list === true) values[key] = of.map(String)

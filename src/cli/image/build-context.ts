@@ -21,7 +21,7 @@ import { randomBytes } from 'node:crypto'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { IgnoreRules } from '../../engine-api/dockerignore.ts'
 
-export interface BuildContext {
+export interface PackedContext {
   readonly archive: Readable
   /** Path of the Dockerfile in the context. */
   readonly dockerfile: string
@@ -35,7 +35,7 @@ const unable = (why: string): Error => invalidArgument('build-context', `unable 
  * @param file value of `-f`: a path relative to the working directory, or `-`
  * @throws invalid-argument `build-context`
  */
-export async function contextOfFolder(path: string, file: string | undefined, stdin: Readable): Promise<BuildContext> {
+export async function contextOfFolder(path: string, file: string | undefined, stdin: Readable): Promise<PackedContext> {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (stats === undefined) throw unable(`path ${JSON.stringify(path)} not found`)
   if (!stats.isDirectory()) throw unable(`context must be a directory: ${resolve(path)}`)
@@ -56,7 +56,7 @@ function dockerfileIn(folder: string, file: string | undefined): string {
 }
 
 /** Adds a Dockerfile from outside the context, under a random name. */
-function withExtra(folder: string, text: Buffer): BuildContext {
+function withExtra(folder: string, text: Buffer): PackedContext {
   const name = `.dockerfile.${randomBytes(10).toString('hex')}`
   const beside = mkdtempSync(join(tmpdir(), 'essaim-build-'))
   writeFileSync(join(beside, name), text)
@@ -66,7 +66,7 @@ function withExtra(folder: string, text: Buffer): BuildContext {
 }
 
 /** Returns the context from standard input, which is an archive or just a Dockerfile. */
-export async function contextOfInput(stdin: Readable, file: string | undefined): Promise<BuildContext> {
+export async function contextOfInput(stdin: Readable, file: string | undefined): Promise<PackedContext> {
   const chunks = stdin[Symbol.asyncIterator]() as AsyncIterator<Buffer>
   let head: Buffer = Buffer.alloc(0)
   while (head.length < 512) {
@@ -137,8 +137,8 @@ function packed(folder: string, dockerfile: string, beside?: string): Readable {
 export function tarArchive(args: readonly string[], input: AsyncIterable<string> | readonly string[]): Readable {
   const tar = spawn('tar', args, { stdio: ['pipe', 'pipe', 'pipe'] })
   const archive = new PassThrough()
-  let complaint = ''
-  tar.stderr.setEncoding('utf8').on('data', (text: string) => (complaint += text))
+  let errorText = ''
+  tar.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
   tar.stdin.on('error', () => undefined)
   Readable.from(input)
     .on('error', (error) => archive.destroy(error))
@@ -147,7 +147,7 @@ export function tarArchive(args: readonly string[], input: AsyncIterable<string>
   tar.once('error', (error) => archive.destroy(error))
   tar.once('close', (status) => {
     if (status === 0) archive.end()
-    else archive.destroy(failedPrecondition('tar', `error checking context: ${complaint.trim()}`))
+    else archive.destroy(failedPrecondition('tar', `error checking context: ${errorText.trim()}`))
   })
   archive.once('close', () => tar.kill())
   return archive

@@ -8,14 +8,14 @@ import { createGzip } from 'node:zlib'
 import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { extraHost } from '../container/config.ts'
-import { showProgress, type ProgressMessage } from '../output/progress.ts'
+import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { humanSize } from '../output/units.ts'
 import { splitCsv } from '../parse/csv.ts'
 import { parseUlimit } from '../parse/references.ts'
 import { registryConfigOf } from '../registry-auth.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
-import { contextOfFolder, contextOfInput, type BuildContext } from './build-context.ts'
+import { contextOfFolder, contextOfInput, type PackedContext } from './build-context.ts'
 import { checkReference } from './reference.ts'
 
 export const build: CommandSpec = {
@@ -67,7 +67,7 @@ export const build: CommandSpec = {
     if (idFile !== undefined && existsSync(idFile)) rmSync(idFile)
     const context = await contextOf(path, flags.text('file'), cli.stdin)
     const quiet = flags.flag('quiet') === true
-    const messages = cli.client().messages<ProgressMessage>('POST', '/build', {
+    const messages = cli.client().messages<ProgressLine>('POST', '/build', {
       signal: cli.signal,
       headers: { 'X-Registry-Config': registryConfigOf(cli.configDir) },
       query: {
@@ -86,7 +86,7 @@ export const build: CommandSpec = {
   },
 }
 
-async function contextOf(path: string, file: string | undefined, stdin: Readable): Promise<BuildContext | string> {
+async function contextOf(path: string, file: string | undefined, stdin: Readable): Promise<PackedContext | string> {
   if (path === '-') {
     if (file === '-')
       throw invalidArgument('build-context', "invalid argument: can't use stdin for both build context and dockerfile")
@@ -97,7 +97,7 @@ async function contextOf(path: string, file: string | undefined, stdin: Readable
 }
 
 /** On a terminal, the progress is updated after this many bytes. */
-const TOLD_EVERY_BYTES = 512 << 10
+const PROGRESS_EVERY_BYTES = 512 << 10
 
 /**
  * Counts the bytes that are sent, and prints their number at the end. On a terminal, also prints it during the
@@ -105,19 +105,19 @@ const TOLD_EVERY_BYTES = 512 << 10
  */
 function sent(archive: Readable, { stdout }: Cli, quiet: boolean, compress: boolean): Readable {
   let bytes = 0
-  let told = 0
-  const tell = (): void => {
-    told = bytes
+  let shownBytes = 0
+  const report = (): void => {
+    shownBytes = bytes
     if (!quiet) stdout.write(`Sending build context to daemon ${humanSize(bytes).padStart(8)}\r`)
   }
   const counter = new Transform({
     transform(chunk: Buffer, _encoding, done) {
       bytes += chunk.length
-      if (stdout.isTTY && bytes - told >= TOLD_EVERY_BYTES) tell()
+      if (stdout.isTTY && bytes - shownBytes >= PROGRESS_EVERY_BYTES) report()
       done(null, chunk)
     },
     flush(done) {
-      tell()
+      report()
       if (!quiet) stdout.write('\r\n')
       done()
     },
@@ -133,13 +133,9 @@ function sent(archive: Readable, { stdout }: Cli, quiet: boolean, compress: bool
  * @returns the image's id
  * @throws the engine's error, with the exit status of the command that failed
  */
-async function shown(
-  messages: AsyncIterable<ProgressMessage>,
-  { stdout, stderr }: Cli,
-  quiet: boolean,
-): Promise<string> {
+async function shown(messages: AsyncIterable<ProgressLine>, { stdout, stderr }: Cli, quiet: boolean): Promise<string> {
   const held: string[] = []
-  async function* watched(): AsyncGenerator<ProgressMessage> {
+  async function* watched(): AsyncGenerator<ProgressLine> {
     for await (const message of messages) {
       if (message.error !== undefined) throw failed(message)
       if (quiet && message.stream !== undefined) held.push(message.stream)
@@ -156,7 +152,7 @@ async function shown(
   }
 }
 
-function failed({ error, errorDetail }: ProgressMessage): Error {
+function failed({ error, errorDetail }: ProgressLine): Error {
   const code = errorDetail?.code ?? 0
   return new EssaimError({
     class: 'failed-precondition',

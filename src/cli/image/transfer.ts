@@ -1,7 +1,7 @@
 /** The commands `pull` and `push`. */
 import { invalidArgument } from '../../base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
-import { showProgress, type ProgressMessage } from '../output/progress.ts'
+import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { canonical, checkReference, imagePath, platformQuery, splitReference } from './reference.ts'
 
@@ -49,7 +49,7 @@ export async function pullImage(
   credentials: 'refused' | 'anonymous' = 'anonymous',
   out = cli.stdout,
 ): Promise<void> {
-  const messages = cli.client().messages<ProgressMessage>('POST', '/images/create', {
+  const messages = cli.client().messages<ProgressLine>('POST', '/images/create', {
     query: { fromImage: name, tag, platform },
     headers: { 'X-Registry-Auth': registryAuthOf(cli.configDir, name, credentials) },
     signal: cli.signal,
@@ -74,7 +74,7 @@ export const push: CommandSpec = {
     checkReference(reference)
     if (all && tag !== '') throw invalidArgument('push', "tag can't be used with --all-tags/-a")
     if (!all && tag === '' && options['quiet'] !== true) cli.stdout.write('Using default tag: latest\n')
-    const messages = cli.client().messages<ProgressMessage>('POST', `${imagePath(name)}/push`, {
+    const messages = cli.client().messages<ProgressLine>('POST', `${imagePath(name)}/push`, {
       query: {
         tag: all ? '' : tag === '' ? 'latest' : tag,
         platform: platformQuery(options['platform'] as string | undefined),

@@ -5,7 +5,7 @@
 import { EssaimError } from '../../base/errors.ts'
 import { humanSize } from './units.ts'
 
-export interface ProgressMessage {
+export interface ProgressLine {
   readonly status?: string
   readonly id?: string
   readonly progress?: string
@@ -31,7 +31,7 @@ const CURRENT_WIDTH = 8
  * @throws internal `progress` when a message is an error
  */
 export async function showProgress(
-  messages: AsyncIterable<ProgressMessage>,
+  messages: AsyncIterable<ProgressLine>,
   out: NodeJS.WriteStream,
   options: { readonly quiet?: boolean } = {},
 ): Promise<readonly unknown[]> {
@@ -50,10 +50,10 @@ export async function showProgress(
   return aux
 }
 
-const named = ({ id = '', status = '' }: ProgressMessage): string => `${id === '' ? '' : `${id}: `}${status}`
+const named = ({ id = '', status = '' }: ProgressLine): string => `${id === '' ? '' : `${id}: `}${status}`
 
 /** Returns the text for an output that is not a terminal: only the steps, without progress. */
-function written(message: ProgressMessage): string {
+function written(message: ProgressLine): string {
   if (message.stream !== undefined) return message.stream
   return message.progressDetail?.current === undefined ? `${named(message)}\n` : ''
 }
@@ -63,7 +63,7 @@ function written(message: ProgressMessage): string {
  *
  * @param lines line numbers of the layers at the bottom of the screen, by id. Any other message starts a new block
  */
-function drawn(message: ProgressMessage, lines: Map<string, number>, columns: number): string {
+function drawn(message: ProgressLine, lines: Map<string, number>, columns: number): string {
   const { id = '', stream, progressDetail } = message
   if (id === '' || progressDetail === undefined) {
     lines.clear()
@@ -76,7 +76,7 @@ function drawn(message: ProgressMessage, lines: Map<string, number>, columns: nu
   return `${known === undefined ? '\n' : ''}\x1b[${up}A\x1b[2K\r${named(message)} ${bar(progressDetail, columns)}\r\x1b[${up}B`
 }
 
-function bar({ current = 0, total = 0 }: NonNullable<ProgressMessage['progressDetail']>, columns: number): string {
+function bar({ current = 0, total = 0 }: NonNullable<ProgressLine['progressDetail']>, columns: number): string {
   if (current <= 0 && total <= 0) return ''
   const size = humanSize(current).padStart(CURRENT_WIDTH)
   if (total <= 0) return size

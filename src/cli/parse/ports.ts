@@ -4,7 +4,7 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 import { csvFields, flagError } from './csv.ts'
-import type { PortConfig } from '../swarm-types.ts'
+import type { PortConfigObject } from '../swarm-types.ts'
 
 const PROTOCOLS = ['tcp', 'udp', 'sctp']
 
@@ -19,11 +19,11 @@ function portNumber(flag: string, text: string, value: string): number {
  *
  * @param option name of the flag, for errors
  */
-export function parseServicePort(text: string, option = 'publish'): readonly PortConfig[] {
+export function parseServicePort(text: string, option = 'publish'): readonly PortConfigObject[] {
   return text.includes('=') ? [parseLong(text)] : parseShort(text, option)
 }
 
-function parseLong(text: string): PortConfig {
+function parseLong(text: string): PortConfigObject {
   const port: { Protocol: string; TargetPort?: number; PublishedPort?: number; PublishMode: string } = {
     Protocol: 'tcp',
     PublishMode: 'ingress',
@@ -42,7 +42,7 @@ function parseLong(text: string): PortConfig {
   return port
 }
 
-function parseShort(text: string, option: string): readonly PortConfig[] {
+function parseShort(text: string, option: string): readonly PortConfigObject[] {
   const found = /^(?:(\[[^\]]*\]|[^:]*):)?(?:([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text)
   const [first, second, target = '', protocol = 'tcp'] = found?.slice(1) ?? []
   if (found === null || !PROTOCOLS.includes(protocol.toLowerCase()))

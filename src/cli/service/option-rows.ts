@@ -1,22 +1,22 @@
 /** The kinds of rows in the table of service options (`options.ts`). */
 import type { OptionSpec } from '../command.ts'
 import { flagOf } from '../flags/index.ts'
-import type { Flags, Json } from '../parse/given-flags.ts'
+import type { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
-import type { Lookup } from './values.ts'
+import type { FileIdLookup } from './values.ts'
 
 /** The command line, and the means to resolve what it refers to. */
 export interface Input {
   readonly command: 'create' | 'update'
   readonly flags: Flags
   readonly env: NodeJS.ProcessEnv
-  readonly lookup: Lookup
+  readonly lookup: FileIdLookup
   /** Returns the value by which the spec refers to a network. */
   network(nameOrId: string): Promise<string>
 }
 
 /** One field of the Engine API's ServiceSpec, with the flags that set it. */
-export interface Row {
+export interface OptionRow {
   readonly path: readonly string[]
   readonly create: readonly OptionSpec[]
   readonly update: readonly OptionSpec[]
@@ -25,17 +25,17 @@ export interface Row {
 }
 
 /** Puts rows below an object of the spec, such as `TaskTemplate.Placement`. */
-export function under(prefix: string, rows: readonly Row[]): readonly Row[] {
+export function under(prefix: string, rows: readonly OptionRow[]): readonly OptionRow[] {
   return rows.map((row) => ({ ...row, path: [...prefix.split('.'), ...row.path] }))
 }
 
 /** Offers a row's flags in one of the two commands only. */
-export function only(command: Input['command'], row: Row): Row {
+export function only(command: Input['command'], row: OptionRow): OptionRow {
   return { ...row, create: [], update: [], [command]: row[command] }
 }
 
 /** A field that is computed from several flags, or from its previous value. */
-export function computed(field: string, options: readonly OptionSpec[], value: Row['value']): Row {
+export function computed(field: string, options: readonly OptionSpec[], value: OptionRow['value']): OptionRow {
   return { path: field.split('.'), create: options, update: options, value }
 }
 
@@ -55,7 +55,7 @@ interface SingleOptions extends Pick<OptionSpec, 'choices'> {
 }
 
 /** A flag with one value. Its placeholder selects the parser: `--shm-size <bytes>` accepts `64m`. */
-export function single(field: string, usage: string, help: string, { parse, ...more }: SingleOptions = {}): Row {
+export function single(field: string, usage: string, help: string, { parse, ...more }: SingleOptions = {}): OptionRow {
   const { long, value } = flagOf({ flags: usage, help })
   return computed(field, [{ flags: usage, help, ...(value === 'bool' && { bool: true }), ...more }], ({ flags }) => {
     const text = flags.text(long)
@@ -64,7 +64,7 @@ export function single(field: string, usage: string, help: string, { parse, ...m
 }
 
 /** Returns `--name` for `create`, and `--name-add` and `--name-rm` for `update`. */
-function repeatable(field: string, usage: string): Omit<Row, 'value'> & { readonly name: string } {
+function repeatable(field: string, usage: string): Omit<OptionRow, 'value'> & { readonly name: string } {
   const name = flagOf({ flags: usage, help: '' }).long
   const option = (flag: string, verb: string): OptionSpec => ({
     flags: `${flag} <${name}>`,
@@ -87,7 +87,7 @@ export const keyOfPair = (text: string): string => text.replace(/=.*/s, '')
  *
  * @param parseKey converts a value of `-rm` to a key
  */
-export function pairs(field: string, usage: string, parseKey = (text: string): string => text): Row {
+export function pairs(field: string, usage: string, parseKey = (text: string): string => text): OptionRow {
   const { name, ...row } = repeatable(field, usage)
   return {
     ...row,
@@ -121,7 +121,7 @@ export interface Items<T> {
 export const TEXTS: Items<string> = { parse: (text) => text }
 
 /** A repeatable flag that fills a list. */
-export function list<T>(field: string, usage: string, items: Items<T>): Row {
+export function list<T>(field: string, usage: string, items: Items<T>): OptionRow {
   const { name, ...row } = repeatable(field, usage)
   const { parse, key = String, addKey = key, parseKey = TEXTS.parse, order = () => 0 } = items
   const { without = (all, text) => all.filter((item) => key(item) !== text) } = items

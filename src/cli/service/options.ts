@@ -13,9 +13,20 @@ import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUli
 import { securityOption } from '../parse/security-option.ts'
 import { parseDevice, parseGpus } from '../container/devices.ts'
 import { splitWords } from '../parse/words.ts'
-import type { PortConfig, ServiceSpec } from '../swarm-types.ts'
+import type { PortConfigObject, ServiceSpecObject } from '../swarm-types.ts'
 import { Flags, type Json } from '../parse/given-flags.ts'
-import { computed, keyOfPair, list, only, pairs, single, TEXTS, under, type Items, type Row } from './option-rows.ts'
+import {
+  computed,
+  keyOfPair,
+  list,
+  only,
+  pairs,
+  single,
+  TEXTS,
+  under,
+  type Items,
+  type OptionRow,
+} from './option-rows.ts'
 import {
   changedHealth,
   changedLogDriver,
@@ -39,14 +50,14 @@ const ENV: Items<string> = {
   key: keyOfPair,
 }
 
-const portKey = (port: PortConfig): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
-const portKeyWithMode = (port: PortConfig): string => `${portKey(port)}/${port.PublishMode ?? 'ingress'}`
+const portKey = (port: PortConfigObject): string => `${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`
+const portKeyWithMode = (port: PortConfigObject): string => `${portKey(port)}/${port.PublishMode ?? 'ingress'}`
 
 /**
  * A target port can be published several times. `--publish-rm` accepts `80`, `80/udp`, `8080:80` or
  * `target=80,mode=host`, and removes all that have this target, protocol and mode.
  */
-const PORTS: Items<PortConfig> = {
+const PORTS: Items<PortConfigObject> = {
   parse: parseServicePort,
   key: portKeyWithMode,
   parseKey: (text, flag) => parseServicePort(text, flag).map(portKeyWithMode),
@@ -103,7 +114,7 @@ const SERVICE = [
       },
     ],
     ({ command, flags }, before) =>
-      command === 'update' ? changedMode(before as ServiceSpec['Mode'], flags) : undefined,
+      command === 'update' ? changedMode(before as ServiceSpecObject['Mode'], flags) : undefined,
   ),
   single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)'),
   single('EndpointSpec.Mode', '--endpoint-mode <mode>', 'Endpoint mode (vip or dnsrr)', { choices: ['vip', 'dnsrr'] }),
@@ -285,7 +296,7 @@ const TASK = [
   ),
 ]
 
-function updateRows(what: 'update' | 'rollback'): readonly Row[] {
+function updateRows(what: 'update' | 'rollback'): readonly OptionRow[] {
   const actions = what === 'update' ? ['pause', 'continue', 'rollback'] : ['pause', 'continue']
   return [
     single('Delay', `--${what}-delay <duration>`, `Delay between task ${what}s (ns|us|ms|s|m|h) (default 0s)`),
@@ -319,7 +330,7 @@ function updateRows(what: 'update' | 'rollback'): readonly Row[] {
   ]
 }
 
-export const SERVICE_OPTIONS: readonly Row[] = [
+export const SERVICE_OPTIONS: readonly OptionRow[] = [
   ...SERVICE,
   ...AUTOMATION,
   ...under('TaskTemplate', TASK),

@@ -169,7 +169,7 @@ interface Screen {
 
 function createScreen({ stdout }: Cli, quiet: boolean): Screen {
   if (quiet) return { draw: () => undefined, verify: () => undefined }
-  return stdout.isTTY ? drawingScreen(stdout) : tellingScreen(stdout)
+  return stdout.isTTY ? drawingScreen(stdout) : lineScreen(stdout)
 }
 
 /** Updates the lines in place, for a terminal. */
@@ -200,21 +200,21 @@ function drawingScreen(stdout: NodeJS.WriteStream): Screen {
  * Prints each new line once, for an output that is not a terminal. Shows task names, errors and totals, but no progress
  * bars.
  */
-function tellingScreen(stdout: NodeJS.WriteStream): Screen {
-  const told = new Map<string, string>()
-  const tell = (key: string, line: string): void => {
-    if (told.get(key) === line) return
-    told.set(key, line)
+function lineScreen(stdout: NodeJS.WriteStream): Screen {
+  const printed = new Map<string, string>()
+  const printChange = (key: string, line: string): void => {
+    if (printed.get(key) === line) return
+    printed.set(key, line)
     stdout.write(`${line}\n`)
   }
   return {
     draw(lines, overall) {
-      tell('overall', overall)
+      printChange('overall', overall)
       for (const { name, text, failed } of lines) {
-        if (failed) tell(name, `${name}: ${text}`)
-        else if (!told.has(name)) tell(name, `${name}:  `)
+        if (failed) printChange(name, `${name}: ${text}`)
+        else if (!printed.has(name)) printChange(name, `${name}:  `)
       }
     },
-    verify: (text) => tell('verify', `verify: ${text} `),
+    verify: (text) => printChange('verify', `verify: ${text} `),
   }
 }

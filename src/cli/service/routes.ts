@@ -1,12 +1,12 @@
 /** The option `--route HOST[/PATH]=PORT`. It writes Traefik's labels for users who do not know them. */
 import { hash } from 'node:crypto'
 import { invalidArgument } from '../../base/errors.ts'
-import type { Row } from './option-rows.ts'
+import type { OptionRow } from './option-rows.ts'
 
 const ROUTE = /^([\w-]+(?:\.[\w-]+)*)(\/[\w./~%@+-]*)?(?:=(\d+))?$/
 const FORM = 'HOST[/PATH]=PORT'
 
-export const ROUTES: Row = {
+export const ROUTES: OptionRow = {
   path: ['Labels'],
   create: [{ flags: '--route <route>', list: true, help: `Send HTTPS requests to a port of the tasks (${FORM})` }],
   update: [

@@ -2,10 +2,10 @@
 import type { OptionValues } from '../command.ts'
 import { taggedImage } from '../image/reference.ts'
 import { Flags, type Json } from '../parse/given-flags.ts'
-import type { ServiceSpec } from '../swarm-types.ts'
+import type { ServiceSpecObject } from '../swarm-types.ts'
 import type { Input } from './option-rows.ts'
 import { SERVICE_OPTIONS } from './options.ts'
-import type { Lookup } from './values.ts'
+import type { FileIdLookup } from './values.ts'
 
 const UPDATE_DEFAULTS = {
   Parallelism: 1,
@@ -31,7 +31,7 @@ export function specOfFlags(
   args: readonly string[],
   values: OptionValues,
   env: NodeJS.ProcessEnv,
-  lookup: Lookup,
+  lookup: FileIdLookup,
 ): Promise<Json> {
   const ContainerSpec = { Image: taggedImage(image), ...(args.length > 0 && { Args: args }) }
   const spec = { Name: '', Labels: {}, TaskTemplate: { ContainerSpec }, EndpointSpec: { Mode: 'vip' } }
@@ -41,7 +41,7 @@ export function specOfFlags(
 
 /** Returns a changed copy of a service's spec. */
 export function changedSpec(
-  spec: ServiceSpec,
+  spec: ServiceSpecObject,
   values: OptionValues,
   context: Pick<Input, 'env' | 'lookup' | 'network'>,
 ): Promise<Json> {

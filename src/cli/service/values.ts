@@ -2,12 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { flagError } from '../parse/csv.ts'
-import type { ServiceSpec } from '../swarm-types.ts'
+import type { ServiceSpecObject } from '../swarm-types.ts'
 import { Flags, given, type Json } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 
 /** Finds the ids of secrets and configs by their names. */
-export interface Lookup {
+export interface FileIdLookup {
   secret(name: string): Promise<string>
   config(name: string): Promise<string>
 }
@@ -130,7 +130,7 @@ export function modeOf(flags: Flags): Json {
   }
 }
 
-export function changedMode(before: ServiceSpec['Mode'], flags: Flags): ServiceSpec['Mode'] {
+export function changedMode(before: ServiceSpecObject['Mode'], flags: Flags): ServiceSpecObject['Mode'] {
   const replicas = flags.integer('replicas')
   const concurrent = flags.integer('max-concurrent')
   if (replicas === undefined && concurrent === undefined) return before

@@ -13,7 +13,7 @@ import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 /** Docker's interval for reading the state of a service. */
 const POLL_MS = 200
 /** Waits longer than this are reported to the user. Most images need less time. */
-const TELL_AFTER_MS = 2_000
+const REPORT_AFTER_MS = 2_000
 
 /**
  * Sorts services so that dependencies come first. Otherwise keeps the given order.
@@ -45,7 +45,7 @@ export function startOrder(
 export async function untilReady(cli: Cli, { service: name, condition }: Dependency): Promise<void> {
   if (condition === 'in-order') return
   const begunMs = cli.now()
-  for (let told = false; ;) {
+  for (let reported = false; ;) {
     const client = cli.client()
     const [services, tasks] = await Promise.all([
       client.json<ServiceObject[]>('GET', '/services', { query: { filters: { name: [name] }, status: true } }),
@@ -58,8 +58,8 @@ export async function untilReady(cli: Cli, { service: name, condition }: Depende
     if (state === 'ready') return
     if (state !== 'waiting')
       throw failedPrecondition('dependency-failed', `dependency failed to start: service ${name} ${state.failed}`)
-    if (!told && cli.now() - begunMs > TELL_AFTER_MS) {
-      told = true
+    if (!reported && cli.now() - begunMs > REPORT_AFTER_MS) {
+      reported = true
       cli.stdout.write(`Waiting for service ${name} (${condition})\n`)
     }
     await delay(POLL_MS, undefined, { signal: cli.signal })

@@ -14,7 +14,7 @@ import { NAMESPACE_LABEL, type StackFile } from '../compose/names.ts'
 import type { NamedObject, ServiceObject } from '../swarm-types.ts'
 
 export const FILE_KINDS = ['secret', 'config'] as const
-export type FileKind = (typeof FILE_KINDS)[number]
+export type StackFileKind = (typeof FILE_KINDS)[number]
 
 /** Label of the second and later versions. Its value is the name of the first version. */
 export const FILE_LABEL = 'essaim.stack.file'
@@ -69,7 +69,7 @@ export function versionsOf<T extends NamedObject>(
 export async function createFiles(
   cli: Cli,
   client: EngineClient,
-  kind: FileKind,
+  kind: StackFileKind,
   files: readonly StackFile[],
 ): Promise<ReadonlyMap<string, ChosenFile>> {
   const chosen = new Map<string, ChosenFile>()
@@ -85,7 +85,7 @@ export interface ChosenFile {
   readonly name: string
 }
 
-function external(kind: FileKind, { name }: StackFile, found: readonly NamedObject[]): ChosenFile {
+function external(kind: StackFileKind, { name }: StackFile, found: readonly NamedObject[]): ChosenFile {
   const object = found.find(({ Spec }) => Spec.Name === name)
   if (object === undefined) throw notFound(kind, `${kind} not found: ${name}`)
   return { id: object.ID, name }
@@ -94,7 +94,7 @@ function external(kind: FileKind, { name }: StackFile, found: readonly NamedObje
 async function current(
   cli: Cli,
   client: EngineClient,
-  kind: FileKind,
+  kind: StackFileKind,
   file: StackFile,
   found: readonly NamedObject[],
 ): Promise<ChosenFile> {
@@ -127,7 +127,12 @@ function specOf({ name: base, labels, data, templating, driver }: StackFile, nam
 }
 
 /** Updates an object's labels to those of the file. Returns false when the object has different data. */
-async function holds(client: EngineClient, kind: FileKind, file: StackFile, object: NamedObject): Promise<boolean> {
+async function holds(
+  client: EngineClient,
+  kind: StackFileKind,
+  file: StackFile,
+  object: NamedObject,
+): Promise<boolean> {
   try {
     await client.json('POST', `/${kind}s/${object.ID}/update`, {
       query: { version: object.Version.Index },
@@ -146,7 +151,7 @@ async function holds(client: EngineClient, kind: FileKind, file: StackFile, obje
 export async function pruneFiles(
   cli: Cli,
   client: EngineClient,
-  kind: FileKind,
+  kind: StackFileKind,
   namespace: string,
   chosen: ReadonlyMap<string, ChosenFile>,
 ): Promise<void> {
@@ -173,7 +178,7 @@ export async function pruneFiles(
   }
 }
 
-function referencesOf(kind: FileKind, spec: ServiceObject['Spec'] | undefined): readonly string[] {
+function referencesOf(kind: StackFileKind, spec: ServiceObject['Spec'] | undefined): readonly string[] {
   const [list, id] = kind === 'secret' ? ['Secrets', 'SecretID'] : ['Configs', 'ConfigID']
   const references = spec?.TaskTemplate.ContainerSpec?.[list]
   return Array.isArray(references) ? references.map((each: Record<string, unknown>) => String(each[id])) : []

@@ -10,8 +10,8 @@ export function eventLine({ timeNano, time, Type, Action, Actor }: EngineEvent):
   const attributes = Object.entries((Actor.Attributes as Readonly<Record<string, string>> | null) ?? {}).sort(
     ([a], [b]) => (a < b ? -1 : 1),
   )
-  const said = attributes.length === 0 ? '' : ` (${attributes.map(([key, value]) => `${key}=${value}`).join(', ')})`
-  return `${instantText(time, timeNano)} ${Type} ${Action} ${Actor.ID}${said}\n`
+  const details = attributes.length === 0 ? '' : ` (${attributes.map(([key, value]) => `${key}=${value}`).join(', ')})`
+  return `${instantText(time, timeNano)} ${Type} ${Action} ${Actor.ID}${details}\n`
 }
 
 /**

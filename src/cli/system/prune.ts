@@ -45,7 +45,7 @@ export const prune: CommandSpec = {
 }
 
 function warningOf(all: boolean, volumes: boolean, filters: Filters): string {
-  const said = Object.entries(filters)
+  const filterTexts = Object.entries(filters)
     .flatMap(([key, values]) => values.map((value) => `${key}=${value}`))
     .sort()
   const lines = [
@@ -56,9 +56,9 @@ function warningOf(all: boolean, volumes: boolean, filters: Filters): string {
     all ? 'all build cache' : 'unused build cache',
   ]
   const filtered =
-    said.length === 0
+    filterTexts.length === 0
       ? ''
-      : `\n  Items to be pruned will be filtered with:\n${said.map((each) => `  - ${each}\n`).join('')}`
+      : `\n  Items to be pruned will be filtered with:\n${filterTexts.map((each) => `  - ${each}\n`).join('')}`
   return `WARNING! This will remove:\n${lines.map((line) => `  - ${line}\n`).join('')}${filtered}\nAre you sure you want to continue?`
 }
 

@@ -4,7 +4,7 @@
  */
 import { FUNCTIONS, textOf, truthOf } from './functions.ts'
 import { templateError } from './lexer.ts'
-import { parseTemplate, type Command, type Node, type Operand, type Pipeline } from './parser.ts'
+import { parseTemplate, type TemplateCommand, type TemplateNode, type Operand, type Pipeline } from './parser.ts'
 
 export interface Template {
   /**
@@ -47,11 +47,11 @@ export function compileTemplate(source: string, options: { readonly strict?: Str
   }
 }
 
-function runNodes(nodes: readonly Node[], frame: Frame, strict: Strictness): string {
+function runNodes(nodes: readonly TemplateNode[], frame: Frame, strict: Strictness): string {
   return nodes.map((node) => runNode(node, frame, strict)).join('')
 }
 
-function runNode(node: Node, frame: Frame, strict: Strictness): string {
+function runNode(node: TemplateNode, frame: Frame, strict: Strictness): string {
   switch (node.is) {
     case 'text':
       return node.text
@@ -78,7 +78,11 @@ function runNode(node: Node, frame: Frame, strict: Strictness): string {
   }
 }
 
-function runRange(node: Extract<Node, { is: 'if' | 'with' | 'range' }>, frame: Frame, strict: Strictness): string {
+function runRange(
+  node: Extract<TemplateNode, { is: 'if' | 'with' | 'range' }>,
+  frame: Frame,
+  strict: Strictness,
+): string {
   const value = evaluate({ ...node.pipeline, declares: [] }, frame, strict)
   const entries: readonly (readonly [unknown, unknown])[] = Array.isArray(value)
     ? value.map((each: unknown, index) => [index, each] as const)
@@ -115,7 +119,7 @@ function evaluate(pipeline: Pipeline, frame: Frame, strict: Strictness): unknown
   return value
 }
 
-function runCommand(command: Command, frame: Frame, strict: Strictness, piped: readonly unknown[]): unknown {
+function runCommand(command: TemplateCommand, frame: Frame, strict: Strictness, piped: readonly unknown[]): unknown {
   const [head, ...rest] = command
   if (head === undefined) throw templateError('missing value for command')
   if (head.is !== 'function') {

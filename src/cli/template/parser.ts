@@ -9,26 +9,26 @@ export type Operand =
   | { readonly is: 'pipeline'; readonly pipeline: Pipeline }
 
 /** An operand, or a function with its arguments. */
-export type Command = readonly Operand[]
+export type TemplateCommand = readonly Operand[]
 
 export interface Pipeline {
   readonly declares: readonly string[]
   readonly assigns: boolean
-  readonly commands: readonly Command[]
+  readonly commands: readonly TemplateCommand[]
 }
 
-export type Node =
+export type TemplateNode =
   | { readonly is: 'text'; readonly text: string }
   | { readonly is: 'print'; readonly pipeline: Pipeline }
   | {
       readonly is: 'if' | 'with' | 'range'
       readonly pipeline: Pipeline
-      readonly then: readonly Node[]
-      readonly otherwise: readonly Node[]
+      readonly then: readonly TemplateNode[]
+      readonly otherwise: readonly TemplateNode[]
     }
   | { readonly is: 'break' | 'continue' }
 
-export function parseTemplate(source: string): readonly Node[] {
+export function parseTemplate(source: string): readonly TemplateNode[] {
   const pieces = splitTemplate(source)
   const reader = { pieces, at: 0 }
   const nodes = parseNodes(reader)
@@ -45,8 +45,8 @@ interface Reader {
 const BLOCKS = ['if', 'with', 'range'] as const
 
 /** Parses nodes up to an `else`, an `end`, or the end of the template. */
-function parseNodes(reader: Reader): readonly Node[] {
-  const nodes: Node[] = []
+function parseNodes(reader: Reader): readonly TemplateNode[] {
+  const nodes: TemplateNode[] = []
   for (;;) {
     const piece = reader.pieces[reader.at]
     if (piece === undefined) return nodes
@@ -73,7 +73,12 @@ function wordOf(token: Token | undefined): string | undefined {
  * Parses a block. `consumeEnd` is false for the inner block of `else if`, because it shares the `end` of the outer
  * block.
  */
-function parseBlock(reader: Reader, is: 'if' | 'with' | 'range', tokens: readonly Token[], consumeEnd: boolean): Node {
+function parseBlock(
+  reader: Reader,
+  is: 'if' | 'with' | 'range',
+  tokens: readonly Token[],
+  consumeEnd: boolean,
+): TemplateNode {
   const pipeline = parsePipeline(tokens)
   const then = parseNodes(reader)
   const piece = reader.pieces[reader.at]
@@ -107,7 +112,7 @@ function parsePipeline(tokens: readonly Token[]): Pipeline {
   return { declares, assigns: sign >= 0 && isSymbol(tokens[sign], '='), commands }
 }
 
-function parseCommands(reader: { readonly tokens: readonly Token[]; at: number }): readonly Command[] {
+function parseCommands(reader: { readonly tokens: readonly Token[]; at: number }): readonly TemplateCommand[] {
   const commands: Operand[][] = [[]]
   for (;;) {
     const token = reader.tokens[reader.at]

@@ -20,7 +20,7 @@ import { swarmRoutes } from '../../api/routes/swarm.ts'
 import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
 import { taskRoutes } from '../../api/routes/tasks.ts'
 import { volumeRoutes } from '../../api/routes/volumes.ts'
-import type { Route } from '../../api/route.ts'
+import type { ApiRoute } from '../../api/route.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/ids.ts'
 import type { Buildkit } from '../../build/buildkit/index.ts'
@@ -54,7 +54,7 @@ import { toolVersions } from './tool-versions.ts'
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
   readonly configuration: () => Configuration
-  readonly machine: HostInfo
+  readonly hostInfo: HostInfo
   readonly version: ProductVersion
   readonly runtimes: ReadonlyMap<string, string>
   readonly id: string
@@ -80,7 +80,7 @@ export interface RouteParts {
 
 const ALL_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
-export function routesOf(parts: RouteParts): readonly Route[] {
+export function routesOf(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, plane, swarm, bus, clock } = parts
   const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
   const engineOf = (node: Node): RemoteEngine | undefined =>
@@ -132,7 +132,7 @@ export function routesOf(parts: RouteParts): readonly Route[] {
 }
 
 /** Returns the routes for this node's own containers. */
-export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly Route[] {
+export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly ApiRoute[] {
   return [
     ...containerRoutes(engine, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
     ...execRoutes(engine),
@@ -156,7 +156,20 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 }
 
 function systemDeps(parts: RouteParts): SystemDeps {
-  const { configuration, machine, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
+  const {
+    configuration,
+    hostInfo: machine,
+    version,
+    runtimes,
+    id,
+    clock,
+    bus,
+    images,
+    engine,
+    plane,
+    swarm,
+    agent,
+  } = parts
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
@@ -166,7 +179,7 @@ function systemDeps(parts: RouteParts): SystemDeps {
     info: () =>
       systemInfo({
         id,
-        machine,
+        hostInfo: machine,
         configuration: configuration(),
         version,
         runtimes,

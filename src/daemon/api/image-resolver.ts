@@ -7,12 +7,12 @@
  */
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { Route } from '../../api/route.ts'
+import type { ApiRoute } from '../../api/route.ts'
 import { jsonOf, type RemoteEngine } from '../../api/routes/remote-containers.ts'
 import { EssaimError } from '../../base/errors.ts'
 import type { AuthConfig, DistributionInspect } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
-import type { ResolvedImage as PinnedImage } from '../../api/routes/services.ts'
+import type { PinnedImage } from '../../api/routes/services.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 
 export interface ImageResolver {
@@ -36,11 +36,11 @@ export interface OtherManagers {
 /**
  * Time limit for the registry if this node has the image. A service must not wait for a registry that does not answer.
  */
-const REGISTRY_PATIENCE_MS = 3_000
+const REGISTRY_TIMEOUT_MS = 3_000
 /** Shorter limit for an image that was built or imported here: it is rarely in a registry. */
-const OWN_IMAGE_PATIENCE_MS = 1_000
+const OWN_IMAGE_TIMEOUT_MS = 1_000
 /** Time limit for the other managers. One that answers later counts as not having the image. */
-const MANAGERS_PATIENCE_MS = 3_000
+const MANAGERS_TIMEOUT_MS = 3_000
 
 /** A route between nodes. It is not part of the Engine API. */
 const OWN_IMAGE_PATH = '/node/image'
@@ -52,7 +52,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
     try {
       return await images.distribution(reference, {
         auth,
-        signal: local === undefined ? signal : AbortSignal.any([signal, patienceFor(local)]),
+        signal: local === undefined ? signal : AbortSignal.any([signal, timeoutFor(local)]),
       })
     } catch (error) {
       if (signal.aborted) throw error
@@ -80,7 +80,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
 }
 
 /** Returns the route by which managers ask for this node's image of a name. */
-export function ownImageRoute(images: Pick<ImageService, 'resolve'>): Route {
+export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   return {
     method: 'GET',
     path: OWN_IMAGE_PATH,
@@ -94,7 +94,7 @@ async function ofOtherManagers(
   name: string,
   caller: AbortSignal,
 ): Promise<DistributionInspect | undefined> {
-  const signal = AbortSignal.any([caller, AbortSignal.timeout(MANAGERS_PATIENCE_MS)])
+  const signal = AbortSignal.any([caller, AbortSignal.timeout(MANAGERS_TIMEOUT_MS)])
   const path = `${OWN_IMAGE_PATH}?${new URLSearchParams({ name }).toString()}`
   const ask = async (node: Node): Promise<DistributionInspect | undefined> => {
     const reply = await remoteEngine(node)?.ask({
@@ -116,8 +116,8 @@ async function ofOtherManagers(
   return others.every(({ Descriptor }) => Descriptor.digest === first?.Descriptor.digest) ? first : undefined
 }
 
-function patienceFor({ repoDigests }: ResolvedImage): AbortSignal {
-  return AbortSignal.timeout(repoDigests.length === 0 ? OWN_IMAGE_PATIENCE_MS : REGISTRY_PATIENCE_MS)
+function timeoutFor({ repoDigests }: ResolvedImage): AbortSignal {
+  return AbortSignal.timeout(repoDigests.length === 0 ? OWN_IMAGE_TIMEOUT_MS : REGISTRY_TIMEOUT_MS)
 }
 
 function localImage(images: RegistryImages, reference: string): ResolvedImage | undefined {

@@ -21,7 +21,7 @@ export interface ProductVersion {
 
 export interface InfoParts {
   readonly id: string
-  readonly machine: HostInfo
+  readonly hostInfo: HostInfo
   readonly configuration: Configuration
   readonly version: ProductVersion
   readonly runtimes: ReadonlyMap<string, string>
@@ -49,7 +49,7 @@ function serverVersion({ product }: ProductVersion): string {
 
 export function versionReply(
   version: ProductVersion,
-  machine: HostInfo,
+  hostInfo: HostInfo,
   build: BuildFacts,
   tools: ToolVersions,
 ): VersionReply {
@@ -57,8 +57,8 @@ export function versionReply(
     ApiVersion: version.api,
     MinAPIVersion: version.minApi,
     Os: 'linux',
-    Arch: machine.goArchitecture,
-    KernelVersion: machine.kernelRelease,
+    Arch: hostInfo.goArchitecture,
+    KernelVersion: hostInfo.kernelRelease,
     GitCommit: build.commit,
     // Clients print this field. Essaim does not use Go, so it shows the version of Node.
     GoVersion: `node ${process.versions.node}`,
@@ -79,7 +79,7 @@ export function versionReply(
 }
 
 export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
-  const { machine, configuration, version } = parts
+  const { hostInfo: machine, configuration, version } = parts
   const { running, paused, stopped } = parts.containers()
   const tools = await parts.tools()
   const { devices, problems } = await parts.devices()
@@ -179,7 +179,10 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
   }
 }
 
-function warningsOf({ machine, notices }: InfoParts, cdiProblems: readonly string[]): readonly string[] | null {
+function warningsOf(
+  { hostInfo: machine, notices }: InfoParts,
+  cdiProblems: readonly string[],
+): readonly string[] | null {
   const missing = (['memory', 'pids', 'cpu', 'cpuset'] as const)
     .filter((name) => !machine.controllers.has(name))
     .map((name) => `WARNING: No ${name} limit support`)

@@ -32,7 +32,7 @@ export interface ListenerOptions {
   readonly tls: TlsSettings
 }
 
-export interface Listeners {
+export interface ApiListeners {
   readonly addresses: readonly string[]
   close(): Promise<void>
 }
@@ -44,7 +44,7 @@ export function checkListeners(options: ListenerOptions): void {
 }
 
 /** Opens all sockets. If one fails, closes the others. */
-export async function openListeners(options: ListenerOptions, api: ApiServer, logger: Logger): Promise<Listeners> {
+export async function openListeners(options: ListenerOptions, api: ApiServer, logger: Logger): Promise<ApiListeners> {
   const open: { server: Server; address: string; socketPath?: string }[] = []
   const close = async (): Promise<void> => {
     await Promise.all(open.map(({ server }) => closeServer(server)))

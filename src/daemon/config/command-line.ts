@@ -10,7 +10,7 @@ import {
   type Settings,
   type SettingValue,
 } from './configuration.ts'
-import { FLAGS, type Flag } from './flags.ts'
+import { FLAGS, type DaemonFlag } from './flags.ts'
 
 const DEFAULT_CONFIG_FILE = '/etc/essaim/daemon.json'
 
@@ -22,7 +22,7 @@ export interface CommandLine {
 
 const collect = (value: string, before: readonly string[] | undefined): readonly string[] => [...(before ?? []), value]
 
-function optionOf(flag: Flag): Option {
+function optionOf(flag: DaemonFlag): Option {
   const names = `${flag.short === undefined ? '' : `-${flag.short}, `}--${flag.name}`
   const option = new Option(flag.kind === 'flag' ? `${names} [bool]` : `${names} <${flag.value ?? 'value'}>`, flag.help)
   if (flag.disposition.is === 'harmless') option.hideHelp()
@@ -38,7 +38,7 @@ function splitShort(argument: string): readonly string[] {
   return flag === undefined || value === undefined ? [argument] : [flag, value]
 }
 
-function integerOf(flag: Flag, value: string): number {
+function integerOf(flag: DaemonFlag, value: string): number {
   if (/^-?\d+$/.test(value)) return Number(value)
   throw invalidArgument(
     'configuration',
@@ -46,7 +46,7 @@ function integerOf(flag: Flag, value: string): number {
   )
 }
 
-function booleanOf(flag: Flag, value: string): boolean {
+function booleanOf(flag: DaemonFlag, value: string): boolean {
   if (['true', '1', 't'].includes(value.toLowerCase())) return true
   if (['false', '0', 'f'].includes(value.toLowerCase())) return false
   throw invalidArgument(

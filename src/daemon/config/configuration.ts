@@ -6,13 +6,19 @@
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
-import { FLAGS, flagByKey, type Flag } from './flags.ts'
-import { parseMetricsAddress, bridgeSettings, checkedAddress, parseAddressPool, parseNetworkDefaults } from './network-configuration.ts'
+import { FLAGS, flagByKey, type DaemonFlag } from './flags.ts'
+import {
+  parseMetricsAddress,
+  bridgeSettings,
+  checkedAddress,
+  parseAddressPool,
+  parseNetworkDefaults,
+} from './network-configuration.ts'
 
 export type SettingValue = string | boolean | number | readonly string[]
 export type Settings = ReadonlyMap<string, SettingValue>
 
-export interface Ulimit {
+export interface DefaultUlimit {
   readonly name: string
   readonly soft: number
   readonly hard: number
@@ -55,7 +61,7 @@ export interface Configuration {
   readonly metricsAddress: string
   readonly defaultRuntime: string
   readonly runtimes: ReadonlyMap<string, string>
-  readonly ulimits: readonly Ulimit[]
+  readonly ulimits: readonly DefaultUlimit[]
   /** Disk use in percent at which containers and images left by services are removed. 0: never. */
   readonly collectAt: number
   readonly logDriver: string
@@ -118,7 +124,7 @@ export function settingsOfFile(text: string, file: string): Settings {
   return settings
 }
 
-function settingOf(flag: Flag, value: unknown, key: string, file: string): SettingValue {
+function settingOf(flag: DaemonFlag, value: unknown, key: string, file: string): SettingValue {
   const wrong = (expected: string): never => {
     throw configurationError(`unable to configure the daemon with file ${file}: "${key}" must be ${expected}`)
   }
@@ -336,7 +342,7 @@ function parsePair(name: string, entry: string): [string, string] {
   return [entry.slice(0, at), entry.slice(at + 1)]
 }
 
-function parseUlimit(entry: string): Ulimit {
+function parseUlimit(entry: string): DefaultUlimit {
   const [name, limits] = parsePair('default-ulimit', entry)
   const [soft, hard = soft] = limits.split(':').map(Number)
   if (

@@ -14,7 +14,7 @@ export type Disposition =
   /** Refused at start, unless the value is what already applies. */
   | { readonly is: 'refused'; readonly why: string; readonly unless?: readonly string[] }
 
-export interface Flag {
+export interface DaemonFlag {
   readonly name: string
   readonly short?: string
   readonly kind: FlagKind
@@ -29,7 +29,7 @@ const implemented: Disposition = { is: 'implemented' }
 const harmless = (why: string): Disposition => ({ is: 'harmless', why })
 const refused = (why: string, ...unless: string[]): Disposition => ({ is: 'refused', why, unless })
 
-export const FLAGS: readonly Flag[] = [
+export const FLAGS: readonly DaemonFlag[] = [
   {
     name: 'add-runtime',
     kind: 'list',
@@ -559,6 +559,6 @@ export const FLAGS: readonly Flag[] = [
   { name: 'validate', kind: 'flag', help: 'Check the configuration and exit', disposition: implemented },
 ]
 
-export function flagByKey(key: string): Flag | undefined {
+export function flagByKey(key: string): DaemonFlag | undefined {
   return FLAGS.find((flag) => (flag.key ?? flag.name) === key || flag.name === key)
 }

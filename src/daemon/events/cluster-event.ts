@@ -79,13 +79,13 @@ function serviceChanges(before: Service, after: Service): Attributes | undefined
     ...change('image', left.Spec.TaskTemplate?.ContainerSpec?.Image, right.Spec.TaskTemplate?.ContainerSpec?.Image),
     ...change('replicas', replicas(left), replicas(right)),
     ...change('updatestate', left.UpdateStatus?.State, right.UpdateStatus?.State),
-    ...automationNews(before, after),
+    ...automationAttributes(before, after),
   }
   return before.specVersion === after.specVersion && Object.keys(changes).length === 0 ? undefined : changes
 }
 
 /** Says what the autoscaler, the schedule or an image check has decided. */
-function automationNews(before: Service, { scaling, schedule, imageUpdate }: Service): Attributes {
+function automationAttributes(before: Service, { scaling, schedule, imageUpdate }: Service): Attributes {
   return {
     ...(scaling && scaling.replicas !== before.scaling?.replicas && { 'scale.reason': scaling.reason }),
     ...(schedule && schedule.lastRunMs !== (before.schedule?.lastRunMs ?? 0) && { schedule: 'started' }),

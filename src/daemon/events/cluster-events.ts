@@ -31,7 +31,7 @@ export class ClusterEvents {
   #loop: Promise<void> | undefined
   /** Ends the pause before the next attempt. */
   #pause = new AbortController()
-  #standing = Promise.withResolvers<undefined>()
+  #active = Promise.withResolvers<undefined>()
 
   constructor(components: ClusterEventsComponents) {
     this.#components = components
@@ -42,9 +42,9 @@ export class ClusterEvents {
   }
 
   /** Resolves when the watch is active: later changes are then published. Rejects with the signal's reason. */
-  async standing(signal: AbortSignal): Promise<void> {
+  async untilActive(signal: AbortSignal): Promise<void> {
     this.#pause.abort(new Error('somebody waits'))
-    await untilAborted(this.#standing.promise, signal)
+    await untilAborted(this.#active.promise, signal)
   }
 
   async stop(): Promise<void> {
@@ -69,12 +69,13 @@ export class ClusterEvents {
     const { bus, control } = this.#components
     try {
       for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
-        if (event.established) this.#standing.resolve(undefined)
-        const told = clusterEventOf(event)
-        if (told !== undefined) bus.emit(told.type, told.action, told.id, told.attributes, 'swarm')
+        if (event.established) this.#active.resolve(undefined)
+        const published = clusterEventOf(event)
+        if (published !== undefined)
+          bus.emit(published.type, published.action, published.id, published.attributes, 'swarm')
       }
     } finally {
-      this.#standing = Promise.withResolvers()
+      this.#active = Promise.withResolvers()
     }
   }
 }

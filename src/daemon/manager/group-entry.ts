@@ -38,7 +38,7 @@ const JOIN_RETRY_MS = 500
 const MAX_JOIN_RETRY_MS = 10_000
 
 /** What a manager needs to enter the group. */
-export interface Entry {
+export interface GroupAdmission {
   readonly self: Member
   readonly start: RaftStart
   /** See `RaftSettings`. */
@@ -79,7 +79,7 @@ export class GroupEntry {
   }
 
   /** Prepares the entry from the existing log. Without a log, follows the configuration. */
-  async prepare(): Promise<Entry> {
+  async prepare(): Promise<GroupAdmission> {
     const { stateDir, start } = this.#options.configuration
     // The configuration says `restore` until the cluster works. So an interrupted restore starts again, because its log
     // may lack the first entries.
@@ -101,7 +101,7 @@ export class GroupEntry {
    * Prepares a restart. A recovery (`forceNewCluster`) is recorded later by `noteRecovery`, once its first entries are
    * on the disk. Until then, the log belongs to the old group.
    */
-  #again({ raftId, recoveredAtMs }: MemberRecord): Entry {
+  #again({ raftId, recoveredAtMs }: MemberRecord): GroupAdmission {
     const { clock, secrets } = this.#components
     const { keys } = secrets
     if (!keys)
@@ -117,12 +117,12 @@ export class GroupEntry {
   }
 
   /** Records a recovery. Call this when the first entries of the recovered group are on the disk. */
-  async noteRecovery({ self, recoveredAtMs }: Entry): Promise<void> {
+  async noteRecovery({ self, recoveredAtMs }: GroupAdmission): Promise<void> {
     if (this.#options.forceNewCluster)
       await writeMemberRecord(this.#options.configuration.stateDir, { raftId: self.raftId, recoveredAtMs })
   }
 
-  async #bootstrap(start: BootstrapRequest): Promise<Entry> {
+  async #bootstrap(start: BootstrapRequest): Promise<GroupAdmission> {
     const { configuration, certificatesDir } = this.#options
     const made = await bootstrapCluster(this.#components, start, {
       address: configuration.advertiseAddress,
@@ -140,7 +140,7 @@ export class GroupEntry {
     }
   }
 
-  async #restore(start: RestoreRequest): Promise<Entry> {
+  async #restore(start: RestoreRequest): Promise<GroupAdmission> {
     const { advertiseAddress, raftPort, stateDir } = this.#options.configuration
     const { restoreCluster } = await import('./restore.ts')
     const keys = { current: newRaftKey() }
@@ -154,7 +154,7 @@ export class GroupEntry {
     return { self: this.#self(raftId), keys, start: { mode: 'force-new-cluster' }, recoveredAtMs, restored: node }
   }
 
-  async #join(): Promise<Entry> {
+  async #join(): Promise<GroupAdmission> {
     const keys = await this.#components.secrets.keysToJoin()
     const reply = await this.#joinGroup()
     // An interrupted demotion may have left the log of an earlier membership.

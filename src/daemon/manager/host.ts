@@ -31,7 +31,7 @@ import { backupKeyBytes, sealBackup } from '../../manager/backup/index.ts'
 import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
 import { HeapGrowth } from '../heap-growth.ts'
 import { listening } from './listening.ts'
-import { GroupEntry, type Entry, type EntryOptions } from './group-entry.ts'
+import { GroupEntry, type GroupAdmission, type EntryOptions } from './group-entry.ts'
 import { managerMetrics } from './metrics.ts'
 import { nextCertificate } from './renewal.ts'
 import { ManagerSecrets } from './secrets.ts'
@@ -356,7 +356,7 @@ export class ManagerHost {
     })
   }
 
-  #raftSettings(entry: Entry, credentials: NodeCredentials, identity: NodeIdentity): RaftSettings {
+  #raftSettings(entry: GroupAdmission, credentials: NodeCredentials, identity: NodeIdentity): RaftSettings {
     const { stateDir, listen, raftPort, timings } = this.#configuration
     return {
       self: entry.self,
@@ -426,7 +426,7 @@ export class ManagerHost {
     })
   }
 
-  #watchRemoval(manager: Manager, { recoveredAtMs }: Entry, askStatus: AskStatus): RemovalWatch {
+  #watchRemoval(manager: Manager, { recoveredAtMs }: GroupAdmission, askStatus: AskStatus): RemovalWatch {
     return new RemovalWatch(
       {
         ...this.#components,

@@ -2,7 +2,7 @@
 import { encodeSpec, raftPortFor, type BootstrapRequest, type ManagerConfiguration } from './configuration.ts'
 import { ManagerSupervisor } from './supervisor.ts'
 import { joinHostPort, type NodeAddresses } from '../node/addresses.ts'
-import type { SwarmInitRequest, SwarmOptions } from '../node/contract.ts'
+import type { InitParameters, SwarmOptions } from '../node/contract.ts'
 
 /** @param stateDir `<data-root>/swarm` */
 export function managerConfigurationOf(
@@ -24,7 +24,7 @@ export function managerConfigurationOf(
   }
 }
 
-export function bootstrapOf(request: SwarmInitRequest): BootstrapRequest {
+export function bootstrapOf(request: InitParameters): BootstrapRequest {
   const { defaultAddressPool, subnetSize, dataPathPort, availability } = request
   return {
     kind: 'bootstrap',

@@ -16,7 +16,7 @@ export interface InterfaceAddress {
   readonly ofContainers: boolean
 }
 
-export interface AddressRequest {
+export interface AddressFlags {
   readonly listenAddr: string
   readonly advertiseAddr: string
   readonly dataPathAddr: string
@@ -34,7 +34,7 @@ export interface NodeAddresses {
   readonly dataPath: string
 }
 
-export function resolveAddresses(request: AddressRequest, interfaces: readonly InterfaceAddress[]): NodeAddresses {
+export function resolveAddresses(request: AddressFlags, interfaces: readonly InterfaceAddress[]): NodeAddresses {
   const listen = resolveListen(request.listenAddr, interfaces)
   const advertise = resolveAdvertise(request, listen, interfaces)
   const dataPath = request.dataPathAddr === '' ? advertise.host : resolveDataPath(request.dataPathAddr, interfaces)
@@ -42,7 +42,7 @@ export function resolveAddresses(request: AddressRequest, interfaces: readonly I
 }
 
 /** The addresses that the user set when the node joined. '' if not set. */
-export type AskedAddresses = Pick<AddressRequest, 'listenAddr' | 'advertiseAddr' | 'dataPathAddr'>
+export type AskedAddresses = Pick<AddressFlags, 'listenAddr' | 'advertiseAddr' | 'dataPathAddr'>
 
 export function askedOf({ listenAddr, advertiseAddr, dataPathAddr }: AskedAddresses): AskedAddresses {
   return { listenAddr, advertiseAddr, dataPathAddr }
@@ -54,7 +54,7 @@ export function askedOf({ listenAddr, advertiseAddr, dataPathAddr }: AskedAddres
  */
 export function addressesNow(
   before: NodeAddresses,
-  request: AddressRequest,
+  request: AddressFlags,
   interfaces: readonly InterfaceAddress[],
 ): NodeAddresses {
   if (areAllHere(before, interfaces)) return before
@@ -88,7 +88,7 @@ function resolveListen(text: string, interfaces: readonly InterfaceAddress[]): N
 }
 
 function resolveAdvertise(
-  request: AddressRequest,
+  request: AddressFlags,
   listen: NodeAddresses['listen'],
   interfaces: readonly InterfaceAddress[],
 ): NodeAddresses['advertise'] {

@@ -11,7 +11,7 @@ import type { ManagerConfiguration } from '../manager/configuration.ts'
 import type { KnownManager } from './record.ts'
 import type { TwinQuery } from './twin-search.ts'
 
-export interface SwarmInitRequest {
+export interface InitParameters {
   readonly listenAddr: string
   readonly advertiseAddr: string
   readonly dataPathAddr: string
@@ -33,7 +33,7 @@ export interface SwarmRestoreRequest {
   readonly backup: Readable
 }
 
-export interface SwarmJoinRequest {
+export interface JoinParameters {
   readonly listenAddr: string
   readonly advertiseAddr: string
   readonly dataPathAddr: string

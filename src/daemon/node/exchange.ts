@@ -144,7 +144,7 @@ export class BlobExchange {
       this.#handshakes.known(socket)
       if (socket.authorized) return
       // At runtime this is a code, although its type is Error.
-      this.#complain(socket.remoteAddress ?? '', refusalOfCertificate(String(socket.authorizationError)))
+      this.#logRefusal(socket.remoteAddress ?? '', refusalOfCertificate(String(socket.authorizationError)))
       socket.destroy()
     })
     const sendBlob = serveBlobs({
@@ -161,13 +161,13 @@ export class BlobExchange {
     })
     server.on('connection', (socket: Socket) => {
       const crowded = this.#handshakes.add(socket)
-      if (crowded !== undefined) this.#complain(crowded, 'too many handshakes at once')
+      if (crowded !== undefined) this.#logRefusal(crowded, 'too many handshakes at once')
       this.#sockets.add(socket)
       socket.once('close', () => this.#sockets.delete(socket))
     })
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket) => {
       // ECONNRESET means that the client left during the handshake. Nothing was refused.
-      if (error.code !== 'ECONNRESET') this.#complain(socket.remoteAddress ?? '', error.message)
+      if (error.code !== 'ECONNRESET') this.#logRefusal(socket.remoteAddress ?? '', error.message)
     })
     const port = await this.#bind(server, identity.advertiseAddress)
     this.#server = server
@@ -201,7 +201,7 @@ export class BlobExchange {
   }
 
   /** Logs a refusal once for each address, so that a port scanner cannot fill the log. */
-  #complain(address: string, why: string): void {
+  #logRefusal(address: string, why: string): void {
     if (this.#refused.has(address) || this.#refused.size >= MAX_REFUSED_ADDRESSES) return
     this.#refused.add(address)
     this.#components.logger.warn({ address, why }, 'a connection for image blobs was refused')

@@ -10,19 +10,19 @@ import type { SwarmIdentity } from './contract.ts'
 import type { KnownManager, SwarmRecord, SwarmState } from './record.ts'
 
 /** The node's files. The simulator keeps them in memory. */
-export interface MembershipFiles {
+export interface IdentityFiles {
   readonly state: Pick<SwarmState, 'read' | 'write' | 'removeManagerFiles'>
   readonly certificates: Pick<CertificateFiles, 'read' | 'readRoot' | 'write'>
 }
 
-export class NodeMembership {
-  readonly state: MembershipFiles['state']
-  readonly #files: MembershipFiles['certificates']
+export class NodeIdentityStore {
+  readonly state: IdentityFiles['state']
+  readonly #files: IdentityFiles['certificates']
   readonly #listeners = new Set<(identity: SwarmIdentity | undefined) => void>()
   #record: SwarmRecord | undefined
   #credentials: NodeCredentials | undefined
 
-  constructor({ state, certificates }: MembershipFiles) {
+  constructor({ state, certificates }: IdentityFiles) {
     this.state = state
     this.#files = certificates
   }

@@ -22,10 +22,10 @@ import {
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
-import { addressesOf, issuingManagers, placesOf, type NodeMembership } from './identity-store.ts'
+import { addressesOf, issuingManagers, placesOf, type NodeIdentityStore } from './identity-store.ts'
 import type { KnownManager, SwarmRecord } from './record.ts'
 import type { AddressWatch } from './address-watch.ts'
-import { planMembership, type ClusterWord, type MembershipStep, type NodeFacts } from './membership-plan.ts'
+import { planMembership, type ClusterNotice, type MembershipStep, type NodeFacts } from './membership-plan.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 
 /** Limit for the steps of one round. It is never reached in normal operation, and the next round continues. */
@@ -42,7 +42,7 @@ export interface MembershipLoopComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  readonly membership: NodeMembership
+  readonly membership: NodeIdentityStore
   readonly supervisor: Pick<ManagerSupervisor, 'running' | 'state' | 'onState' | 'start' | 'stop' | 'call'>
   readonly addresses: Pick<AddressWatch, 'hasMoved' | 'findTwin' | 'now' | 'isOwn'>
   readonly requestRenewal: typeof requestRenewal
@@ -59,7 +59,7 @@ type QuickStep = Exclude<MembershipStep, 'ask-certificate'>
 export class MembershipLoop {
   readonly #components: MembershipLoopComponents
   readonly #loop: ReconcileLoop
-  #told: ClusterWord | undefined
+  #notice: ClusterNotice | undefined
   /** The managers that the agent reported last. Empty if the list that came with a certificate is newer. */
   #heardManagers: readonly KnownManager[] = []
   /** Process and number of the last certificate that was taken from the manager. */
@@ -101,8 +101,8 @@ export class MembershipLoop {
   }
 
   /** Handles what a manager says about this node. */
-  told(word: ClusterWord): void {
-    this.#told = { ...word, renewNow: word.renewNow || this.#told?.renewNow === true }
+  onNotice(notice: ClusterNotice): void {
+    this.#notice = { ...notice, renewNow: notice.renewNow || this.#notice?.renewNow === true }
     this.kick()
   }
 
@@ -114,7 +114,7 @@ export class MembershipLoop {
   /** Discards everything that was reported in the swarm that the node leaves. Call this within the queue. */
   forget(): void {
     this.#asking?.abort(new Error('the node is leaving the swarm'))
-    this.#told = undefined
+    this.#notice = undefined
     this.#letGoAtMs = undefined
     this.#heardManagers = []
   }
@@ -139,12 +139,12 @@ export class MembershipLoop {
 
   /**
    * Stores a first or renewed certificate, and applies its role. Call this within the queue.
-   * @param word the message that asked for this certificate
+   * @param notice the message that asked for this certificate
    */
   async adopt(
     issued: IssuedIdentity,
     place: Omit<SwarmRecord, 'nodeId' | 'clusterId' | 'role' | 'managers'>,
-    word?: ClusterWord,
+    notice?: ClusterNotice,
   ): Promise<void> {
     const { membership, supervisor } = this.#components
     this.#mayHaveManagerRemains = true
@@ -154,7 +154,7 @@ export class MembershipLoop {
     const managers = issuingManagers(issued, membership.record?.managers ?? [])
     const { nodeId, clusterId, role } = issued
     await membership.save({ ...place, nodeId, clusterId, role, managers })
-    this.#obeyed(word)
+    this.#discardFulfilled(notice)
     this.#letGoAtMs = undefined
     this.#heardManagers = []
     membership.emit()
@@ -191,7 +191,7 @@ export class MembershipLoop {
       ...this.#certificateFacts(),
       hasMoved,
       twin: record.twin !== undefined ? 'recorded' : this.#twin !== undefined ? 'found' : 'none',
-      told: this.#told,
+      notice: this.#notice,
       hasNewManagers: this.#newManagers(record) !== undefined,
       manager: supervisor.running ? { phase: state?.phase, hasNewCertificate: this.#hasNewCertificate() } : undefined,
       isLetGo: this.isLetGo,
@@ -240,15 +240,15 @@ export class MembershipLoop {
     },
     'adopt-root': async () => {
       const { membership, logger } = this.#components
-      if (membership.credentials === undefined || this.#told === undefined) return
-      await membership.writeCredentials({ ...membership.credentials, ca: this.#told.rootCaPem })
+      if (membership.credentials === undefined || this.#notice === undefined) return
+      await membership.writeCredentials({ ...membership.credentials, ca: this.#notice.rootCaPem })
       logger.info({}, 'the root CA of the swarm was rotated')
       membership.emit()
     },
     'renew-in-manager': async () => {
-      const word = this.#told
+      const notice = this.#notice
       await this.#components.supervisor.call(LocalManagerService.renewCertificate, {})
-      this.#obeyed(word)
+      this.#discardFulfilled(notice)
     },
   }
 
@@ -257,7 +257,7 @@ export class MembershipLoop {
     const { membership, clock, queue, requestRenewal } = this.#components
     const { record, credentials } = membership
     if (record === undefined || credentials === undefined) return
-    const word = this.#told
+    const notice = this.#notice
     this.#asking = new AbortController()
     const ended = AbortSignal.any([signal, this.#asking.signal])
     this.#askedAtMs = clock.monotonicMs()
@@ -276,14 +276,14 @@ export class MembershipLoop {
       if (ended.aborted || membership.record?.nodeId !== issued.nodeId) return
       // A manager that was told an old role keeps running, with the certificate that it has.
       if (issued.role === 'worker' || !this.#components.supervisor.running)
-        await this.adopt(issued, membership.record, word)
-      else this.#obeyed(word)
+        await this.adopt(issued, membership.record, notice)
+      else this.#discardFulfilled(notice)
     })
   }
 
   /** Discards a message that the new certificate has fulfilled. A later message still applies. */
-  #obeyed(word: ClusterWord | undefined): void {
-    if (this.#told === word) this.#told = undefined
+  #discardFulfilled(notice: ClusterNotice | undefined): void {
+    if (this.#notice === notice) this.#notice = undefined
   }
 
   #hasNewCertificate(): boolean {

@@ -4,7 +4,7 @@ import { decideRoot } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 
 /** What a manager has told this node's agent since the node received its certificate. */
-export interface ClusterWord {
+export interface ClusterNotice {
   readonly role: 'worker' | 'manager'
   readonly rootCaPem: string
   /** The cluster wants the node to renew its certificate in any case. */
@@ -24,7 +24,7 @@ export interface NodeFacts {
   readonly hasMoved: boolean
   /** Another machine runs as this node: `found` just now, or `recorded` earlier. */
   readonly twin: 'none' | 'found' | 'recorded'
-  readonly told: ClusterWord | undefined
+  readonly notice: ClusterNotice | undefined
   /** The known managers differ from those in the node's record. */
   readonly hasNewManagers: boolean
   /** The manager process. Undefined if none should run now. */
@@ -66,7 +66,7 @@ export function planMembership(facts: NodeFacts): MembershipStep | undefined {
 }
 
 function planCertificate(facts: NodeFacts, credentials: NodeCredentials): MembershipStep | undefined {
-  const { role, told, manager } = facts
+  const { role, notice: told, manager } = facts
   if (facts.isLetGo) return 'ask-certificate'
   // This also applies to a manager that cannot start. After a demotion its damaged files are removed, and it can be
   // promoted again.

@@ -11,7 +11,7 @@ import {
   isUnspecified,
   resolveAddresses,
   splitAddress,
-  type AddressRequest,
+  type AddressFlags,
   type AskedAddresses,
   type InterfaceAddress,
   type NodeAddresses,
@@ -79,7 +79,7 @@ function canBind(address: string): Promise<boolean> {
   })
 }
 
-function requestOf(asked: AskedAddresses, { defaultAdvertiseAddr }: AddressOptions, towards?: string): AddressRequest {
+function requestOf(asked: AskedAddresses, { defaultAdvertiseAddr }: AddressOptions, towards?: string): AddressFlags {
   return { ...askedOf(asked), defaultAdvertiseAddr, ...(towards === undefined ? {} : { towards }) }
 }
 

@@ -1,13 +1,13 @@
 /** Describes the node's state in the swarm for `docker info`, in Docker's terms. */
 import { ManagerPhase, type ManagerState } from '../../../proto/gen/local.ts'
 import { lifeOf } from '../../manager/ca/index.ts'
-import type { NodeMembership } from './identity-store.ts'
+import type { NodeIdentityStore } from './identity-store.ts'
 import type { LocalNodeState, SwarmStatus } from './contract.ts'
 import type { SwarmRecord } from './record.ts'
 import { copiedNode } from './refusals.ts'
 
 /** Problems that keep the node from working. '' means no problem. */
-export interface NodeTroubles {
+export interface NodeProblems {
   /** The cluster has removed the node. */
   readonly removal: string
   /** The manager process does not start. */
@@ -20,9 +20,9 @@ export interface NodeTroubles {
 
 /** @param nowMs wall clock */
 export function swarmStatus(
-  membership: NodeMembership,
+  membership: NodeIdentityStore,
   managerState: ManagerState | undefined,
-  troubles: NodeTroubles,
+  troubles: NodeProblems,
   nowMs: number,
 ): SwarmStatus {
   const { record, credentials } = membership
@@ -52,7 +52,7 @@ function managerError(state: ManagerState | undefined, failure: string): string 
   }
 }
 
-function addressError({ advertise }: SwarmRecord, { lostAddress, membership }: NodeTroubles): string {
+function addressError({ advertise }: SwarmRecord, { lostAddress, membership }: NodeProblems): string {
   if (!lostAddress) return membership
   return `this machine no longer has the address ${advertise.host} that the node advertises: give it the address again, or leave the swarm and join again with another --advertise-addr`
 }

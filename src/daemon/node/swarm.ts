@@ -47,7 +47,7 @@ import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
-import { addressesOf, NodeMembership, placesOf } from './identity-store.ts'
+import { addressesOf, NodeIdentityStore, placesOf } from './identity-store.ts'
 import { addressesTowards, ownAddresses } from './own-addresses.ts'
 import {
   askedOf,
@@ -60,8 +60,8 @@ import {
 import type {
   SwarmComponents,
   SwarmIdentity,
-  SwarmInitRequest,
-  SwarmJoinRequest,
+  InitParameters,
+  JoinParameters,
   SwarmOptions,
   SwarmRestoreRequest,
   SwarmStatus,
@@ -93,7 +93,7 @@ export class SwarmNode {
   readonly #components: SwarmComponents
   readonly #options: SwarmOptions
   readonly #state: SwarmState
-  readonly #membership: NodeMembership
+  readonly #membership: NodeIdentityStore
   readonly #supervisor: ManagerSupervisor
   readonly #queue = new SerialQueue()
   readonly #addresses: AddressWatch
@@ -107,7 +107,7 @@ export class SwarmNode {
     this.#options = options
     this.#state = new SwarmState(options.dataRoot)
     const certificates = new CertificateFiles(this.#state.certificatesDir)
-    this.#membership = new NodeMembership({ state: this.#state, certificates })
+    this.#membership = new NodeIdentityStore({ state: this.#state, certificates })
     this.#supervisor = new ManagerSupervisor(components, {
       execRoot: options.execRoot,
       logFile: `${options.dataRoot}/manager.log`,
@@ -170,13 +170,13 @@ export class SwarmNode {
   }
 
   status(): SwarmStatus {
-    const troubles = {
+    const problems = {
       removal: this.#removal,
       manager: this.#supervisor.failure,
       lostAddress: this.#membership.record?.isAddressOwn === true && !this.#addresses.isOwn,
       membership: this.#loop.failure,
     }
-    return swarmStatus(this.#membership, this.#supervisor.state, troubles, this.#components.clock.wallMs())
+    return swarmStatus(this.#membership, this.#supervisor.state, problems, this.#components.clock.wallMs())
   }
 
   /**
@@ -238,7 +238,7 @@ export class SwarmNode {
   // ------------------------------------------------------------------------------------------ commands
 
   /** Resolves with the node's id. */
-  async init(request: SwarmInitRequest): Promise<string> {
+  async init(request: InitParameters): Promise<string> {
     const nodeId = await this.#queue.run(() =>
       this.#membership.record && request.forceNewCluster ? this.#forceNewCluster(request) : this.#initNew(request),
     )
@@ -275,7 +275,7 @@ export class SwarmNode {
     return this.#supervisor.stream(LocalManagerService.snapshot, { key }, signal)
   }
 
-  join(request: SwarmJoinRequest): Promise<void> {
+  join(request: JoinParameters): Promise<void> {
     return this.#queue.run(async () => {
       if (this.#membership.record) throw alreadyInSwarm()
       const remotes = remoteAddresses(request.remoteAddrs)
@@ -326,7 +326,7 @@ export class SwarmNode {
 
   /** Handles the role and root CA that the cluster has for this node. */
   noticeCertificate({ role, rootCaPem, renewNow }: CertificateNotice): void {
-    this.#loop.told({ role: roleName(role), rootCaPem, renewNow })
+    this.#loop.onNotice({ role: roleName(role), rootCaPem, renewNow })
   }
 
   noticeManagers(managers: readonly KnownManager[]): void {
@@ -346,7 +346,7 @@ export class SwarmNode {
     await this.#components.settled?.(nodeId, limit).catch(() => undefined)
   }
 
-  async #initNew(request: SwarmInitRequest): Promise<string> {
+  async #initNew(request: InitParameters): Promise<string> {
     if (this.#membership.record) throw alreadyInSwarm()
     const addresses = ownAddresses(request, this.#options)
     await this.#state.prepare()
@@ -393,7 +393,7 @@ export class SwarmNode {
     }
   }
 
-  async #forceNewCluster(request: SwarmInitRequest): Promise<string> {
+  async #forceNewCluster(request: InitParameters): Promise<string> {
     const record = this.#membership.record
     if (!record) throw notInSwarm()
     if (record.role !== 'manager' || this.#loop.isLetGo) throw workerNotManager()

@@ -3,7 +3,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 
 /** Pause between two checks. */
-const LOOK_MS = 20
+const POLL_MS = 20
 
 /** Resolves when the managers have the node's description from its agent. Rejects with the signal's reason. */
 export async function untilDescribed(
@@ -13,5 +13,5 @@ export async function untilDescribed(
   signal: AbortSignal,
 ): Promise<void> {
   while (((await control.getNode({ reference: nodeId }, signal)).description?.hostname ?? '') === '')
-    await sleep(clock, LOOK_MS, signal)
+    await sleep(clock, POLL_MS, signal)
 }

@@ -22,7 +22,7 @@ export interface CreateDefaults {
   readonly ipcMode: string
 }
 
-export interface WholeRequest {
+export interface CompleteRequest {
   readonly config: ContainerConfig
   readonly hostConfig: HostConfig
   readonly endpoints: Readonly<Record<string, EndpointSettings>>
@@ -37,7 +37,7 @@ export function completeRequest(
   request: ContainerCreateRequest,
   image: ImageConfig,
   defaults: CreateDefaults,
-): WholeRequest {
+): CompleteRequest {
   const hostConfig = completeHostConfig(request.HostConfig ?? {}, defaults)
   const config = completeConfig(id, request, image, hostConfig)
   const [path = '', ...args] = [...list(config.Entrypoint), ...list(config.Cmd)]

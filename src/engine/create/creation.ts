@@ -18,7 +18,7 @@ import { DEFAULT_LOG_DRIVER, DEFAULT_SHM_BYTES } from '../components.ts'
 import { Container } from '../container.ts'
 import { nowNs, type EngineContext } from '../context.ts'
 import type { CreateOptions } from '../contract.ts'
-import { completeRequest, type WholeRequest } from './create-request.ts'
+import { completeRequest, type CompleteRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
 import type { ContainerDirectory } from '../directory.ts'
 import { prepareImages, snapshotIdsOf, withImageIds } from '../files/image-mounts.ts'
@@ -62,7 +62,7 @@ async function createOf(
   const whole = wholeRequest(context, id, request, image)
   const warnings = [
     ...check(context, whole, options.task !== undefined),
-    ...(options.platform ? [] : platformWarnings(image, context.machine.architecture)),
+    ...(options.platform ? [] : platformWarnings(image, context.kernel.architecture)),
   ]
   const name = options.name ? context.directory.reserve(options.name, id) : makeUpName(context, id)
   try {
@@ -100,7 +100,7 @@ function wholeRequest(
   id: string,
   request: ContainerCreateRequest,
   image: ResolvedImage,
-): WholeRequest {
+): CompleteRequest {
   const { options } = context
   const whole = completeRequest(id, request, image.config, {
     network: options.defaultNetwork ?? 'bridge',
@@ -114,16 +114,16 @@ function wholeRequest(
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
-function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): readonly string[] {
+function check(context: EngineContext, whole: CompleteRequest, ofTask: boolean): readonly string[] {
   const { config, hostConfig } = whole
   if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
   validateContainer(config, hostConfig)
-  validateProcessors(hostConfig, context.machine)
-  validateAppArmor(hostConfig, context.machine)
+  validateProcessors(hostConfig, context.kernel)
+  validateAppArmor(hostConfig, context.kernel)
   if (context.options.remapping !== undefined) validateRemapped(hostConfig)
   context.runtime(hostConfig.Runtime)
   if (
-    !hasRecursiveReadOnly(context.machine) &&
+    !hasRecursiveReadOnly(context.kernel) &&
     hostConfig.Mounts?.some((mount) => mount.BindOptions?.ReadOnlyForceRecursive)
   )
     throw invalidArgument(
@@ -134,7 +134,7 @@ function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): re
   if (config.StopSignal) signalNumber(config.StopSignal)
   planCapabilities(
     { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] },
-    context.machine.capabilities,
+    context.kernel.capabilities,
   )
   for (const rule of hostConfig.DeviceCgroupRules ?? []) parseDeviceRule(rule)
   for (const mapping of hostConfig.Devices ?? []) grantedDevices(mapping)
@@ -155,8 +155,8 @@ function check(context: EngineContext, whole: WholeRequest, ofTask: boolean): re
     checkEndpoint(network, settings)
     if (!ofTask) checkNotIngress(network)
   }
-  const ulimits = planUlimits(hostConfig.Ulimits ?? [], [], context.machine.hardCeiling)
-  const limits = planResources(hostConfig, [], context.machine.cgroups, deviceNumbers)
+  const ulimits = planUlimits(hostConfig.Ulimits ?? [], [], context.kernel.hardCeiling)
+  const limits = planResources(hostConfig, [], context.kernel.cgroups, deviceNumbers)
   const published =
     hostConfig.NetworkMode === 'host' &&
     (Object.keys(hostConfig.PortBindings ?? {}).length > 0 || hostConfig.PublishAllPorts)
@@ -181,7 +181,7 @@ function makeUpName(context: EngineContext, id: string): string {
  */
 function namesOfHost(
   context: EngineContext,
-  { config, hostConfig }: WholeRequest,
+  { config, hostConfig }: CompleteRequest,
 ): { readonly Hostname: string; readonly Domainname?: string } {
   if (config.Hostname !== '') return { Hostname: config.Hostname }
   const other = hostConfig.NetworkMode.startsWith('container:')
@@ -197,7 +197,7 @@ async function build(
   id: string,
   name: string,
   image: ResolvedImage,
-  whole: WholeRequest,
+  whole: CompleteRequest,
   options: CreateOptions,
 ): Promise<Container> {
   const { records, directory, options: services } = context

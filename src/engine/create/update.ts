@@ -74,8 +74,8 @@ export function applyUpdate(
   validateResources(updated)
   validateContainer(container.facts.config, updated)
   // Check only the new values. The old ones may come from a time when the machine had more processors.
-  validateProcessors(changed as Partial<Resources>, context.machine)
-  const plan = planResources(updated, [], context.machine.cgroups, deviceNumbers)
+  validateProcessors(changed as Partial<Resources>, context.kernel)
+  const plan = planResources(updated, [], context.kernel.cgroups, deviceNumbers)
   if (container.running) writeLimits(context, cgroupOf(context, container), plan.resources, updated)
   if (container.running && DEVICE_LIMITS.some((key) => request[key]))
     writeDeviceLimits(context, cgroupOf(context, container), plan.resources)

@@ -17,7 +17,15 @@ import {
 } from '../../base/errors.ts'
 import { entryTar, extractInto } from '../../runtime/snapshot/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, readLink, statInRoot, toBytes, type Owner } from '../../runtime/tree/index.ts'
+import {
+  OPEN_FOLDER,
+  OPEN_PATH,
+  openInRoot,
+  readLink,
+  statInRoot,
+  toBytes,
+  type Owner,
+} from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import { remappingOf, type EngineContext } from '../context.ts'
 import type { PathStat } from '../contract.ts'

@@ -2,7 +2,7 @@
  * Mounts of type `image`. Each mounted image has a snapshot of its own, which keeps the layers as long as the container
  * exists.
  */
-import type { Place, SnapshotService } from '../../runtime/snapshot/contract.ts'
+import type { MapFolder, SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { EngineOptions } from '../components.ts'
 import type { MountRecord } from '../record.ts'
 
@@ -48,7 +48,11 @@ export async function prepareImages(
  */
 export async function withMountedImage<T>(
   snapshots: SnapshotService,
-  { containerId, imageId, place }: { readonly containerId: string; readonly imageId: string; readonly place: Place },
+  {
+    containerId,
+    imageId,
+    place,
+  }: { readonly containerId: string; readonly imageId: string; readonly place: MapFolder },
   use: (folder: string) => T,
 ): Promise<T> {
   const id = snapshotId(containerId, imageId)

@@ -12,7 +12,6 @@ import type { MemoryFile } from '../contract.ts'
 import type { MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
-import type { Owner } from '../../runtime/tree/index.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
 

@@ -26,7 +26,7 @@ import { inputOf } from './output.ts'
 /** Number of finished execs per container that can still be inspected. Beyond it, the oldest is removed. */
 const KEPT_EXECS = 64
 /** How long a resize waits for an exec to start. dockerd waits equally long before it reports an error. */
-const RESIZE_PATIENCE_MS = 10_000
+const RESIZE_TIMEOUT_MS = 10_000
 
 interface Exec {
   readonly id: string
@@ -239,7 +239,7 @@ export class ExecTable {
         user.home,
       ),
       cwd: request.WorkingDir || config.WorkingDir || '/',
-      capabilities: processCapabilities(planCapabilities(requested, this.#context.machine.capabilities), user.uid),
+      capabilities: processCapabilities(planCapabilities(requested, this.#context.kernel.capabilities), user.uid),
       rlimits: spec.process.rlimits ?? [],
       noNewPrivileges: spec.process.noNewPrivileges ?? false,
       oomScoreAdj: spec.process.oomScoreAdj ?? 0,
@@ -252,8 +252,8 @@ export class ExecTable {
     // Clients send the size as soon as they are connected, which may be before the terminal exists.
     if (exec.pid === 0 && exec.state !== 'ended') {
       const enough = new AbortController()
-      const patience = sleep(this.#context.options.clock, RESIZE_PATIENCE_MS, enough.signal).catch(() => undefined)
-      await Promise.race([exec.began.promise, exec.done, patience])
+      const timeout = sleep(this.#context.options.clock, RESIZE_TIMEOUT_MS, enough.signal).catch(() => undefined)
+      await Promise.race([exec.began.promise, exec.done, timeout])
       enough.abort()
     }
     if (exec.pid === 0 || exec.state === 'ended')
@@ -353,15 +353,15 @@ function requireRunning(container: Container): void {
 
 function execError(thrown: unknown, command: string): EssaimError {
   if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
-  const said = messageOf(thrown).trim()
-  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(said)
+  const errorText = messageOf(thrown).trim()
+  const folder = /^chdir [`"]?(.+?)[`"]?: (.*)$/i.exec(errorText)
   const reason = folder
     ? `chdir to cwd ("${folder[1] ?? ''}") set in config.json failed: ${(folder[2] ?? '').toLowerCase()}`
-    : /executable file .* not found|No such file or directory/i.test(said)
+    : /executable file .* not found|No such file or directory/i.test(errorText)
       ? `exec: "${command}": executable file not found in $PATH`
-      : /permission denied|^open executable: Operation not permitted/i.test(said)
+      : /permission denied|^open executable: Operation not permitted/i.test(errorText)
         ? `exec: "${command}": permission denied`
-        : said
+        : errorText
   return new EssaimError({
     class: 'invalid-argument',
     code: 'cannot-run-command',

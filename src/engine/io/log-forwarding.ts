@@ -20,7 +20,7 @@ import type { Container } from '../container.ts'
 import { logPath, type EngineContext } from '../context.ts'
 
 /** How long the removal of a container waits for its last lines to be sent. dockerd waits equally long. */
-const LAST_LINES_PATIENCE_MS = 10_000
+const LAST_LINES_TIMEOUT_MS = 10_000
 /** Stores the position up to which the log was sent. The file is in the container's folder. */
 const PLACE_FILE = 'log-sent'
 /** Docker's default tag of each line. */
@@ -94,11 +94,11 @@ export class LogForwarding {
     const forwarder = this.#forwarders.get(containerId)
     if (!forwarder) return
     const early = new AbortController()
-    const patience = sleep(this.#context.options.clock, LAST_LINES_PATIENCE_MS, early.signal).then(
+    const timeout = sleep(this.#context.options.clock, LAST_LINES_TIMEOUT_MS, early.signal).then(
       () => 'late' as const,
       () => undefined,
     )
-    const outcome = await Promise.race([forwarder.done, patience])
+    const outcome = await Promise.race([forwarder.done, timeout])
     early.abort()
     if (outcome === 'late')
       this.#context.options.logger.warn(

@@ -1,7 +1,7 @@
 /** Reads the host's device nodes for `--device`, `--privileged` and block I/O limits. */
 import { readdirSync, statSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
-import { isDeviceName, problemOf, requestsAmong, type DeviceRequest } from '../../base/device-requests.ts'
+import { isDeviceName, problemOf, requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { DeviceMapping, HostConfig } from '../../engine-api/containers.ts'
 import type { GrantedDevice, HostDevice } from '../../runtime/spec/index.ts'
@@ -51,7 +51,7 @@ function findDevice(path: string): HostDevice | undefined {
  *
  * @throws invalid-argument `bad-device`
  */
-export function deviceRequestsOf({ DeviceRequests, Devices }: HostConfig): readonly DeviceRequest[] {
+export function deviceRequestsOf({ DeviceRequests, Devices }: HostConfig): readonly RequestedDevices[] {
   const requests = (DeviceRequests ?? []).map(({ Driver = '', Count = 0, DeviceIDs, Capabilities }) => {
     const request = { driver: Driver, count: Count, ids: DeviceIDs ?? [], capabilities: Capabilities?.flat() ?? [] }
     const problem = problemOf(request)

@@ -15,13 +15,13 @@ export const EXIT_UNKNOWN = 255
  * Number of checks after which a conmon that does not report an end is killed. Normally it needs milliseconds, unless
  * the machine is very busy.
  */
-const LOOKS_LIMIT = 15
+const MAX_CHECKS = 15
 
 export class EndWatch {
   readonly #context: EngineContext
   readonly #onEnd: (container: Container, exitCode: number) => void
   /** Number of checks since a process ended without a report from its conmon. */
-  readonly #looks = new WeakMap<ProcessIdentity, number>()
+  readonly #checks = new WeakMap<ProcessIdentity, number>()
 
   constructor(context: EngineContext, onEnd: (container: Container, exitCode: number) => void) {
     this.#context = context
@@ -29,11 +29,11 @@ export class EndWatch {
   }
 
   /** Checks all running containers. Call this every few seconds. */
-  look(): void {
-    for (const container of this.#context.directory.all()) if (container.running) this.#lookAt(container)
+  checkAll(): void {
+    for (const container of this.#context.directory.all()) if (container.running) this.#check(container)
   }
 
-  #lookAt(container: Container): void {
+  #check(container: Container): void {
     const { process, monitor } = container.progress
     if (process !== undefined && isAlive(process)) {
       if (monitor !== undefined && !isAlive(monitor)) this.#endWithoutMonitor(container, process)
@@ -58,10 +58,10 @@ export class EndWatch {
   /** Returns whether to keep waiting for conmon. After the last check, conmon is killed. */
   #waitsFor(monitor: ProcessIdentity | undefined, process: ProcessIdentity | undefined): boolean {
     const key = monitor ?? process
-    const looks = key === undefined ? LOOKS_LIMIT : (this.#looks.get(key) ?? 0) + 1
-    if (key !== undefined) this.#looks.set(key, looks)
+    const checks = key === undefined ? MAX_CHECKS : (this.#checks.get(key) ?? 0) + 1
+    if (key !== undefined) this.#checks.set(key, checks)
     // A stopped conmon continues and then reports the exit code.
-    if (monitor) signalProcess(monitor, looks < LOOKS_LIMIT ? 'SIGCONT' : 'SIGKILL')
-    return looks < LOOKS_LIMIT
+    if (monitor) signalProcess(monitor, checks < MAX_CHECKS ? 'SIGCONT' : 'SIGKILL')
+    return checks < MAX_CHECKS
   }
 }

@@ -10,17 +10,17 @@ import type { Lifecycle } from './lifecycle.ts'
 
 const DEFAULT_STOP_SECONDS = 10
 /** Time limit for a process to end after SIGKILL. It ends at once, unless it is blocked in a device driver. */
-const KILL_PATIENCE_MS = 10_000
+const KILL_TIMEOUT_MS = 10_000
 /**
  * The same limit while the machine shuts down. If the end of a container is not recorded by then, it counts as lost at
  * the next boot, and its restart policy still applies.
  */
-const LAST_PATIENCE_MS = 3_000
+const LAST_TIMEOUT_MS = 3_000
 /** Longest time to wait until a program handles a signal. `stop` waits for its grace period instead. */
-const HANDLER_PATIENCE_MS = 10_000
+const HANDLER_TIMEOUT_MS = 10_000
 /** Pauses between checks whether a program handles a signal. They grow from the first to the last value. */
-const FIRST_HANDLER_LOOK_MS = 5
-const LAST_HANDLER_LOOK_MS = 200
+const FIRST_HANDLER_POLL_MS = 5
+const LAST_HANDLER_POLL_MS = 200
 
 export interface StopOptions {
   readonly signal?: string
@@ -28,7 +28,7 @@ export interface StopOptions {
   readonly timeoutSeconds?: number
 }
 
-export interface RemoveOptions {
+export interface ContainerRemoveOptions {
   readonly force: boolean
   readonly volumes: boolean
   readonly link?: boolean
@@ -87,7 +87,7 @@ export class Ending {
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
     this.#context.events.container(container, 'kill', { signal: '9' })
-    if (!(await this.#endsWithin(container, KILL_PATIENCE_MS)))
+    if (!(await this.#endsWithin(container, KILL_TIMEOUT_MS)))
       throw new EssaimError({
         class: 'internal',
         code: 'still-running',
@@ -102,7 +102,7 @@ export class Ending {
   async withMachine(containers: readonly Container[], withinMs: number): Promise<void> {
     this.#lifecycle.machineEnds = true
     for (const container of containers) container.restartTimer?.clear()
-    const longestMs = Math.max(0, withinMs - LAST_PATIENCE_MS)
+    const longestMs = Math.max(0, withinMs - LAST_TIMEOUT_MS)
     await Promise.all(containers.map((container) => this.#endWithMachine(container, longestMs)))
   }
 
@@ -114,7 +114,7 @@ export class Ending {
     void this.#sendWhenHandled(container, signalNumber(signal), graceMs)
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
-    if (!(await this.#endsWithin(container, LAST_PATIENCE_MS)))
+    if (!(await this.#endsWithin(container, LAST_TIMEOUT_MS)))
       this.#context.options.logger.warn({ container: container.id }, 'container still runs after SIGKILL')
   }
 
@@ -135,17 +135,17 @@ export class Ending {
    * Sends a signal as soon as the program handles it. Before that, the kernel discards signals to the container's first
    * process, so a program that has just started would miss its stop signal.
    */
-  async #sendWhenHandled(container: Container, signal: number, patienceMs = HANDLER_PATIENCE_MS): Promise<void> {
+  async #sendWhenHandled(container: Container, signal: number, timeoutMs = HANDLER_TIMEOUT_MS): Promise<void> {
     const { clock } = this.#context.options
     const { progress } = container
     const run = progress.process
-    const untilMs = clock.monotonicMs() + patienceMs
-    let waitMs = FIRST_HANDLER_LOOK_MS
+    const untilMs = clock.monotonicMs() + timeoutMs
+    let waitMs = FIRST_HANDLER_POLL_MS
     // A paused program cannot install a handler. The signal resumes it.
     while (run && !progress.paused && wouldDropSignal(run.pid, signal) && clock.monotonicMs() < untilMs) {
       await sleep(clock, waitMs)
       if (progress.process !== run) return
-      waitMs = Math.min(waitMs * 2, LAST_HANDLER_LOOK_MS)
+      waitMs = Math.min(waitMs * 2, LAST_HANDLER_POLL_MS)
     }
     this.#send(container, signal)
   }
@@ -211,11 +211,11 @@ export class Ending {
     if (stops) container.progress.stoppedByUser = true
     void this.#sendWhenHandled(container, number)
     this.#context.events.container(container, 'kill', { signal: String(number) })
-    if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_PATIENCE_MS)
+    if (number === signalNumber('SIGKILL')) await this.#endsWithin(container, KILL_TIMEOUT_MS)
   }
 
   /** @param reference the container as the user named it */
-  async remove(container: Container, reference: string, options: RemoveOptions): Promise<void> {
+  async remove(container: Container, reference: string, options: ContainerRemoveOptions): Promise<void> {
     if (container.removing) throw removalInProgress(reference)
     // Use the queue, so that no start is in progress or begins between the check and the mark.
     await container.queue.run(() => {
@@ -264,7 +264,7 @@ function removalInProgress(reference: string): Error {
 }
 
 /** Marks the container as being removed. It can no longer be started. @throws conflict */
-function markRemoved(container: Container, reference: string, { force }: RemoveOptions): void {
+function markRemoved(container: Container, reference: string, { force }: ContainerRemoveOptions): void {
   if (container.removing) throw removalInProgress(reference)
   const status = statusOf(container)
   if (!force && (container.running || status === 'restarting')) {

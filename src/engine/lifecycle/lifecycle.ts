@@ -15,7 +15,7 @@ import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { SandboxState } from '../../overlay/contract.ts'
 import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
 import { attachAll } from '../network/attachments.ts'
-import { tellNetworks } from '../network/connections.ts'
+import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, type EngineContext } from '../context.ts'
 import { hostFilePaths, writeHostFiles } from '../network/host-files.ts'
@@ -170,7 +170,7 @@ export class Lifecycle {
 
   async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {
     const { devices, logger } = this.#context.options
-    const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.machine)
+    const { spec, warnings } = buildSpec(specInput(container, prepared), this.#context.kernel)
     for (const warning of warnings) logger.warn({ container: container.id, warning }, 'container limit is not applied')
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
   }
@@ -204,7 +204,7 @@ export class Lifecycle {
       ...sandboxRequest(container, options.plane, options.dns ?? NO_DNS),
       ...(remapping && { userNamespace: remapping.namespacePath }),
     })
-    tellNetworks(this.#context, container, 'connect')
+    publishNetworkEvents(this.#context, container, 'connect')
     return sandbox
   }
 
@@ -228,7 +228,7 @@ export class Lifecycle {
         chownSync(path, remapping.uids.first, remapping.gids.first)
     return {
       rootfs,
-      architecture: this.#context.machine.architecture,
+      architecture: this.#context.kernel.architecture,
       cgroup: cgroupOf(this.#context, container),
       netnsPath: sandbox?.netnsPath ?? (shared ? `/proc/${String(shared.progress.process?.pid)}/ns/net` : undefined),
       newNetwork: kind === 'none',

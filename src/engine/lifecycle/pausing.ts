@@ -5,8 +5,8 @@ import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 
 /** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
-const FREEZE_PATIENCE_MS = 5_000
-const FREEZE_LOOK_MS = 5
+const FREEZE_TIMEOUT_MS = 5_000
+const FREEZE_POLL_MS = 5
 
 /** @throws conflict; internal `still-running` */
 export function pause(context: EngineContext, container: Container): Promise<void> {
@@ -15,7 +15,7 @@ export function pause(context: EngineContext, container: Container): Promise<voi
     if (container.progress.paused) throw conflict('container-paused', `container ${container.id} is already paused`)
     const cgroup = cgroupOf(context, container)
     context.cgroups.freeze(cgroup, true)
-    if (!(await standsStill(context, cgroup))) {
+    if (!(await untilFrozen(context, cgroup))) {
       context.cgroups.freeze(cgroup, false)
       throw internalError(
         'still-running',
@@ -29,12 +29,12 @@ export function pause(context: EngineContext, container: Container): Promise<voi
 }
 
 /** Waits until all processes are frozen. It polls, because the kernel sends no notification. */
-async function standsStill(context: EngineContext, cgroup: string): Promise<boolean> {
-  for (let waitedMs = 0; waitedMs <= FREEZE_PATIENCE_MS; waitedMs += FREEZE_LOOK_MS) {
+async function untilFrozen(context: EngineContext, cgroup: string): Promise<boolean> {
+  for (let waitedMs = 0; waitedMs <= FREEZE_TIMEOUT_MS; waitedMs += FREEZE_POLL_MS) {
     const state = context.cgroups.freezing(cgroup)
     // No process is frozen: the container has ended, or a signal has resumed it.
     if (state !== 'partly') return state === 'whole'
-    await sleep(context.options.clock, FREEZE_LOOK_MS)
+    await sleep(context.options.clock, FREEZE_POLL_MS)
   }
   return false
 }

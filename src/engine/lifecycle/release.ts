@@ -6,14 +6,14 @@ import { sleep } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { detach } from '../network/attachments.ts'
-import { tellNetworks } from '../network/connections.ts'
+import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 import { networkKind } from '../network/networks.ts'
 import { unmountSources } from '../files/volumes.ts'
 
 /** Time limit for the end of commands. conmon reports it at once, unless the machine is heavily overloaded. */
-const COMMANDS_PATIENCE_MS = 5_000
+const COMMANDS_TIMEOUT_MS = 5_000
 
 /**
  * Releases a run that has ended, was interrupted or never began. It may already be released. The log and the written
@@ -41,7 +41,7 @@ export async function releaseRun(
     removal,
     unmountSources(options.volumes, container),
     // Hooks run in the bundle when the runtime forgets the container.
-    Promise.allSettled([withPatience(context, commandsEnded()), forgotten]).then(() =>
+    Promise.allSettled([withTimeLimit(context, commandsEnded()), forgotten]).then(() =>
       rm(bundle, { recursive: true, force: true }),
     ),
     forgotten,
@@ -59,17 +59,17 @@ export async function releaseRun(
  * Waits for commands, because a command that is starting creates files in the bundle. The wait is limited, so that a
  * blocked command does not delay the report of the container's end.
  */
-async function withPatience(context: EngineContext, commandsEnded: Promise<void>): Promise<void> {
+async function withTimeLimit(context: EngineContext, commandsEnded: Promise<void>): Promise<void> {
   const late = new AbortController()
-  const patience = sleep(context.options.clock, COMMANDS_PATIENCE_MS, late.signal).catch(() => undefined)
-  await Promise.race([commandsEnded, patience])
+  const timeout = sleep(context.options.clock, COMMANDS_TIMEOUT_MS, late.signal).catch(() => undefined)
+  await Promise.race([commandsEnded, timeout])
   late.abort()
 }
 
 async function releaseNetwork(context: EngineContext, container: Container): Promise<void> {
   const { options } = context
   try {
-    if (options.plane.sandbox(container.id) !== undefined) tellNetworks(context, container, 'disconnect')
+    if (options.plane.sandbox(container.id) !== undefined) publishNetworkEvents(context, container, 'disconnect')
     await options.plane.destroySandbox(container.id)
   } finally {
     await detach(options, container)

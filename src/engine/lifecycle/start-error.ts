@@ -9,8 +9,8 @@ const EXIT_START_FAILED = 128
 /** Converts the OCI runtime's error to the message that Docker's clients look for. */
 export function startError(thrown: unknown, command: string): EssaimError {
   if (thrown instanceof EssaimError && thrown.code !== 'runtime-refused' && thrown.code !== 'conmon-died') return thrown
-  const said = messageOf(thrown).trim()
-  const reason = runtimeReason(said, command)
+  const errorText = messageOf(thrown).trim()
+  const reason = runtimeReason(errorText, command)
   // Docker answers 400 for a command that cannot be run. Its client then exits with 126 or 127.
   const wrongCommand = reason.includes('exec: "')
   return new EssaimError({
@@ -22,21 +22,21 @@ export function startError(thrown: unknown, command: string): EssaimError {
   })
 }
 
-function runtimeReason(said: string, command: string): string {
-  const missing = /executable file [`"]?([^`"]+)[`"]?:? not found/.exec(said)
+function runtimeReason(errorText: string, command: string): string {
+  const missing = /executable file [`"]?([^`"]+)[`"]?:? not found/.exec(errorText)
   if (missing)
     return `unable to start container process: exec: "${missing[1] ?? command}": executable file not found in $PATH`
-  if (/executable file .* not found in \$PATH/.test(said))
+  if (/executable file .* not found in \$PATH/.test(errorText))
     return `unable to start container process: exec: "${command}": executable file not found in $PATH`
   if (
     /^open executable: (Permission denied|Operation not permitted|Is a directory)|exec.*permission denied|is not executable/i.test(
-      said,
+      errorText,
     )
   )
     return `unable to start container process: exec: "${command}": permission denied`
-  if (/open executable: No such file|exec.*no such file or directory|executable .* No such file/i.test(said))
+  if (/open executable: No such file|exec.*no such file or directory|executable .* No such file/i.test(errorText))
     return `unable to start container process: exec: "${command}": stat ${command}: no such file or directory`
-  return said
+  return errorText
 }
 
 /** Returns the exit code that `docker inspect` shows for a container that could not be started. */

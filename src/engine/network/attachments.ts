@@ -62,10 +62,10 @@ export async function attachOne(
 /** Returns the container's addresses on all networks, or on one. */
 export async function detach(parts: AttachmentParts, container: Container, networkId?: string): Promise<void> {
   const { progress } = container
-  const going = (progress.attachments ?? []).filter(
+  const leaving = (progress.attachments ?? []).filter(
     (attachment) => networkId === undefined || attachment.networkId === networkId,
   )
-  if (going.length === 0) return
-  progress.attachments = (progress.attachments ?? []).filter((attachment) => !going.includes(attachment))
-  await Promise.all(going.map(async (attachment) => parts.clusterNetworks?.detach(attachment)))
+  if (leaving.length === 0) return
+  progress.attachments = (progress.attachments ?? []).filter((attachment) => !leaving.includes(attachment))
+  await Promise.all(leaving.map(async (attachment) => parts.clusterNetworks?.detach(attachment)))
 }

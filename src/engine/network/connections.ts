@@ -115,7 +115,7 @@ async function connect(
     context.records.save(container.record)
     updateHostFiles(context, container, before)
   })
-  if (container.running && known) tell(context, container, 'connect', known)
+  if (container.running && known) publishEvent(context, container, 'connect', known)
 }
 
 function endpointsWithout({ facts }: Container, { id, name }: NetworkName): Readonly<Record<string, EndpointSettings>> {
@@ -149,7 +149,7 @@ export async function disconnectNetwork(
     context.records.save(container.record)
     updateHostFiles(context, container, before)
   })
-  if (container.running && known) tell(context, container, 'disconnect', known)
+  if (container.running && known) publishEvent(context, container, 'disconnect', known)
 }
 
 /** Throws if the container is being removed. @throws conflict `container-removing` */
@@ -158,7 +158,7 @@ function refuseRemoved(container: Container): void {
     throw conflict('container-removing', 'container is marked for removal and its networks cannot be changed')
 }
 
-function tell(
+function publishEvent(
   context: EngineContext,
   container: Container,
   action: 'connect' | 'disconnect',
@@ -172,9 +172,13 @@ function tell(
 }
 
 /** Reports network events for a container. It is on its networks from the start to the end of a run. */
-export function tellNetworks(context: EngineContext, container: Container, action: 'connect' | 'disconnect'): void {
+export function publishNetworkEvents(
+  context: EngineContext,
+  container: Container,
+  action: 'connect' | 'disconnect',
+): void {
   for (const [name, settings] of Object.entries(container.facts.endpoints)) {
     const network = context.options.plane.network(settings.NetworkID || name)
-    if (network !== undefined) tell(context, container, action, network)
+    if (network !== undefined) publishEvent(context, container, action, network)
   }
 }

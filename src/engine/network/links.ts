@@ -123,7 +123,7 @@ export interface Linked {
 }
 
 /** Left out, because every image has these variables and they do not describe the service. */
-const UNTOLD = ['HOME', 'PATH']
+const OMITTED_VARIABLES = ['HOME', 'PATH']
 
 /** @param name name of the container that has the link */
 export function linkVariables(name: string, { alias, address, ports, env }: Linked): readonly string[] {
@@ -143,7 +143,9 @@ export function linkVariables(name: string, { alias, address, ports, env }: Link
       ]
     }),
     `${prefix}_NAME=/${name}/${alias}`,
-    ...env.filter((entry) => !UNTOLD.includes(entry.split('=', 1)[0] ?? '')).map((entry) => `${prefix}_ENV_${entry}`),
+    ...env
+      .filter((entry) => !OMITTED_VARIABLES.includes(entry.split('=', 1)[0] ?? ''))
+      .map((entry) => `${prefix}_ENV_${entry}`),
   ]
 }
 

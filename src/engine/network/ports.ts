@@ -1,8 +1,14 @@
 /** Converts `-p` and `-P` to requests for the network plane, and published ports to the format of `inspect`. Pure. */
 import { isIP } from 'node:net'
 import { invalidArgument } from '../../base/errors.ts'
-import type { ContainerConfig, HostConfig, Port, PortBinding as ApiBinding, PortMap } from '../../engine-api/containers.ts'
-import type { PortBinding, PortProtocol } from '../../overlay/contract.ts'
+import type {
+  ContainerConfig,
+  HostConfig,
+  Port,
+  PortBinding as ApiBinding,
+  PortMap,
+} from '../../engine-api/containers.ts'
+import type { HostPortBinding, PortProtocol } from '../../overlay/contract.ts'
 
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp']
 
@@ -17,7 +23,7 @@ export function parsePort(text: string): { readonly port: number; readonly proto
   return { port, protocol: lower as PortProtocol }
 }
 
-export function portBindings(hostConfig: HostConfig): readonly PortBinding[] {
+export function portBindings(hostConfig: HostConfig): readonly HostPortBinding[] {
   return Object.entries(hostConfig.PortBindings ?? {}).flatMap(([text, bindings]) => {
     const { port, protocol } = parsePort(text)
     // Clients may leave out the address, the port or both.
@@ -32,7 +38,7 @@ export function portBindings(hostConfig: HostConfig): readonly PortBinding[] {
 }
 
 /** Checks the host addresses of published ports. @throws invalid-argument `bad-port` for an invalid address */
-export function checkHostAddresses(bindings: readonly PortBinding[]): void {
+export function checkHostAddresses(bindings: readonly HostPortBinding[]): void {
   for (const { hostAddress } of bindings) {
     if (hostAddress !== '' && isIP(hostAddress) === 0)
       throw invalidArgument('bad-port', `invalid IP address: ${hostAddress}`)
@@ -57,7 +63,7 @@ export function exposedPorts(
 }
 
 /** Returns `NetworkSettings.Ports`. Ports that are only exposed have the value null. */
-export function portMap(config: ContainerConfig, published: readonly PortBinding[]): PortMap {
+export function portMap(config: ContainerConfig, published: readonly HostPortBinding[]): PortMap {
   const map: Record<string, ApiBinding[] | null> = {}
   for (const each of exposedPorts(config)) map[`${each.containerPort}/${each.protocol}`] = null
   for (const each of published) {
@@ -71,7 +77,7 @@ export function portMap(config: ContainerConfig, published: readonly PortBinding
 }
 
 /** Returns the `Ports` field of `docker ps`. */
-export function portList(config: ContainerConfig, published: readonly PortBinding[]): readonly Port[] {
+export function portList(config: ContainerConfig, published: readonly HostPortBinding[]): readonly Port[] {
   const open = exposedPorts(config)
     .filter(
       (each) =>

@@ -9,7 +9,7 @@ import type {
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { chooseAppArmor, DEFAULT_MASKED_PATHS, DEFAULT_READONLY_PATHS } from '../../runtime/spec/index.ts'
 import type { Container } from '../container.ts'
-import type { ContainerGlance } from '../contract.ts'
+import type { BriefInspect } from '../contract.ts'
 import { logPath, nowNs, type EngineContext } from '../context.ts'
 import { hostFilePaths } from '../network/host-files.ts'
 import { inspectedLinks } from '../network/links.ts'
@@ -67,7 +67,7 @@ export function mountPoints(container: Container): readonly MountPoint[] {
 }
 
 /** Returns the part of `inspectContainer` that needs no lookups. */
-export function glanceAt(container: Container): ContainerGlance {
+export function briefInspect(container: Container): BriefInspect {
   return { Id: container.id, State: stateOf(container), Config: container.facts.config }
 }
 
@@ -101,7 +101,7 @@ export function inspectContainer(
     AppArmorProfile:
       chooseAppArmor(
         { apparmor: securityOptions(facts.hostConfig.SecurityOpt ?? []).apparmor, privileged: hidden },
-        context.machine,
+        context.kernel,
       ) ?? '',
     ExecIDs: execIds.length > 0 ? execIds : null,
     HostConfig: {

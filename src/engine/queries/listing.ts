@@ -13,7 +13,7 @@ import { containerTests, newestFirst, matchesLabel } from './list-filters.ts'
 /** Number of containers measured at the same time. Each measurement reads a whole directory tree. */
 const SIZE_WALKS = 2
 
-export interface ListOptions {
+export interface ContainerQuery {
   readonly all: boolean
   readonly limit?: number
   readonly size: boolean
@@ -28,7 +28,7 @@ export class Listing {
     this.#context = context
   }
 
-  async list(options: ListOptions): Promise<readonly ContainerSummary[]> {
+  async list(options: ContainerQuery): Promise<readonly ContainerSummary[]> {
     const test = containerTests(this.#context, options.filters)
     const limited = options.limit !== undefined && options.limit > 0
     const anyState =
@@ -108,10 +108,10 @@ const UNITS_NS: Readonly<Record<string, number>> = { ms: 1e6, s: 1e9, m: 60e9, h
 function pruneTest(context: EngineContext, filters: Filters): (container: Container) => boolean {
   for (const key of filters.keys())
     if (!['label', 'label!', 'until'].includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
-  const untils = (filters.get('until') ?? []).map((text) => untilNs(text, nowNs(context)))
+  const limitsNs = (filters.get('until') ?? []).map((text) => untilNs(text, nowNs(context)))
   const [labels, notLabels] = [filters.get('label') ?? [], filters.get('label!') ?? []]
   return ({ facts }) =>
-    untils.every((until) => BigInt(facts.createdNs) < until) &&
+    limitsNs.every((until) => BigInt(facts.createdNs) < until) &&
     labels.every((label) => matchesLabel(facts.config.Labels, label)) &&
     !notLabels.some((label) => matchesLabel(facts.config.Labels, label))
 }

@@ -5,7 +5,7 @@ import { AcmeSettings, type Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/contract.ts'
 import type { AcmeComponents } from './orders.ts'
-import { planCertificates, type PlanInput, type Step } from './plan.ts'
+import { planCertificates, type PlanInput, type CertificateStep } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'
 import { wantedNames } from './wanted.ts'
 
@@ -29,7 +29,7 @@ interface RunningStep {
 class AcmeLoop extends RoundLoop {
   readonly #components: AcmeComponents
   /** Steps outlast their round, so that a slow order delays no other. */
-  readonly #running = new Map<Step, RunningStep>()
+  readonly #running = new Map<CertificateStep, RunningStep>()
 
   constructor(components: AcmeComponents) {
     super(components, { name: 'acme' })
@@ -76,7 +76,7 @@ class AcmeLoop extends RoundLoop {
     }
   }
 
-  async #run(step: Step, signal: AbortSignal): Promise<void> {
+  async #run(step: CertificateStep, signal: AbortSignal): Promise<void> {
     const { store, clock, logger } = this.#components
     const settings = store.view((view) => view.cluster()?.http?.acme) ?? AcmeSettings.create()
     try {

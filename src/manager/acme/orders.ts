@@ -18,7 +18,7 @@ import type { Store } from '../store/contract.ts'
 import { Authority, createKey, createRequest, refusal } from './authority.ts'
 import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'
 import { readKeyedChain } from './own.ts'
-import { chargeOrder, countFailure, type Step } from './plan.ts'
+import { chargeOrder, countFailure, type CertificateStep } from './plan.ts'
 import { credentialIn, directoryOf } from './settings.ts'
 
 /** After this time, the authority validates even if a node does not have the challenge. It may never ask that node. */
@@ -46,10 +46,10 @@ interface Context extends AcmeComponents {
   readonly signal: AbortSignal
 }
 
-type OrderStep = Extract<Step, { kind: 'order' }>
+type OrderStep = Extract<CertificateStep, { kind: 'order' }>
 
 /** Runs a step, and stores its result or its failure. Rejects only if it is aborted or cannot write the store. */
-export function applyStep(context: Context, step: Step): Promise<void> {
+export function applyStep(context: Context, step: CertificateStep): Promise<void> {
   switch (step.kind) {
     case 'register':
       return register(context).catch((error: unknown) => accountFailed(context, error))

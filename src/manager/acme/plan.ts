@@ -11,7 +11,7 @@ import type {
 } from '../../../proto/gen/objects.ts'
 import { withoutWildcard } from './names.ts'
 import { directoryOf } from './settings.ts'
-import type { Source, WantedOrder } from './wanted.ts'
+import type { CertificateSource, WantedOrder } from './wanted.ts'
 
 const MINUTE_MS = 60_000
 /** Further steps wait until one has ended. */
@@ -25,7 +25,7 @@ const WORKER_ORDER_BURST = 50
 const AFTER_REFUSAL = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
 const AFTER_INTERRUPTION = { firstMs: 2_000, factor: 2, maxMs: 10 * MINUTE_MS }
 
-export type Step =
+export type CertificateStep =
   | { readonly kind: 'register' }
   /** Begins an order, or continues the stored one. */
   | { readonly kind: 'order'; readonly domain: string; readonly challenge: WantedOrder['challenge'] }
@@ -37,9 +37,9 @@ export interface PlanInput {
   readonly settings: AcmeSettings | undefined
   /** The account at the authority of the settings. */
   readonly account: AcmeAccount | undefined
-  readonly wanted: ReadonlyMap<string, Source>
+  readonly wanted: ReadonlyMap<string, CertificateSource>
   readonly certificates: ReadonlyMap<string, AcmeCertificate>
-  readonly running: readonly Step[]
+  readonly running: readonly CertificateStep[]
   /** By the store's clock, for back-offs. */
   readonly nowMs: number
   /** By the machine's clock, for the dates in certificates. */
@@ -47,14 +47,17 @@ export interface PlanInput {
 }
 
 interface Scheduled {
-  readonly step: Step
+  readonly step: CertificateStep
   readonly inMs: number
 }
 
 /** Returns the steps to start now, and the time until another one is due (Infinity if none is). */
-export function planCertificates(input: PlanInput): { readonly steps: readonly Step[]; readonly wakeInMs: number } {
+export function planCertificates(input: PlanInput): {
+  readonly steps: readonly CertificateStep[]
+  readonly wakeInMs: number
+} {
   const busy = new Set(input.running.map(subjectOf))
-  const steps: Step[] = []
+  const steps: CertificateStep[] = []
   let wakeInMs = Infinity
   for (const { step, inMs } of [...cleaning(input), ...ordering(input)]) {
     if (inMs > 0) wakeInMs = Math.min(wakeInMs, inMs)
@@ -66,7 +69,7 @@ export function planCertificates(input: PlanInput): { readonly steps: readonly S
 }
 
 /** Steps with the same subject run one after another. A name and its wildcard use the same TXT record. */
-const subjectOf = (step: Step): string => (step.kind === 'register' ? '' : withoutWildcard(step.domain))
+const subjectOf = (step: CertificateStep): string => (step.kind === 'register' ? '' : withoutWildcard(step.domain))
 
 function ordering(input: PlanInput): readonly Scheduled[] {
   const { settings, account, nowMs } = input

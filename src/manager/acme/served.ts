@@ -6,7 +6,7 @@ import { wildcardOf } from './names.ts'
 import { OwnCertificates } from './own.ts'
 import { retryAtMs } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'
-import { wantedNames, type Source } from './wanted.ts'
+import { wantedNames, type CertificateSource } from './wanted.ts'
 
 /** Returns the certificates for the proxies. No name is in the `domains` of two, and the users' own come first. */
 export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
@@ -64,7 +64,7 @@ export function certificateStates(view: ReadView, dateMs: number): readonly Cert
     })
 }
 
-function factsOf(view: ReadView, domain: string, source: Source, dateMs: number): Partial<CertificateState> {
+function factsOf(view: ReadView, domain: string, source: CertificateSource, dateMs: number): Partial<CertificateState> {
   if (source.from === 'secret') {
     const { secretName, notAfterMs } = source.certificate
     const reason = notAfterMs > dateMs ? '' : 'create a secret with a new certificate, or remove this one'

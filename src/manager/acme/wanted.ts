@@ -19,24 +19,24 @@ export interface WantedOrder {
   readonly trusted: boolean
 }
 
-export type Source =
+export type CertificateSource =
   | WantedOrder
   | { readonly from: 'secret'; readonly certificate: OwnCertificate }
   | { readonly from: 'wildcard' }
   | { readonly from: 'nowhere'; readonly reason: string }
 
-const nowhere = (reason: string): Source => ({ from: 'nowhere', reason })
+const nowhere = (reason: string): CertificateSource => ({ from: 'nowhere', reason })
 
 /** Returns the source for each wanted name. The names of services come first. */
-export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
-  const sources = new Map<string, Source>()
+export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSource> {
+  const sources = new Map<string, CertificateSource>()
   if (view.cluster()?.http?.enabled !== true) return sources
   const settings = acmeSettingsOf(view)
   const own = new OwnCertificates(view)
-  const add = (domain: string, restrict = (order: WantedOrder): Source => order): void => {
+  const add = (domain: string, restrict = (order: WantedOrder): CertificateSource => order): void => {
     if (sources.has(domain)) return
     const certificate = own.covering(domain)
-    const source: Source = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
+    const source: CertificateSource = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
     sources.set(domain, source.from === 'authority' ? restrict(source) : source)
   }
   for (const { declarations } of httpServices(view).map(sourceOfService)) {
@@ -56,7 +56,7 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, Source> {
   return sources
 }
 
-function orderFor(domain: string, settings: AcmeSettings | undefined): Source {
+function orderFor(domain: string, settings: AcmeSettings | undefined): CertificateSource {
   if (!isDomain(domain)) return nowhere('certificates are ordered for domain names only')
   if (!settings) return nowhere('no certificates are ordered: run "essaim http enable --email ADDRESS"')
   if (settings.directoryUrl === '' && !isPublic(domain))
@@ -71,8 +71,9 @@ function orderFor(domain: string, settings: AcmeSettings | undefined): Source {
  * A worker may be hostile, and it receives the key. With DNS-01 it could get one for any name of the zone, such as the
  * mail server's. HTTP-01 succeeds only for names that already lead to this cluster.
  */
-function orderForWorker(view: ReadView, domain: string, position: number): Source {
-  const refusal = (what: string): Source => nowhere(`plain containers of a worker get ${what}: use a service`)
+function orderForWorker(view: ReadView, domain: string, position: number): CertificateSource {
+  const refusal = (what: string): CertificateSource =>
+    nowhere(`plain containers of a worker get ${what}: use a service`)
   if (isWildcard(domain)) return refusal('no wildcards')
   if (position >= MAX_NAMES_PER_WORKER) return refusal(`at most ${MAX_NAMES_PER_WORKER} certificates`)
   if (!view.get('acmeCertificate', domain) && view.count('acmeCertificate') >= MAX_CERTIFICATES_FOR_WORKERS)
@@ -81,7 +82,7 @@ function orderForWorker(view: ReadView, domain: string, position: number): Sourc
 }
 
 /** A name that has a certificate of its own keeps renewing it until the wildcard is issued. */
-function usesWildcard(view: ReadView, sources: ReadonlyMap<string, Source>, domain: string): boolean {
+function usesWildcard(view: ReadView, sources: ReadonlyMap<string, CertificateSource>, domain: string): boolean {
   const wildcard = wildcardOf(domain)
   if (wildcard === domain || sources.get(domain)?.from === 'secret' || sources.get(wildcard)?.from !== 'authority')
     return false

@@ -10,13 +10,13 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { Change, ReadView } from '../store/contract.ts'
-import { Books, type Holding } from './books.ts'
+import { Allocations, type Holding } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
 import { isAllocated } from './networks.ts'
 import { isEnded } from './tasks.ts'
 
 export class Follower {
-  readonly books = new Books()
+  readonly allocations = new Allocations()
   readonly ordinals = new Ordinals()
   /** Ids of the objects to check in the next round. */
   readonly networks = new Set<string>()
@@ -43,7 +43,7 @@ export class Follower {
     for (const task of view.list('task')) this.#setTask(task)
     const ended = [...view.list('task')].filter((task) => task.networks.length > 0 && this.#isOver(task))
     ended.sort((left, right) => (left.status?.timestampMs ?? 0) - (right.status?.timestampMs ?? 0))
-    this.books.resume(ended.flatMap(({ networks }) => holdingsOf(networks)))
+    this.allocations.resume(ended.flatMap(({ networks }) => holdingsOf(networks)))
   }
 
   take(change: Change): void {
@@ -97,8 +97,8 @@ export class Follower {
       return
     }
     this.#failedNetworks.delete(network.id)
-    if (this.books.hasNetwork(network.id)) return
-    this.books.openNetwork(network)
+    if (this.allocations.hasNetwork(network.id)) return
+    this.allocations.openNetwork(network)
     this.#unblock(network.id, Number.POSITIVE_INFINITY)
     this.#retryServices()
     if (network.spec?.ingress === true) for (const nodeId of this.#nodeIds) this.nodes.add(nodeId)
@@ -106,7 +106,7 @@ export class Follower {
 
   /** Removes a network. Another network may be waiting for its subnet. */
   #removeNetwork({ id, spec }: Network): void {
-    this.books.closeNetwork(id)
+    this.allocations.closeNetwork(id)
     this.networks.delete(id)
     this.#failedNetworks.delete(id)
     this.#retryNetworks()
@@ -116,7 +116,7 @@ export class Follower {
   #setNode(node: Node): void {
     this.#nodeIds.add(node.id)
     this.ordinals.hold(node.id, node.ordinal)
-    this.#freed(this.books.hold(`node:${node.id}`, holdingsOf(node.attachments)))
+    this.#freed(this.allocations.hold(`node:${node.id}`, holdingsOf(node.attachments)))
     if (node.ordinal === 0 || node.attachments.length === 0) this.nodes.add(node.id)
   }
 
@@ -124,8 +124,8 @@ export class Follower {
     this.#nodeIds.delete(nodeId)
     this.nodes.delete(nodeId)
     this.ordinals.release(nodeId)
-    this.#freed(this.books.hold(`node:${nodeId}`, []))
-    for (const taskId of this.#orphans.get(nodeId) ?? []) this.#freed(this.books.hold(`task:${taskId}`, []))
+    this.#freed(this.allocations.hold(`node:${nodeId}`, []))
+    for (const taskId of this.#orphans.get(nodeId) ?? []) this.#freed(this.allocations.hold(`task:${taskId}`, []))
     this.#orphans.delete(nodeId)
   }
 
@@ -135,8 +135,8 @@ export class Follower {
   }
 
   #setService(service: Service, previous?: Service): void {
-    this.books.holdPorts(service.id, ingressPorts(previous?.endpoint), ingressPorts(service.endpoint))
-    this.#freed(this.books.hold(`service:${service.id}`, service.endpoint?.virtualIps ?? []))
+    this.allocations.holdPorts(service.id, ingressPorts(previous?.endpoint), ingressPorts(service.endpoint))
+    this.#freed(this.allocations.hold(`service:${service.id}`, service.endpoint?.virtualIps ?? []))
     this.services.add(service.id)
     this.#serviceIds.add(service.id)
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
@@ -146,8 +146,8 @@ export class Follower {
     this.services.delete(service.id)
     this.#serviceIds.delete(service.id)
     this.serviceErrors.delete(service.id)
-    this.books.holdPorts(service.id, ingressPorts(service.endpoint), [])
-    this.#freed(this.books.hold(`service:${service.id}`, []))
+    this.allocations.holdPorts(service.id, ingressPorts(service.endpoint), [])
+    this.#freed(this.allocations.hold(`service:${service.id}`, []))
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
   }
 
@@ -160,7 +160,7 @@ export class Follower {
     this.tasks.delete(task.id)
     this.#forgetBlocked(task.id)
     if (task.networks.length === 0) return
-    this.#freed(this.books.hold(`task:${task.id}`, this.#isOver(task) ? [] : holdingsOf(task.networks)))
+    this.#freed(this.allocations.hold(`task:${task.id}`, this.#isOver(task) ? [] : holdingsOf(task.networks)))
     if (!isOrphaned(task) || !this.#nodeIds.has(task.nodeId)) return
     const orphans = this.#orphans.get(task.nodeId) ?? new Set()
     this.#orphans.set(task.nodeId, orphans.add(task.id))
@@ -171,14 +171,14 @@ export class Follower {
     this.#forgetBlocked(task.id)
     if (task.networks.length === 0) return
     this.#orphans.get(task.nodeId)?.delete(task.id)
-    this.#freed(this.books.hold(`task:${task.id}`, []))
+    this.#freed(this.allocations.hold(`task:${task.id}`, []))
   }
 
   #freed(networkIds: readonly string[]): void {
     for (const networkId of networkIds) this.#unblock(networkId, 1)
     if (networkIds.length > 0) this.#retryServices()
     // The subnet of a removed network becomes free when the last task on it has stopped.
-    if (networkIds.some((networkId) => !this.books.hasNetwork(networkId))) this.#retryNetworks()
+    if (networkIds.some((networkId) => !this.allocations.hasNetwork(networkId))) this.#retryNetworks()
   }
 
   #retryNetworks(): void {

@@ -5,7 +5,7 @@
  * No address, port, VNI or ordinal is assigned twice, and freed ones are reused last. If a node is unreachable, its
  * tasks keep their addresses until the node reports that they have ended, or is removed. The task reaper keeps these
  * tasks in the store until then. If an allocation fails, the task's status says why, and it is retried when something
- * becomes free. The allocator's record (books.ts) depends only on the replicated objects.
+ * becomes free. The allocator's record (allocations.ts) depends only on the replicated objects.
  *
  * Start it only on the leader. When a new cluster object exists, it creates the networks `ingress`, `bridge` and
  * `host`. The control API checks specs and port conflicts beforehand.

@@ -134,7 +134,7 @@ class AllocatorLoop extends RoundLoop {
     try {
       await this.#store.update((view) => write(view, chunk, taken), signal)
     } catch (error) {
-      for (const holding of taken) this.#follower.books.release(holding)
+      for (const holding of taken) this.#follower.allocations.release(holding)
       if (chunk.length > 1 && hasCode(error, 'transaction-too-large')) {
         const half = chunk.length >>> 1
         await this.#writeChunk(chunk.slice(0, half), ids, signal, write)

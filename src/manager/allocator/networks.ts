@@ -16,7 +16,7 @@ import {
   type Cidr,
 } from '../../overlay/ipam/index.ts'
 import type { ReadView } from '../store/contract.ts'
-import { FIRST_VNI, LAST_VNI } from './books.ts'
+import { FIRST_VNI, LAST_VNI } from './allocations.ts'
 
 /** Marks networks of the nodes (bridge, host) that services can use. Users cannot set this label. */
 export const PREDEFINED_LABEL = 'com.docker.swarm.predefined'

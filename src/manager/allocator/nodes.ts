@@ -1,7 +1,7 @@
 /** Allocates a node's ordinal and its gateway address on the ingress network. */
 import type { NetworkAttachment, Node } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
-import type { Books } from './books.ts'
+import type { Allocations } from './allocations.ts'
 import { findIngress, isAllocated } from './networks.ts'
 
 /** The used ordinals. Finds the next free one without a pass over the nodes. */
@@ -33,10 +33,15 @@ export class Ordinals {
 }
 
 /** Returns the node with its allocations, or undefined if nothing is missing. */
-export function allocateNode(node: Node, view: ReadView, books: Books, ordinals: Ordinals): Node | undefined {
+export function allocateNode(
+  node: Node,
+  view: ReadView,
+  allocations: Allocations,
+  ordinals: Ordinals,
+): Node | undefined {
   const ordinal = node.ordinal === 0 ? ordinals.choose() : node.ordinal
   ordinals.hold(node.id, ordinal)
-  const attachments = attachmentsFor(node, view, books)
+  const attachments = attachmentsFor(node, view, allocations)
   const same = ordinal === node.ordinal && JSON.stringify(attachments) === JSON.stringify(node.attachments)
   return same ? undefined : { ...node, ordinal, attachments }
 }
@@ -45,11 +50,11 @@ export function allocateNode(node: Node, view: ReadView, books: Books, ordinals:
  * Returns the node's attachment to the ingress network. If no address is free, the node has none and does not take part
  * in the mesh.
  */
-function attachmentsFor(node: Node, view: ReadView, books: Books): readonly NetworkAttachment[] {
+function attachmentsFor(node: Node, view: ReadView, allocations: Allocations): readonly NetworkAttachment[] {
   const ingress = findIngress(view)
   if (ingress === undefined || !isAllocated(ingress)) return []
   const known = node.attachments.find((attachment) => attachment.networkId === ingress.id)
   if (known !== undefined && known.addresses.length > 0) return [known]
-  const address = books.allocate(ingress.id)
+  const address = allocations.allocate(ingress.id)
   return address === undefined ? [] : [{ networkId: ingress.id, addresses: [address], aliases: [], driverOptions: {} }]
 }

@@ -1,7 +1,7 @@
 /** Allocates and writes objects within a store transaction. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import type { Holding } from './books.ts'
+import type { Holding } from './allocations.ts'
 import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
 import { allocateNode } from './nodes.ts'
@@ -17,20 +17,25 @@ export function knowsLocalSubnets(view: ReadView): boolean {
   return false
 }
 
-export function writeNetworks(view: WriteView, ids: readonly string[], { books }: Follower): void {
+export function writeNetworks(view: WriteView, ids: readonly string[], { allocations }: Follower): void {
   for (const id of ids) {
     const network = view.get('network', id)
     if (network === undefined || isAllocated(network)) continue
-    const next = allocateNetwork(view, network, books.lingeringSubnets())
+    const next = allocateNetwork(view, network, allocations.lingeringSubnets())
     if (isAllocated(next) || next.allocationError !== network.allocationError) view.update('network', next)
   }
 }
 
-export function writeNodes(view: WriteView, ids: readonly string[], { books, ordinals }: Follower, taken: Taken): void {
+export function writeNodes(
+  view: WriteView,
+  ids: readonly string[],
+  { allocations, ordinals }: Follower,
+  taken: Taken,
+): void {
   for (const id of ids) {
     const node = view.get('node', id)
     if (node === undefined) continue
-    const changed = allocateNode(node, view, books, ordinals)
+    const changed = allocateNode(node, view, allocations, ordinals)
     if (changed === undefined) continue
     for (const { networkId, addresses } of changed.attachments) {
       if (!node.attachments.some((known) => known.networkId === networkId))
@@ -44,7 +49,7 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
   for (const id of ids) {
     const service = view.get('service', id)
     if (service === undefined) continue
-    const outcome = allocateService(service, view, follower.books)
+    const outcome = allocateService(service, view, follower.allocations)
     if (outcome.kind === 'failed') {
       follower.serviceErrors.set(id, outcome.reason)
       continue
@@ -77,7 +82,7 @@ export function writeTasks(
       task.desiredState > TaskState.COMPLETE
     )
       continue
-    const outcome = allocateTask(task, view, follower.books, follower.serviceErrors.get(task.serviceId), nowMs)
+    const outcome = allocateTask(task, view, follower.allocations, follower.serviceErrors.get(task.serviceId), nowMs)
     if (outcome.kind === 'allocated') {
       taken.push(...outcome.holdings)
       view.update('task', outcome.task)

@@ -10,7 +10,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
-import type { Books } from './books.ts'
+import type { Allocations } from './allocations.ts'
 import { findIngress, isAllocated } from './networks.ts'
 
 export function needsIngress(service: Service): boolean {
@@ -35,11 +35,11 @@ export type ServiceOutcome =
   | { readonly kind: 'failed'; readonly reason: string }
 
 /** Returns the service's endpoint. New addresses and ports are reserved at once. */
-export function allocateService(service: Service, view: ReadView, books: Books): ServiceOutcome {
+export function allocateService(service: Service, view: ReadView, allocations: Allocations): ServiceOutcome {
   const spec = service.spec?.endpoint
-  const ports = choosePorts(spec?.ports ?? [], service.endpoint?.ports ?? [], books)
+  const ports = choosePorts(spec?.ports ?? [], service.endpoint?.ports ?? [], allocations)
   if (ports === undefined) return { kind: 'failed', reason: 'no free published port between 30000 and 32767' }
-  const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, books)
+  const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, allocations)
   if (typeof virtualIps === 'string') return { kind: 'failed', reason: virtualIps }
   const endpoint: Endpoint = { spec, ports, virtualIps, routed: isRouted(service, view) || undefined }
   return JSON.stringify(endpoint) === JSON.stringify(service.endpoint)
@@ -61,7 +61,7 @@ export function isServiceAllocated(service: Service, view: ReadView): boolean {
 function choosePorts(
   wanted: readonly PortConfig[],
   current: readonly PortConfig[],
-  books: Books,
+  allocations: Allocations,
 ): readonly PortConfig[] | undefined {
   const spare = current.filter((port) => port.mode === PublishMode.INGRESS)
   const ports: PortConfig[] = []
@@ -72,14 +72,18 @@ function choosePorts(
     }
     const at = spare.findIndex((known) => known.protocol === port.protocol && known.targetPort === port.targetPort)
     const [kept] = at < 0 ? [] : spare.splice(at, 1)
-    const publishedPort = kept?.publishedPort ?? books.choosePort(port.protocol)
+    const publishedPort = kept?.publishedPort ?? allocations.choosePort(port.protocol)
     if (publishedPort === undefined) return undefined
     ports.push({ ...port, publishedPort })
   }
   return ports
 }
 
-function chooseVirtualIps(service: Service, view: ReadView, books: Books): readonly Endpoint_VirtualIp[] | string {
+function chooseVirtualIps(
+  service: Service,
+  view: ReadView,
+  allocations: Allocations,
+): readonly Endpoint_VirtualIp[] | string {
   const current = service.endpoint?.virtualIps ?? []
   const chosen: Endpoint_VirtualIp[] = []
   const fresh: Endpoint_VirtualIp[] = []
@@ -88,9 +92,9 @@ function chooseVirtualIps(service: Service, view: ReadView, books: Books): reado
     if (network?.nodeLocal === true) continue
     const known = current.find((virtual) => virtual.networkId === networkId)
     const address =
-      known?.address ?? (network !== undefined && isAllocated(network) ? books.allocate(networkId) : undefined)
+      known?.address ?? (network !== undefined && isAllocated(network) ? allocations.allocate(networkId) : undefined)
     if (address === undefined) {
-      for (const holding of fresh) books.release(holding)
+      for (const holding of fresh) allocations.release(holding)
       return whyNoAddress(network, networkId)
     }
     const virtual = known ?? { networkId, address }

@@ -7,7 +7,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
-import type { Books, Holding } from './books.ts'
+import type { Allocations, Holding } from './allocations.ts'
 import { isAllocated } from './networks.ts'
 import { isServiceAllocated, networksOf, whyNoAddress } from './services.ts'
 
@@ -25,7 +25,7 @@ export function isEnded(task: Task): boolean {
 export function allocateTask(
   task: Task,
   view: ReadView,
-  books: Books,
+  allocations: Allocations,
   serviceError: string | undefined,
   nowMs: number,
 ): TaskOutcome {
@@ -36,9 +36,9 @@ export function allocateTask(
   const attachments: NetworkAttachment[] = []
   const holdings: Holding[] = []
   for (const config of networkConfigs(task, service, view)) {
-    const outcome = attach(config, view, books)
+    const outcome = attach(config, view, allocations)
     if ('reason' in outcome) {
-      for (const holding of holdings) books.release(holding)
+      for (const holding of holdings) allocations.release(holding)
       return { kind: 'failed', ...outcome }
     }
     attachments.push(outcome)
@@ -86,7 +86,7 @@ function networkConfigs(task: Task, service: Service | undefined, view: ReadView
 function attach(
   config: NetworkAttachmentConfig,
   view: ReadView,
-  books: Books,
+  allocations: Allocations,
 ): NetworkAttachment | { readonly reason: string; readonly networkId?: string } {
   const network = view.get('network', config.target)
   const base = { networkId: config.target, aliases: config.aliases, driverOptions: config.driverOptions }
@@ -95,13 +95,13 @@ function attach(
     return { reason: whyNoAddress(network, config.target), networkId: config.target }
   const [asked] = config.addresses
   if (asked !== undefined) {
-    const { result, address } = books.take(network.id, asked)
+    const { result, address } = allocations.take(network.id, asked)
     if (result === 'taken') return { ...base, addresses: [address] }
     const name = network.spec?.annotations?.name ?? network.id
     const why = result === 'in-use' ? 'is already in use' : 'is outside its subnets'
     return { reason: `address ${asked} ${why} in network ${name}`, networkId: network.id }
   }
-  const address = books.allocate(network.id)
+  const address = allocations.allocate(network.id)
   return address === undefined
     ? { reason: whyNoAddress(network, network.id), networkId: network.id }
     : { ...base, addresses: [address] }

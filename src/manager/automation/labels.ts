@@ -5,7 +5,7 @@ import { durationNs } from '../../base/units.ts'
 /** Longer than any valid value. It limits the work of the parsers. */
 const MAX_VALUE_LENGTH = 256
 
-export class Labels {
+export class LabelReader {
   readonly #labels: Readonly<Record<string, string>>
 
   constructor(labels: Readonly<Record<string, string>>) {

@@ -4,7 +4,7 @@ import { hasCode } from '../../base/errors.ts'
 import { AUTOMATION_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { wantsRoutes } from '../../http/routes/index.ts'
 import { containerOf } from '../service-state.ts'
-import { badLabel, Labels, PERIOD, periodMs } from './labels.ts'
+import { badLabel, LabelReader, PERIOD, periodMs } from './labels.ts'
 import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'
 import { cronjobWarnings, isJobMode, readSchedulePolicy, type SchedulePolicy } from './schedule-policy.ts'
 
@@ -50,12 +50,12 @@ export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined)
   const { scale, schedule, image } = readPolicies(spec)
   if (scale ?? schedule ?? image)
     requireLevel(cluster?.featureLevel ?? 0, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
-  const ofContainers = new Labels(containerOf(spec)?.labels ?? {})
+  const ofContainers = new LabelReader(containerOf(spec)?.labels ?? {})
   const misplaced = [...OWN_PREFIXES, 'swarm.cronjob'].flatMap((prefix) => ofContainers.under(prefix))
   return [
     ...misplaced.map((name) => `label ${name} has no effect on containers; put it on the service (deploy.labels)`),
     ...(scale ? routeWarnings(scale, spec, cluster) : []),
-    ...cronjobWarnings(new Labels(spec.annotations?.labels ?? {}), spec),
+    ...cronjobWarnings(new LabelReader(spec.annotations?.labels ?? {}), spec),
   ]
 }
 
@@ -71,7 +71,7 @@ function routeWarnings(
 }
 
 function readPolicies(spec: ServiceSpec): Policies {
-  const labels = new Labels(spec.annotations?.labels ?? {})
+  const labels = new LabelReader(spec.annotations?.labels ?? {})
   const scale = readScalePolicy(labels, spec)
   const schedule = readSchedulePolicy(labels, spec)
   if (scale && schedule?.action === 'run') throw badLabel('essaim.scale.max', 'a scheduled job cannot be autoscaled')
@@ -80,7 +80,7 @@ function readPolicies(spec: ServiceSpec): Policies {
   return { scale, schedule, image }
 }
 
-function readImagePolicy(labels: Labels, spec: ServiceSpec): ImagePolicy | undefined {
+function readImagePolicy(labels: LabelReader, spec: ServiceSpec): ImagePolicy | undefined {
   labels.allowOnly(UPDATE, [''])
   const period = labels.read(UPDATE, `"webhook" or ${PERIOD}`, (text) =>
     text === 'webhook' ? Infinity : periodMs(text),

@@ -1,7 +1,7 @@
 /** Reads the labels `essaim.scale.*`. docs/scaling.md describes them. */
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import { sizeBytes } from '../../base/units.ts'
-import { badLabel, PERIOD, periodMs, type Labels } from './labels.ts'
+import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 /** Units: requests per second, open requests, processors, bytes. */
 export const METRICS = ['requests', 'concurrency', 'cpu', 'memory'] as const
@@ -23,7 +23,7 @@ const DEFAULT_QUIET_MS = 300_000
 const MIN_MEMORY_BYTES = 1024 * 1024
 
 /** @throws invalid-argument `bad-label` */
-export function readScalePolicy(labels: Labels, spec: ServiceSpec): ScalePolicy | undefined {
+export function readScalePolicy(labels: LabelReader, spec: ServiceSpec): ScalePolicy | undefined {
   const [first] = labels.under(SCALE)
   if (first === undefined) return undefined
   labels.allowOnly(
@@ -42,7 +42,7 @@ export function readScalePolicy(labels: Labels, spec: ServiceSpec): ScalePolicy 
   return { min, max, targets, quietMs: labels.read(`${SCALE}.quiet`, PERIOD, periodMs) ?? DEFAULT_QUIET_MS }
 }
 
-function readTargets(labels: Labels, spec: ServiceSpec): ScalePolicy['targets'] {
+function readTargets(labels: LabelReader, spec: ServiceSpec): ScalePolicy['targets'] {
   const { reservations, limits } = spec.task?.resources ?? {}
   const cpus = (reservations?.nanoCpus || limits?.nanoCpus || 1e9) / 1e9
   const bytes = reservations?.memoryBytes || limits?.memoryBytes || 0

@@ -3,7 +3,7 @@ import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../base/errors.ts'
 import { containerOf } from '../service-state.ts'
-import { badLabel, PERIOD, periodMs, type Labels } from './labels.ts'
+import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 export interface Times {
   /** The expression with its time zone. */
@@ -44,7 +44,7 @@ export function isJobMode(spec: ServiceSpec | undefined): boolean {
 }
 
 /** @throws invalid-argument `bad-label` */
-export function readSchedulePolicy(labels: Labels, spec: ServiceSpec): SchedulePolicy | undefined {
+export function readSchedulePolicy(labels: LabelReader, spec: ServiceSpec): SchedulePolicy | undefined {
   labels.allowOnly(SCHEDULE, ['', '.timezone', '.overlap'])
   const overlap = labels.read(`${SCHEDULE}.overlap`, OVERLAPS.join(', '), (text) =>
     OVERLAPS.find((each) => each === text),
@@ -56,7 +56,7 @@ export function readSchedulePolicy(labels: Labels, spec: ServiceSpec): ScheduleP
 }
 
 /** swarm-cronjob forces an update at each time. That runs a service whose tasks end, and restarts any other. */
-function readCronjob(labels: Labels, spec: ServiceSpec): SchedulePolicy {
+function readCronjob(labels: LabelReader, spec: ServiceSpec): SchedulePolicy {
   if (labels.text(SCHEDULE) !== undefined) throw badLabel(SCHEDULE, `cannot be combined with ${CRONJOB}.enable`)
   const mode = spec.mode?.mode
   const isStopped = mode?.$case === 'replicated' && mode.value.replicas === 0
@@ -70,7 +70,7 @@ function readCronjob(labels: Labels, spec: ServiceSpec): SchedulePolicy {
 }
 
 /** Unknown labels of swarm-cronjob are not errors, because its later versions may add some. */
-export function cronjobWarnings(labels: Labels, spec: ServiceSpec): readonly string[] {
+export function cronjobWarnings(labels: LabelReader, spec: ServiceSpec): readonly string[] {
   if (!labels.flag(`${CRONJOB}.enable`)) return []
   const unknown = labels.under(CRONJOB).filter((name) => !CRONJOB_LABELS.includes(name.slice(CRONJOB.length + 1)))
   const warnings = unknown.map((name) => `label ${name} is not supported and has no effect`)
@@ -79,7 +79,7 @@ export function cronjobWarnings(labels: Labels, spec: ServiceSpec): readonly str
   return warnings
 }
 
-function readTimes(labels: Labels, name: string): Times {
+function readTimes(labels: LabelReader, name: string): Times {
   const [, prefixed, expression = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(labels.text(name)?.trim() ?? '') ?? []
   if (expression === '') throw badLabel(name, 'missing; set a cron expression such as "0 3 * * *"')
   const zone = prefixed ?? labels.text(`${SCHEDULE}.timezone`) ?? 'UTC'

@@ -14,7 +14,7 @@ import { IssuanceState, Node, type Cluster } from '../../../proto/gen/objects.ts
 import type { CallContext, Handlers } from '../rpc/contract.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
 import { hostOf } from '../rpc/handler-adapter.ts'
-import { COMPLAINTS_BURST, COMPLAINTS_PER_SECOND, MAX_RATED_ADDRESSES } from '../rpc/limits.ts'
+import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../rpc/limits.ts'
 import type { Store } from '../store/contract.ts'
 import { rootSigner, type Signer } from './authority.ts'
 import { externalSigner } from './external.ts'
@@ -78,13 +78,13 @@ class Issuer {
   /** Cached with the root that it belongs to, because importing the key is slow. */
   #cached: { readonly key: string; readonly signer: Signer } | undefined
 
-  readonly #complaints: RateLimit
+  readonly #warnings: RateLimit
 
   constructor(components: CaComponents) {
     this.#components = components
-    this.#complaints = new RateLimit(components, {
-      perSecond: COMPLAINTS_PER_SECOND,
-      burst: COMPLAINTS_BURST,
+    this.#warnings = new RateLimit(components, {
+      perSecond: WARNINGS_PER_SECOND,
+      burst: WARNINGS_BURST,
       maxKeys: MAX_RATED_ADDRESSES,
     })
   }
@@ -113,7 +113,7 @@ class Issuer {
       }
     } catch (error) {
       const kind = error instanceof EssaimError ? error.code : ''
-      if (this.#complaints.take(`${hostOf(address)} ${kind}`))
+      if (this.#warnings.take(`${hostOf(address)} ${kind}`))
         logger.warn({ address, error: messageOf(error) }, 'certificate refused')
       throw error
     }

@@ -133,7 +133,7 @@ function attachment(id: string, nodeId: string, request: AttachNetworkRequest, n
 
 function addressed(store: Store, id: string, signal: AbortSignal): Promise<Task> {
   return new Promise((resolve, reject) => {
-    const look = (): void => {
+    const check = (): void => {
       const task = store.view((view) => view.get('task', id))
       const state = task?.status?.state ?? TaskState.NEW
       if (task !== undefined && state === TaskState.NEW && (task.status?.error ?? '') === '') return
@@ -147,7 +147,7 @@ function addressed(store: Store, id: string, signal: AbortSignal): Promise<Task>
       end()
       reject(signal.reason as Error)
     }
-    const unsubscribe = store.onCommit(look)
+    const unsubscribe = store.onCommit(check)
     const end = (): void => {
       unsubscribe()
       signal.removeEventListener('abort', aborted)
@@ -157,6 +157,6 @@ function addressed(store: Store, id: string, signal: AbortSignal): Promise<Task>
       return
     }
     signal.addEventListener('abort', aborted, { once: true })
-    look()
+    check()
   })
 }

@@ -2,7 +2,7 @@
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import { invalidArgument } from '../../base/errors.ts'
 
-export class Filters {
+export class ListFilters {
   readonly #values: ReadonlyMap<string, readonly string[]>
 
   /** @throws invalid-argument `bad-filter` for an unknown key */

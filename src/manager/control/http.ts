@@ -13,8 +13,8 @@ import { badField } from './refusals.ts'
 
 const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
 
-export function httpVerbs({ store, machineClock }: ControlParts) {
-  const state = (): HttpState => store.view((view) => stateOf(view, (machineClock ?? store.clock).wallMs()))
+export function httpVerbs({ store, systemClock }: ControlParts) {
+  const state = (): HttpState => store.view((view) => stateOf(view, (systemClock ?? store.clock).wallMs()))
   return {
     async getHttp(): Promise<HttpState> {
       return state()

@@ -15,7 +15,7 @@ import { newClusterObjectId } from '../../base/ids.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
 import type { ReadView } from '../store/contract.ts'
-import { Filters } from './filters.ts'
+import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { inUse, nameTaken } from './refusals.ts'
@@ -46,7 +46,7 @@ export function networkVerbs({ store, random }: ControlParts) {
 
     /** Omits the nodes' own networks, which are in the store only so that services can refer to them. */
     async listNetworks(request: ListRequest): Promise<NetworkList> {
-      const filters = new Filters(request, FILTER_KEYS)
+      const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => ({
         networks: [...view.list('network')].filter((network) => networkMatches(network, filters)),
       }))
@@ -92,7 +92,7 @@ function usageOf(view: ReadView, id: string): NetworkUsage {
   return { addresses, services }
 }
 
-function networkMatches({ id, spec }: Network, filters: Filters): boolean {
+function networkMatches({ id, spec }: Network, filters: ListFilters): boolean {
   const labels = spec?.annotations?.labels ?? {}
   return (
     !Object.hasOwn(labels, PREDEFINED_LABEL) &&

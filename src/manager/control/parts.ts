@@ -9,7 +9,7 @@ export interface ControlParts {
   readonly store: Store
   readonly clock: Clock
   /** For the dates in certificates. Default: the store's clock. */
-  readonly machineClock?: Clock
+  readonly systemClock?: Clock
   readonly random: Random
   /** Collects log lines of tasks from their nodes. Expects full ids. */
   readonly logBroker: { readonly logs: ServerStreamHandler<LogsRequest, LogsReply> }

@@ -17,7 +17,7 @@ import { newClusterObjectId } from '../../base/ids.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
-import { Filters } from './filters.ts'
+import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { redactSecret } from './redact.ts'
 import { find } from './references.ts'
@@ -82,7 +82,7 @@ export function secretVerbs({ store, random }: ControlParts) {
     },
 
     async listSecrets(request: ListRequest): Promise<SecretList> {
-      const filters = new Filters(request, FILTER_KEYS)
+      const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => ({
         secrets: [...view.list('secret')].filter((secret) => matches(secret, filters)).map(redactSecret),
       }))
@@ -123,7 +123,7 @@ export function configVerbs({ store, random }: ControlParts) {
 
     /** Returns the configs without their data, because all data together may exceed the size limit of a reply. */
     async listConfigs(request: ListRequest): Promise<ConfigList> {
-      const filters = new Filters(request, FILTER_KEYS)
+      const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => ({
         configs: [...view.list('config')].filter((config) => matches(config, filters)).map(withoutData),
       }))
@@ -153,7 +153,7 @@ function withoutData(config: Config): Config {
 
 type Payload = Secret | Config
 
-function matches({ id, spec }: Payload, filters: Filters): boolean {
+function matches({ id, spec }: Payload, filters: ListFilters): boolean {
   const name = spec?.annotations?.name ?? ''
   return (
     filters.begins('id', id) &&

@@ -31,7 +31,7 @@ import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import type { ControlParts } from './parts.ts'
-import { Filters } from './filters.ts'
+import { ListFilters } from './filters.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
 import { checkHttpPorts, routeWarnings } from './http.ts'
 import { redactService } from './redact.ts'
@@ -111,7 +111,7 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
     },
 
     async listServices(request: ListRequest): Promise<ServiceList> {
-      const filters = new Filters(request, FILTER_KEYS)
+      const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => {
         const services = [...view.list('service')].filter((service) => serviceMatches(service, filters))
         const counts = Object.fromEntries(services.map((service) => [service.id, countTasks(view, service)]))
@@ -126,7 +126,7 @@ function reread(view: ReadView, id: string): Service | undefined {
   return service && redactService(service)
 }
 
-function serviceMatches({ id, spec }: Service, filters: Filters): boolean {
+function serviceMatches({ id, spec }: Service, filters: ListFilters): boolean {
   return (
     filters.begins('name', spec?.annotations?.name ?? '') &&
     filters.begins('id', id) &&

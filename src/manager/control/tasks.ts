@@ -4,7 +4,7 @@ import { TaskSpec, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { isTaskDirty } from '../orchestrator/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
-import { Filters } from './filters.ts'
+import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { redactTask, redactTaskSpec } from './redact.ts'
 import { find, findTask } from './references.ts'
@@ -21,7 +21,7 @@ export function taskVerbs({ store }: ControlParts) {
     },
 
     async listTasks(request: ListRequest): Promise<TaskList> {
-      const filters = new Filters(request, FILTER_KEYS)
+      const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => taskList(matchingTasks(view, filters)))
     },
   }
@@ -50,7 +50,7 @@ export function taskName(task: Task): string {
   return `${task.serviceAnnotations?.name ?? ''}.${where}.${task.id}`
 }
 
-function* matchingTasks(view: ReadView, filters: Filters): Generator<Task> {
+function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
   const services = filters.values('service').map((reference) => find(view, 'service', reference).id)
   const nodes = filters.values('node').map((reference) => find(view, 'node', reference).id)
   const states = filters.values('desired-state').map(desiredState)

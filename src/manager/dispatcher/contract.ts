@@ -9,7 +9,7 @@ import type {
 } from '../../../proto/gen/dispatcher.ts'
 import type { NodeRole } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { Service } from '../../base/lifecycle.ts'
+import type { Startable } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import type { Leadership } from '../rpc/leader-proxy.ts'
@@ -20,7 +20,7 @@ import type { SessionLogs } from './session-logs.ts'
 import type { HeartbeatTimings } from './timings.ts'
 
 /** The identity of the other side, from its certificate. */
-export interface Caller {
+export interface PeerIdentity {
   readonly nodeId: string
   readonly role: NodeRole
 }
@@ -72,13 +72,13 @@ export interface ProgrammedTracker {
   onChange(listener: () => void): () => void
 }
 
-export interface Dispatcher extends Service {
+export interface Dispatcher extends Startable {
   /** Handles `Dispatcher.Session` of a worker or manager. */
-  session(channel: Channel<AgentFrame, DispatcherFrame>, caller: Caller): void
+  session(channel: Channel<AgentFrame, DispatcherFrame>, caller: PeerIdentity): void
   /** Handles `Dispatcher.Heartbeat`. */
-  heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: Caller): void
+  heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: PeerIdentity): void
   /** Handles `DispatcherRelay.Relay` of a manager. */
-  relay(channel: Channel<RelayUp, RelayDown>, caller: Caller): void
+  relay(channel: Channel<RelayUp, RelayDown>, caller: PeerIdentity): void
   readonly programmed: ProgrammedTracker
   readonly usage: ClusterUsage
   /** The log broker's access to the agents that have their session here. */

@@ -28,9 +28,15 @@ import type { Commit, ReadView } from '../store/contract.ts'
 import { untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
 import type { Channel, CloseReason } from './channel.ts'
-import type { Caller, Dispatcher, DispatcherComponents, DispatcherOptions, ProgrammedTracker } from './contract.ts'
+import type {
+  PeerIdentity,
+  Dispatcher,
+  DispatcherComponents,
+  DispatcherOptions,
+  ProgrammedTracker,
+} from './contract.ts'
 import type { LeaderHub } from './leader/hub.ts'
-import { certificateNotice, isAskedToRenew, managerList, ownNodeNews, sameManagers, trustRoot } from './notices.ts'
+import { certificateNotice, isAskedToRenew, managerList, concernsOwnNode, sameManagers, trustRoot } from './notices.ts'
 import { RelayLink } from './relay-link.ts'
 import { RelayOutbox } from './relay-outbox.ts'
 import { acceptedUpdates, descriptionRefusal } from './reports.ts'
@@ -204,7 +210,7 @@ class ManagerDispatcher implements Dispatcher {
       // The announced restart is committed, so the agent may now disconnect.
       if ((node.status?.restartGraceMs ?? 0) > 0) this.#close(session, 'ended')
     } else if (session !== undefined) {
-      if (ownNodeNews(previous, node)) session.send({ $case: 'node', value: node })
+      if (concernsOwnNode(previous, node)) session.send({ $case: 'node', value: node })
       const cluster = this.#components.store.view((view) => view.cluster())
       const notice = certificateNotice(previous, node, cluster)
       if (notice !== undefined) session.send({ $case: 'certificate', value: notice })
@@ -222,7 +228,7 @@ class ManagerDispatcher implements Dispatcher {
     if (timings.heartbeatMs === this.#timings.heartbeatMs) return
     this.#timings = timings
     this.#link.hub?.retime(timings)
-    for (const stream of this.#heartbeatStreams) this.#answer(stream, this.#trouble())
+    for (const stream of this.#heartbeatStreams) this.#answer(stream, this.#problem())
   }
 
   #timingsNow(): HeartbeatTimings {
@@ -271,7 +277,7 @@ class ManagerDispatcher implements Dispatcher {
 
   // Sessions.
 
-  session(channel: Channel<AgentFrame, DispatcherFrame>, caller: Caller): void {
+  session(channel: Channel<AgentFrame, DispatcherFrame>, caller: PeerIdentity): void {
     let session: AgentSession | undefined
     let greeted = false
     const early: AgentFrame[] = []
@@ -305,7 +311,7 @@ class ManagerDispatcher implements Dispatcher {
    */
   async #admit(
     channel: Channel<AgentFrame, DispatcherFrame>,
-    caller: Caller,
+    caller: PeerIdentity,
     hello: AgentHello,
     gone: AbortSignal,
   ): Promise<AgentSession | undefined> {
@@ -468,7 +474,7 @@ class ManagerDispatcher implements Dispatcher {
 
   // Heartbeats and relays.
 
-  heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: Caller): void {
+  heartbeat(channel: Channel<HeartbeatRequest, HeartbeatReply>, caller: PeerIdentity): void {
     this.#heartbeatStreams.add(channel)
     channel.onFrame((request) => this.#answer(channel, this.#beat(request, caller)))
     channel.onClosed(() => this.#heartbeatStreams.delete(channel))
@@ -481,14 +487,14 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   /** Returns why the agent should choose another manager; '' if there is no reason. */
-  #beat(request: HeartbeatRequest, caller: Caller): string {
+  #beat(request: HeartbeatRequest, caller: PeerIdentity): string {
     const session = this.#sessions.get(request.sessionId)
     if (request.sessionId !== '' && session?.nodeId !== caller.nodeId) return 'unknown-session'
     if (session !== undefined) {
       this.#heard(session, request.stallMs)
       if (session.programmed(request.programmedSequence)) this.#outbox.programmedChanged()
     }
-    return this.#trouble()
+    return this.#problem()
   }
 
   #heard(session: AgentSession, stallMs: number): void {
@@ -497,13 +503,13 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   /** Returns why this manager cannot serve agents well; '' if it can. */
-  #trouble(): string {
+  #problem(): string {
     const { leaderlessAfterMs } = this.#options
     if (this.#link.leaderlessMs() > leaderlessAfterMs) return 'no-leader'
     return this.#components.stalledMs() > leaderlessAfterMs ? 'store-stands-still' : ''
   }
 
-  relay(channel: Channel<RelayUp, RelayDown>, caller: Caller): void {
+  relay(channel: Channel<RelayUp, RelayDown>, caller: PeerIdentity): void {
     const hub = this.#link.hub
     if (caller.role !== NodeRole.MANAGER)
       channel.close(permissionDenied('not-a-manager', 'only managers relay sessions'))

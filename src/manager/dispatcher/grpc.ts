@@ -13,7 +13,7 @@ import { managerChannelCredentials, managerChannelOptions } from '../rpc/client.
 import { mount, type CallContext, type MountedService } from '../rpc/contract.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
 import { serverChannel, clientChannel, type Channel } from './channel.ts'
-import type { Caller, Dispatcher, RelayConnector } from './contract.ts'
+import type { PeerIdentity, Dispatcher, RelayConnector } from './contract.ts'
 
 // The dispatcher as gRPC services, to be mounted on a manager's control server.
 
@@ -30,7 +30,7 @@ export function dispatcherServices(dispatcher: Dispatcher): readonly MountedServ
 }
 
 /** Returns the calling node. A node can open only its own session, and only directly, not through another manager. */
-function nodeCaller({ caller, forwardedBy }: CallContext): Caller {
+function nodeCaller({ caller, forwardedBy }: CallContext): PeerIdentity {
   if (caller.kind !== 'node' || forwardedBy !== undefined) {
     throw permissionDenied('not-a-node', 'a node certificate is required to call the dispatcher')
   }

@@ -17,7 +17,7 @@
  */
 export { clientChannel, serverChannel, channelPair, type Channel } from './channel.ts'
 export type {
-  Caller,
+  PeerIdentity,
   Dispatcher,
   DispatcherComponents,
   DispatcherOptions,

@@ -20,7 +20,7 @@ export function sameManagers(a: ManagerList, b: ManagerList): boolean {
 }
 
 /** Returns true if a change concerns the node's agent or its Engine API. */
-export function ownNodeNews(before: Node | undefined, after: Node): boolean {
+export function concernsOwnNode(before: Node | undefined, after: Node): boolean {
   if (before === undefined) return true
   const text = (node: Node): string =>
     JSON.stringify([

@@ -4,7 +4,7 @@
  */
 import type { AssignmentChange, Assignments, AgentFrame, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
-import { roughBytes } from './assignments/items.ts'
+import { estimateBytes } from './assignments/items.ts'
 import type { NodeFeed } from './assignments/node-feed.ts'
 import type { Channel } from './channel.ts'
 import type { RelayedSession } from './relay-outbox.ts'
@@ -22,7 +22,7 @@ function cutFrames(
   const parts: AssignmentChange[][] = [[]]
   let bytes = 0
   for (const change of changes) {
-    const size = roughBytes(change)
+    const size = estimateBytes(change)
     if (bytes > 0 && bytes + size > FRAME_BYTES) {
       parts.push([])
       bytes = 0

@@ -18,7 +18,7 @@ import {
 } from '../../../proto/gen/dispatcher.ts'
 import type { Clock } from '../../base/clock.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
-import type { Service } from '../../base/lifecycle.ts'
+import type { Startable } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { channelPair, clientChannel, serverChannel, type Channel } from '../dispatcher/channel.ts'
@@ -39,7 +39,7 @@ export interface LogBrokerComponents {
   readonly logger: Logger
 }
 
-export interface LogBroker extends Service {
+export interface LogBroker extends Startable {
   /** Handles `Control.Logs`. Resolves when there are no more lines or the client has disconnected. */
   logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: Pick<CallContext, 'signal'>): Promise<void>
   /** Handles `LogRelay.Subscribe` from another manager's broker. */

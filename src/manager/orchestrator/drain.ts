@@ -12,7 +12,7 @@ import { isDead, isLost } from './task-life.ts'
 export const DRAIN_LIMIT_MS = 2_000
 
 /** Tracks which network changes the nodes have applied. */
-export interface ProgrammedTracker {
+export interface DrainTracker {
   /**
    * Returns true when every node with a session has applied all network changes that concern it up to this store index.
    */
@@ -39,7 +39,7 @@ export function decideDrain({ task, nodeLost, programmed, nowMs }: DrainInput): 
   return { steps: [{ type: 'desire', taskId: task.id, state }] }
 }
 
-export function createDrainLoop(components: LoopComponents & { readonly programmed: ProgrammedTracker }): LeaderLoop {
+export function createDrainLoop(components: LoopComponents & { readonly programmed: DrainTracker }): LeaderLoop {
   const { programmed } = components
   /** Draining tasks, in the order of the store index at which each left the load balancers. */
   const draining = new Map<string, number>()

@@ -5,14 +5,14 @@ import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
-import type { KeyDecision, ModeContext, ServiceMode } from './service-mode.ts'
+import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { nodeIds, nodeTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot, type SlotInput } from './slot.ts'
 import { endedByItself, newestFirst } from './task-life.ts'
 import type { SlotKey } from './update.ts'
 import { isStartFirst } from './update-status.ts'
 
-const mode: ServiceMode = {
+const mode: ModeStrategy = {
   name: 'global-orchestrator',
   updates: true,
   handles: (service) => effectiveMode(service)?.$case === 'global',

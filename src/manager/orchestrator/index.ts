@@ -17,7 +17,7 @@
  */
 import type { LeaderLoop } from '../store/index.ts'
 import { createConstraintEnforcer } from './constraint-enforcer.ts'
-import { createDrainLoop, type ProgrammedTracker } from './drain.ts'
+import { createDrainLoop, type DrainTracker } from './drain.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
 import { createGlobalOrchestrator } from './global.ts'
 import { createOrphanMarker, createTaskReaper } from './reaper.ts'
@@ -26,7 +26,7 @@ import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
-  readonly programmed: ProgrammedTracker
+  readonly programmed: DrainTracker
 }
 
 /** Returns all loops. Start them together on a new leader. */
@@ -45,7 +45,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
 }
 
 export { createConstraintEnforcer } from './constraint-enforcer.ts'
-export { createDrainLoop, DRAIN_LIMIT_MS, type ProgrammedTracker } from './drain.ts'
+export { createDrainLoop, DRAIN_LIMIT_MS, type DrainTracker } from './drain.ts'
 export { createGlobalOrchestrator } from './global.ts'
 export { createOrphanMarker, createTaskReaper } from './reaper.ts'
 export { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'

@@ -5,7 +5,7 @@ import type { LeaderLoop } from '../store/index.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
 import { freeSlots } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
-import type { KeyDecision, ModeContext, ServiceMode } from './service-mode.ts'
+import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { slotTasks, nodeIds, nodeTasks } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
@@ -17,7 +17,7 @@ export function iterationOf(service: Service): number {
 }
 
 /** Returns true between the runs of a scheduled job. Empty slots and new nodes then get no task. */
-function isResting(service: Service): boolean {
+function isBetweenRuns(service: Service): boolean {
   return service.schedule?.running === false
 }
 
@@ -67,7 +67,7 @@ function endFormer({ schedule }: Service, task: Task, { nodeOf, nowMs }: SlotInp
 
 // Replicated jobs: a number of completions, with a limit of tasks that run at once.
 
-const REPLICATED_JOB: ServiceMode = {
+const REPLICATED_JOB: ModeStrategy = {
   name: 'replicated-job-orchestrator',
   updates: false,
   handles: (service) => effectiveMode(service)?.$case === 'replicatedJob',
@@ -78,7 +78,7 @@ const REPLICATED_JOB: ServiceMode = {
   decide: (context, key) => decideJobSlot(context.service, jobSlot(context, key)),
   replace: (context, key) => createReplacement(jobSlot(context, key), 0),
   balance({ service, make }, book, limit) {
-    if (isResting(service)) return { steps: [], done: true }
+    if (isBetweenRuns(service)) return { steps: [], done: true }
     const { total, atOnce } = sizeOf(service)
     const missing = Math.max(0, Math.min(total - book.occupied.size, atOnce - book.active.size))
     const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
@@ -118,7 +118,7 @@ function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): Slo
 
 // Global jobs: run once on every eligible node, including nodes that join later.
 
-const GLOBAL_JOB: ServiceMode = {
+const GLOBAL_JOB: ModeStrategy = {
   name: 'global-job-orchestrator',
   updates: false,
   handles: (service) => effectiveMode(service)?.$case === 'globalJob',
@@ -145,7 +145,7 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const decision = decideJobSlot(service, input)
   // A task that was stopped because its node was drained or down has not failed, so it runs again.
   const ran = input.tasks.some((task) => (task.jobIteration ?? 0) === iterationOf(service) && endedByItself(task))
-  if (fate === 'keeps' || isResting(service) || (decision.occupied && (decision.active === true || ran)))
+  if (fate === 'keeps' || isBetweenRuns(service) || (decision.occupied && (decision.active === true || ran)))
     return decision
   return {
     ...decision,

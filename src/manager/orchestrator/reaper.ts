@@ -26,7 +26,7 @@ export function decideTask(
   const orphanOfService = task.serviceId !== '' && service === undefined
   const useless = task.serviceId === '' ? isDead(task) : false
   if (orphanOfService || useless || task.desiredState === TaskState.REMOVE) {
-    if ((isDead(task) && !mayStillTalk(task, node)) || isUnplaced(task) || node === undefined)
+    if ((isDead(task) && !mayStillReport(task, node)) || isUnplaced(task) || node === undefined)
       return [{ type: 'remove', taskId: task.id }]
     return task.desiredState === TaskState.REMOVE ? [] : [{ type: 'desire', taskId: task.id, state: TaskState.REMOVE }]
   }
@@ -40,7 +40,7 @@ export function decideTask(
  * Returns true if the task may still run on an unreachable node and use its addresses. The task then stays in the
  * store, so that neither this leader nor the next assigns the addresses again.
  */
-export function mayStillTalk(task: Task, node: Node | undefined): boolean {
+export function mayStillReport(task: Task, node: Node | undefined): boolean {
   return node !== undefined && isLost(node) && (mayRun(task) || stateOf(task) === TaskState.ORPHANED)
 }
 
@@ -64,7 +64,7 @@ export function decideHistory(
     .slice(0, -1)
     .filter((task) => isDead(task) || (isUnplaced(task) && task.desiredState > TaskState.COMPLETE))
   return ended
-    .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillTalk(task, nodeOf(task)))
+    .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillReport(task, nodeOf(task)))
     .slice(0, tasks.length - limit)
     .map((task): StoreStep => ({ type: 'remove', taskId: task.id }))
 }
@@ -106,9 +106,9 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
  */
 function* concernedTasks(change: Change, view: ReadView): Generator<string, void> {
   const { kind, type, object } = change
-  if (kind === 'task' && type !== 'remove' && mayBeRipe(change as Change<'task'>)) yield object.id
+  if (kind === 'task' && type !== 'remove' && mayBeRemovable(change as Change<'task'>)) yield object.id
   else if (kind === 'service' && type === 'remove') yield* ids(view.tasks({ serviceId: object.id }))
-  else if (kind === 'node' && (type === 'remove' || cameOrWent(change as Change<'node'>)))
+  else if (kind === 'node' && (type === 'remove' || reachabilityChanged(change as Change<'node'>)))
     yield* ids(view.tasks({ nodeId: object.id }))
   else if (kind === 'cluster' && lowersLimit(change as Change<'cluster'>)) yield* ids(view.list('task'))
 }
@@ -117,11 +117,11 @@ function* concernedTasks(change: Change, view: ReadView): Generator<string, void
  * Returns false for a task that is starting or running, because its own changes cannot make it removable. Returns true
  * for a new task, because it makes its slot's history longer.
  */
-function mayBeRipe({ type, object: task }: Change<'task'>): boolean {
+function mayBeRemovable({ type, object: task }: Change<'task'>): boolean {
   return type === 'create' || isDead(task) || task.desiredState > TaskState.COMPLETE
 }
 
-function cameOrWent({ object, previous }: Change<'node'>): boolean {
+function reachabilityChanged({ object, previous }: Change<'node'>): boolean {
   return object.status?.state === NodeState.DOWN || previous?.status?.state === NodeState.DOWN
 }
 

@@ -21,7 +21,7 @@ import { isPaused, isStartFirst, isUpdating, updateConfigOf } from './update-sta
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
 export const MOVE_PAUSE_MS = 5_000
 /** Time until a service that is still changing is checked again. */
-const LOOK_AGAIN_MS = 1_000
+const RECHECK_MS = 1_000
 
 export type Balance =
   /** A task is starting, or the service does not match its spec for another reason. */
@@ -130,7 +130,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
       const balance = decideBalance(service, [...view.tasks({ serviceId })], [...view.list('node')])
       switch (balance.kind) {
         case 'unsettled':
-          return { steps: [], wakeAtMs: nowMs + LOOK_AGAIN_MS }
+          return { steps: [], wakeAtMs: nowMs + RECHECK_MS }
         case 'even':
           return finished(serviceId)
         case 'drop':
@@ -176,8 +176,8 @@ function concerned(
   if (change.type === 'remove') return []
   if (change.kind === 'node') {
     const { object, previous } = change as Change<'node'>
-    const came = takesTasks(object) && (previous === undefined || !takesTasks(previous))
-    return came ? askedOf(view, isAsked).map(({ id }) => id) : []
+    const becameAvailable = takesTasks(object) && (previous === undefined || !takesTasks(previous))
+    return becameAvailable ? askedOf(view, isAsked).map(({ id }) => id) : []
   }
   if (change.kind === 'service') {
     const { object, previous } = change as Change<'service'>

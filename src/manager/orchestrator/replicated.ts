@@ -5,7 +5,7 @@ import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
 import { freeSlots, removalOrder } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
-import type { ModeContext, ServiceMode, SlotBook } from './service-mode.ts'
+import type { ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot, type SlotInput } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
@@ -13,7 +13,7 @@ import { isWanted } from './task-life.ts'
 import type { SlotKey } from './update.ts'
 import { isRollingBack, isStartFirst } from './update-status.ts'
 
-const mode: ServiceMode = {
+const mode: ModeStrategy = {
   name: 'replicated-orchestrator',
   updates: true,
   handles: (service) => effectiveMode(service)?.$case === 'replicated',
@@ -65,10 +65,10 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
 
 function scaleUp(
   { make }: ModeContext,
-  book: SlotBook,
+  book: ServiceSlots,
   replicas: number,
   limit: number,
-): ReturnType<ServiceMode['balance']> {
+): ReturnType<ModeStrategy['balance']> {
   const missing = replicas - book.occupied.size
   const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
   for (const slot of slots) book.occupied.add(slot)
@@ -79,10 +79,10 @@ function scaleUp(
 
 function scaleDown(
   context: ModeContext,
-  book: SlotBook,
+  book: ServiceSlots,
   replicas: number,
   limit: number,
-): ReturnType<ServiceMode['balance']> {
+): ReturnType<ModeStrategy['balance']> {
   const steps: StoreStep[] = []
   if (book.removals.length === 0)
     book.removals = [...removalOrder(book.occupied as ReadonlySet<number>, (slot) => book.places.get(slot))].reverse()

@@ -1,7 +1,7 @@
 /** Chooses the slots to add or remove when a service is scaled. Pure. */
 
 /** The node and state of a slot's current task. */
-export interface Place {
+export interface SlotState {
   /** '' if the task has no node yet. */
   readonly nodeId: string
   readonly running: boolean
@@ -19,7 +19,10 @@ export function freeSlots(taken: ReadonlySet<unknown>, count: number, first = 1)
  * tasks of this service. It takes one task per node in turn, so that the remaining tasks stay evenly distributed.
  * Between equal slots the highest number goes first. Takes linear time, except for sorting the numbers.
  */
-export function removalOrder(slots: Iterable<number>, placeOf: (slot: number) => Place | undefined): readonly number[] {
+export function removalOrder(
+  slots: Iterable<number>,
+  placeOf: (slot: number) => SlotState | undefined,
+): readonly number[] {
   const idle: number[] = []
   const onNode = new Map<string, number>()
   /** Slots grouped by how many lower slots have their task on the same node. */

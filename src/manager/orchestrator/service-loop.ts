@@ -12,7 +12,7 @@ import type { Random } from '../../base/random.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView, ReadView } from '../store/index.ts'
 import { heldVolume, mayMoveEmpty, usesLocalVolumes } from '../local-volumes.ts'
-import type { ServiceMode, SlotBook } from './service-mode.ts'
+import type { ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
@@ -39,7 +39,7 @@ const SLOT_BUDGET = 500
 /** Limit of changes per slot and transaction. The remaining changes follow in a later transaction. */
 const SLOT_CHANGES = 50
 
-interface ServiceState extends SlotBook {
+interface ServiceState extends ServiceSlots {
   readonly id: string
   readonly dirty: Set<SlotKey>
   /** All slots must be checked, but `dirty` does not contain them yet. */
@@ -57,19 +57,19 @@ interface Budget {
 /** A timer belongs to a whole service or to one slot. */
 type TimerKey = string
 
-export function createServiceLoop(components: LoopComponents, mode: ServiceMode): LeaderLoop {
+export function createServiceLoop(components: LoopComponents, mode: ModeStrategy): LeaderLoop {
   return new ServiceLoop(components, mode)
 }
 
 class ServiceLoop extends RoundLoop {
-  readonly #mode: ServiceMode
+  readonly #mode: ModeStrategy
   readonly #components: LoopComponents
   readonly #services = new Map<string, ServiceState>()
   /** Services with pending work, oldest first. */
   readonly #queue = new Set<string>()
   readonly #timers: TimerQueue<TimerKey>
 
-  constructor(components: LoopComponents, mode: ServiceMode) {
+  constructor(components: LoopComponents, mode: ModeStrategy) {
     super(components, { name: mode.name })
     this.#mode = mode
     this.#components = components
@@ -164,7 +164,7 @@ class ServiceLoop extends RoundLoop {
     try {
       await this.#components.store.update((view) => this.#reconcile(view, taken))
     } catch (error) {
-      for (const id of taken) this.#startAnew(id)
+      for (const id of taken) this.#resetService(id)
       throw error
     }
     if (this.#queue.size > 0) this.wake()
@@ -258,7 +258,7 @@ class ServiceLoop extends RoundLoop {
     applySteps(view, steps)
   }
 
-  #context(view: WriteView, service: Service): Parameters<ServiceMode['decide']>[0] {
+  #context(view: WriteView, service: Service): Parameters<ModeStrategy['decide']>[0] {
     const { clock, random } = this.#components
     const nowMs = clock.wallMs()
     const cluster = view.cluster()
@@ -284,7 +284,7 @@ class ServiceLoop extends RoundLoop {
   }
 
   /** Discards all state in memory about a service after a failed transaction. */
-  #startAnew(serviceId: string): void {
+  #resetService(serviceId: string): void {
     if (!this.#services.has(serviceId)) return
     this.#services.set(serviceId, newState(serviceId))
     this.#queue.add(serviceId)

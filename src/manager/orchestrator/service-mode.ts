@@ -1,17 +1,17 @@
 /** The differences between service modes. service-loop.ts implements what they have in common. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
 import type { Change, ReadView } from '../store/index.ts'
-import type { Place } from './scale.ts'
+import type { SlotState } from './scale.ts'
 import type { SlotDecision } from './slot.ts'
 import type { StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 
 /** The leader's in-memory state of one service. */
-export interface SlotBook {
+export interface ServiceSlots {
   /** Slots that need no new task. */
   readonly occupied: Set<SlotKey>
   /** Node and state of occupied slots, used to scale down. */
-  readonly places: Map<SlotKey, Place>
+  readonly places: Map<SlotKey, SlotState>
   /** All slot numbers below this are occupied. */
   lowestFree: number
   /** Jobs only: slots whose task has not ended. */
@@ -35,7 +35,7 @@ export interface KeyDecision extends SlotDecision {
   readonly active?: boolean
 }
 
-export interface ServiceMode {
+export interface ModeStrategy {
   readonly name: string
   /** Rolling updates replace tasks of an old spec. */
   readonly updates: boolean
@@ -52,7 +52,7 @@ export interface ServiceMode {
   /** Adds or removes slots with at most `limit` changes. `done` is false when there is more to do. */
   balance(
     context: ModeContext,
-    book: SlotBook,
+    book: ServiceSlots,
     limit: number,
   ): { readonly steps: readonly StoreStep[]; readonly done: boolean }
 }

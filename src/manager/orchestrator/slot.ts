@@ -16,7 +16,7 @@ import { PublishMode, TaskState, type Node, type Task } from '../../../proto/gen
 import { nodeMatches, parseConstraints } from '../constraint/index.ts'
 import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
 import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
-import type { Place } from './scale.ts'
+import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf, takesTasks } from './task-life.ts'
 
@@ -42,7 +42,7 @@ export interface SlotDecision {
   /** The task that stays, while it is not running yet and replaces an outdated one. */
   readonly incomingId: string | undefined
   /** Node and state of the task that stays; undefined if there is none. */
-  readonly place?: Place
+  readonly place?: SlotState
   /** Time at which to decide again even if nothing changes. */
   readonly wakeAtMs: number | undefined
 }
@@ -75,10 +75,10 @@ export function decideSlot(input: SlotInput): SlotDecision {
   if (!shouldRestart(cause, input.tasks, input.job)) return decideUnrestarted(input, classes, cause, stops)
   // The delay slows down repeated failures. It does not apply if the task has an old spec or lost its node.
   const delayMs = classes.failed.includes(cause) && !input.isDirty(cause) ? restartDelayMs(cause) : 0
-  return { ...STANDING, steps: [...stops, createReplacement(input, delayMs)] }
+  return { ...UNCHANGED, steps: [...stops, createReplacement(input, delayMs)] }
 }
 
-const STANDING: SlotDecision = {
+const UNCHANGED: SlotDecision = {
   steps: [],
   occupied: true,
   outdated: false,
@@ -131,10 +131,10 @@ function causeOfReplacement({ isDirty }: SlotInput, { fit, leaving, failed, lost
 
 /** Decides on a slot without a task that is meant to run. */
 function decideEmpty({ tasks, isDirty, job }: SlotInput, { held }: Classes, steps: readonly StoreStep[]): SlotDecision {
-  if (held.length > 0) return { ...STANDING, steps, outdated: held.every(isDirty) }
+  if (held.length > 0) return { ...UNCHANGED, steps, outdated: held.every(isDirty) }
   const last = tasks.filter((task) => task.desiredState < TaskState.REMOVE && !task.draining).sort(newestFirst)[0]
   const ended = last !== undefined && !shouldRestart(last, tasks, job)
-  return { ...STANDING, steps, occupied: ended, outdated: ended && isDirty(last) }
+  return { ...UNCHANGED, steps, occupied: ended, outdated: ended && isDirty(last) }
 }
 
 /** Decides on a slot whose restart policy does not allow a new task. */
@@ -145,7 +145,7 @@ function decideUnrestarted(
   stops: readonly StoreStep[],
 ): SlotDecision {
   const departing = fit.length > 0 ? [] : leaving.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
-  return { ...STANDING, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
+  return { ...UNCHANGED, steps: [...stops, ...departing], outdated: input.isDirty(fit[0] ?? cause) }
 }
 
 function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: readonly StoreStep[]): SlotDecision {
@@ -166,7 +166,7 @@ function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: reado
 }
 
 /** Returns the node and state of the slot. During a replacement, those of the old task. */
-function placeOf({ fit, leaving }: Classes, kept: Task): Place {
+function placeOf({ fit, leaving }: Classes, kept: Task): SlotState {
   const running = [...fit, ...leaving].find((task) => stateOf(task) === TaskState.RUNNING)
   return { nodeId: (running ?? kept).nodeId, running: running !== undefined }
 }

@@ -43,7 +43,7 @@ export class UpdateProgress {
   readonly #byKey = new Map<SlotKey, Attempt>()
   readonly #starting = new Set<Attempt>()
   /** For each worker that waits for the update delay: when the delay ends. */
-  #restingUntilMs: number[] = []
+  #delayedUntilMs: number[] = []
   #failures: string[] = []
   #lastEventMs: number
 
@@ -125,10 +125,10 @@ export class UpdateProgress {
 
   /** Returns how many slots can be replaced now, and when the next worker becomes free. */
   freeWorkers(config: UpdateConfig, nowMs: number): { readonly count: number; readonly nextAtMs: number | undefined } {
-    this.#restingUntilMs = this.#restingUntilMs.filter((untilMs) => untilMs > nowMs)
-    const busy = this.#starting.size + this.#restingUntilMs.length
+    this.#delayedUntilMs = this.#delayedUntilMs.filter((untilMs) => untilMs > nowMs)
+    const busy = this.#starting.size + this.#delayedUntilMs.length
     const count = config.parallelism === 0 ? Number.MAX_SAFE_INTEGER : Math.max(0, config.parallelism - busy)
-    return { count, nextAtMs: this.#restingUntilMs.length === 0 ? undefined : Math.min(...this.#restingUntilMs) }
+    return { count, nextAtMs: this.#delayedUntilMs.length === 0 ? undefined : Math.min(...this.#delayedUntilMs) }
   }
 
   /**
@@ -137,7 +137,7 @@ export class UpdateProgress {
    */
   monitoredUntilMs(config: UpdateConfig): number | undefined {
     if (this.#starting.size > 0) return undefined
-    const workersDoneMs = Math.max(this.#lastEventMs, ...this.#restingUntilMs)
+    const workersDoneMs = Math.max(this.#lastEventMs, ...this.#delayedUntilMs)
     return this.#byTask.size === 0 ? this.#lastEventMs : workersDoneMs + monitorMs(config)
   }
 
@@ -166,7 +166,7 @@ export class UpdateProgress {
     this.#starting.delete(attempt)
     this.#lastEventMs = nowMs
     const delayMs = nsToMs(config.delayNs)
-    if (delayMs > 0) this.#restingUntilMs.push(nowMs + delayMs)
+    if (delayMs > 0) this.#delayedUntilMs.push(nowMs + delayMs)
   }
 }
 

@@ -37,7 +37,7 @@ export interface IncomingCall {
 export interface AdapterComponents {
   readonly logger: Logger
   /** Returns true if a refusal may be logged now. `about` identifies the client and the reason. */
-  mayComplain(about: string): boolean
+  mayWarn(about: string): boolean
   /** Returns the client, and the manager that forwarded the call. Throws if the client is refused. */
   identify(call: IncomingCall): { readonly caller: Caller; readonly forwardedBy?: string }
   /** Returns true if a client without a certificate may make another call now. */
@@ -204,11 +204,11 @@ function sinkOf(call: ServerWritableStream<unknown, unknown>, signal: AbortSigna
 }
 
 /** Logs a failed call. Internal errors are logged as errors, and errors of the client only as debug messages. */
-function note(method: Method, call: IncomingCall, error: unknown, { logger, mayComplain }: AdapterComponents): void {
+function note(method: Method, call: IncomingCall, error: unknown, { logger, mayWarn }: AdapterComponents): void {
   const facts = { method: method.path, peer: call.getPeer(), error: messageOf(error) }
   if (!(error instanceof EssaimError) || error.class === 'internal') logger.error({ ...facts, error }, 'call failed')
   else if (error.class !== 'unauthenticated' && error.class !== 'permission-denied') logger.debug(facts, 'call failed')
   // A refused certificate was already logged with the connection.
-  else if (error.code !== 'certificate-refused' && mayComplain(`${hostOf(facts.peer)} ${error.code}`))
+  else if (error.code !== 'certificate-refused' && mayWarn(`${hostOf(facts.peer)} ${error.code}`))
     logger.warn(facts, 'call refused')
 }

@@ -13,8 +13,8 @@ export const MAX_STREAMS_PER_CONNECTION = 1_000
  * Limits for clients that are not nodes of the cluster. A request is read before it is authorised, so with the limits
  * above, one such connection could use 4 GB. Joining needs one request of about 600 bytes at a time.
  */
-export const MAX_STRANGER_MESSAGE_BYTES = 32 * 1024
-export const MAX_STRANGER_STREAMS = 4
+export const MAX_ANONYMOUS_MESSAGE_BYTES = 32 * 1024
+export const MAX_ANONYMOUS_STREAMS = 4
 /** 10,000 agents with two connections each, if there is only one manager. */
 export const MAX_CONNECTIONS = 24_000
 /**
@@ -64,8 +64,8 @@ export const ANONYMOUS_BURST = 60
  * Limits log lines about the same refusal of one address: three at once, then one in ten minutes. A refused node
  * retries for ever.
  */
-export const COMPLAINTS_PER_SECOND = 1 / 600
-export const COMPLAINTS_BURST = 3
+export const WARNINGS_PER_SECOND = 1 / 600
+export const WARNINGS_BURST = 3
 /** Number of addresses remembered for these limits. The address without a call for the longest time is forgotten. */
 export const MAX_RATED_ADDRESSES = 4_096
 

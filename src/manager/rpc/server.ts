@@ -14,8 +14,8 @@ import { forwardedCaller, type LeaderProxy } from './leader-proxy.ts'
 import {
   ANONYMOUS_BURST,
   ANONYMOUS_CALLS_PER_SECOND,
-  COMPLAINTS_BURST,
-  COMPLAINTS_PER_SECOND,
+  WARNINGS_BURST,
+  WARNINGS_PER_SECOND,
   KEEPALIVE_TIME_MS,
   KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
@@ -23,8 +23,8 @@ import {
   MAX_REPLY_BYTES,
   MAX_RATED_ADDRESSES,
   MAX_SESSION_MEMORY_MB,
-  MAX_STRANGER_MESSAGE_BYTES,
-  MAX_STRANGER_STREAMS,
+  MAX_ANONYMOUS_MESSAGE_BYTES,
+  MAX_ANONYMOUS_STREAMS,
   MAX_STREAMS_PER_CONNECTION,
 } from './limits.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
@@ -40,10 +40,10 @@ const SERVER_OPTIONS: ServerOptions = {
   'grpc.enable_channelz': 0,
 }
 
-const STRANGER_OPTIONS: ServerOptions = {
+const ANONYMOUS_OPTIONS: ServerOptions = {
   ...SERVER_OPTIONS,
-  'grpc.max_receive_message_length': MAX_STRANGER_MESSAGE_BYTES,
-  'grpc.max_concurrent_streams': MAX_STRANGER_STREAMS,
+  'grpc.max_receive_message_length': MAX_ANONYMOUS_MESSAGE_BYTES,
+  'grpc.max_concurrent_streams': MAX_ANONYMOUS_STREAMS,
 }
 
 /** Creates a server for connections that are decrypted already. */
@@ -71,7 +71,7 @@ export interface ControlServerComponents {
 export class ControlServer {
   readonly #listener: TlsListener
   readonly #forNodes = innerServer(SERVER_OPTIONS)
-  readonly #forStrangers = innerServer(STRANGER_OPTIONS)
+  readonly #forAnonymous = innerServer(ANONYMOUS_OPTIONS)
   /** Connections with a call that only managers may make. */
   readonly #privileged = new WeakSet<Peer>()
   readonly #components: ControlServerComponents
@@ -88,7 +88,7 @@ export class ControlServer {
         logger: components.logger,
         onConnection: (socket, peer) => {
           const isNode = peer.kind === 'node' && !components.isRemoved(peer.identity.nodeId)
-          const { injector } = isNode ? this.#forNodes : this.#forStrangers
+          const { injector } = isNode ? this.#forNodes : this.#forAnonymous
           injector.injectConnection(socket)
         },
       },
@@ -99,19 +99,19 @@ export class ControlServer {
       burst: ANONYMOUS_BURST,
       maxKeys: MAX_RATED_ADDRESSES,
     })
-    const complaints = new RateLimit(components, {
-      perSecond: COMPLAINTS_PER_SECOND,
-      burst: COMPLAINTS_BURST,
+    const warnings = new RateLimit(components, {
+      perSecond: WARNINGS_PER_SECOND,
+      burst: WARNINGS_BURST,
       maxKeys: MAX_RATED_ADDRESSES,
     })
     const adapter: AdapterComponents = {
       logger: components.logger,
-      mayComplain: (about) => complaints.take(about),
+      mayWarn: (about) => warnings.take(about),
       identify: (call) => this.#identify(call),
       admitAnonymous: (address) => rate.take(address),
       onLeader: (method, request, call, serveHere) => components.leaderProxy.serve(method, request, call, serveHere),
     }
-    for (const { server } of [this.#forNodes, this.#forStrangers])
+    for (const { server } of [this.#forNodes, this.#forAnonymous])
       for (const service of components.services) addService(server, service, adapter)
   }
 
@@ -120,7 +120,7 @@ export class ControlServer {
   }
 
   async stop(): Promise<void> {
-    const both = [this.#forNodes, this.#forStrangers]
+    const both = [this.#forNodes, this.#forAnonymous]
     for (const { injector } of both) injector.destroy()
     await this.#listener.stop()
     for (const { server } of both) server.forceShutdown()
@@ -180,7 +180,7 @@ export class LocalServer {
     const adapter: AdapterComponents = {
       logger: this.#logger,
       // No client is refused here, because only root can open the socket.
-      mayComplain: () => true,
+      mayWarn: () => true,
       identify: () => ({ caller: { kind: 'local' } }),
       admitAnonymous: () => false,
       ...(leaderProxy ? { onLeader: leaderProxy.serve.bind(leaderProxy) } : {}),

@@ -18,8 +18,8 @@ import type { CredentialSource, NodeCredentials } from './credentials.ts'
 import { identityOf, type NodeIdentity } from './identity.ts'
 import {
   ANONYMOUS_CONNECTION_LIFE_MS,
-  COMPLAINTS_BURST,
-  COMPLAINTS_PER_SECOND,
+  WARNINGS_BURST,
+  WARNINGS_PER_SECOND,
   HANDSHAKE_TIMEOUT_MS,
   MAX_ANONYMOUS_CONNECTIONS,
   MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS,
@@ -55,10 +55,10 @@ export class TlsListener {
   readonly #server: Server
   readonly #peers = new Map<string, { readonly socket: TLSSocket; readonly peer: Peer }>()
   readonly #anonymous = new Map<string, number>()
-  readonly #strangers = new PendingConnections<TLSSocket>(MAX_ANONYMOUS_CONNECTIONS)
+  readonly #anonymousSockets = new PendingConnections<TLSSocket>(MAX_ANONYMOUS_CONNECTIONS)
   /** The connections of each node, oldest first. */
   readonly #byNode = new Map<string, Set<TLSSocket>>()
-  readonly #complaints: RateLimit
+  readonly #warnings: RateLimit
   readonly #handshakes = new PendingConnections<Socket>(MAX_HANDSHAKES)
   #unsubscribe: () => void = () => undefined
 
@@ -66,9 +66,9 @@ export class TlsListener {
     this.#components = components
     this.#options = options
     // Limited, so that a port scanner cannot fill the log.
-    this.#complaints = new RateLimit(components, {
-      perSecond: COMPLAINTS_PER_SECOND,
-      burst: COMPLAINTS_BURST,
+    this.#warnings = new RateLimit(components, {
+      perSecond: WARNINGS_PER_SECOND,
+      burst: WARNINGS_BURST,
       maxKeys: MAX_RATED_ADDRESSES,
     })
     this.#server = createServer({
@@ -83,10 +83,10 @@ export class TlsListener {
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket))
     this.#server.on('tlsClientError', (error, socket) => {
       // A client that disconnects during the handshake was not refused.
-      if (systemErrorCode(error) !== 'ECONNRESET') this.#complain(socket.remoteAddress, messageOf(error), 'handshake')
+      if (systemErrorCode(error) !== 'ECONNRESET') this.#logRefusal(socket.remoteAddress, messageOf(error), 'handshake')
     })
     this.#server.on('drop', (data?: { readonly remoteAddress?: string }) =>
-      this.#complain(data?.remoteAddress, 'too many connections'),
+      this.#logRefusal(data?.remoteAddress, 'too many connections'),
     )
   }
 
@@ -103,7 +103,7 @@ export class TlsListener {
     let { ca } = this.#components.credentials.current()
     this.#unsubscribe = this.#components.credentials.onChange((credentials) => {
       this.#server.setSecureContext(serverContextOf(credentials))
-      if (credentials.ca !== ca) this.#disconnectStrangers(credentials.ca)
+      if (credentials.ca !== ca) this.#disconnectUntrusted(credentials.ca)
       ca = credentials.ca
     })
   }
@@ -138,7 +138,7 @@ export class TlsListener {
    * Closes the connections of nodes whose certificate does not lead to the new root, because the old root's key may be
    * compromised. They can connect again with a valid certificate.
    */
-  #disconnectStrangers(ca: string): void {
+  #disconnectUntrusted(ca: string): void {
     const roots = certificatesOf(ca)
     for (const { socket, peer } of this.#peers.values()) {
       const certificate = peer.kind === 'node' ? socket.getPeerX509Certificate() : undefined
@@ -148,7 +148,7 @@ export class TlsListener {
 
   #onRaw(socket: Socket): void {
     const crowded = this.#handshakes.add(socket)
-    if (crowded !== undefined) this.#complain(crowded, 'too many handshakes at once')
+    if (crowded !== undefined) this.#logRefusal(crowded, 'too many handshakes at once')
     // A reset during the handshake is handled by `tlsClientError`.
     socket.on('error', () => undefined)
   }
@@ -157,9 +157,9 @@ export class TlsListener {
     const peer = this.#judge(socket)
     this.#handshakes.known(socket)
     socket.on('error', () => undefined)
-    if (peer.kind === 'refused') this.#complain(socket.remoteAddress, peer.reason)
+    if (peer.kind === 'refused') this.#logRefusal(socket.remoteAddress, peer.reason)
     if (peer.kind === 'node') this.#admitNode(socket, peer.identity.nodeId)
-    else if (!this.#admitStranger(socket)) return
+    else if (!this.#admitAnonymous(socket)) return
     this.#peers.set(peer.address, { socket, peer })
     socket.once('close', () => this.#peers.delete(peer.address))
     this.#components.onConnection(socket, peer)
@@ -193,7 +193,7 @@ export class TlsListener {
     })
     const [oldest] = own
     if (own.size <= MAX_CONNECTIONS_PER_NODE || oldest === undefined) return
-    this.#complain(socket.remoteAddress, `too many connections of node ${nodeId}`)
+    this.#logRefusal(socket.remoteAddress, `too many connections of node ${nodeId}`)
     own.delete(oldest)
     oldest.destroy()
   }
@@ -202,17 +202,17 @@ export class TlsListener {
    * Accepts a connection without a valid certificate. Such connections are limited per address and in total, and closed
    * after a short time.
    */
-  #admitStranger(socket: TLSSocket): boolean {
+  #admitAnonymous(socket: TLSSocket): boolean {
     const address = socket.remoteAddress ?? ''
     const count = (this.#anonymous.get(address) ?? 0) + 1
     if (count > MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS) {
-      this.#complain(address, 'too many connections without a valid certificate')
+      this.#logRefusal(address, 'too many connections without a valid certificate')
       socket.destroy()
       return false
     }
     this.#anonymous.set(address, count)
-    const crowded = this.#strangers.add(socket)
-    if (crowded !== undefined) this.#complain(crowded, 'too many connections without a valid certificate')
+    const crowded = this.#anonymousSockets.add(socket)
+    if (crowded !== undefined) this.#logRefusal(crowded, 'too many connections without a valid certificate')
     const end: Timer = this.#components.clock.after(ANONYMOUS_CONNECTION_LIFE_MS, () => socket.destroy())
     socket.once('close', () => {
       end.clear()
@@ -224,8 +224,8 @@ export class TlsListener {
   }
 
   /** `kind` identifies the reason for the rate limit if `reason` contains details that differ each time. */
-  #complain(address: string | undefined, reason: string, kind = reason): void {
-    if (!this.#complaints.take(`${address ?? ''} ${kind}`)) return
+  #logRefusal(address: string | undefined, reason: string, kind = reason): void {
+    if (!this.#warnings.take(`${address ?? ''} ${kind}`)) return
     this.#components.logger.warn({ address, reason }, 'connection to the control port refused')
   }
 }

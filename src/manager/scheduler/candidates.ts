@@ -8,7 +8,7 @@
  */
 import { nodeAttribute } from '../constraint/index.ts'
 import { Branch } from './branches.ts'
-import { checksFor, explainRefusals, type Check, type ClusterFacts } from './filters.ts'
+import { checksFor, explainRefusals, type NodeCheck, type ClusterFacts } from './filters.ts'
 import type { IndexedHeap } from './heap.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
 import type { Requirement } from './requirement.ts'
@@ -46,7 +46,7 @@ interface Verdict {
 export class Candidates {
   readonly #table: NodeTable
   readonly #options: CandidateOptions
-  readonly #checks: readonly Check[]
+  readonly #checks: readonly NodeCheck[]
   readonly #facts: ServiceFacts
   #verdicts = new Verdicts(0)
   #root = new Branch(this.#verdicts)

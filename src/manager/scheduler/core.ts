@@ -19,7 +19,7 @@ import { FailureLog } from './failures.ts'
 import type { ClusterFacts } from './filters.ts'
 import { claim, demandOn } from './generic-resources.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
-import { Group, Placement } from './placement.ts'
+import { TaskGroup, TaskPlacement } from './placement.ts'
 import { GroupKeys, groupKeyOf, requirementOf, type Requirement } from './requirement.ts'
 import { strategyNamed } from './strategies.ts'
 import { explainDirected, isFree, targetOf, type Directed } from './volumes.ts'
@@ -67,13 +67,13 @@ const SHARING_LIMIT = 32
 export class SchedulerCore {
   readonly #table = new NodeTable()
   readonly #failures = new FailureLog()
-  readonly #groups = new Map<string, Group>()
+  readonly #groups = new Map<string, TaskGroup>()
   /** Tasks whose node was chosen before, by task id. */
   readonly #directed = new Map<string, Directed>()
   /** Services whose tasks may start with empty volumes on another node. */
   readonly #movable = new Set<string>()
   /** All other tasks by id. A single map, because it can hold a million tasks and each state change needs a look-up. */
-  readonly #tasks = new Map<string, Placement>()
+  readonly #tasks = new Map<string, TaskPlacement>()
   /** Number of waiting tasks in all groups. */
   #waiting = 0
   readonly #requirements = new Map<string, Requirement>()
@@ -139,7 +139,7 @@ export class SchedulerCore {
     const state = task.status?.state ?? TaskState.NEW
     const wanted = task.desiredState <= TaskState.COMPLETE
     if (state > TaskState.RUNNING) this.#end(task, nowMs)
-    else if (state >= TaskState.ASSIGNED) this.#book(task, wanted)
+    else if (state >= TaskState.ASSIGNED) this.#reserve(task, wanted)
     else if (state === TaskState.PENDING && wanted) this.#enqueue(task)
     else if (!this.#isTentative(task.id)) this.removeTask(task.id)
   }
@@ -187,8 +187,8 @@ export class SchedulerCore {
     return { assignments, refusals, more: assignments.length >= limit }
   }
 
-  #largestFirst(): readonly { readonly group: Group }[] {
-    const sized: { readonly group: Group; readonly size: number }[] = []
+  #largestFirst(): readonly { readonly group: TaskGroup }[] {
+    const sized: { readonly group: TaskGroup; readonly size: number }[] = []
     for (const group of this.#groups.values())
       if (group.stuckAt !== this.#table.sequence) sized.push({ group, size: this.#sizeOf(group.requirement) })
     return sized.sort((left, right) => right.size - left.size)
@@ -223,13 +223,13 @@ export class SchedulerCore {
         continue
       }
       this.#directed.delete(task.id)
-      const placement = new Placement(task.id, requirement)
+      const placement = new TaskPlacement(task.id, requirement)
       this.#tasks.set(task.id, placement)
       assignments.push(this.#assign(placement, entry, task.nodeId !== ''))
     }
   }
 
-  #decideGroup(group: Group, assignments: Assignment[], refusals: Refusal[], limit: number): void {
+  #decideGroup(group: TaskGroup, assignments: Assignment[], refusals: Refusal[], limit: number): void {
     const { requirement } = group
     const service = { id: requirement.serviceId, replicas: this.#replicas.get(requirement.serviceId) ?? 0 }
     const shares = this.#sharesCandidates(group)
@@ -261,19 +261,19 @@ export class SchedulerCore {
     }
   }
 
-  #sharesCandidates({ key, requirement, size }: Group): boolean {
+  #sharesCandidates({ key, requirement, size }: TaskGroup): boolean {
     const nodes = this.#table.nodesInUse(requirement.serviceId) + size
     return nodes <= this.#sharingLimit && requirement.spreadOver.length === 0 && !this.#failures.has(key)
   }
 
-  #assign(placement: Placement, entry: NodeEntry, preassigned: boolean): Assignment {
+  #assign(placement: TaskPlacement, entry: NodeEntry, preassigned: boolean): Assignment {
     const { taskId, requirement } = placement
     this.#leaveGroup(placement)
     placement.entry = entry
     placement.tentative = true
     const demand = demandOn(entry.stocks, requirement)
     if (demand.length > 0) placement.generic = claim(entry.stocks, demand)
-    this.#table.book(placement)
+    this.#table.reserve(placement)
     return { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
   }
 
@@ -289,12 +289,12 @@ export class SchedulerCore {
     const key = this.#keys.of(task)
     let group = this.#groups.get(key)
     if (group === undefined) {
-      group = new Group(key, this.#requirementFor(key, task))
+      group = new TaskGroup(key, this.#requirementFor(key, task))
       this.#groups.set(key, group)
     }
     if (known?.group === group) return
     if (known !== undefined) this.#leaveGroup(known)
-    const placement = new Placement(task.id, group.requirement)
+    const placement = new TaskPlacement(task.id, group.requirement)
     this.#tasks.set(task.id, placement)
     group.stuckAt = -1
     group.add(placement)
@@ -306,7 +306,7 @@ export class SchedulerCore {
   }
 
   /** Removes a waiting task from its group. The caller then assigns the task or forgets it. */
-  #leaveGroup(placement: Placement): void {
+  #leaveGroup(placement: TaskPlacement): void {
     const { group } = placement
     if (group === undefined) return
     group.remove(placement)
@@ -314,7 +314,7 @@ export class SchedulerCore {
     if (group.size === 0) this.#groups.delete(group.key)
   }
 
-  #book(task: Task, active: boolean): void {
+  #reserve(task: Task, active: boolean): void {
     const known = this.#tasks.get(task.id)
     const held = known?.entry === undefined ? undefined : known
     const entry = this.#table.entry(task.nodeId)
@@ -327,12 +327,12 @@ export class SchedulerCore {
     }
     this.removeTask(task.id)
     if (entry === undefined) return
-    const placement = new Placement(task.id, held?.requirement ?? this.#requirementFor(groupKeyOf(task), task))
+    const placement = new TaskPlacement(task.id, held?.requirement ?? this.#requirementFor(groupKeyOf(task), task))
     placement.entry = entry
     placement.generic = generic
     placement.active = active
     this.#tasks.set(task.id, placement)
-    this.#table.book(placement)
+    this.#table.reserve(placement)
   }
 
   #end(task: Task, nowMs: number): void {

@@ -11,7 +11,7 @@ import type { NodeEntry } from './node-table.ts'
 import type { Requirement } from './requirement.ts'
 
 /** One possible reason to refuse a node. */
-export interface Check {
+export interface NodeCheck {
   /** Returns true if the node can run the task. `tasksOfService` is the number of tasks of the service on the node. */
   passes(node: NodeEntry, tasksOfService: number): boolean
   /** Returns the text for the task's status. */
@@ -21,7 +21,7 @@ export interface Check {
 }
 
 /** Returns the checks that a requirement needs; none if the filter does not apply. */
-type Filter = (requirement: Requirement, cluster: ClusterFacts) => readonly Check[]
+type Filter = (requirement: Requirement, cluster: ClusterFacts) => readonly NodeCheck[]
 
 /** Facts about other objects that filters need. */
 export interface ClusterFacts {
@@ -53,7 +53,7 @@ const disk: Filter = () => [
 
 /** Refuses nodes without enough free CPU, memory or generic resources for the task's reservations. */
 export const resources: Filter = ({ cpu, memory, generic }) => {
-  const checks: Check[] = []
+  const checks: NodeCheck[] = []
   if (cpu > 0)
     checks.push({ passes: (node) => node.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
   if (memory > 0) {
@@ -74,12 +74,12 @@ export const resources: Filter = ({ cpu, memory, generic }) => {
 /** Refuses nodes that lack the requested CDI devices, or whose devices are reserved by other tasks. */
 const devices: Filter = (requirement) => {
   if (requirement.devices.length === 0) return []
-  const present = requirement.devices.map((request): Check => ({
+  const present = requirement.devices.map((request): NodeCheck => ({
     passes: ({ node }) =>
       selectDevices(request, devicesAmong(node.description?.resources?.generic ?? [])) !== undefined,
     explain: (nodes) => `missing device ${requestText(request)} ${onNodes(nodes)}`,
   }))
-  const free: Check = {
+  const free: NodeCheck = {
     passes: ({ stocks }) =>
       demandOn(stocks, requirement).every(({ kind, discrete = 1 }) => availableOf(stocks, kind) >= discrete),
     explain: (nodes) => `insufficient free devices ${onNodes(nodes)}`,
@@ -93,7 +93,7 @@ const devices: Filter = (requirement) => {
  */
 const plugins: Filter = ({ volumeDrivers, logDriver }) => {
   const explain = (driver: string) => (nodes: number) => `missing plugin ${driver} ${onNodes(nodes)}`
-  const checks: Check[] = volumeDrivers.map((driver) => ({
+  const checks: NodeCheck[] = volumeDrivers.map((driver) => ({
     passes: (node) => namesOf(node, 'Volume').some((name) => name === driver || name === `${driver}:latest`),
     explain: explain(driver),
   }))
@@ -200,7 +200,7 @@ const FILTERS: readonly Filter[] = [
   networks,
 ]
 
-export function checksFor(requirement: Requirement, cluster: ClusterFacts): readonly Check[] {
+export function checksFor(requirement: Requirement, cluster: ClusterFacts): readonly NodeCheck[] {
   return FILTERS.flatMap((filter) => filter(requirement, cluster))
 }
 
@@ -208,7 +208,7 @@ export function checksFor(requirement: Requirement, cluster: ClusterFacts): read
  * Returns for example `no suitable node (insufficient memory on 3 nodes, constraint node.role==worker not satisfied on
  * 1 node)`.
  */
-export function explainRefusals(checks: readonly Check[], refusals: readonly number[]): string {
+export function explainRefusals(checks: readonly NodeCheck[], refusals: readonly number[]): string {
   const reasons = checks
     .map((check, index) => ({ check, nodes: refusals[index] ?? 0, index }))
     .filter((reason) => reason.nodes > 0)

@@ -7,27 +7,30 @@ import { distinctDevices, isDeviceKind, kindFor, type DevicesByKind } from '../.
 import type { Requirement } from './requirement.ts'
 
 /** The free resources of one kind: a count, or names. */
-interface Stock {
+interface FreeResource {
   count: number
   readonly names: Set<string>
 }
-export type Stocks = ReadonlyMap<string, Stock>
+export type FreeResources = ReadonlyMap<string, FreeResource>
 
-export const NO_STOCKS: Stocks = new Map()
+export const NO_FREE_RESOURCES: FreeResources = new Map()
 
 /** Returns the advertised resources minus those held by tasks. */
-export function stocksOf(advertised: readonly GenericResource[], held: Iterable<readonly GenericResource[]>): Stocks {
-  const stocks = new Map<string, Stock>()
+export function freeResourcesOf(
+  advertised: readonly GenericResource[],
+  held: Iterable<readonly GenericResource[]>,
+): FreeResources {
+  const freeByKind = new Map<string, FreeResource>()
   for (const resource of advertised) {
-    const stock = stocks.get(resource.kind) ?? { count: 0, names: new Set<string>() }
-    if (resource.named === undefined) stock.count += resource.discrete ?? 0
-    else stock.names.add(resource.named)
-    stocks.set(resource.kind, stock)
+    const available = freeByKind.get(resource.kind) ?? { count: 0, names: new Set<string>() }
+    if (resource.named === undefined) available.count += resource.discrete ?? 0
+    else available.names.add(resource.named)
+    freeByKind.set(resource.kind, available)
   }
   for (const [kind, names] of devicesAmong(advertised))
-    stocks.set(kind, { count: 0, names: new Set(distinctDevices(names)) })
-  for (const resources of held) for (const resource of resources) hold(stocks, resource)
-  return stocks
+    freeByKind.set(kind, { count: 0, names: new Set(distinctDevices(names)) })
+  for (const resources of held) for (const resource of resources) hold(freeByKind, resource)
+  return freeByKind
 }
 
 /** Returns the CDI devices among a node's resources. */
@@ -47,39 +50,39 @@ export function devicesAmong(advertised: readonly GenericResource[]): DevicesByK
  * the kind that the node has. Devices that are requested by name or as `all` are shared, and do not count.
  */
 export function demandOn(
-  stocks: Stocks,
+  freeByKind: FreeResources,
   { generic, devices }: Pick<Requirement, 'generic' | 'devices'>,
 ): readonly GenericResource[] {
   if (devices.length === 0) return generic
   const amounts = new Map(generic.map(({ kind, discrete = 1 }) => [kind, discrete]))
   for (const request of devices.filter(({ count }) => count > 0)) {
-    const kind = kindFor(request, stocks.keys()) ?? ''
+    const kind = kindFor(request, freeByKind.keys()) ?? ''
     amounts.set(kind, (amounts.get(kind) ?? 0) + request.count)
   }
   return [...amounts].map(([kind, discrete]) => ({ kind, discrete }))
 }
 
-function hold(stocks: Stocks, resource: GenericResource): void {
-  const stock = stocks.get(resource.kind)
-  if (stock === undefined) return
-  if (resource.named === undefined) stock.count -= resource.discrete ?? 0
-  else stock.names.delete(resource.named)
+function hold(freeByKind: FreeResources, resource: GenericResource): void {
+  const available = freeByKind.get(resource.kind)
+  if (available === undefined) return
+  if (resource.named === undefined) available.count -= resource.discrete ?? 0
+  else available.names.delete(resource.named)
 }
 
 /** Returns the free amount of a kind. */
-export function availableOf(stocks: Stocks, kind: string): number {
-  const stock = stocks.get(kind)
-  if (stock === undefined) return 0
-  return stock.names.size > 0 ? stock.names.size : stock.count
+export function availableOf(freeByKind: FreeResources, kind: string): number {
+  const available = freeByKind.get(kind)
+  if (available === undefined) return 0
+  return available.names.size > 0 ? available.names.size : available.count
 }
 
 /**
  * Returns the resources that a task with these reservations gets: names in alphabetical order, or a count. The caller
  * has checked that enough are free.
  */
-export function claim(stocks: Stocks, reservations: readonly GenericResource[]): readonly GenericResource[] {
+export function claim(freeByKind: FreeResources, reservations: readonly GenericResource[]): readonly GenericResource[] {
   return reservations.flatMap((reservation): readonly GenericResource[] => {
-    const names = stocks.get(reservation.kind)?.names
+    const names = freeByKind.get(reservation.kind)?.names
     if (names === undefined || names.size === 0) return [reservation]
     return [...names]
       .sort()

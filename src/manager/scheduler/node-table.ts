@@ -5,7 +5,7 @@
  * node. The candidate lists read from it which nodes to check again.
  */
 import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
-import { NO_STOCKS, stocksOf, type Stocks } from './generic-resources.ts'
+import { NO_FREE_RESOURCES, freeResourcesOf, type FreeResources } from './generic-resources.ts'
 import type { Requirement } from './requirement.ts'
 import type { NodeLoad } from './strategies.ts'
 
@@ -22,7 +22,7 @@ export class NodeEntry implements NodeLoad {
   /** Generic resources held by tasks, by task id. Undefined on most nodes. */
   genericHeld: Map<string, readonly GenericResource[]> | undefined
   /** Free generic resources. */
-  stocks: Stocks = NO_STOCKS
+  stocks: FreeResources = NO_FREE_RESOURCES
   /** Fixed host-mode ports in use, with the number of tasks that use each. */
   hostPorts: Map<string, number> | undefined
   /** Sequence number of the node's newest change. */
@@ -38,7 +38,7 @@ export class NodeEntry implements NodeLoad {
 const JOURNAL_LIMIT = 200_000
 
 /** What a task takes on its node. */
-interface Booking {
+interface Reservation {
   readonly taskId: string
   /** Undefined while the task waits. */
   readonly entry: NodeEntry | undefined
@@ -143,15 +143,15 @@ export class NodeTable {
    * Subtracts the task's resources from its node. The placement must not change until `release`, which must be called
    * once.
    */
-  book(placement: Booking): void {
+  reserve(placement: Reservation): void {
     this.#count(placement, 1)
   }
 
-  release(placement: Booking): void {
+  release(placement: Reservation): void {
     this.#count(placement, -1)
   }
 
-  #count({ taskId, entry, requirement, generic, active }: Booking, sign: 1 | -1): void {
+  #count({ taskId, entry, requirement, generic, active }: Reservation, sign: 1 | -1): void {
     if (entry === undefined) return
     entry.freeCpu -= sign * requirement.cpu
     entry.freeMemory -= sign * requirement.memory
@@ -181,7 +181,8 @@ export class NodeTable {
 
   #recountGeneric(entry: NodeEntry): void {
     const advertised = entry.node.description?.resources?.generic ?? []
-    entry.stocks = advertised.length === 0 ? NO_STOCKS : stocksOf(advertised, entry.genericHeld?.values() ?? [])
+    entry.stocks =
+      advertised.length === 0 ? NO_FREE_RESOURCES : freeResourcesOf(advertised, entry.genericHeld?.values() ?? [])
   }
 
   #touch(entry: NodeEntry): void {

@@ -6,11 +6,11 @@ import type { Requirement } from './requirement.ts'
 const NO_GENERIC: readonly GenericResource[] = []
 
 /** One task, from the time it waits until it has ended. There is one per task, so it is kept small. */
-export class Placement {
+export class TaskPlacement {
   readonly taskId: string
   readonly requirement: Requirement
   /** Undefined when the task has a node. */
-  group: Group | undefined
+  group: TaskGroup | undefined
   /** Undefined while the task waits. */
   entry: NodeEntry | undefined
   /** Generic resources that the task holds on its node. */
@@ -34,12 +34,12 @@ const FEW = 64
  * next task needs no look-up, even with a hundred thousand waiting. A task that is removed from the middle stays in the
  * list until the list is read, or until half of it is removed tasks.
  */
-export class Group {
+export class TaskGroup {
   readonly key: string
   readonly requirement: Requirement
   /** Sequence of the node table at which no node fitted the remaining tasks. */
   stuckAt = -1
-  #list: Placement[] = []
+  #list: TaskPlacement[] = []
   #next = 0
   #size = 0
 
@@ -53,19 +53,19 @@ export class Group {
   }
 
   /** Adds a placement. It can be added only once: a task that returns gets a new placement. */
-  add(placement: Placement): void {
+  add(placement: TaskPlacement): void {
     if (this.#list.length > 2 * this.#size + FEW) this.#compact()
     placement.group = this
     this.#list.push(placement)
     this.#size += 1
   }
 
-  remove(placement: Placement): void {
+  remove(placement: TaskPlacement): void {
     placement.group = undefined
     this.#size -= 1
   }
 
-  first(): Placement | undefined {
+  first(): TaskPlacement | undefined {
     while (this.#next < this.#list.length && this.#list[this.#next]?.group !== this) this.#next += 1
     return this.#list[this.#next]
   }

@@ -1,6 +1,6 @@
 /** What the tasks of one service version require of a node. All of them share one object. */
 import { PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
-import { requestsAmong, type DeviceRequest } from '../../base/device-requests.ts'
+import { requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
 import { parseConstraint, type Constraint } from '../constraint/index.ts'
 
 export interface Requirement {
@@ -8,7 +8,7 @@ export interface Requirement {
   readonly cpu: number
   readonly memory: number
   readonly generic: readonly GenericResource[]
-  readonly devices: readonly DeviceRequest[]
+  readonly devices: readonly RequestedDevices[]
   readonly constraints: readonly Constraint[]
   readonly platforms: readonly { readonly architecture: string; readonly os: string }[]
   /** Host-mode ports with a fixed number, as `<protocol number>/<port>`: `0/8080` is `tcp/8080`. */

@@ -23,7 +23,7 @@ export const MAX_WAITING_TRANSACTIONS = 50_000
  * A new leader checks all tasks, and most need no change. With a million tasks, no heartbeat would otherwise be
  * answered for half a minute.
  */
-export const LONGEST_STRETCH_MS = 10
+export const MAX_BUSY_MS = 10
 
 /** Number of commits that a watch may be behind. Beyond it, the watch closes with `watch-overrun`. */
 export const DEFAULT_WATCH_BOUND = 10_000

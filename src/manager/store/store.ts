@@ -7,7 +7,7 @@ import { Commits } from './commits.ts'
 import type { Change, NotPromise, Proposer, ReadView, Store, Watch, WatchOptions, WriteView } from './contract.ts'
 import { framed, unframed } from './frames.ts'
 import {
-  LONGEST_STRETCH_MS,
+  MAX_BUSY_MS,
   MAX_KEPT_REFUSALS,
   MAX_OPEN_SNAPSHOTS,
   MAX_TRANSACTION_BYTES,
@@ -53,7 +53,7 @@ class MemoryStore implements Store {
   #pumping = false
   #provisionalVersion = 0
   /** Start of a series of transactions without a pause for timers and sockets; undefined after a pause. */
-  #stretchSinceMs: number | undefined
+  #busySinceMs: number | undefined
 
   constructor(proposer: Proposer, clock: Clock) {
     this.#proposer = proposer
@@ -151,10 +151,10 @@ class MemoryStore implements Store {
   /** Pauses regularly after transactions without changes. Promises alone never let timers and sockets run. */
   async #giveWay(): Promise<void> {
     const nowMs = this.clock.monotonicMs()
-    if (this.#stretchSinceMs === undefined) {
-      this.#stretchSinceMs = nowMs
-      this.clock.after(0, () => (this.#stretchSinceMs = undefined))
-    } else if (nowMs - this.#stretchSinceMs >= LONGEST_STRETCH_MS) await sleep(this.clock, 0)
+    if (this.#busySinceMs === undefined) {
+      this.#busySinceMs = nowMs
+      this.clock.after(0, () => (this.#busySinceMs = undefined))
+    } else if (nowMs - this.#busySinceMs >= MAX_BUSY_MS) await sleep(this.clock, 0)
   }
 
   async #propose(data: Uint8Array): Promise<void> {
@@ -276,35 +276,35 @@ const SLOWED = 0.9
  * ahead leaves wrong dates in the store, but delays no deadlines. Certificates use the machine's clock.
  */
 export class RecordClock implements Clock {
-  readonly #machine: Clock
+  readonly #system: Clock
   readonly #latestMs: () => number
   #readAtMs: number
   #nowMs = 0
 
   /** @param latestMs returns the latest time in the store */
-  constructor(machine: Clock, latestMs: () => number) {
-    this.#machine = machine
+  constructor(system: Clock, latestMs: () => number) {
+    this.#system = system
     this.#latestMs = latestMs
-    this.#readAtMs = machine.monotonicMs()
+    this.#readAtMs = system.monotonicMs()
   }
 
   wallMs(): number {
-    const monotonicMs = this.#machine.monotonicMs()
+    const monotonicMs = this.#system.monotonicMs()
     const passedMs = monotonicMs - this.#readAtMs
     this.#readAtMs = monotonicMs
-    this.#nowMs = Math.max(this.#machine.wallMs(), this.#nowMs + SLOWED * passedMs, this.#latestMs())
+    this.#nowMs = Math.max(this.#system.wallMs(), this.#nowMs + SLOWED * passedMs, this.#latestMs())
     return Math.floor(this.#nowMs)
   }
 
   monotonicMs(): number {
-    return this.#machine.monotonicMs()
+    return this.#system.monotonicMs()
   }
 
   after(delayMs: number, action: () => void): Timer {
-    return this.#machine.after(delayMs, action)
+    return this.#system.after(delayMs, action)
   }
 
   every(periodMs: number, action: () => void): Timer {
-    return this.#machine.every(periodMs, action)
+    return this.#system.every(periodMs, action)
   }
 }

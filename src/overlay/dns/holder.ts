@@ -103,8 +103,8 @@ export class SocketHolder {
     })
     child.unref()
     child.on('error', (error) => this.#o.logger.warn({ error }, 'cannot start the process that holds DNS sockets'))
-    const told = child.stdin as Writable
-    told.on('error', (error) =>
+    const input = child.stdin as Writable
+    input.on('error', (error) =>
       this.#o.logger.warn({ error }, 'the process that holds DNS sockets exited during its start'),
     )
     this.#holder = child.pid === undefined ? undefined : identify(child.pid)
@@ -112,10 +112,10 @@ export class SocketHolder {
       if (this.#holder !== undefined) writeFileSync(this.#file, JSON.stringify(this.#holder))
     } catch (thrown) {
       this.#holder = undefined
-      told.destroy()
+      input.destroy()
       throw thrown
     }
-    told.end('\n')
+    input.end('\n')
   }
 
   async drop(name: string): Promise<void> {

@@ -41,7 +41,7 @@ export interface Parked {
 }
 
 /** What happens with a message. `take` keeps it in the queue and gives its descriptors to the caller. */
-export type Verdict = 'keep' | 'drop' | 'take'
+export type MessageAction = 'keep' | 'drop' | 'take'
 
 /** One message as struct msghdr on 64-bit machines. The buffers live as long as this object. */
 class Message {
@@ -139,7 +139,7 @@ export class DescriptorQueue {
    * Visits each stored message once. A message is added at the end again before it is removed from the front. If the
    * process is killed in between, the message is there twice, but never lost.
    */
-  walk(visit: (parked: Parked) => Verdict): void {
+  walk(visit: (parked: Parked) => MessageAction): void {
     this.#resize(QUEUE_BYTES + WALK_BYTES)
     try {
       this.#walk(visit)
@@ -148,7 +148,7 @@ export class DescriptorQueue {
     }
   }
 
-  #walk(visit: (parked: Parked) => Verdict): void {
+  #walk(visit: (parked: Parked) => MessageAction): void {
     this.#walks += 1
     const end = `end ${process.pid} ${this.#walks}`
     this.put({ name: end, fds: [] })

@@ -11,7 +11,7 @@ import type {
   StepResult,
 } from '../kernel/steps.ts'
 
-export interface BatchOptions {
+export interface KernelBatchOptions {
   /** Steps to run in order after a failure. Their own failures are ignored. */
   readonly undo?: readonly KernelStep[]
   /** Continue after a failure. The first failure is thrown at the end. */
@@ -41,7 +41,7 @@ export class Kernel {
   }
 
   /** Runs the steps in order. After a failure, it runs the undo steps and rejects with the failure. */
-  async run(steps: readonly KernelStep[], options: BatchOptions = {}): Promise<readonly StepResult[]> {
+  async run(steps: readonly KernelStep[], options: KernelBatchOptions = {}): Promise<readonly StepResult[]> {
     if (steps.length === 0) return []
     const answer = await this.#send(
       options.carryOn === true ? steps.map((step) => [step]) : [steps],

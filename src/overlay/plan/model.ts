@@ -6,7 +6,7 @@ import type {
   EndpointState,
   NetworkDefinition,
   PluginLink,
-  PortBinding,
+  HostPortBinding,
 } from '../contract.ts'
 import type { RecordSet } from './record-set.ts'
 
@@ -51,7 +51,7 @@ export interface SandboxRecord {
   readonly netnsPath: string
   readonly dns: DnsOptions
   readonly endpoints: readonly EndpointRecord[]
-  readonly ports: readonly PortBinding[]
+  readonly ports: readonly HostPortBinding[]
   /** See `SandboxRequest`. */
   readonly withoutIpv6?: boolean
   /** See `SandboxRequest`. Absent in records of older versions, where the value is unknown. */
@@ -69,7 +69,7 @@ export interface TunnelKeys {
 }
 
 export interface MeshPort {
-  readonly protocol: PortBinding['protocol']
+  readonly protocol: HostPortBinding['protocol']
   readonly publishedPort: number
 }
 

@@ -1,5 +1,5 @@
 /** Decides how clients reach the published ports of a container. */
-import type { NetworkDefinition, PortBinding } from '../contract.ts'
+import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
 import { familyOf, type Family } from '../ipam/index.ts'
 import type { DirectAccess } from '../rules/host.ts'
 import { gatewayMode, trustedInterfaces } from './driver-options.ts'
@@ -13,9 +13,9 @@ const ALL_ADDRESSES = { 4: '0.0.0.0', 6: '::' } as const
  * @param networks the network that receives published ports, for each family that the container has
  */
 export function planBinding(
-  binding: PortBinding,
+  binding: HostPortBinding,
   networks: Readonly<Record<Family, NetworkDefinition | undefined>>,
-): readonly PortBinding[] {
+): readonly HostPortBinding[] {
   const isRouted = (family: Family): boolean =>
     networks[family] !== undefined && gatewayMode(networks[family], family) === 'routed'
   const { protocol, containerPort, hostAddress } = binding
@@ -39,7 +39,7 @@ export function directAccess(model: Model, network: NetworkDefinition, family: F
   return mode === 'nat' && interfaces.length === 0 ? undefined : { mode, interfaces }
 }
 
-export type HostPort = Pick<PortBinding, 'protocol' | 'hostAddress' | 'hostPort'>
+export type HostPort = Pick<HostPortBinding, 'protocol' | 'hostAddress' | 'hostPort'>
 
 export interface RelayTarget {
   readonly host: string

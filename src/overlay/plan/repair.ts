@@ -57,12 +57,12 @@ export function planSandboxRepair(
   }
   // Routes of a lost link disappear with it.
   const gone = new Set(lost.map((endpoint) => links.get(endpoint.interfaceName)?.index ?? 0))
-  const standing = observation.routes.filter((route) => !gone.has(route.index))
+  const remaining = observation.routes.filter((route) => !gone.has(route.index))
   return {
     lost,
     endpoints,
-    routes: routeRepair(record, standing, links, context.nodeGateway),
-    meshRoutes: standingMeshRoutes(record, { ...observation, routes: standing }, links),
+    routes: routeRepair(record, remaining, links, context.nodeGateway),
+    meshRoutes: existingMeshRoutes(record, { ...observation, routes: remaining }, links),
   }
 }
 
@@ -93,7 +93,7 @@ function routeRepair(
   const steps: KernelStep[] = []
   const mains = routes.filter((route) => route.destination === '' && route.table === MAIN_TABLE)
   const defaults = mains.filter((route) => !route.ipv6)
-  const stands = (link: string, gateway: string, metric: number): boolean =>
+  const hasRoute = (link: string, gateway: string, metric: number): boolean =>
     defaults.some(
       (route) => route.index === links.get(link)?.index && route.gateway === gateway && route.metric === metric,
     )
@@ -101,7 +101,7 @@ function routeRepair(
   const chosen = gatewayEndpoint(record.endpoints)
   if (
     chosen !== undefined &&
-    !stands(chosen.interfaceName, chosen.gateway, 0) &&
+    !hasRoute(chosen.interfaceName, chosen.gateway, 0) &&
     defaults.every((route) => route.metric !== 0 || ours.has(route.index))
   ) {
     steps.push({
@@ -119,14 +119,14 @@ function routeRepair(
     })
   }
   const ingress = record.endpoints.find((endpoint) => endpoint.ingress)
-  if (ingress !== undefined && nodeGateway !== '' && !stands(ingress.interfaceName, nodeGateway, INGRESS_METRIC)) {
+  if (ingress !== undefined && nodeGateway !== '' && !hasRoute(ingress.interfaceName, nodeGateway, INGRESS_METRIC)) {
     const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC }
     steps.push({ do: 'route.add', ns: record.netnsPath, route })
   }
   return steps
 }
 
-function standingMeshRoutes(
+function existingMeshRoutes(
   record: SandboxRecord,
   observation: Observation,
   links: ReadonlyMap<string, ObservedLink>,

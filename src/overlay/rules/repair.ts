@@ -11,7 +11,7 @@ import { planWhole, type RuleCommand, type Ruleset, type TableChange } from '../
 export function planTableRepair(ruleset: Ruleset, expected: string, found: string): TableChange | undefined {
   if (expected === found) return undefined
   const chains = new Set<string>()
-  for (const line of unlike(expected.split('\n'), found.split('\n'))) {
+  for (const line of differingLines(expected.split('\n'), found.split('\n'))) {
     const [kind = '', name = ''] = line.split(' ')
     // Anonymous sets are created and deleted with their rule.
     if (isNameless(kind, name)) continue
@@ -30,7 +30,7 @@ const isNameless = (kind: string, name: string): boolean =>
   (kind === 'set' || kind === 'element') && (name === '__set' || name === '__map')
 
 /** Returns the lines that one side has more often than the other. */
-function unlike(left: readonly string[], right: readonly string[]): readonly string[] {
+function differingLines(left: readonly string[], right: readonly string[]): readonly string[] {
   const surplus = new Map<string, number>()
   for (const line of left) surplus.set(line, (surplus.get(line) ?? 0) + 1)
   for (const line of right) surplus.set(line, (surplus.get(line) ?? 0) - 1)

@@ -5,7 +5,7 @@ import type {
   EndpointState,
   NetworkDefinition,
   PluginLink,
-  PortBinding,
+  HostPortBinding,
 } from '../../overlay/contract.ts'
 import { familyOf, prefixLengthPart, type Family } from '../../overlay/ipam/index.ts'
 import type { PluginDirectory } from '../directory.ts'
@@ -44,7 +44,7 @@ export interface Joining {
   readonly request: EndpointRequest
   readonly netnsPath: string
   /** Ports that the plugin should publish. */
-  readonly ports: readonly PortBinding[]
+  readonly ports: readonly HostPortBinding[]
 }
 
 export class DriverPlugin {
@@ -153,7 +153,7 @@ function poolsOf({ subnets, ipam, ipv4 = true, ipv6 }: NetworkDefinition, family
     })
 }
 
-function portOptions(ports: readonly PortBinding[]): object {
+function portOptions(ports: readonly HostPortBinding[]): object {
   const map = ports.map(({ protocol, containerPort, hostAddress, hostPort, hostPortEnd = hostPort }) => ({
     Proto: PROTOCOL_NUMBERS[protocol],
     IP: '',

@@ -17,7 +17,7 @@ import type {
   ExternalIpam,
   NetworkDefinition,
   NetworkPlane,
-  PortBinding,
+  HostPortBinding,
   SandboxRequest,
   SandboxState,
 } from '../../overlay/contract.ts'
@@ -198,7 +198,7 @@ class NetworkPlugins {
   }
 
   /** Gives an endpoint of a network plugin its interface. Returns true if the plugin was asked to publish the ports. */
-  async #join(containerId: string, request: Prepared, ports: readonly PortBinding[]): Promise<boolean> {
+  async #join(containerId: string, request: Prepared, ports: readonly HostPortBinding[]): Promise<boolean> {
     const network = this.#pluginNetwork(request)
     if (network?.plugin === undefined || request.defer === undefined) return false
     const endpoint = this.#endpoint(containerId, request.endpointId)

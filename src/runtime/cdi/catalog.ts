@@ -3,7 +3,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { requestText, selectDevices, type DeviceRequest, type DevicesByKind } from '../../base/device-requests.ts'
+import { requestText, selectDevices, type RequestedDevices, type DevicesByKind } from '../../base/device-requests.ts'
 import { invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { ContainerEdits, SpecFile } from './spec-file.ts'
 
@@ -73,7 +73,7 @@ export class DeviceCatalog {
    *
    * @throws invalid-argument `no-such-device`
    */
-  async editsFor(requests: readonly DeviceRequest[]): Promise<readonly ContainerEdits[]> {
+  async editsFor(requests: readonly RequestedDevices[]): Promise<readonly ContainerEdits[]> {
     if (requests.length === 0) return []
     const { devices, problems } = await this.list()
     const groups = [...Map.groupBy(devices, ({ kind }) => kind)]
@@ -82,7 +82,7 @@ export class DeviceCatalog {
     return [...new Set(names.flatMap((name) => this.#devices.get(name)?.edits ?? []))]
   }
 
-  #refuse(request: DeviceRequest, problems: readonly string[]): never {
+  #refuse(request: RequestedDevices, problems: readonly string[]): never {
     const wanted = `${requestText(request)}${request.count > 1 ? ` (${request.count} of them)` : ''}`
     const known = `the files in ${this.#folders.join(', ')} describe ${[...this.#devices.keys()].join(', ') || 'no device'}`
     const message = [`CDI device injection failed: unresolvable CDI devices ${wanted}`, known, ...problems].join('; ')

@@ -11,7 +11,7 @@ import {
   listOf,
   shapeOf,
   wrongField,
-  type Check,
+  type TypeCheck,
 } from '../../base/json-shape.ts'
 import { HOOK_STAGES, type OciDevice, type OciHook, type OciHookStage } from '../oci/runtime-spec.ts'
 
@@ -48,19 +48,22 @@ export interface SpecFile {
 }
 
 const matches =
-  (pattern: RegExp): Check =>
+  (pattern: RegExp): TypeCheck =>
   (value) =>
     typeof value === 'string' && pattern.test(value)
 const isPath = matches(/^\/[^\0]*$/)
 const areVariables = listOf(matches(/^[^=\0]+=[^\0]*$/))
 
 /** Checks a list of objects, each with all of the `required` fields and any of the `optional` ones. */
-function entries(required: Readonly<Record<string, Check>>, optional: Readonly<Record<string, Check>>): Check {
+function entries(
+  required: Readonly<Record<string, TypeCheck>>,
+  optional: Readonly<Record<string, TypeCheck>>,
+): TypeCheck {
   const hasShape = shapeOf({ ...required, ...optional })
   return listOf((value) => hasShape(value) && Object.keys(required).every((key) => key in (value as object)))
 }
 
-const EDITS: Readonly<Record<string, Check>> = {
+const EDITS: Readonly<Record<string, TypeCheck>> = {
   env: areVariables,
   deviceNodes: entries(
     { path: isPath },

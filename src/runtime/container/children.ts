@@ -5,31 +5,31 @@ import { reap } from './libc.ts'
 /** Children that end within this time are reaped together, because each pass checks every living child. */
 const GATHER_MS = 100
 
-const living = new Set<number>()
+const running = new Set<number>()
 let timer: NodeJS.Timeout | undefined
 
-export function buryWhenEnded(pid: number): void {
-  living.add(pid)
-  if (living.size === 1) process.on('SIGCHLD', gather)
+export function reapWhenEnded(pid: number): void {
+  running.add(pid)
+  if (running.size === 1) process.on('SIGCHLD', gather)
   // The child may have ended before the signal handler was installed.
-  bury([pid])
+  reapAll([pid])
 }
 
 function gather(): void {
   timer ??= setTimeout(() => {
     timer = undefined
-    bury(living)
+    reapAll(running)
   }, GATHER_MS).unref()
 }
 
-function bury(pids: Iterable<number>): void {
-  for (const pid of pids) if (reap(pid)) living.delete(pid)
-  if (living.size === 0) process.off('SIGCHLD', gather)
+function reapAll(pids: Iterable<number>): void {
+  for (const pid of pids) if (reap(pid)) running.delete(pid)
+  if (running.size === 0) process.off('SIGCHLD', gather)
 }
 
 /** Kills all processes below a child, but not the child. Does nothing after it was reaped: its pid may be in use again. */
 export function killDescendants(child: number): void {
-  if (living.has(child)) for (const pid of descendantsOf(child)) killQuietly(pid)
+  if (running.has(child)) for (const pid of descendantsOf(child)) killQuietly(pid)
 }
 
 function descendantsOf(pid: number): readonly number[] {

@@ -12,7 +12,7 @@
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { internalError } from '../../base/errors.ts'
-import { buryWhenEnded } from './children.ts'
+import { reapWhenEnded } from './children.ts'
 import { makePipe, spawnProcess } from './libc.ts'
 
 export interface ConmonRequest {
@@ -70,7 +70,7 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
       closeSync(held.attach.writeEnd)
     }
   })
-  monitor.then(buryWhenEnded, () => undefined)
+  monitor.then(reapWhenEnded, () => undefined)
   const started = readOutcome(sync.readEnd, monitor, request.onExecExit)
   if (!held) return { monitor, started, attachable: Promise.resolve(), release: () => undefined }
   // conmon waits twice: before it does anything, and before it runs the command. This ends the first wait.

@@ -26,7 +26,7 @@ export class ExitWatch {
     this.#unwatch = watchFolder(this.#folder, (_, name) => {
       // An event without a name means that events were lost: scan all files.
       if (name === null) this.scan()
-      else if (CONTAINER_ID.test(name)) this.#look(name)
+      else if (CONTAINER_ID.test(name)) this.#check(name)
     })
     this.scan()
   }
@@ -38,7 +38,7 @@ export class ExitWatch {
 
   /** Looks for exit files that were written while the folder was not watched. */
   scan(): void {
-    for (const name of readdirSync(this.#folder)) if (CONTAINER_ID.test(name)) this.#look(name)
+    for (const name of readdirSync(this.#folder)) if (CONTAINER_ID.test(name)) this.#check(name)
   }
 
   /** Returns the exit code of a container that has ended; undefined when there is no exit file. */
@@ -62,7 +62,7 @@ export class ExitWatch {
     }
   }
 
-  #look(containerId: string): void {
+  #check(containerId: string): void {
     if (this.#seen.has(containerId)) return
     const code = this.exitCode(containerId)
     if (code === undefined) return

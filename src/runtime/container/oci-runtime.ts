@@ -136,12 +136,12 @@ export class OciRuntime {
   }
 
   exec(request: ExecRequest): ConmonLaunch {
-    const complaints = join(request.folder, 'complaints')
+    const errorLog = join(request.folder, 'complaints')
     const args = [
       ...this.#common(request.containerId, request.folder, join(request.folder, 'pid')),
       // With a terminal, crun's child may already use it as standard error when it fails. conmon cannot read an error
       // message from there, so crun also writes its errors to a log file.
-      ...(request.terminal && this.name === 'crun' ? ['--runtime-arg', '--log', '--runtime-arg', complaints] : []),
+      ...(request.terminal && this.name === 'crun' ? ['--runtime-arg', '--log', '--runtime-arg', errorLog] : []),
       ...['-l', 'none', '--exec', '--exec-attach', '--exec-process-spec', request.specPath],
       ...(request.terminal ? ['-t'] : []),
       ...(request.stdin ? ['-i'] : []),
@@ -153,10 +153,10 @@ export class OciRuntime {
       attachFirst: true,
       onExecExit: request.onExit,
     })
-    const told = launch.started.catch((error: unknown) => {
-      throw hasCode(error, 'conmon-died') ? (complaintIn(complaints) ?? error) : error
+    const explained = launch.started.catch((error: unknown) => {
+      throw hasCode(error, 'conmon-died') ? (lastErrorIn(errorLog) ?? error) : error
     })
-    const started = this.#awaitStart(told, launch.monitor, request.signal)
+    const started = this.#awaitStart(explained, launch.monitor, request.signal)
     // The caller may fail before it awaits `started`. This prevents an unhandled rejection.
     started.catch(() => undefined)
     return { ...launch, started }
@@ -261,7 +261,7 @@ export class OciRuntime {
 }
 
 /** Returns the last line of crun's log file as an error: it says why crun failed. */
-function complaintIn(file: string): Error | undefined {
+function lastErrorIn(file: string): Error | undefined {
   const lines = existsSync(file)
     ? readFileSync(file, 'utf8')
         .split('\n')

@@ -2,8 +2,8 @@
 import { invalidArgument } from '../../base/errors.ts'
 import type { StringSet } from '../../engine-api/containers.ts'
 import type { ImageConfig } from '../../engine-api/images.ts'
-import { expandWord, expandWords, type Lookup } from './expand.ts'
-import type { Command, Instruction, Pair } from './instructions.ts'
+import { expandWord, expandWords, type VariableLookup } from './expand.ts'
+import type { CommandForm, Instruction, Pair } from './instructions.ts'
 import type { Escape } from './words.ts'
 
 export const DEFAULT_SHELL: readonly string[] = ['/bin/sh', '-c']
@@ -33,7 +33,7 @@ export function configures(instruction: Instruction): instruction is ConfigInstr
 
 export interface ConfigureContext {
   readonly escape: Escape
-  readonly lookup: Lookup
+  readonly lookup: VariableLookup
   /** Whether this Dockerfile has already set CMD. If not, an ENTRYPOINT removes the CMD of the base image. */
   readonly commandSet: boolean
 }
@@ -57,13 +57,13 @@ export function configure(
   switch (instruction.is) {
     case 'ENV': {
       const values = pairs(instruction.pairs)
-      return { config: { ...config, Env: withVariables(config.Env ?? [], values) }, comment: told('ENV', values) }
+      return { config: { ...config, Env: withVariables(config.Env ?? [], values) }, comment: describe('ENV', values) }
     }
     case 'LABEL': {
       const values = pairs(instruction.pairs)
       return {
         config: { ...config, Labels: { ...config.Labels, ...Object.fromEntries(values) } },
-        comment: told('LABEL', values),
+        comment: describe('LABEL', values),
       }
     }
     case 'ARG': {
@@ -124,7 +124,7 @@ export function configure(
 }
 
 /** Returns the arguments of a command. The JSON form stays as it is; the shell form is passed to the image's shell. */
-export function commandWords({ form, words }: Command, config: ImageConfig): readonly string[] {
+export function commandWords({ form, words }: CommandForm, config: ImageConfig): readonly string[] {
   if (form === 'exec' || words.length === 0) return words
   return [...(config.Shell?.length ? config.Shell : DEFAULT_SHELL), ...words]
 }
@@ -136,7 +136,7 @@ function withVariables(env: readonly string[], pairs: readonly Pair[]): readonly
   return [...merged.values()]
 }
 
-const told = (name: string, pairs: readonly Pair[]): string =>
+const describe = (name: string, pairs: readonly Pair[]): string =>
   [name, ...pairs.map(([key, value]) => `${key}=${value}`)].join(' ')
 const quoted = (words: readonly string[]): string => `[${words.map((word) => JSON.stringify(word)).join(' ')}]`
 const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.map((name) => [name, {}]))

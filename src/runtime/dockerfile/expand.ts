@@ -13,7 +13,7 @@ import { rawWords, type Escape } from './words.ts'
  */
 const MAX_VALUE_LENGTH = 1 << 20
 
-export type Lookup = (name: string) => string | undefined
+export type VariableLookup = (name: string) => string | undefined
 
 /** Limits nested substitutions such as `${a:-${b:-${c…}}}`. No real Dockerfile nests this deeply. */
 const DEEPEST_NESTING = 100
@@ -24,12 +24,12 @@ const DEEPEST_NESTING = 100
  *
  * @throws invalid-argument `bad-substitution`
  */
-export function expandWord(text: string, escape: Escape, lookup: Lookup): string {
+export function expandWord(text: string, escape: Escape, lookup: VariableLookup): string {
   return new Expansion(text, escape, lookup, 0).whole()
 }
 
 /** Expands words like `expandWord`. Spaces in an unquoted value separate further words, as in `EXPOSE $PORTS`. */
-export function expandWords(text: string, escape: Escape, lookup: Lookup): readonly string[] {
+export function expandWords(text: string, escape: Escape, lookup: VariableLookup): readonly string[] {
   return rawWords(text, escape).flatMap((word) => {
     const value = expandWord(word, escape, lookup)
     return /["']/.test(word) ? [value] : value.split(/\s+/).filter((part) => part !== '')
@@ -46,11 +46,11 @@ function checkLength(value: string): void {
 class Expansion {
   readonly #text: string
   readonly #escape: Escape
-  readonly #lookup: Lookup
+  readonly #lookup: VariableLookup
   readonly #depth: number
   #at = 0
 
-  constructor(text: string, escape: Escape, lookup: Lookup, depth: number) {
+  constructor(text: string, escape: Escape, lookup: VariableLookup, depth: number) {
     if (depth > DEEPEST_NESTING) throw bad('substitutions are nested too deeply')
     this.#text = text
     this.#escape = escape

@@ -5,7 +5,7 @@ import { rawWords, type Escape } from './words.ts'
 
 export type FlagRules = Readonly<Record<string, 'text' | 'flag' | 'list'>>
 
-export interface Flags {
+export interface InstructionFlags {
   /** Returns '' when the flag was not given. */
   text(name: string): string
   flag(name: string): boolean | undefined
@@ -20,7 +20,7 @@ export function takeFlags(
   text: string,
   rules: FlagRules,
   escape: Escape,
-): { readonly flags: Flags; readonly rest: string } {
+): { readonly flags: InstructionFlags; readonly rest: string } {
   const given = new Map<string, string[]>()
   let rest = text
   while (rest.startsWith('--')) {
@@ -33,7 +33,7 @@ export function takeFlags(
   // Values with variables keep their quotes: they are expanded later, together with the instruction.
   const all = (name: string): readonly string[] =>
     (given.get(name) ?? []).map((value) => (value.includes('$') ? value : expandWord(value, escape, () => undefined)))
-  const flags: Flags = {
+  const flags: InstructionFlags = {
     text: (name) => all(name).at(-1) ?? '',
     flag: (name) => (given.has(name) ? all(name).at(-1) !== 'false' : undefined),
     list: all,

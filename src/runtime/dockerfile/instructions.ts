@@ -2,7 +2,7 @@
 import { distance } from 'fastest-levenshtein'
 import { invalidArgument } from '../../base/errors.ts'
 import type { HealthConfig } from '../../engine-api/containers.ts'
-import { takeFlags, type FlagRules, type Flags } from './flags.ts'
+import { takeFlags, type FlagRules, type InstructionFlags } from './flags.ts'
 import type { HereDocument, Line } from './lines.ts'
 import { jsonList, listOf, rawWords, type Escape } from './words.ts'
 
@@ -24,7 +24,7 @@ const HEALTH_FLAGS = {
 const bad = (message: string): Error => invalidArgument('bad-instruction', message)
 
 /** Parses `HEALTHCHECK [--interval=…] CMD …` and `HEALTHCHECK NONE`. @throws invalid-argument `bad-instruction` */
-function readHealthcheck(text: string, flags: Flags): HealthConfig {
+function readHealthcheck(text: string, flags: InstructionFlags): HealthConfig {
   const [, kind = '', command = ''] = /^(\S+)\s*([\s\S]*)$/.exec(text) ?? []
   if (kind.toUpperCase() === 'NONE') {
     if (command !== '') throw bad('HEALTHCHECK NONE takes no arguments')
@@ -62,7 +62,7 @@ function nanoseconds(name: string, text: string): number {
 }
 
 /** `exec` is the JSON form: a program with its arguments. `shell` is a single text for the shell. */
-export interface Command {
+export interface CommandForm {
   readonly form: 'exec' | 'shell'
   readonly words: readonly string[]
 }
@@ -75,14 +75,14 @@ export type Action =
   | { readonly is: 'ARG'; readonly arguments: readonly { readonly name: string; readonly value: string | undefined }[] }
   | {
       readonly is: 'RUN'
-      readonly command: Command
+      readonly command: CommandForm
       readonly script: HereDocument | undefined
       readonly mounts: readonly string[]
       readonly network: string
     }
   | CopyAction
   | { readonly is: 'ENV' | 'LABEL'; readonly pairs: readonly Pair[] }
-  | { readonly is: 'CMD' | 'ENTRYPOINT'; readonly command: Command }
+  | { readonly is: 'CMD' | 'ENTRYPOINT'; readonly command: CommandForm }
   | { readonly is: 'EXPOSE' | 'VOLUME'; readonly words: readonly string[] }
   | { readonly is: 'WORKDIR' | 'USER' | 'STOPSIGNAL' | 'MAINTAINER'; readonly text: string }
   | { readonly is: 'SHELL'; readonly words: readonly string[] }
@@ -120,7 +120,7 @@ export type InstructionName = Action['is']
 interface Body {
   readonly name: InstructionName
   readonly rest: string
-  readonly flags: Flags
+  readonly flags: InstructionFlags
   readonly line: Line
   readonly escape: Escape
 }
@@ -157,8 +157,6 @@ const RULES: Readonly<Record<InstructionName, Rule>> = {
   },
   ONBUILD: { read: trigger },
 }
-
-const bad = (message: string): Error => invalidArgument('bad-instruction', message)
 
 function isInstruction(name: string): name is InstructionName {
   return Object.hasOwn(RULES, name)
@@ -206,7 +204,7 @@ function argument({ rest, escape }: Body): Action {
   }
 }
 
-function commandOf(text: string): Command {
+function commandOf(text: string): CommandForm {
   const list = jsonList(text)
   if (list !== undefined) return { form: 'exec', words: list }
   return { form: 'shell', words: text === '' ? [] : [text] }

@@ -93,7 +93,7 @@ interface Joined {
 }
 
 function join(physical: readonly string[], start: number, escape: Escape): Joined {
-  const goesOn = escape === '\\' ? /^(.*[^\\]|)\\[ \t]*$/ : /^(.*[^`]|)`[ \t]*$/
+  const continuation = escape === '\\' ? /^(.*[^\\]|)\\[ \t]*$/ : /^(.*[^`]|)`[ \t]*$/
   let text = ''
   let hasGap = false
   let at = start
@@ -107,7 +107,7 @@ function join(physical: readonly string[], start: number, escape: Escape): Joine
       hasGap = true
       continue
     }
-    const continued = goesOn.exec(line)
+    const continued = continuation.exec(line)
     text += text === '' ? (continued?.[1] ?? line).trimStart() : (continued?.[1] ?? line)
     if (continued === null) break
   }

@@ -1,6 +1,6 @@
 /** Parses a whole Dockerfile into stages and finds the stages that a target needs. */
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { expandWord, type Lookup } from './expand.ts'
+import { expandWord, type VariableLookup } from './expand.ts'
 import { readInstruction, type Action, type Instruction } from './instructions.ts'
 import { faultAt, readLines } from './lines.ts'
 import type { Escape } from './words.ts'
@@ -80,7 +80,11 @@ export function targetOf(stages: readonly Stage[], target: string): number {
  * Returns the stages that the target depends on, in order, with the target last. Values of global ARGs are used in the
  * names of base images.
  */
-export function neededStages({ stages, escape }: Dockerfile, target: number, lookup: Lookup): readonly number[] {
+export function neededStages(
+  { stages, escape }: Dockerfile,
+  target: number,
+  lookup: VariableLookup,
+): readonly number[] {
   const needed = new Set<number>()
   const need = (index: number): void => {
     const stage = stages[index]

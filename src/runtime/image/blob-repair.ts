@@ -16,7 +16,7 @@ export interface BlobRepairParts {
 
 export class BlobRepair {
   readonly #parts: BlobRepairParts
-  readonly #looks = new KeyedQueue()
+  readonly #checks = new KeyedQueue()
   readonly #stopped = new AbortController()
   /** Running pulls, one for each deleted blob. */
   readonly #pulls = new Set<Promise<void>>()
@@ -30,7 +30,7 @@ export class BlobRepair {
     const { store, logger } = this.#parts
     // Checks of one blob run one after the other. Otherwise a second check could delete the blob that was just
     // downloaded again.
-    if (await this.#looks.run(digest, () => store.content.verify(digest))) return true
+    if (await this.#checks.run(digest, () => store.content.verify(digest))) return true
     logger.warn({ digest }, 'deleting a damaged image blob')
     const pull = this.#pullAgain(digest).finally(() => this.#pulls.delete(pull))
     this.#pulls.add(pull)

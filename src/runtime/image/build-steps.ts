@@ -13,7 +13,7 @@ import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
 import type { StoredImage } from './records.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
-import type { ChangedFolder, Place } from '../snapshot/contract.ts'
+import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -62,10 +62,10 @@ export interface BuildImages {
 export class BuildSteps implements BuildImages {
   readonly #store: ImageStore
   readonly #usersOf: (imageId: string) => readonly ImageUser[]
-  readonly #place: Place | undefined
+  readonly #place: MapFolder | undefined
 
   /** @param place where containers find a path, if their path differs from the host's */
-  constructor(store: ImageStore, usersOf: (imageId: string) => readonly ImageUser[], place: Place | undefined) {
+  constructor(store: ImageStore, usersOf: (imageId: string) => readonly ImageUser[], place: MapFolder | undefined) {
     this.#store = store
     this.#usersOf = usersOf
     this.#place = place

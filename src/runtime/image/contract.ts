@@ -118,7 +118,7 @@ export interface CommitOptions {
   readonly createdBy: string
 }
 
-export interface ListOptions {
+export interface ImageListOptions {
   /** Also lists untagged parents of other images. */
   readonly all?: boolean
   /** Supported filters: before, since, dangling, label, reference, until. */
@@ -214,7 +214,7 @@ export interface ImageService {
   attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]>
 
   inspect(reference: string): ImageInspect
-  list(options: ListOptions): readonly ImageSummary[]
+  list(options: ImageListOptions): readonly ImageSummary[]
   history(reference: string): readonly ImageHistoryItem[]
   /** Returns the size of all layers on this node in bytes. Shared layers count once. */
   layersSize(): number

@@ -15,7 +15,7 @@ import {
   mapOf,
   shapeOf,
   wrongField,
-  type Check,
+  type TypeCheck,
 } from '../../base/json-shape.ts'
 
 const HEALTH = shapeOf({
@@ -27,7 +27,7 @@ const HEALTH = shapeOf({
   Retries: isNumber,
 })
 
-const CONFIG: Readonly<Record<string, Check>> = {
+const CONFIG: Readonly<Record<string, TypeCheck>> = {
   Hostname: isText,
   Domainname: isText,
   User: isArgument,
@@ -47,7 +47,7 @@ const CONFIG: Readonly<Record<string, Check>> = {
   Healthcheck: HEALTH,
 }
 
-const HISTORY: Readonly<Record<string, Check>> = {
+const HISTORY: Readonly<Record<string, TypeCheck>> = {
   created: isText,
   created_by: isText,
   author: isText,
@@ -55,7 +55,7 @@ const HISTORY: Readonly<Record<string, Check>> = {
   empty_layer: isFlag,
 }
 
-const DOCUMENT: Readonly<Record<string, Check>> = {
+const DOCUMENT: Readonly<Record<string, TypeCheck>> = {
   architecture: isText,
   os: isText,
   variant: isText,

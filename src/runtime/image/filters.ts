@@ -32,14 +32,14 @@ function labelMatches(condition: string, labels: Labels): boolean {
 export function booleanFilter(filters: FilterValues, name: string): boolean | undefined {
   const values = filters.get(name)
   if (values === undefined || values.length === 0) return undefined
-  const truths = values.map((value) => {
+  const booleans = values.map((value) => {
     if (['1', 't', 'true', 'True', 'TRUE', 'T'].includes(value)) return true
     if (['0', 'f', 'false', 'False', 'FALSE', 'F'].includes(value)) return false
     throw invalidArgument('bad-filter', `invalid filter '${name}=[${values.join(' ')}]'`)
   })
-  if (truths.some((truth) => truth !== truths[0]))
+  if (booleans.some((truth) => truth !== booleans[0]))
     throw invalidArgument('bad-filter', `invalid filter '${name}=[${values.join(' ')}]'`)
-  return truths[0]
+  return booleans[0]
 }
 
 /** Matches a shell pattern against the short name, with and without the tag. `*` does not match a slash. */

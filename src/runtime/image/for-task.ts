@@ -13,7 +13,7 @@ import type { Logger } from '../../base/logger.ts'
  * How long the nodes are asked again. Within this time, a stopped manager is replaced, an overloaded machine answers,
  * and a new node's address reaches all nodes.
  */
-const PATIENCE_MS = 15_000
+const RETRY_FOR_MS = 15_000
 const FIRST_PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 2_000
 
@@ -45,7 +45,7 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
   if (hasCode(nodes.error, 'no-space')) throw nodes.error
   const registry = await attempt(fromRegistry, signal)
   if ('image' in registry) return registry.image
-  const deadlineMs = clock.monotonicMs() + PATIENCE_MS
+  const deadlineMs = clock.monotonicMs() + RETRY_FOR_MS
   let silence = nodes.error
   if (isSilence(silence))
     logger.info(

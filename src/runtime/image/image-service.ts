@@ -30,7 +30,7 @@ import type {
   ImageService,
   ImageUser,
   ImportOptions,
-  ListOptions,
+  ImageListOptions,
   ProgressSink,
   PullOptions,
   PushOptions,
@@ -63,7 +63,7 @@ export interface ImageServiceParts {
   readonly store: ImageStore
   readonly snapshots: Snapshots
   readonly transfers: ImageTransfers
-  readonly machine: OciPlatform
+  readonly hostPlatform: OciPlatform
   readonly logger: Logger
   /** Returns the containers, running or stopped, that were created from the image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
@@ -79,7 +79,7 @@ export class Images implements ImageService {
   readonly #store: ImageStore
   readonly #snapshots: Snapshots
   readonly #transfers: ImageTransfers
-  readonly #machine: OciPlatform
+  readonly #hostPlatform: OciPlatform
   readonly #logger: Logger
   readonly #usersOf: (imageId: string) => readonly ImageUser[]
   /**
@@ -96,7 +96,7 @@ export class Images implements ImageService {
     this.#store = parts.store
     this.#snapshots = parts.snapshots
     this.#transfers = parts.transfers
-    this.#machine = parts.machine
+    this.#hostPlatform = parts.hostPlatform
     this.#logger = parts.logger
     this.#usersOf = parts.usersOf
     this.#repair = new BlobRepair(parts)
@@ -132,8 +132,8 @@ export class Images implements ImageService {
     const loaded = await loadImages(this.#store, {
       archive,
       progress: options.quiet === true ? nobody : progress,
-      machine: this.#machine,
-      platforms: (options.platforms ?? []).map((text) => parsePlatform(text, this.#machine)),
+      hostPlatform: this.#hostPlatform,
+      platforms: (options.platforms ?? []).map((text) => parsePlatform(text, this.#hostPlatform)),
       signal: options.signal,
     })
     const shown: string[] = []
@@ -152,7 +152,7 @@ export class Images implements ImageService {
       reference: options.reference,
       message: options.message ?? '',
       changes: options.changes ?? [],
-      platform: this.#platform(options.platform) ?? this.#machine,
+      platform: this.#platform(options.platform) ?? this.#hostPlatform,
       signal: options.signal,
     })
     options.progress?.({ status: id })
@@ -162,7 +162,7 @@ export class Images implements ImageService {
 
   async commit(options: CommitOptions): Promise<string> {
     const layer = this.#snapshots.changedFolder(options.containerId)
-    const id = await commitImage(this.#store, { ...options, layer, platform: this.#machine })
+    const id = await commitImage(this.#store, { ...options, layer, platform: this.#hostPlatform })
     this.#emit('create', id, id)
     return id
   }
@@ -178,7 +178,7 @@ export class Images implements ImageService {
   async pull(text: string, options: PullOptions): Promise<void> {
     const reference = parseReference(text)
     const context = this.#context(options)
-    const platform = this.#platform(options.platform) ?? this.#machine
+    const platform = this.#platform(options.platform) ?? this.#hostPlatform
     if (options.allTags !== true) {
       await this.#pullOne(withDefaultTag(reference), platform, context)
       return
@@ -316,7 +316,7 @@ export class Images implements ImageService {
 
   async #fetch(reference: ImageReference, options: EnsureOptions): Promise<StoredImage> {
     const context: TransferContext = { ...this.#context(options), ofTask: true }
-    const platform = this.#platform(options.platform) ?? this.#machine
+    const platform = this.#platform(options.platform) ?? this.#hostPlatform
     const fromRegistry = async (): Promise<StoredImage> => {
       const image = await this.#transfers.pull(reference, platform, context)
       this.#emit('pull', familiarString(reference), undefined, familiarName(reference))
@@ -337,14 +337,14 @@ export class Images implements ImageService {
     return inspectImage(this.#store, this.#store.need(reference))
   }
 
-  list(options: ListOptions): readonly ImageSummary[] {
+  list(options: ImageListOptions): readonly ImageSummary[] {
     const images = listImages(this.#store, options)
     if (options.containerCount !== true) return images
     return images.map((image) => ({ ...image, Containers: this.#usersOf(image.Id).length }))
   }
 
   variant(reference: string, platform: string): string {
-    return variantFor(this.#store, reference, parsePlatform(platform, this.#machine))
+    return variantFor(this.#store, reference, parsePlatform(platform, this.#hostPlatform))
   }
 
   manifests(reference: string, { identity }: { readonly identity: boolean }): Promise<readonly ManifestSummary[]> {
@@ -437,7 +437,7 @@ export class Images implements ImageService {
   }
 
   #platform(text: string | undefined): OciPlatform | undefined {
-    return text === undefined || text === '' ? undefined : parsePlatform(text, this.#machine)
+    return text === undefined || text === '' ? undefined : parsePlatform(text, this.#hostPlatform)
   }
 
   #emit(

@@ -14,7 +14,7 @@ import type { Logger } from '../../base/logger.ts'
 import { RegistryConnections } from '../registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS, checkRegistryOptions, type RegistryOptions } from '../registry/endpoints.ts'
 import { RegistryTransfers } from '../registry/transfers.ts'
-import type { Place, SnapshotService } from '../snapshot/contract.ts'
+import type { MapFolder, SnapshotService } from '../snapshot/contract.ts'
 import { LayerStore } from '../snapshot/layer-store.ts'
 import { Snapshots } from '../snapshot/snapshots.ts'
 import { BuildSteps, type BuildImages } from './build-steps.ts'
@@ -37,7 +37,7 @@ export interface ImageOptions {
   /** Returns the containers, running or stopped, that were created from an image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
   /** Where containers find a path, if their path differs from the host's (`--userns-remap`). */
-  readonly place?: Place
+  readonly place?: MapFolder
   /** Read again for each use: the insecure registries and mirrors may change. */
   readonly registry?: RegistryOptions
 }
@@ -70,7 +70,7 @@ export function createImages(options: ImageOptions): {
     store,
     snapshots,
     transfers,
-    machine: machinePlatform(process.arch),
+    hostPlatform: machinePlatform(process.arch),
     logger,
     usersOf: options.usersOf,
   })

@@ -25,7 +25,7 @@ import { familiarString, parseReference, withDefaultTag, type ImageReference } f
 export interface LoadOptions {
   readonly archive: Readable
   readonly progress: ProgressSink
-  readonly machine: OciPlatform
+  readonly hostPlatform: OciPlatform
   /** The platforms that the user requested. Without any, the machine's own is preferred and any other is accepted. */
   readonly platforms: readonly OciPlatform[]
   readonly signal: AbortSignal | undefined
@@ -33,7 +33,7 @@ export interface LoadOptions {
 
 /** Which platform to take from an archive. */
 interface Selection {
-  readonly machine: OciPlatform
+  readonly hostPlatform: OciPlatform
   readonly platform: OciPlatform | undefined
 }
 
@@ -79,12 +79,12 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
 async function selectCandidates(
   store: ImageStore,
   archive: ImageArchive,
-  { machine, platforms }: LoadOptions,
+  { hostPlatform: machine, platforms }: LoadOptions,
 ): Promise<readonly Candidate[]> {
   const rank = (platform: OciPlatform): number => platformFit(machine, platform) ?? -1
   const candidates: Candidate[] = []
   for (const platform of platforms.length === 0 ? [undefined] : platforms.toSorted((a, b) => rank(a) - rank(b))) {
-    const layout = await readLayout(store, archive, { machine, platform })
+    const layout = await readLayout(store, archive, { hostPlatform: machine, platform })
     const docker = await readDockerManifest(store, archive, layout, platform)
     // Docker lists only one platform of an index in `manifest.json`.
     const found = docker !== undefined && docker.length > 0 ? docker : layout
@@ -235,7 +235,7 @@ async function manifestFor(
       : undefined
   }
   const present = readIndex(document).manifests.filter((entry) => store.content.has(entry.digest))
-  const wanted = options.platform ?? options.machine
+  const wanted = options.platform ?? options.hostPlatform
   return selectManifest(present, wanted) ?? (options.platform === undefined ? present[0] : undefined)
 }
 

@@ -4,7 +4,7 @@
  * Source: OCI image specification 1.1; Docker image manifest version 2, schema 2.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import { isText, listOf, mapOf, shapeOf, type Check } from '../../base/json-shape.ts'
+import { isText, listOf, mapOf, shapeOf, type TypeCheck } from '../../base/json-shape.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { malformedField } from './document-shape.ts'
 import { isDigest } from './reference.ts'
@@ -85,7 +85,7 @@ const isPlatform = shapeOf({
 })
 
 /** The optional fields of a descriptor that are kept. */
-const OPTIONAL_FIELDS: Readonly<Record<string, Check>> = {
+const OPTIONAL_FIELDS: Readonly<Record<string, TypeCheck>> = {
   urls: listOf(isText),
   annotations: mapOf(isText),
   artifactType: isText,

@@ -45,15 +45,15 @@ export function machinePlatform(nodeArch: string): OciPlatform {
  *
  * @throws invalid-argument `bad-platform`
  */
-export function parsePlatform(text: string, machine: OciPlatform): OciPlatform {
+export function parsePlatform(text: string, hostPlatform: OciPlatform): OciPlatform {
   if (text.trim().startsWith('{')) return parseJson(text)
   const parts = text.split('/')
   if (parts.length > 3 || parts.some((part) => !/^[A-Za-z0-9_.-]+$/.test(part))) throw bad(text)
   const [first = '', architecture, variant] = parts
   if (architecture !== undefined)
     return normalised({ os: first, architecture, ...(variant === undefined ? {} : { variant }) })
-  if (SYSTEMS.includes(first.toLowerCase())) return { ...machine, os: first.toLowerCase() }
-  const platform = normalised({ os: machine.os, architecture: first })
+  if (SYSTEMS.includes(first.toLowerCase())) return { ...hostPlatform, os: first.toLowerCase() }
+  const platform = normalised({ os: hostPlatform.os, architecture: first })
   if (GO_ARCHITECTURE.test(platform.architecture)) return platform
   throw invalidArgument('bad-platform', `"${text}": unknown operating system or architecture`)
 }

@@ -16,7 +16,7 @@ import {
 } from './reference.ts'
 import { createdMs, repoTags } from './views.ts'
 
-export interface RemoveOptions {
+export interface ImageRemoveOptions {
   readonly force: boolean
   /** Whether untagged parent images are deleted, too. */
   readonly prune: boolean
@@ -27,7 +27,7 @@ export interface RemoveOptions {
 export async function removeImage(
   store: ImageStore,
   text: string,
-  options: RemoveOptions,
+  options: ImageRemoveOptions,
 ): Promise<readonly ImageDeleteItem[]> {
   return await store.changes.run(async () => {
     const image = store.need(text)
@@ -70,9 +70,9 @@ function isSingleReference(names: readonly ImageReference[]): boolean {
 class Removal {
   readonly items: ImageDeleteItem[] = []
   readonly #store: ImageStore
-  readonly #options: RemoveOptions
+  readonly #options: ImageRemoveOptions
 
-  constructor(store: ImageStore, options: RemoveOptions) {
+  constructor(store: ImageStore, options: ImageRemoveOptions) {
     this.#store = store
     this.#options = options
   }
@@ -181,7 +181,7 @@ const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']
 export async function pruneImages(
   store: ImageStore,
   filters: FilterValues,
-  options: Omit<RemoveOptions, 'force' | 'prune'>,
+  options: Omit<ImageRemoveOptions, 'force' | 'prune'>,
 ): Promise<ImagesPruneReport> {
   for (const key of filters.keys())
     if (!PRUNE_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)

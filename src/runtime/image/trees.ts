@@ -6,7 +6,7 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { ChangedFolder, Place } from '../snapshot/contract.ts'
+import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
 import { mountOverlay, unmountOverlay } from '../snapshot/overlay-mount.ts'
 import type { ImageStore } from './image-store.ts'
 
@@ -18,7 +18,7 @@ export interface ImageTree {
   close(): void
 }
 
-const HERE: Place = (path) => path
+const HERE: MapFolder = (path) => path
 
 /**
  * Mounts the files of an image.

@@ -9,7 +9,7 @@ import type {
   ImageSummary,
 } from '../../engine-api/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { ListOptions, ResolvedImage } from './contract.ts'
+import type { ImageListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'
 import type { ImageStore } from './image-store.ts'
 import type { StoredImage } from './records.ts'
@@ -147,7 +147,7 @@ function named(store: ImageStore, image: StoredImage, items: readonly ImageHisto
 const LIST_FILTERS = ['dangling', 'label', 'label!', 'before', 'since', 'reference', 'until']
 
 /** Returns the images that match the filters, newest first. */
-export function listImages(store: ImageStore, options: ListOptions): readonly ImageSummary[] {
+export function listImages(store: ImageStore, options: ImageListOptions): readonly ImageSummary[] {
   const { filters } = options
   for (const key of filters.keys())
     if (!LIST_FILTERS.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
@@ -166,7 +166,7 @@ export function listImages(store: ImageStore, options: ListOptions): readonly Im
 /** Returns a function that returns the names to show, or undefined for an image that does not match. */
 function listFilter(
   store: ImageStore,
-  options: ListOptions,
+  options: ImageListOptions,
 ): (image: StoredImage, isParent: boolean) => readonly ImageReference[] | undefined {
   const { filters } = options
   const dangling = booleanFilter(filters, 'dangling')

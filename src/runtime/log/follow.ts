@@ -12,7 +12,7 @@ import type { LineReader } from './lines.ts'
  * Registers a callback for the end of the container, and calls it at once when the container has already ended. Returns
  * a function that removes the callback.
  */
-export type Ending = (ended: () => void) => () => void
+export type OnContainerEnd = (ended: () => void) => () => void
 
 /**
  * Minimum number of files that stay open for a slow reader. Normally `max-file` applies, so that a slow reader gets as
@@ -50,12 +50,12 @@ export class LogFollower {
   readonly #unwatch: () => void
 
   /** Starts to watch the log at once. */
-  constructor(path: string, maxFiles: number, reader: LineReader, onEnd: Ending, signal: AbortSignal) {
+  constructor(path: string, maxFiles: number, reader: LineReader, onEnd: OnContainerEnd, signal: AbortSignal) {
     this.#path = path
     this.#reader = reader
     this.#mostHeld = Math.min(Math.max(LEAST_HELD, maxFiles), MOST_HELD)
     this.#signal = signal
-    const poke = (): void => {
+    const notify = (): void => {
       this.#changed = true
       this.#wake?.()
     }
@@ -63,18 +63,18 @@ export class LogFollower {
     const onChange = (kind: 'change' | 'rename', changed: string | null): void => {
       if (changed !== null && changed !== name) return
       if (kind === 'rename') this.#openNewest()
-      else poke()
+      else notify()
     }
     const unwatch = watchFolder(dirname(path), onChange, path)
-    signal.addEventListener('abort', poke, { once: true })
+    signal.addEventListener('abort', notify, { once: true })
     const forgetEnd = onEnd(() => {
       this.#ended = true
-      poke()
+      notify()
     })
     this.#unwatch = () => {
       unwatch()
       forgetEnd()
-      signal.removeEventListener('abort', poke)
+      signal.removeEventListener('abort', notify)
     }
   }
 

@@ -10,13 +10,13 @@ import { sleep, type Clock } from '../../base/clock.ts'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { closeAll, openLogFiles } from './files.ts'
-import { LogFollower, type Ending, type PlacedBatch } from './follow.ts'
+import { LogFollower, type OnContainerEnd, type PlacedBatch } from './follow.ts'
 import { LineReader } from './lines.ts'
 import { MessageAssembly } from './messages.ts'
 import type { LogMessage, LogTarget } from './targets/contract.ts'
 
 /** How far a log has been forwarded. It is stored beside the log, and the next daemon continues from there. */
-interface Place {
+interface LogPosition {
   /** Inode of a log file. */
   readonly inode: number
   /** Offset in that file, in bytes. */
@@ -32,7 +32,7 @@ interface Place {
 const LENGTH = 64
 
 /** Reads the stored position. Returns undefined when nothing was forwarded yet. */
-function readPlace(path: string): Place | undefined {
+function readPosition(path: string): LogPosition | undefined {
   try {
     const [inode, offset, lines] = readFileSync(path, 'latin1').trim().split(' ').map(Number)
     return inode === undefined ||
@@ -47,7 +47,7 @@ function readPlace(path: string): Place | undefined {
   }
 }
 
-class PlaceFile {
+class PositionFile {
   readonly #fd: number
 
   constructor(path: string) {
@@ -55,7 +55,7 @@ class PlaceFile {
   }
 
   /** The file is not synced. After a power failure, the last lines may be sent twice. */
-  write({ inode, offset, lines }: Place): void {
+  write({ inode, offset, lines }: LogPosition): void {
     writeSync(this.#fd, `${`${inode} ${offset} ${lines}`.padEnd(LENGTH - 1)}\n`, 0, 'latin1')
   }
 
@@ -87,11 +87,11 @@ export class LogForwarder {
   #target: LogTarget | undefined
   #follower: LogFollower | undefined
   /** Position after the last line that was read. Its message may not be complete, and then it is not sent yet. */
-  #reached: Place | undefined
+  #reached: LogPosition | undefined
   /** Resolves when all lines of an ended container are sent, or when the forwarder was stopped. */
   readonly done: Promise<void>
 
-  constructor(options: ForwardingOptions, onEnd: Ending) {
+  constructor(options: ForwardingOptions, onEnd: OnContainerEnd) {
     this.#options = options
     this.#target = options.target
     this.done = this.#run(onEnd).catch((error: unknown) => {
@@ -116,7 +116,7 @@ export class LogForwarder {
     return this.#stop.signal.aborted
   }
 
-  async #run(onEnd: Ending): Promise<void> {
+  async #run(onEnd: OnContainerEnd): Promise<void> {
     const { logPath, placePath, maxFiles, after } = this.#options
     await after
     if (this.#stopped()) {
@@ -125,8 +125,8 @@ export class LogForwarder {
     }
     const follower = new LogFollower(logPath, maxFiles, new LineReader(), onEnd, this.#stop.signal)
     this.#follower = follower
-    const place = readPlace(placePath)
-    const places = new PlaceFile(placePath)
+    const place = readPosition(placePath)
+    const places = new PositionFile(placePath)
     try {
       await this.#begin(follower, place)
       let skipped = place?.lines ?? 0
@@ -149,7 +149,7 @@ export class LogForwarder {
    * Starts at the file of the last forwarded line. If rotation has deleted that file, starts at the oldest remaining
    * one.
    */
-  async #begin(follower: LogFollower, place: Place | undefined): Promise<void> {
+  async #begin(follower: LogFollower, place: LogPosition | undefined): Promise<void> {
     const files = await openLogFiles(this.#options.logPath, this.#options.maxFiles)
     try {
       const known = files.find(({ inode }) => inode === place?.inode)
@@ -164,7 +164,7 @@ export class LogForwarder {
     }
   }
 
-  async #sendAll({ lines, inode, offset }: PlacedBatch, skipped: number, places: PlaceFile): Promise<void> {
+  async #sendAll({ lines, inode, offset }: PlacedBatch, skipped: number, places: PositionFile): Promise<void> {
     if (lines.length === 0 && this.#assembly.empty) places.write({ inode, offset, lines: skipped })
     for (const [index, line] of lines.entries()) {
       if (index < skipped) continue

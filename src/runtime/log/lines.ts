@@ -13,7 +13,7 @@ import { LogLineParser, type LogLine } from './format.ts'
 export const BLOCK_BYTES = 32 * 1024
 export const NEWLINE = 0x0a
 
-export interface Batch {
+export interface LineBatch {
   /** Lines in file order. The list can be empty. */
   readonly lines: readonly LogLine[]
   /** File offset after the last line. */
@@ -28,7 +28,7 @@ export class LineReader {
    * Yields the complete lines from `start` to the end of the file, or to `limit`. Skips lines that are longer than a
    * block, which conmon never writes.
    */
-  async *forward(handle: FileHandle, start: number, limit = Number.MAX_SAFE_INTEGER): AsyncGenerator<Batch> {
+  async *forward(handle: FileHandle, start: number, limit = Number.MAX_SAFE_INTEGER): AsyncGenerator<LineBatch> {
     let offset = start
     let cutting = false
     for (;;) {

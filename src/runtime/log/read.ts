@@ -10,7 +10,7 @@ import { createGunzip } from 'node:zlib'
 import { systemErrorCode } from '../../base/errors.ts'
 import type { OutputStream } from '../container/attach-socket.ts'
 import { closeAll, openLogFiles, type LogFile } from './files.ts'
-import { LogFollower, type Ending } from './follow.ts'
+import { LogFollower, type OnContainerEnd } from './follow.ts'
 import type { LogLine } from './format.ts'
 import { BLOCK_BYTES, LineReader, NEWLINE } from './lines.ts'
 
@@ -37,7 +37,7 @@ export async function* readLog(
   path: string,
   maxFiles: number,
   options: LogReadOptions,
-  onEnd: Ending,
+  onEnd: OnContainerEnd,
   signal: AbortSignal,
 ): AsyncGenerator<readonly LogLine[]> {
   const wanted = (line: LogLine): boolean =>

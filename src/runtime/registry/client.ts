@@ -9,7 +9,7 @@ import { untilAborted } from '../../base/lifecycle.ts'
 import { sha256Digest } from '../snapshot/chain.ts'
 import { ACCEPTED_MANIFESTS } from '../image/manifest.ts'
 import { Credentials, readText } from './credentials.ts'
-import type { Endpoint } from './endpoints.ts'
+import type { RegistryEndpoint } from './endpoints.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 export interface RegistryRequest {
@@ -40,13 +40,13 @@ const MOST_PAGES = 1_000
 const LONGEST_TAG_LIST = 16 << 20
 
 export class RegistryClient {
-  readonly endpoint: Endpoint
+  readonly endpoint: RegistryEndpoint
   readonly #dispatcher: Dispatcher
   readonly #credentials: Credentials
   readonly #userAgent: string
 
   constructor(options: {
-    readonly endpoint: Endpoint
+    readonly endpoint: RegistryEndpoint
     readonly dispatcher: Dispatcher
     readonly credentials: Credentials
     readonly userAgent: string

@@ -11,7 +11,7 @@ import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
 import { lookupElsewhere, refuseLinkLocal } from './link-local.ts'
-import { endpointsOf, readCertificates, type Endpoint, type RegistryOptions } from './endpoints.ts'
+import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
 
@@ -67,13 +67,13 @@ export class RegistryConnections {
     throw last
   }
 
-  async client(endpoint: Endpoint, auth: AuthConfig): Promise<RegistryClient> {
+  async client(endpoint: RegistryEndpoint, auth: AuthConfig): Promise<RegistryClient> {
     const dispatcher = await this.dispatcher(endpoint)
     const credentials = new Credentials({ auth, dispatcher, clock: this.#clock })
     return new RegistryClient({ endpoint, dispatcher, credentials, userAgent: USER_AGENT })
   }
 
-  async dispatcher(endpoint: Endpoint): Promise<Dispatcher> {
+  async dispatcher(endpoint: RegistryEndpoint): Promise<Dispatcher> {
     const key = `${endpoint.url} ${endpoint.verify}`
     // undici is loaded on first use. It takes 6 MB, and most nodes rarely contact a registry.
     const [{ ca, pairs }, undici] = await Promise.all([

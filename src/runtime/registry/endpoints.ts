@@ -32,12 +32,12 @@ export const DEFAULT_REGISTRY_OPTIONS: RegistryOptions = {
   downloadAttempts: 5,
 }
 
-export interface TlsMaterial {
+export interface RegistryTls {
   readonly ca: readonly string[]
   readonly pairs: readonly { readonly cert: string; readonly key: string }[]
 }
 
-export interface Endpoint {
+export interface RegistryEndpoint {
   /** `https://host:port`, without a trailing slash. */
   readonly url: string
   /** `host:port` as in the reference. Credentials and certificates are looked up by this name. */
@@ -57,7 +57,7 @@ export async function endpointsOf(
   domain: string,
   options: RegistryOptions,
   purpose: 'pull' | 'push',
-): Promise<readonly Endpoint[]> {
+): Promise<readonly RegistryEndpoint[]> {
   if (domain === DEFAULT_DOMAIN) {
     const mirrors = purpose === 'pull' ? options.mirrors.map((url) => mirrorEndpoint(url, options)) : []
     const hub = { url: `https://${DOCKER_HUB_HOST}`, host: DEFAULT_DOMAIN, verify: true, isMirror: false }
@@ -69,7 +69,7 @@ export async function endpointsOf(
 }
 
 /** @throws invalid-argument `bad-mirror` */
-function mirrorEndpoint(text: string, options: RegistryOptions): Endpoint {
+function mirrorEndpoint(text: string, options: RegistryOptions): RegistryEndpoint {
   let url: URL
   try {
     url = new URL(text)
@@ -135,7 +135,7 @@ async function addressesOf(host: string): Promise<readonly string[]> {
  *
  * @throws invalid-argument `certificate-without-key`
  */
-export async function readCertificates(folder: string, host: string): Promise<TlsMaterial> {
+export async function readCertificates(folder: string, host: string): Promise<RegistryTls> {
   const place = join(folder, host)
   const names = await readdir(place).catch((error: unknown) => {
     if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return [] as string[]

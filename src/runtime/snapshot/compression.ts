@@ -117,9 +117,9 @@ function through(
 function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLimit): Readable {
   const child = spawn(tool, ['-dc'], { stdio: ['pipe', 'pipe', 'pipe'] })
   const { compressed, uncompressed: result } = limitExpansion(limit)
-  let complaint = ''
+  let errorText = ''
   child.stderr.on('data', (chunk: Buffer) => {
-    complaint = (complaint + chunk.toString()).slice(0, 500)
+    errorText = (errorText + chunk.toString()).slice(0, 500)
   })
   // The tool's exit status reports its failure. A broken pipe to it is only a consequence.
   pipeline(source, compressed, child.stdin, () => undefined)
@@ -128,7 +128,7 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
   child.once('error', (error) => result.destroy(error))
   child.once('close', (code) => {
     if (code === 0) result.end()
-    else result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${complaint.trim()}`))
+    else result.destroy(invalidArgument('bad-archive', `the ${tool} stream is damaged: ${errorText.trim()}`))
   })
   result.once('close', () => child.kill('SIGKILL'))
   return result

@@ -23,7 +23,7 @@ export interface Rootfs {
 }
 
 /** Returns the path where a folder is visible with other file owners. */
-export type Place = (path: string) => string
+export type MapFolder = (path: string) => string
 
 /** The upper folder of an overlayfs. */
 export interface ChangedFolder {
@@ -53,17 +53,17 @@ export interface SnapshotService {
    *
    * @param place returns the path where the layers are visible with the container's file owners
    */
-  mountRootfs(rootfs: Rootfs, place?: Place): void
+  mountRootfs(rootfs: Rootfs, place?: MapFolder): void
 
   /**
    * Mounts like `mountRootfs`, but off the main thread. Until it resolves, `mountRootfs` fails.
    *
    * @throws conflict `rootfs-busy`
    */
-  mountRootfsLater(rootfs: Rootfs, place?: Place): Promise<void>
+  mountRootfsLater(rootfs: Rootfs, place?: MapFolder): Promise<void>
 
   /** Mounts only the image's layers at `merged`, read-only. For snapshots that are never mounted in another way. */
-  mountLayers(rootfs: Rootfs, place: Place): void
+  mountLayers(rootfs: Rootfs, place: MapFolder): void
 
   /**
    * Unmounts `merged`. The unmount is lazy, so that open files do not prevent it. Does nothing when it is not mounted.

@@ -17,7 +17,7 @@ export interface ExtractRequest {
   readonly folder: string
   readonly options: readonly string[]
   /** Start of the error messages. */
-  readonly complaint: string
+  readonly errorPrefix: string
   /** Called with each chunk of uncompressed bytes. */
   readonly tap?: (chunk: Buffer) => Promise<void> | undefined
   /** Called for each entry. It can refuse the archive by throwing. */
@@ -37,9 +37,9 @@ const RECORDS = ['--record-size=256K', '--read-full-records']
 /** This much may wait for tar, so that it works while the next bytes are received and hashed. */
 const QUEUED_BYTES = 2 << 20
 /** tar prints this warning and continues. It never explains a failure. */
-const REMARK = /: Removing leading `/
+const HARMLESS_WARNING = /: Removing leading `/
 /** Only this many characters of tar's messages are kept. */
-const LONGEST_COMPLAINT = 2_000
+const MAX_ERROR_LENGTH = 2_000
 
 /**
  * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and creates links that
@@ -51,7 +51,7 @@ const LONGEST_COMPLAINT = 2_000
 export async function extract(request: ExtractRequest): Promise<void> {
   const { stream } = await decompress(request.archive)
   const tar = startTar(request)
-  const outcome = tarOutcome(tar, request.complaint)
+  const outcome = tarOutcome(tar, request.errorPrefix)
   const parser = new TarParser()
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
@@ -75,8 +75,8 @@ export async function extract(request: ExtractRequest): Promise<void> {
     tar.kill('SIGKILL')
     stream.destroy()
     // A full disk makes tar exit, which breaks the pipe. Report tar's own error instead of the broken pipe.
-    await outcome.catch((complaint: unknown) => {
-      if (error instanceof Error && 'syscall' in error) throw complaint
+    await outcome.catch((errorPrefix: unknown) => {
+      if (error instanceof Error && 'syscall' in error) throw errorPrefix
     })
     throw error
   }
@@ -104,10 +104,10 @@ function startTar({ folder, options }: ExtractRequest): TarProcess {
 
 /** Rejects with tar's error message when tar fails. */
 function tarOutcome(tar: TarProcess, begin: string): Promise<void> {
-  let said = ''
+  let errorText = ''
   tar.stderr.on('data', (chunk: Buffer) => {
-    if (said.length < LONGEST_COMPLAINT) said += chunk.toString()
-    if (FULL.test(said)) tar.kill('SIGKILL')
+    if (errorText.length < MAX_ERROR_LENGTH) errorText += chunk.toString()
+    if (FULL.test(errorText)) tar.kill('SIGKILL')
   })
   tar.stdin.on('error', () => undefined)
   const outcome = new Promise<void>((resolve, reject) => {
@@ -117,7 +117,7 @@ function tarOutcome(tar: TarProcess, begin: string): Promise<void> {
       ),
     )
     tar.once('close', (code) => {
-      const full = said.split('\n').find((line) => FULL.test(line))
+      const full = errorText.split('\n').find((line) => FULL.test(line))
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${begin}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
@@ -125,7 +125,7 @@ function tarOutcome(tar: TarProcess, begin: string): Promise<void> {
         reject(
           invalidArgument(
             'bad-archive',
-            `${begin}${withoutName(said.split('\n').find((line) => line !== '' && !REMARK.test(line)) ?? '') || `tar ended with ${String(code)}`}`,
+            `${begin}${withoutName(errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? '') || `tar ended with ${String(code)}`}`,
           ),
         )
     })

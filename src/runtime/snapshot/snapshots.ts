@@ -10,7 +10,7 @@ import type { Owner } from '../tree/index.ts'
 import { folderTar } from './archive.ts'
 import { digestHex } from './chain.ts'
 import { readChanges, treeSize } from './changes.ts'
-import type { ChangedFolder, Place, Rootfs, SnapshotService } from './contract.ts'
+import type { ChangedFolder, MapFolder, Rootfs, SnapshotService } from './contract.ts'
 import { fillInitLayer } from './init-layer.ts'
 import type { LayerStore } from './layer-store.ts'
 import { spreadSubfolders } from './linux/spreading.ts'
@@ -119,12 +119,12 @@ export class Snapshots implements SnapshotService {
     return this.#snapshots.get(containerId)?.rootfs
   }
 
-  mountRootfs(rootfs: Rootfs, place?: Place): void {
+  mountRootfs(rootfs: Rootfs, place?: MapFolder): void {
     const paths = this.#pathsToMount(rootfs, place)
     if (paths !== undefined) mountOverlay(paths)
   }
 
-  async mountRootfsLater(rootfs: Rootfs, place?: Place): Promise<void> {
+  async mountRootfsLater(rootfs: Rootfs, place?: MapFolder): Promise<void> {
     const paths = this.#pathsToMount(rootfs, place)
     if (paths === undefined) return
     const mounting = mountOverlayLater(paths)
@@ -140,7 +140,7 @@ export class Snapshots implements SnapshotService {
    * Returns undefined when the root filesystem is mounted already. Mounting the same folders twice would give two
    * inconsistent views.
    */
-  #pathsToMount(rootfs: Rootfs, place: Place = (path) => path): OverlayPaths | undefined {
+  #pathsToMount(rootfs: Rootfs, place: MapFolder = (path) => path): OverlayPaths | undefined {
     const { chainIds } = this.#need(rootfs.containerId)
     if (this.#mounting.has(rootfs.containerId))
       throw conflict('rootfs-busy', `the root filesystem of container ${rootfs.containerId} is being mounted`, {
@@ -156,7 +156,7 @@ export class Snapshots implements SnapshotService {
     }
   }
 
-  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: Place): void {
+  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapFolder): void {
     if (isMountPoint(merged)) return
     // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
     const lower = [...this.#shortLower(this.#need(containerId).chainIds), place(upperDir), place(workDir)]

@@ -55,7 +55,7 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
     archive: request.archive,
     folder: request.folder,
     options: LAYER_OPTIONS,
-    complaint: 'failed to register layer: ',
+    errorPrefix: 'failed to register layer: ',
     tap: (chunk) => {
       if (request.diffId !== undefined) hash.update(chunk)
       return request.tap?.(chunk)

@@ -102,18 +102,18 @@ export const DEFAULT_READONLY_PATHS: readonly string[] = READONLY_PATHS
  */
 export function buildSpec(
   input: SpecInput,
-  machine: KernelFeatures,
+  features: KernelFeatures,
 ): { readonly spec: OciSpec; readonly warnings: readonly string[] } {
   const capabilities = planCapabilities(
     { privileged: input.privileged, add: input.capAdd, drop: input.capDrop },
-    machine.capabilities,
+    features.capabilities,
   )
-  const ulimits = planUlimits(input.ulimits, input.defaultUlimits, machine.hardCeiling)
+  const ulimits = planUlimits(input.ulimits, input.defaultUlimits, features.hardCeiling)
   const devices = planDevices(input.privileged, input.devices, input.deviceRules)
-  const limits = planResources(input.resources, devices.rules, machine.cgroups, input.deviceNumbers)
-  const seccomp = chooseSeccomp(input, machine, capabilities)
-  const apparmorProfile = chooseAppArmor(input, machine)
-  const lowered = input.oomScoreAdj < 0 && !machine.lowerOomScore
+  const limits = planResources(input.resources, devices.rules, features.cgroups, input.deviceNumbers)
+  const seccomp = chooseSeccomp(input, features, capabilities)
+  const apparmorProfile = chooseAppArmor(input, features)
+  const lowered = input.oomScoreAdj < 0 && !features.lowerOomScore
   const warnings = [
     ...ulimits.warnings,
     ...limits.warnings,
@@ -123,7 +123,7 @@ export function buildSpec(
     ...input.mounts,
     privileged: input.privileged,
     readOnlyRoot: input.readOnlyRoot,
-    recursiveReadOnly: hasRecursiveReadOnly(machine),
+    recursiveReadOnly: hasRecursiveReadOnly(features),
   }
   const [height, width] = input.consoleSize
   const uts = input.namespaces.some((each) => each.type === 'uts' && each.path === undefined)
@@ -173,18 +173,20 @@ export function buildSpec(
 
 function chooseSeccomp(
   input: SpecInput,
-  machine: KernelFeatures,
+  features: KernelFeatures,
   capabilities: readonly string[],
 ): OciSeccomp | undefined {
-  if (!machine.seccomp || input.seccomp === 'unconfined') return undefined
+  if (!features.seccomp || input.seccomp === 'unconfined') return undefined
   if (input.seccomp !== undefined)
-    return customSeccomp(input.seccomp, capabilities, machine.architecture, machine.kernel)
-  return input.privileged ? undefined : defaultSeccomp(capabilities, machine.architecture, foreignCalls(input, machine))
+    return customSeccomp(input.seccomp, capabilities, features.architecture, features.kernel)
+  return input.privileged
+    ? undefined
+    : defaultSeccomp(capabilities, features.architecture, foreignCalls(input, features))
 }
 
-function foreignCalls(input: SpecInput, machine: KernelFeatures): ForeignCalls {
+function foreignCalls(input: SpecInput, features: KernelFeatures): ForeignCalls {
   if (!input.foreignPrograms) return 'none'
-  const checked = machine.apparmorChecksSockets && chooseAppArmor(input, machine) === DEFAULT_APPARMOR_PROFILE
+  const checked = features.apparmorChecksSockets && chooseAppArmor(input, features) === DEFAULT_APPARMOR_PROFILE
   return checked ? 'all' : 'no-socketcall'
 }
 
@@ -197,9 +199,9 @@ export const DEFAULT_APPARMOR_PROFILE = 'docker-default'
  */
 export function chooseAppArmor(
   { apparmor, privileged }: Pick<SpecInput, 'apparmor' | 'privileged'>,
-  machine: Pick<KernelFeatures, 'apparmor'>,
+  features: Pick<KernelFeatures, 'apparmor'>,
 ): string | undefined {
-  if (!machine.apparmor) return undefined
+  if (!features.apparmor) return undefined
   return apparmor ?? (privileged ? 'unconfined' : DEFAULT_APPARMOR_PROFILE)
 }
 

@@ -31,7 +31,7 @@ export interface MountPlan {
   readonly mounts: readonly PlannedMount[]
 }
 
-const NO_DANGER = ['nosuid', 'noexec', 'nodev']
+const SAFE_OPTIONS = ['nosuid', 'noexec', 'nodev']
 
 export function planMounts(plan: MountPlan): readonly OciMount[] {
   const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
@@ -53,13 +53,13 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
           destination: '/dev/shm',
           type: 'tmpfs',
           source: 'shm',
-          options: [...NO_DANGER, 'mode=1777', `size=${plan.shmBytes ?? 0}`],
+          options: [...SAFE_OPTIONS, 'mode=1777', `size=${plan.shmBytes ?? 0}`],
         }
       : { destination: '/dev/shm', type: 'bind', source: plan.shmSource, options: ['rbind', 'rprivate'] }
   // The mount belongs to the container's IPC namespace. With `--ipc=host`, it shows the host's queues.
-  const mqueue: OciMount = { destination: '/dev/mqueue', type: 'mqueue', source: 'mqueue', options: NO_DANGER }
+  const mqueue: OciMount = { destination: '/dev/mqueue', type: 'mqueue', source: 'mqueue', options: SAFE_OPTIONS }
   return [
-    { destination: '/proc', type: 'proc', source: 'proc', options: NO_DANGER },
+    { destination: '/proc', type: 'proc', source: 'proc', options: SAFE_OPTIONS },
     {
       destination: '/dev',
       type: 'tmpfs',
@@ -72,12 +72,12 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
       source: 'devpts',
       options: ['nosuid', 'noexec', 'newinstance', 'ptmxmode=0666', 'mode=0620', 'gid=5'],
     },
-    { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...NO_DANGER, ...writable] },
+    { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...SAFE_OPTIONS, ...writable] },
     {
       destination: '/sys/fs/cgroup',
       type: 'cgroup',
       source: 'cgroup',
-      options: [...(plan.writableCgroups ? [] : writable), ...NO_DANGER],
+      options: [...(plan.writableCgroups ? [] : writable), ...SAFE_OPTIONS],
     },
     mqueue,
     ...(plan.shmBytes === undefined ? [] : [shm]),
@@ -114,7 +114,9 @@ function tmpfsOptions(asked: readonly string[]): readonly string[] {
     ['nosuid', 'suid'],
     ['nodev', 'dev'],
   ])
-  const defaults = [...NO_DANGER].filter((name) => !asked.includes(name) && !asked.includes(opposite.get(name) ?? ''))
+  const defaults = [...SAFE_OPTIONS].filter(
+    (name) => !asked.includes(name) && !asked.includes(opposite.get(name) ?? ''),
+  )
   return [...defaults, ...asked]
 }
 

@@ -9,7 +9,16 @@
  *
  * Meanwhile the node's containers keep running, and status reports wait in the reporter.
  */
-import type { AgentHello, Assignments, DispatcherFrame, LogBatch, LogSubscription, ManagerAddress, Welcome, HeartbeatReply } from '../../../proto/gen/dispatcher.ts'
+import type {
+  AgentHello,
+  Assignments,
+  DispatcherFrame,
+  LogBatch,
+  LogSubscription,
+  ManagerAddress,
+  Welcome,
+  HeartbeatReply,
+} from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
 import type { UsageReport } from '../../../proto/gen/usage.ts'
 import { sleep, type Clock, type Timer } from '../../base/clock.ts'
@@ -17,7 +26,7 @@ import { messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
-import type { ConnectDispatcher, CredentialsProvider, NodeCredentials } from './connection.ts'
+import type { ConnectDispatcher, CredentialsProvider, AgentCredentials } from './connection.ts'
 import type { Heartbeats } from './heartbeats.ts'
 import { ManagerPicker } from './managers.ts'
 import type { StatusReporter } from './reporter.ts'
@@ -62,8 +71,8 @@ const NO_MANAGER_PAUSE_MS = 1_000
  * Time limit for the answer to the first heartbeat. It doubles after each session without an answer. If all nodes of an
  * overloaded cluster reconnected too early, no session would last.
  */
-const FIRST_PATIENCE_MS = 3_000
-const LAST_PATIENCE_MS = 24_000
+const FIRST_TIMEOUT_MS = 3_000
+const LAST_TIMEOUT_MS = 24_000
 /** Time limit for the managers to store that this node restarts. */
 const RESTART_NOTICE_MS = 2_000
 /** A shorter time without a leader or a session is a normal change of the manager, and is not shown to the user. */
@@ -83,7 +92,7 @@ export class Agent {
   #reconnects = 0
   #lastSessionId = ''
   /** Number of successive sessions that ended before a heartbeat was answered. */
-  #unheard = 0
+  #unansweredSessions = 0
   #programmedSequence = 0
   /** Shortest pause before the next session. */
   #restMs = 0
@@ -216,7 +225,7 @@ export class Agent {
     await new Promise<void>((resolve) => {
       const session: ManagerSession = new ManagerSession(
         clock,
-        { connect, manager, credentials: credentials.current(), patienceMs: this.#picker.patienceMs },
+        { connect, manager, credentials: credentials.current(), timeoutMs: this.#picker.timeoutMs },
         hello,
         {
           onWelcome: (welcome) => {
@@ -251,10 +260,10 @@ export class Agent {
       address: session.manager.address,
       sessionId: welcome.sessionId,
       periodMs: welcome.heartbeatPeriodMs,
-      patienceMs: Math.min(LAST_PATIENCE_MS, FIRST_PATIENCE_MS * 2 ** this.#unheard),
+      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#unansweredSessions),
       credentials: credentials.current(),
     })
-    this.#unheard += 1
+    this.#unansweredSessions += 1
     this.#keepAliveTimer?.clear()
     this.#keepAliveTimer = clock.every(welcome.heartbeatPeriodMs, () =>
       session.send({ $case: 'programmed', value: { assignmentSequence: this.#programmedSequence } }),
@@ -326,7 +335,7 @@ export class Agent {
     if (session === undefined || session.sessionId !== sessionId) return
     this.#worker.ledChanged(kind === 'healthy')
     if (kind !== 'lost') {
-      this.#unheard = 0
+      this.#unansweredSessions = 0
       this.#keepAliveTimer?.clear()
     }
     if (kind === 'healthy') this.#trouble = undefined
@@ -364,7 +373,7 @@ export class Agent {
 function knowsLeader(
   { clock, connect }: { readonly clock: Clock; readonly connect: ConnectDispatcher },
   manager: ManagerAddress,
-  credentials: NodeCredentials | undefined,
+  credentials: AgentCredentials | undefined,
 ): Promise<boolean> {
   return new Promise((resolve) => {
     const client = connect(manager.address, credentials)

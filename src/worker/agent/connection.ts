@@ -10,7 +10,7 @@ import {
 } from '../../../proto/gen/dispatcher.ts'
 
 /** The root CA, the node's certificate and its key, as PEM texts. */
-export interface NodeCredentials {
+export interface AgentCredentials {
   readonly ca: string
   readonly certificate: string
   readonly privateKey: string
@@ -21,7 +21,7 @@ export interface NodeCredentials {
  * the loopback interface.
  */
 export interface CredentialsProvider {
-  current(): NodeCredentials | undefined
+  current(): AgentCredentials | undefined
   /**
    * Receives the root CA and the role that the cluster has for this node, at the start of each session and after each
    * change. The provider compares them with its certificate. `renewNow` requests a new certificate in any case.
@@ -60,7 +60,7 @@ export interface DispatcherLink {
  * Opens a connection. Errors are reported by its streams. Production uses `connectDispatcher`, and the simulator has
  * its own function.
  */
-export type ConnectDispatcher = (address: string, credentials: NodeCredentials | undefined) => DispatcherLink
+export type ConnectDispatcher = (address: string, credentials: AgentCredentials | undefined) => DispatcherLink
 
 export const connectDispatcher: ConnectDispatcher = (address, credentials) => {
   const client = dispatcherClient(address, credentials)
@@ -72,7 +72,7 @@ export const connectDispatcher: ConnectDispatcher = (address, credentials) => {
   }
 }
 
-export function dispatcherClient(address: string, credentials: NodeCredentials | undefined): DispatcherClient {
+export function dispatcherClient(address: string, credentials: AgentCredentials | undefined): DispatcherClient {
   if (credentials === undefined) return new DispatcherClient(address, ChannelCredentials.createInsecure(), OPTIONS)
   const context = createSecureContext({
     ca: credentials.ca,

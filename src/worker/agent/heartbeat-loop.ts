@@ -9,15 +9,15 @@ import type { ClientDuplexStream } from '@grpc/grpc-js'
 import type { HeartbeatReply, HeartbeatRequest } from '../../../proto/gen/dispatcher.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
-import { connectDispatcher, type ConnectDispatcher, type DispatcherLink, type NodeCredentials } from './connection.ts'
+import { connectDispatcher, type ConnectDispatcher, type DispatcherLink, type AgentCredentials } from './connection.ts'
 
 export interface HeartbeatTarget {
   readonly address: string
   readonly sessionId: string
   readonly periodMs: number
   /** Time limit for the first answer. It includes opening the connection, which takes longer on a busy machine. */
-  readonly patienceMs: number
-  readonly credentials: NodeCredentials | undefined
+  readonly timeoutMs: number
+  readonly credentials: AgentCredentials | undefined
 }
 
 export interface HeartbeatReport {
@@ -71,7 +71,7 @@ export class HeartbeatLoop {
     this.#client = client
     const stream = client.heartbeat()
     let answeredMs = this.#clock.monotonicMs()
-    let silenceMs = target.patienceMs
+    let silenceMs = target.timeoutMs
     let { periodMs } = target
     let beats: Timer | undefined
     /** Sends a heartbeat at once, and then at the current interval. */

@@ -5,8 +5,8 @@ import type { Random } from '../../base/random.ts'
 /** Pause after every manager was tried once. It doubles up to the maximum. */
 const FIRST_PAUSE_MS = 100
 const LAST_PAUSE_MS = 8_000
-const FIRST_PATIENCE_MS = 1_000
-const LAST_PATIENCE_MS = 8_000
+const FIRST_TIMEOUT_MS = 1_000
+const LAST_TIMEOUT_MS = 8_000
 
 export class ManagerPicker {
   readonly #random: Random
@@ -21,8 +21,8 @@ export class ManagerPicker {
   }
 
   /** Time limit for a manager to answer. It becomes longer after rounds without an answer, as on a busy machine. */
-  get patienceMs(): number {
-    return Math.min(LAST_PATIENCE_MS, FIRST_PATIENCE_MS * 2 ** Math.min(this.#rounds, 10))
+  get timeoutMs(): number {
+    return Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** Math.min(this.#rounds, 10))
   }
 
   get managers(): readonly ManagerAddress[] {

@@ -6,7 +6,7 @@ import type { AgentFrame, AgentHello, DispatcherFrame, ManagerAddress, Welcome }
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { drained } from '../../base/streams.ts'
-import type { ConnectDispatcher, DispatcherLink, NodeCredentials } from './connection.ts'
+import type { ConnectDispatcher, DispatcherLink, AgentCredentials } from './connection.ts'
 
 export interface SessionEvents {
   onWelcome(welcome: Welcome): void
@@ -29,12 +29,12 @@ export class ManagerSession {
 
   constructor(
     clock: Clock,
-    /** `patienceMs`: time limit for the connection. */
+    /** `timeoutMs`: time limit for the connection. */
     target: {
       readonly connect: ConnectDispatcher
       readonly manager: ManagerAddress
-      readonly credentials: NodeCredentials | undefined
-      readonly patienceMs: number
+      readonly credentials: AgentCredentials | undefined
+      readonly timeoutMs: number
     },
     hello: AgentHello,
     events: SessionEvents,
@@ -48,10 +48,10 @@ export class ManagerSession {
       connected = true
     })
     this.#timers = [
-      clock.after(target.patienceMs, () => {
+      clock.after(target.timeoutMs, () => {
         if (!connected && this.#sessionId === '' && !this.#client.isConnected()) this.end('not connected')
       }),
-      clock.after(target.patienceMs + WELCOME_MS, () => {
+      clock.after(target.timeoutMs + WELCOME_MS, () => {
         if (this.#sessionId === '') this.end('no welcome')
       }),
     ]

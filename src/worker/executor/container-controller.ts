@@ -3,7 +3,7 @@ import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task } from '../../../proto/gen/objects.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
-import type { ContainerEngine, ContainerGlance, CreateOptions } from '../../engine/contract.ts'
+import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
@@ -49,7 +49,7 @@ export type TaskEngine = Pick<
   | 'stopContainer'
   | 'remove'
   | 'wait'
-  | 'glance'
+  | 'inspectBriefly'
   | 'inspect'
   | 'logs'
   | 'list'
@@ -109,9 +109,9 @@ class ContainerController {
   /**
    * Returns the task's container, or undefined if there is none. Uses its id if known, and its name after a restart.
    */
-  async #glance(): Promise<ContainerGlance | undefined> {
+  async #inspectBriefly(): Promise<BriefInspect | undefined> {
     try {
-      const container = await this.#components.engine.glance(this.#id ?? containerName(this.#task()))
+      const container = await this.#components.engine.inspectBriefly(this.#id ?? containerName(this.#task()))
       // Another container may have this name.
       if (container.Config.Labels['com.docker.swarm.task.id'] !== this.#task().id) return undefined
       this.#id = container.Id
@@ -123,7 +123,7 @@ class ContainerController {
   }
 
   async prepare(signal: AbortSignal): Promise<void> {
-    if ((await this.#glance()) !== undefined) return
+    if ((await this.#inspectBriefly()) !== undefined) return
     const task = this.#task()
     const [dependencies] = await Promise.all([
       this.#components.dependenciesOf(task, signal),
@@ -190,7 +190,7 @@ class ContainerController {
     }
   }
 
-  async #startOnce(container: ContainerGlance, signal: AbortSignal): Promise<void> {
+  async #startOnce(container: BriefInspect, signal: AbortSignal): Promise<void> {
     if (!container.State.StartedAt.startsWith(NEVER_STARTED)) return
     await this.#components.networkSettled(signal)
     await this.#components.starts(async () => {
@@ -199,8 +199,8 @@ class ContainerController {
     })
   }
 
-  async #existing(): Promise<ContainerGlance> {
-    const container = await this.#glance()
+  async #existing(): Promise<BriefInspect> {
+    const container = await this.#inspectBriefly()
     if (container === undefined)
       throw unavailable('no-such-container', `No such container: ${this.#id ?? containerName(this.#task())}`)
     return container
@@ -220,7 +220,7 @@ class ContainerController {
   }
 
   async #untilHealthy(id: string, health: HealthWatch, signal: AbortSignal): Promise<void> {
-    const { State: state } = await this.#components.engine.glance(id)
+    const { State: state } = await this.#components.engine.inspectBriefly(id)
     const status = state.Health?.Status ?? 'none'
     if (status === 'none' || status === 'healthy') {
       // A container without a health check counts as started even if it has already ended. `wait` then reports how it
@@ -254,7 +254,7 @@ class ContainerController {
         health.unhealthy(signal),
       ])
       if (result === 'unhealthy') return await this.#stopUnhealthy(container.Id, signal)
-      const { State: state } = await this.#components.engine.glance(container.Id)
+      const { State: state } = await this.#components.engine.inspectBriefly(container.Id)
       return { exitCode: result.exitCode, error: result.error ?? state.Error }
     } finally {
       ended.abort()
@@ -265,12 +265,12 @@ class ContainerController {
   async #stopUnhealthy(id: string, signal: AbortSignal): Promise<Exit> {
     await this.#stop(id)
     signal.throwIfAborted()
-    const { State: state } = await this.#components.engine.glance(id)
+    const { State: state } = await this.#components.engine.inspectBriefly(id)
     return { exitCode: state.ExitCode, error: UNHEALTHY }
   }
 
   async shutdown(): Promise<void> {
-    const container = await this.#glance()
+    const container = await this.#inspectBriefly()
     // Also stop a container that is not running, because a user may be restarting it.
     if (container !== undefined) await this.#stop(container.Id)
   }
@@ -287,12 +287,12 @@ class ContainerController {
 
   async remove(): Promise<void> {
     this.#startOver.resolve(undefined)
-    const container = await this.#glance()
+    const container = await this.#inspectBriefly()
     if (container !== undefined) await removeContainer(this.#components.engine, container.Id)
   }
 
   async facts(): Promise<TaskFacts> {
-    const container = await this.#glance()
+    const container = await this.#inspectBriefly()
     if (container === undefined) return { container: undefined, ports: [] }
     const { Pid: pid, ExitCode: exitCode } = container.State
     return { container: { containerId: container.Id, pid, exitCode }, ports: await this.#ports(container.Id) }
@@ -334,7 +334,7 @@ class ContainerController {
    */
   async #idForLogs({ follow }: LogOptions, signal: AbortSignal): Promise<string | undefined> {
     const hadOne = this.#id !== undefined
-    const container = await this.#glance()
+    const container = await this.#inspectBriefly()
     if (container === undefined && !hadOne) return undefined
     const { Id: id } = container ?? (await this.#existing())
     // The engine treats the log of a stopped container as complete. So a follower waits until the container has

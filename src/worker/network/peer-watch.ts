@@ -17,7 +17,7 @@ export interface WatchedPeer {
   readonly address: string
 }
 
-interface Standing {
+interface PeerState {
   readonly address: string
   answered: boolean
   /** Number of probes without an answer since the last answer. */
@@ -27,14 +27,14 @@ interface Standing {
 }
 
 /** Time without a leader before probing starts. An election is shorter. */
-const PATIENCE_MS = 3_000
+const PROBE_AFTER_MS = 3_000
 const ROUND_MS = 1_000
 /** Limit for probes per round, that is per second. In large clusters, the other nodes follow in later rounds. */
 const ASKED_A_ROUND = 32
 /** After this many unanswered probes in a row, a node counts as silent. */
 const MISSES = 3
 /** Longest pause between probes of a node that never answered. */
-const STRANGER_MS = 30_000
+const MAX_PAUSE_MS = 30_000
 /** After this time, a new leader has reported all dead nodes. */
 const HANDOVER_MS = 60_000
 
@@ -42,7 +42,7 @@ export class PeerWatch {
   readonly #clock: Clock
   readonly #ask: (address: string) => Promise<boolean>
   readonly #onChange: () => void
-  #peers = new Map<string, Standing>()
+  #peers = new Map<string, PeerState>()
   #silent: ReadonlySet<string> = new Set()
   #led = true
   #ledSinceMs = 0
@@ -72,10 +72,10 @@ export class PeerWatch {
     const known = this.#peers
     this.#peers = new Map(
       peers.map(({ nodeId, address }) => {
-        const standing = known.get(nodeId)
+        const peerState = known.get(nodeId)
         return [
           nodeId,
-          standing?.address === address ? standing : { address, answered: false, misses: 0, dueMs: nowMs },
+          peerState?.address === address ? peerState : { address, answered: false, misses: 0, dueMs: nowMs },
         ]
       }),
     )
@@ -88,10 +88,10 @@ export class PeerWatch {
     this.#led = led
     const nowMs = this.#clock.monotonicMs()
     this.#ledSinceMs = nowMs
-    for (const [nodeId, standing] of this.#peers) {
-      if (!standing.answered || this.#silent.has(nodeId)) continue
-      standing.misses = 0
-      standing.dueMs = led ? Infinity : nowMs + PATIENCE_MS
+    for (const [nodeId, peerState] of this.#peers) {
+      if (!peerState.answered || this.#silent.has(nodeId)) continue
+      peerState.misses = 0
+      peerState.dueMs = led ? Infinity : nowMs + PROBE_AFTER_MS
     }
     this.#timer?.clear()
     this.#timer = undefined
@@ -105,7 +105,7 @@ export class PeerWatch {
 
   #plan(): void {
     if (this.#closed || this.#asking || this.#timer !== undefined) return
-    const dueMs = Math.min(...[...this.#peers.values()].map((standing) => standing.dueMs))
+    const dueMs = Math.min(...[...this.#peers.values()].map((peerState) => peerState.dueMs))
     if (dueMs === Infinity) return
     this.#timer = this.#clock.after(
       Math.max(0, Math.max(dueMs, this.#roundMs + ROUND_MS) - this.#clock.monotonicMs()),
@@ -120,11 +120,11 @@ export class PeerWatch {
     const nowMs = this.#clock.monotonicMs()
     this.#roundMs = nowMs
     const due = [...this.#peers.values()]
-      .filter((standing) => standing.dueMs <= nowMs)
+      .filter((peerState) => peerState.dueMs <= nowMs)
       .sort((left, right) => left.dueMs - right.dueMs)
     this.#asking = true
     await Promise.all(
-      due.slice(0, ASKED_A_ROUND).map(async (standing) => this.#heard(standing, await this.#ask(standing.address))),
+      due.slice(0, ASKED_A_ROUND).map(async (peerState) => this.#heard(peerState, await this.#ask(peerState.address))),
     )
     this.#asking = false
     if (this.#closed) return
@@ -132,31 +132,31 @@ export class PeerWatch {
     this.#plan()
   }
 
-  #heard(standing: Standing, answered: boolean): void {
+  #heard(peerState: PeerState, answered: boolean): void {
     const nowMs = this.#clock.monotonicMs()
     if (answered) {
-      standing.answered = true
-      standing.misses = 0
-      standing.dueMs = this.#led ? Infinity : nowMs
-    } else if (!standing.answered) {
-      standing.dueMs = nowMs + Math.min(STRANGER_MS, ROUND_MS * 2 ** standing.misses)
-      standing.misses += 1
-    } else if (this.#led && (!isSilent(standing) || nowMs - this.#ledSinceMs > HANDOVER_MS)) {
-      standing.misses = 0
-      standing.dueMs = Infinity
+      peerState.answered = true
+      peerState.misses = 0
+      peerState.dueMs = this.#led ? Infinity : nowMs
+    } else if (!peerState.answered) {
+      peerState.dueMs = nowMs + Math.min(MAX_PAUSE_MS, ROUND_MS * 2 ** peerState.misses)
+      peerState.misses += 1
+    } else if (this.#led && (!isSilent(peerState) || nowMs - this.#ledSinceMs > HANDOVER_MS)) {
+      peerState.misses = 0
+      peerState.dueMs = Infinity
     } else {
-      standing.misses += 1
+      peerState.misses += 1
       // Probe this node before all others.
-      standing.dueMs = 0
+      peerState.dueMs = 0
     }
   }
 
   #judge(): void {
-    const silent = new Set([...this.#peers].filter(([, standing]) => isSilent(standing)).map(([nodeId]) => nodeId))
+    const silent = new Set([...this.#peers].filter(([, peerState]) => isSilent(peerState)).map(([nodeId]) => nodeId))
     if (silent.size === this.#silent.size && [...silent].every((nodeId) => this.#silent.has(nodeId))) return
     this.#silent = silent
     this.#onChange()
   }
 }
 
-const isSilent = ({ answered, misses }: Standing): boolean => answered && misses >= MISSES
+const isSilent = ({ answered, misses }: PeerState): boolean => answered && misses >= MISSES

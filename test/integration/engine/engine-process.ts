@@ -11,7 +11,7 @@ import type { ContainerCreateRequest } from '../../../src/engine-api/containers.
 import { networkRoutes } from '../../../src/api/routes/networks.ts'
 import { execRoutes } from '../../../src/api/routes/exec.ts'
 import { createApiServer } from '../../../src/api/server.ts'
-import type { Route } from '../../../src/api/route.ts'
+import type { ApiRoute } from '../../../src/api/route.ts'
 import { sleep, systemClock } from '../../../src/base/clock.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { createContainerEngine, type ContainerEngine } from '../../../src/engine/index.ts'
@@ -57,7 +57,7 @@ const served = createContainerEngine({
 late.engine = served
 await served.start()
 
-const load: Route = {
+const load: ApiRoute = {
   method: 'POST',
   path: '/images/load',
   async handle(ctx) {
@@ -67,7 +67,7 @@ const load: Route = {
     out.end()
   },
 }
-const importRoute: Route = {
+const importRoute: ApiRoute = {
   method: 'POST',
   path: '/images/create',
   async handle(ctx) {
@@ -88,7 +88,7 @@ interface TaskRequest {
   }[]
 }
 /** As the worker creates a task's container. */
-const task: Route = {
+const task: ApiRoute = {
   method: 'POST',
   path: '/tasks',
   async handle(ctx) {
@@ -105,8 +105,8 @@ const task: Route = {
     })
   },
 }
-const ping: Route = { method: 'GET', path: '/_ping', handle: async (ctx) => ctx.json(200, 'OK') }
-const headPing: Route = {
+const ping: ApiRoute = { method: 'GET', path: '/_ping', handle: async (ctx) => ctx.json(200, 'OK') }
+const headPing: ApiRoute = {
   method: 'HEAD',
   path: '/_ping',
   handle: async (ctx) => void ctx.stream(200, 'text/plain').end(),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, it } from 'node:test'
 import { encode } from 'dns-packet'
-import type { PortBinding, SandboxState } from '../../../src/overlay/index.ts'
+import type { HostPortBinding, SandboxState } from '../../../src/overlay/index.ts'
 import {
   addressOf,
   Host,
@@ -14,7 +14,7 @@ import {
   type Companion,
 } from './hosts.ts'
 
-const publish = (hostPort: number, hostAddress = '', containerPort = 80): PortBinding => ({
+const publish = (hostPort: number, hostAddress = '', containerPort = 80): HostPortBinding => ({
   protocol: 'tcp',
   containerPort,
   hostAddress,

@@ -5,7 +5,7 @@
 import { seededRandom } from '../../../src/base/random.ts'
 import {
   RaftCore,
-  type Configuration,
+  type RaftConfiguration,
   type CoreMember,
   type Entry,
   type HardState,
@@ -108,7 +108,7 @@ export class World {
         .split(',')
         .filter(Boolean)
         .map(Number)
-    const configuration: Configuration = [
+    const configuration: RaftConfiguration = [
       ...ids('voters').map((id) => member(id, false)),
       ...ids('learners').map((id) => member(id, true)),
     ].sort((a, b) => a.raftId - b.raftId)
@@ -172,7 +172,7 @@ export class World {
       if (place.down) continue
       const { core } = place
       do {
-        if (core.hasCommitNews) core.tellCommit(core.log.committed)
+        if (core.hasUnannouncedCommit) core.announceCommit(core.log.committed)
         while (core.hasReady()) this.#carryOut(id, place)
         for (const entry of core.takeCommitted(Infinity)) this.#out.push(`${id} applies ${entryText(entry)}`)
       } while (core.hasReady())

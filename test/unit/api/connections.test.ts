@@ -11,7 +11,7 @@ import { after, test, type TestContext } from 'node:test'
 import { PassThrough } from 'node:stream'
 import { setImmediate, setTimeout as delay } from 'node:timers/promises'
 import { connect as connectSecurely } from 'node:tls'
-import type { Route } from '../../../src/api/route.ts'
+import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer, type ApiLimits } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
@@ -27,7 +27,7 @@ const cutBodies = new EventEmitter()
 
 const STALL_MS = 50
 
-const routes: readonly Route[] = [
+const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/ping', handle: async (ctx) => ctx.json(200, 'pong') },
   { method: 'POST', path: '/echo', handle: async (ctx) => ctx.json(200, await ctx.body()) },
   { method: 'GET', path: '/stream', handle: async (ctx) => void ctx.stream(200, 'text/plain').write('begun') },

@@ -5,7 +5,7 @@ import { connect, createServer as createHttp2Server } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
-import type { Route } from '../../../src/api/route.ts'
+import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { permissionDenied } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
@@ -13,7 +13,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 /** Starts an API whose `/grpc` echoes, and connects to it with HTTP/2. */
 async function connected(t: TestContext, admit: () => void) {
   const echo = createHttp2Server((request, response) => request.pipe(response))
-  const route: Route = {
+  const route: ApiRoute = {
     method: 'POST',
     path: '/grpc',
     takesOver: true,

@@ -4,12 +4,12 @@ import { createServer, request as httpRequest, type Server } from 'node:http'
 import { connect, type AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { after, before, describe, test } from 'node:test'
-import type { Route } from '../../../src/api/route.ts'
+import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { conflict, resourceExhausted } from '../../../src/base/errors.ts'
 import { silentLogger, type Logger } from '../../../src/base/logger.ts'
 
-const routes: readonly Route[] = [
+const routes: readonly ApiRoute[] = [
   {
     method: 'GET',
     path: '/images/{name...}/json',
@@ -254,7 +254,7 @@ test('a client that disconnects early is not logged as an error', async () => {
       events.emit(text)
     }
   const logger: Logger = { ...silentLogger, debug: note('debug'), error: note('error') }
-  const waits: Route = {
+  const waits: ApiRoute = {
     method: 'GET',
     path: '/waits',
     handle: (ctx) =>

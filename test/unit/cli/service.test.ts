@@ -93,18 +93,84 @@ const secretAt = (Name: string): object => ({
 
 /** Each row: the flags, and a field of the spec before and after. Except for `--log-opt`, docker 28 does the same. */
 const UPDATES: readonly [name: string, flags: OptionValues, path: string, before: unknown, after: unknown][] = [
-  ['--health-cmd keeps the timings', { healthCmd: 'new' }, 'TaskTemplate.ContainerSpec.Healthcheck', HEALTH, { ...HEALTH, Test: ['CMD-SHELL', 'new'] }],
-  ["an empty --health-cmd selects the image's command", { healthCmd: '' }, 'TaskTemplate.ContainerSpec.Healthcheck', HEALTH, { ...HEALTH, Test: [] }],
-  ['--health-retries enables a disabled check', { healthRetries: '2' }, 'TaskTemplate.ContainerSpec.Healthcheck', { Test: ['NONE'] }, { Test: [], Retries: 2 }],
-  ['--no-healthcheck discards the timings', { healthcheck: false }, 'TaskTemplate.ContainerSpec.Healthcheck', HEALTH, { Test: ['NONE'] }],
-  ['--host-rm NAME removes the name for all addresses', { hostRm: ['db'] }, 'TaskTemplate.ContainerSpec.Hosts', HOSTS, ['10.0.0.2 cache', '::1 six']],
-  ['--host-rm NAME:ADDRESS removes the name for one address', { hostRm: ['db:10.0.0.2', 'six:::1'] }, 'TaskTemplate.ContainerSpec.Hosts', HOSTS, ['10.0.0.1 db', '10.0.0.2 cache']],
+  [
+    '--health-cmd keeps the timings',
+    { healthCmd: 'new' },
+    'TaskTemplate.ContainerSpec.Healthcheck',
+    HEALTH,
+    { ...HEALTH, Test: ['CMD-SHELL', 'new'] },
+  ],
+  [
+    "an empty --health-cmd selects the image's command",
+    { healthCmd: '' },
+    'TaskTemplate.ContainerSpec.Healthcheck',
+    HEALTH,
+    { ...HEALTH, Test: [] },
+  ],
+  [
+    '--health-retries enables a disabled check',
+    { healthRetries: '2' },
+    'TaskTemplate.ContainerSpec.Healthcheck',
+    { Test: ['NONE'] },
+    { Test: [], Retries: 2 },
+  ],
+  [
+    '--no-healthcheck discards the timings',
+    { healthcheck: false },
+    'TaskTemplate.ContainerSpec.Healthcheck',
+    HEALTH,
+    { Test: ['NONE'] },
+  ],
+  [
+    '--host-rm NAME removes the name for all addresses',
+    { hostRm: ['db'] },
+    'TaskTemplate.ContainerSpec.Hosts',
+    HOSTS,
+    ['10.0.0.2 cache', '::1 six'],
+  ],
+  [
+    '--host-rm NAME:ADDRESS removes the name for one address',
+    { hostRm: ['db:10.0.0.2', 'six:::1'] },
+    'TaskTemplate.ContainerSpec.Hosts',
+    HOSTS,
+    ['10.0.0.1 db', '10.0.0.2 cache'],
+  ],
   ['--label-add wins over --label-rm', { labelRm: ['a'], labelAdd: ['a=2'] }, 'Labels', { a: '1' }, { a: '2' }],
-  ['--sysctl-rm accepts a value after the name', { sysctlRm: ['a=1'] }, 'TaskTemplate.ContainerSpec.Sysctls', { a: '1', b: '2' }, { b: '2' }],
-  ['--ulimit-rm accepts a value after the name', { ulimitRm: ['nofile=1'] }, 'TaskTemplate.ContainerSpec.Ulimits', [{ Name: 'nofile', Soft: 1, Hard: 1 }], []],
-  ['--secret-add keeps the same secret in another file', { secretAdd: ['source=key,target=b'] }, 'TaskTemplate.ContainerSpec.Secrets', [secretAt('a')], [secretAt('a'), secretAt('b')]],
-  ['--publish-rm keeps the port in the other mode', { publishRm: ['target=80,mode=host'] }, 'EndpointSpec.Ports', [INGRESS, HOST_MODE], [INGRESS]],
-  ['--log-opt keeps the driver and its other options', { logOpt: ['max-file=2'] }, 'TaskTemplate.LogDriver', { Name: 'local', Options: { 'max-size': '1m' } }, { Name: 'local', Options: { 'max-size': '1m', 'max-file': '2' } }],
+  [
+    '--sysctl-rm accepts a value after the name',
+    { sysctlRm: ['a=1'] },
+    'TaskTemplate.ContainerSpec.Sysctls',
+    { a: '1', b: '2' },
+    { b: '2' },
+  ],
+  [
+    '--ulimit-rm accepts a value after the name',
+    { ulimitRm: ['nofile=1'] },
+    'TaskTemplate.ContainerSpec.Ulimits',
+    [{ Name: 'nofile', Soft: 1, Hard: 1 }],
+    [],
+  ],
+  [
+    '--secret-add keeps the same secret in another file',
+    { secretAdd: ['source=key,target=b'] },
+    'TaskTemplate.ContainerSpec.Secrets',
+    [secretAt('a')],
+    [secretAt('a'), secretAt('b')],
+  ],
+  [
+    '--publish-rm keeps the port in the other mode',
+    { publishRm: ['target=80,mode=host'] },
+    'EndpointSpec.Ports',
+    [INGRESS, HOST_MODE],
+    [INGRESS],
+  ],
+  [
+    '--log-opt keeps the driver and its other options',
+    { logOpt: ['max-file=2'] },
+    'TaskTemplate.LogDriver',
+    { Name: 'local', Options: { 'max-size': '1m' } },
+    { Name: 'local', Options: { 'max-size': '1m', 'max-file': '2' } },
+  ],
 ]
 
 for (const [name, flags, path, before, after] of UPDATES) {
@@ -113,6 +179,9 @@ for (const [name, flags, path, before, after] of UPDATES) {
     const spec = fields.reduceRight((value, field) => ({ [field]: value }), before)
     const lookup = { secret: async () => 'id', config: never }
     const changed = await changedSpec(spec as never, flags, { ...AROUND, lookup })
-    assert.deepEqual(fields.reduce<unknown>((value, field) => (value as Record<string, unknown>)[field], changed), after)
+    assert.deepEqual(
+      fields.reduce<unknown>((value, field) => (value as Record<string, unknown>)[field], changed),
+      after,
+    )
   })
 }

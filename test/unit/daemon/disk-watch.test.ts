@@ -45,7 +45,7 @@ for (const [sentence, totalMiB, looks] of [
     })
     for (const [free, expected] of looks) {
       freeMiB = free
-      await watch.look()
+      await watch.check()
       assert.equal(watch.isNearlyFull, expected, `${free} MiB`)
     }
     assert.deepEqual(changes, changes.length === 2 ? [true, false] : [true])

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { Readable, type Duplex } from 'node:stream'
 import { Node, Task } from '../../../proto/gen/objects.ts'
-import type { Route } from '../../../src/api/route.ts'
+import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import type { RemoteAnswer, RemoteRequest } from '../../../src/api/routes/remote-containers.ts'
 import { systemClock } from '../../../src/base/clock.ts'
@@ -31,7 +31,7 @@ const images = {
   contentBlob: () => ({ size: BLOB.length, open: () => Readable.from([BLOB]) }),
 } as unknown as ImageService
 
-const ROUTES: readonly Route[] = [
+const ROUTES: readonly ApiRoute[] = [
   { method: 'GET', path: '/containers/{id}/json', handle: async (ctx) => ctx.json(200, { Id: ctx.params['id'] }) },
   {
     method: 'POST',

@@ -1,11 +1,11 @@
 /** A create request made whole with plain defaults, for the tables of this folder. */
 import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
 import type { ImageConfig } from '../../../src/engine-api/images.ts'
-import { completeRequest, type WholeRequest } from '../../../src/engine/create/create-request.ts'
+import { completeRequest, type CompleteRequest } from '../../../src/engine/create/create-request.ts'
 
 export const ID = '0123456789abcdef'.repeat(4)
 
-export function whole(request: ContainerCreateRequest, image: ImageConfig = {}): WholeRequest {
+export function whole(request: ContainerCreateRequest, image: ImageConfig = {}): CompleteRequest {
   return completeRequest(ID, { Image: 'busybox', Cmd: ['true'], ...request }, image, {
     network: 'bridge',
     logConfig: { Type: 'json-file', Config: {} },

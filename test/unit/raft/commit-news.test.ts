@@ -61,7 +61,7 @@ function answer(core: RaftCore): void {
 
 /** As the caller of the core does it some milliseconds after a commit. */
 function tell(core: RaftCore): readonly Message[] {
-  if (core.hasCommitNews) core.tellCommit(core.log.committed)
+  if (core.hasUnannouncedCommit) core.announceCommit(core.log.committed)
   return round(core)
 }
 

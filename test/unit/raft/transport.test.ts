@@ -194,7 +194,7 @@ for (const kind of KINDS) {
       const told = once(b, 'removed')
       b.transport.send([message('heartbeat-response', 1, { from: 2, term: 1 })])
       await a.receive(1)
-      a.transport.tellRemoved(2)
+      a.transport.notifyRemoved(2)
       await told
     })
   })

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { selectDevices, type DeviceRequest } from '../../../src/base/device-requests.ts'
+import { selectDevices, type RequestedDevices } from '../../../src/base/device-requests.ts'
 import { DeviceCatalog } from '../../../src/runtime/cdi/index.ts'
 
-const request = (fields: Partial<DeviceRequest>): DeviceRequest => ({
+const request = (fields: Partial<RequestedDevices>): RequestedDevices => ({
   driver: '',
   count: 0,
   ids: [],
@@ -18,7 +18,7 @@ const DEVICES = new Map([
   ['x.org/fpga', ['left']],
 ])
 
-const SELECTIONS: readonly (readonly [string, Partial<DeviceRequest>, string | undefined])[] = [
+const SELECTIONS: readonly (readonly [string, Partial<RequestedDevices>, string | undefined])[] = [
   ['a count takes the lowest numbers of the preferred vendor', { count: 1 }, 'nvidia.com/gpu=2'],
   ['further names of a device do not count', { count: 3 }, undefined],
   ['"all" is the device of this name', { count: -1 }, 'nvidia.com/gpu=all'],

@@ -36,7 +36,7 @@ function beating(periodMs: number): {
     (report) => reports.push(report),
     connect,
   )
-  loop.follow({ address: 'm', sessionId: 's', periodMs, patienceMs: 3_000, credentials: undefined })
+  loop.follow({ address: 'm', sessionId: 's', periodMs, timeoutMs: 3_000, credentials: undefined })
   return { wire, clock, loop, reports }
 }
 

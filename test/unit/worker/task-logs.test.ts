@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import pLimit from 'p-limit'
 import { Task, TaskState } from '../../../proto/gen/objects.ts'
 import { notFound } from '../../../src/base/errors.ts'
-import type { ContainerGlance, LogStream } from '../../../src/engine/contract.ts'
+import type { BriefInspect, LogStream } from '../../../src/engine/contract.ts'
 import { containerController, type ControllerComponents } from '../../../src/worker/executor/container-controller.ts'
 
 const TASK = Task.fromPartial({ id: 't', desiredState: TaskState.RUNNING })
@@ -14,7 +14,7 @@ const FOLLOW = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0,
  */
 function engineWith(container: { there: boolean; started: boolean; startFails?: boolean }): ControllerComponents {
   const engine = {
-    glance(): Promise<ContainerGlance> {
+    glance(): Promise<BriefInspect> {
       if (!container.there) return Promise.reject(notFound('no-such-container', 'No such container: c'))
       const State = {
         StartedAt: container.started ? '2026-01-01T00:00:00Z' : '0001-01-01T00:00:00Z',
@@ -25,7 +25,7 @@ function engineWith(container: { there: boolean; started: boolean; startFails?: 
         Id: 'c',
         State,
         Config: { Labels: { 'com.docker.swarm.task.id': 't' } },
-      } as unknown as ContainerGlance)
+      } as unknown as BriefInspect)
     },
     startContainer(): Promise<void> {
       if (container.startFails) return Promise.reject(new Error('no such program'))

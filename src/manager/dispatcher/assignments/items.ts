@@ -243,7 +243,7 @@ export const removedEndpoint = (taskId: string, networkId: string): AssignmentCh
  * Returns a rough size in the encoding, used to split frames. Secrets and configs count with their data, other items
  * with a typical size.
  */
-export function roughBytes(change: AssignmentChange): number {
+export function estimateBytes(change: AssignmentChange): number {
   const item = change.item
   if (item?.$case === 'httpService' || item?.$case === 'httpCertificate') return JSON.stringify(item.value).length
   if (change.removed || item === undefined) return 64

@@ -78,7 +78,7 @@ export class LeaderHub implements ProgrammedTracker {
         if ((status?.restartGraceMs ?? 0) > 0)
           this.#liveness.restarts(id, Math.min(status?.restartGraceMs ?? 0, MAX_GRACE_MS))
         // Nodes that were alive under the previous leader get a full detection period to reach this one.
-        else this.#liveness.doubt(id)
+        else this.#liveness.restartDetection(id)
       }
     })
     this.#timer = components.clock.every(TICK_MS, () => this.#tick())
@@ -116,17 +116,17 @@ export class LeaderHub implements ProgrammedTracker {
 
   #detach(relay: Relay): void {
     if (!this.#relays.delete(relay)) return
-    this.#doubtSessions(relay)
-    this.#attendanceChanged()
+    this.#suspectSessions(relay)
+    this.#sessionsChanged()
   }
 
   /**
    * Handles a manager that disconnected or is silent. Its nodes get a full detection period to reach another manager,
    * except those that were silent before.
    */
-  #doubtSessions(relay: Relay): void {
+  #suspectSessions(relay: Relay): void {
     for (const nodeId of this.#nodesOf(relay)) {
-      if (this.#liveness.spokeBefore(nodeId, relay.heardMs)) this.#liveness.doubt(nodeId)
+      if (this.#liveness.heardBefore(nodeId, relay.heardMs)) this.#liveness.restartDetection(nodeId)
       else this.#liveness.suspect(nodeId)
     }
   }
@@ -203,7 +203,7 @@ export class LeaderHub implements ProgrammedTracker {
       ...(session.description === undefined ? {} : { description: session.description }),
     })
     relay.channel.send({ frame: { $case: 'session', value: { ...answer, number } } })
-    this.#attendanceChanged()
+    this.#sessionsChanged()
   }
 
   #sessionClosed(relay: Relay, session: RelaySession): void {
@@ -212,7 +212,7 @@ export class LeaderHub implements ProgrammedTracker {
     this.#sessions.delete(session.nodeId)
     if (session.graceMs > 0) this.#restarts(session.nodeId, Math.min(session.graceMs, MAX_GRACE_MS))
     else this.#liveness.suspect(session.nodeId)
-    this.#attendanceChanged()
+    this.#sessionsChanged()
   }
 
   /** Writes an announced restart to the store. Another manager may be the leader when the node returns. */
@@ -223,7 +223,7 @@ export class LeaderHub implements ProgrammedTracker {
 
   #heard(relay: Relay, liveness: RelayLiveness): void {
     if (liveness.relayStallMs > RELAY_STALL_MS)
-      for (const nodeId of this.#nodesOf(relay)) this.#liveness.excuse(nodeId, liveness.relayStallMs)
+      for (const nodeId of this.#nodesOf(relay)) this.#liveness.extendDeadline(nodeId, liveness.relayStallMs)
     for (const beat of liveness.beats) {
       if (!this.#isCurrent(beat.nodeId, beat.sessionId)) continue
       if (!this.#liveness.heard(beat.nodeId)) continue
@@ -241,7 +241,7 @@ export class LeaderHub implements ProgrammedTracker {
     for (const relay of this.#relays) {
       if (relay.silent || this.#liveness.nowMs - relay.heardMs < RELAY_SILENCE_MS) continue
       relay.silent = true
-      this.#doubtSessions(relay)
+      this.#suspectSessions(relay)
       this.#programmedChanged()
     }
     const { unknown, down } = this.#liveness.verdicts()
@@ -254,7 +254,7 @@ export class LeaderHub implements ProgrammedTracker {
       this.#writes.addNode(nodeId, { state: NodeState.DOWN, message: 'heartbeat failure' })
       this.#components.logger.warn({ nodeId }, 'node is down')
     }
-    if (down.length > 0) this.#attendanceChanged()
+    if (down.length > 0) this.#sessionsChanged()
   }
 
   #stateOf(nodeId: string): NodeState | undefined {
@@ -267,7 +267,7 @@ export class LeaderHub implements ProgrammedTracker {
     const session = this.#sessions.get(nodeId)
     this.#sessions.delete(nodeId)
     session?.relay.sessions.delete(nodeId)
-    this.#attendanceChanged()
+    this.#sessionsChanged()
   }
 
   /**
@@ -303,7 +303,7 @@ export class LeaderHub implements ProgrammedTracker {
     this.#usageListener = listener
   }
 
-  #attendanceChanged(): void {
+  #sessionsChanged(): void {
     this.#unattended = undefined
     this.#programmedChanged()
   }

@@ -103,7 +103,7 @@ export class Liveness {
   /**
    * Starts a new detection period for a doubtful node: the leader is new, or the node's connection or manager was lost.
    */
-  doubt(nodeId: string): void {
+  restartDetection(nodeId: string): void {
     const before = this.#nodes.get(nodeId)
     this.#nodes.delete(nodeId)
     this.#nodes.set(nodeId, { heardMs: this.#nowMs, doubtful: true, unknown: before?.unknown ?? false })
@@ -118,7 +118,7 @@ export class Liveness {
    * Excludes a time in which the node could not be heard through no fault of its own. Earlier silence still counts, so
    * that a manager with repeated pauses does not keep a failed node alive.
    */
-  excuse(nodeId: string, forMs: number): void {
+  extendDeadline(nodeId: string, forMs: number): void {
     const node = this.#nodes.get(nodeId)
     if (node === undefined) return
     this.#nodes.delete(nodeId)
@@ -128,7 +128,7 @@ export class Liveness {
   /**
    * Returns true if the node's last message was recent at the given time, so that its later silence means nothing yet.
    */
-  spokeBefore(nodeId: string, atMs: number): boolean {
+  heardBefore(nodeId: string, atMs: number): boolean {
     const node = this.#nodes.get(nodeId)
     return node !== undefined && atMs - node.heardMs <= this.#timings.unknownAfterMs
   }

@@ -22,12 +22,12 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   if (task === undefined || status === undefined) return 'task-gone'
   if (task.nodeId !== nodeId) return 'not-its-task'
   const current = task.status
-  if (current !== undefined && !isNews(current, status)) return 'no-news'
+  if (current !== undefined && !isNewStatus(current, status)) return 'no-news'
   view.update('task', { ...task, status: { ...status, appliedBy: nodeId, appliedAtMs: nowMs } })
   return 'written'
 }
 
-function isNews(current: TaskStatus, reported: TaskStatus): boolean {
+function isNewStatus(current: TaskStatus, reported: TaskStatus): boolean {
   if (reported.state !== current.state) return reported.state > current.state
   return (
     reported.message !== current.message ||

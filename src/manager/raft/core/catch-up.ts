@@ -43,7 +43,7 @@ export class CatchUp {
   }
 
   /** Ends the recovery without a leader. Only for the single voter: no other member has more entries. */
-  waive(): void {
+  endWithoutLeader(): void {
     this.#needed = false
   }
 }

@@ -6,7 +6,7 @@
  *   change knows that the earlier one is committed.
  * - A member does not start an election while a committed change is not applied (`mayCampaign`).
  */
-import type { Configuration, CoreMember } from './types.ts'
+import type { RaftConfiguration, CoreMember } from './types.ts'
 
 export type ConfigurationChange =
   | { readonly kind: 'add-learner'; readonly member: Omit<CoreMember, 'learner'> }
@@ -17,7 +17,7 @@ export type ConfigurationChange =
   | { readonly kind: 'only'; readonly raftId: number }
 
 /** Returns the configuration after `change`. A change for a member that no longer exists has no effect. */
-export function applyChange(configuration: Configuration, change: ConfigurationChange): Configuration {
+export function applyChange(configuration: RaftConfiguration, change: ConfigurationChange): RaftConfiguration {
   switch (change.kind) {
     case 'add-learner':
       if (configuration.some((member) => member.raftId === change.member.raftId)) return configuration
@@ -37,15 +37,15 @@ export function applyChange(configuration: Configuration, change: ConfigurationC
   }
 }
 
-export function votersOf(configuration: Configuration): readonly number[] {
+export function votersOf(configuration: RaftConfiguration): readonly number[] {
   return configuration.filter((member) => !member.learner).map((member) => member.raftId)
 }
 
-export function memberOf(configuration: Configuration, raftId: number): CoreMember | undefined {
+export function memberOf(configuration: RaftConfiguration, raftId: number): CoreMember | undefined {
   return configuration.find((member) => member.raftId === raftId)
 }
 
-function sorted(members: CoreMember[]): Configuration {
+function sorted(members: CoreMember[]): RaftConfiguration {
   return members.sort((a, b) => a.raftId - b.raftId)
 }
 

@@ -19,7 +19,7 @@ import { committedIndex, majorityOf, voteResult, type Vote } from './quorum.ts'
 import { ReadRounds } from './read-rounds.ts'
 import {
   message,
-  type Configuration,
+  type RaftConfiguration,
   type CoreOptions,
   type Entry,
   type EntryType,
@@ -56,7 +56,7 @@ export class RaftCore {
   vote: number
   role: Role = 'follower'
   leader = 0
-  configuration: Configuration
+  configuration: RaftConfiguration
   voters: readonly number[] = []
   /** Leader only: the progress of every member, including this one. */
   readonly progress = new Map<number, Progress>()
@@ -68,8 +68,8 @@ export class RaftCore {
   /** No membership change is appended before this index is applied (thesis 4.1: one at a time). */
   pendingChangeIndex = 0
   uncommittedBytes = 0
-  /** Leader only: some followers may not know the newest commit index yet. See `tellCommit`. */
-  hasCommitNews = false
+  /** Leader only: some followers may not know the newest commit index yet. See `announceCommit`. */
+  hasUnannouncedCommit = false
   electionElapsed = 0
   heartbeatElapsed = 0
   electionTimeout = 0
@@ -303,9 +303,9 @@ export class RaftCore {
   }
 
   /** Sends the commit index to the followers that have not received `index` or a later one with an append. */
-  tellCommit(index: number): void {
-    this.hasCommitNews = this.role === 'leader' && this.log.committed > index
-    if (this.role === 'leader') tellCommit(this, index)
+  announceCommit(index: number): void {
+    this.hasUnannouncedCommit = this.role === 'leader' && this.log.committed > index
+    if (this.role === 'leader') announceCommit(this, index)
   }
 
   hasReady(): boolean {
@@ -416,7 +416,7 @@ export class RaftCore {
     for (const round of this.reads.confirmed(() => false)) this.answerRead(round.from, round.context, round.index)
   }
 
-  setConfiguration(configuration: Configuration): void {
+  setConfiguration(configuration: RaftConfiguration): void {
     this.configuration = configuration
     this.voters = votersOf(configuration)
     if (this.role !== 'leader') return
@@ -488,7 +488,7 @@ type CampaignKind = 'pre-vote' | 'election' | 'transfer'
 
 function campaign(core: RaftCore, kind: CampaignKind): void {
   if (!mayCampaign(core)) return
-  if (core.voters.length === 1) core.catchUp.waive()
+  if (core.voters.length === 1) core.catchUp.endWithoutLeader()
   core.leader = 0
   core.votes.clear()
   resetElectionTimer(core)
@@ -735,9 +735,9 @@ function maybeCommit(core: RaftCore): boolean {
   for (const entry of committed) core.uncommittedBytes -= entry.data.length
   core.uncommittedBytes = Math.max(0, core.uncommittedBytes)
   core.log.commitTo(index)
-  core.hasCommitNews = true
+  core.hasUnannouncedCommit = true
   // Sent at once, while members that this change removes are still in the configuration.
-  if (committed.some(({ type }) => type === 'membership')) tellCommit(core, index)
+  if (committed.some(({ type }) => type === 'membership')) announceCommit(core, index)
   for (const request of core.reads.takeDeferred()) openRead(core, request.from, request.context)
   return true
 }
@@ -782,7 +782,7 @@ function broadcastAppend(core: RaftCore): void {
 }
 
 /** Sends the commit index to the followers that have not received `index` or a later one with an append. */
-function tellCommit(core: RaftCore, index: number): void {
+function announceCommit(core: RaftCore, index: number): void {
   for (const [raftId, progress] of core.progress) {
     if (raftId !== core.id && progress.commitSent < index) sendAppend(core, raftId, true)
   }
@@ -865,7 +865,7 @@ function onAppendResponse(core: RaftCore, progress: Progress, response: Message)
   }
   maybeCommit(core)
   // While the window was full, the follower did not receive the commit index either.
-  if (wasPaused) core.hasCommitNews = true
+  if (wasPaused) core.hasUnannouncedCommit = true
   while (sendAppend(core, response.from, false));
   maybeHandOver(core)
 }

@@ -21,7 +21,7 @@
  *     3  1:1 2:1 3:4 |
  *
  *     1  1:1 2:1 3:4 4:4 |          Entry 4 is committed. `takeCommitted` returns it, and the change is acknowledged.
- *     2  1:1 2:1 3:4 | 4:4          The others learn the new commit index with the next append or `tellCommit`.
+ *     2  1:1 2:1 3:4 | 4:4          The others learn the new commit index with the next append or `announceCommit`.
  *     3  1:1 2:1 3:4 | 4:4
  *
  * ## Example: a leader fails
@@ -44,7 +44,7 @@
  * 3. Send `messagesAfterWrite` once the write is durable, and call `written(sequence)`, in the order of the sequences.
  * 4. For a `write.snapshot`: restore the state machine from that snapshot before applying anything else.
  * 5. Call `takeCommitted()` and apply the entries, in order, each once.
- * 6. While `hasCommitNews`, call `tellCommit` within a few milliseconds.
+ * 6. While `hasUnannouncedCommit`, call `announceCommit` within a few milliseconds.
  * 7. Call `tick` at a steady pace (a late tick counts once), `unreachable` when a connection breaks, `snapshotSent`
  *    when a snapshot message was sent or failed, and `compact` when a snapshot of this member is on disk.
  *

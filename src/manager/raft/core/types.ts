@@ -19,7 +19,7 @@ export interface CoreMember {
 }
 
 /** The members, ordered by id. */
-export type Configuration = readonly CoreMember[]
+export type RaftConfiguration = readonly CoreMember[]
 
 export interface SnapshotMeta {
   readonly index: number
@@ -28,7 +28,7 @@ export interface SnapshotMeta {
    * The configuration as of `index`. Without it, a member that starts from this snapshot could not take part in
    * elections.
    */
-  readonly members: Configuration
+  readonly members: RaftConfiguration
 }
 
 /** State that must be on disk before a vote or an acknowledgement is sent (paper, figure 2: persistent state). */

@@ -6,7 +6,7 @@ import type { AppliedEntry, RaftKeys } from '../contract.ts'
 import {
   applyChange,
   decodeChange,
-  type Configuration,
+  type RaftConfiguration,
   type Entry,
   type Proposed,
   type RaftCore,
@@ -29,7 +29,7 @@ export interface ApplicationHost {
   onDelivered(entry: Entry): void
   onDeliveredBatch(entries: number, bytes: number): void
   /** Called when the configuration has changed. */
-  onConfiguration(before: Configuration, now: Configuration): void
+  onConfiguration(before: RaftConfiguration, now: RaftConfiguration): void
 }
 
 interface Waiting {
@@ -45,7 +45,7 @@ export class Application {
   #restoring = 0
   #restores: Promise<void> = Promise.resolve()
   /** The configurations since the last snapshot, each with the first index at which it is valid. */
-  #configurations: { readonly index: number; readonly members: Configuration }[] = []
+  #configurations: { readonly index: number; readonly members: RaftConfiguration }[] = []
   readonly #whenApplied = new Map<number, Waiting>()
 
   constructor(host: ApplicationHost) {
@@ -96,7 +96,7 @@ export class Application {
     if (members !== before) this.#host.onConfiguration(before, members)
   }
 
-  configurationAt(index: number): Configuration {
+  configurationAt(index: number): RaftConfiguration {
     const at = this.#configurations.findLastIndex((item) => item.index <= index)
     this.#configurations = this.#configurations.slice(Math.max(0, at))
     return this.#configurations[0]?.members ?? []

@@ -2,7 +2,7 @@
 import { failedPrecondition, internalError, messageOf } from '../../../base/errors.ts'
 import type { Timer } from '../../../base/clock.ts'
 import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTuning } from '../contract.ts'
-import { RaftCore, type Configuration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
+import { RaftCore, type RaftConfiguration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
 import { openRaftLog, type LogStore } from '../log/index.ts'
 import { Application } from './application.ts'
 import {
@@ -18,7 +18,7 @@ import {
 import { MemberChanges } from './member-changes.ts'
 import {
   ALONE_TICK_MS,
-  COMMIT_NEWS_MS,
+  ANNOUNCE_COMMIT_MS,
   MAX_INFLIGHT_APPENDS,
   MAX_MESSAGE_BYTES,
   MAX_PENDING_BYTES,
@@ -31,7 +31,7 @@ import {
 import { Peers } from './peers.ts'
 import { Proposals } from './proposals.ts'
 import { Reads } from './reads.ts'
-import { Snapshots } from './snapshots.ts'
+import { RaftSnapshots } from './snapshots.ts'
 import { planStart } from './start.ts'
 import { leaderOf, statusOf, Watcher } from './status.ts'
 import { Waits } from './waits.ts'
@@ -46,14 +46,14 @@ export class RaftDriver implements RaftNode {
   readonly #membership: MemberChanges
   readonly #application: Application
   readonly #peers: Peers
-  #snapshots: Snapshots | undefined
+  #snapshots: RaftSnapshots | undefined
   #core: RaftCore | undefined
   #store: LogStore | undefined
   #keys: RaftKeys
   #port = 0
   #ticker: Timer | undefined
   #tickMs = 0
-  #news: Timer | undefined
+  #announceTimer: Timer | undefined
   #state: 'new' | 'starting' | 'running' | 'stopped' = 'new'
   #isScheduled = false
   #removed = false
@@ -128,7 +128,7 @@ export class RaftDriver implements RaftNode {
     if (toWrite.length > 0) await opened.store.write({ hardState: initial.hardState, entries: toWrite })
     await this.#application.begin(initial.snapshot)
     this.#core = new RaftCore(this.#coreOptions(), initial)
-    this.#snapshots = new Snapshots(this)
+    this.#snapshots = new RaftSnapshots(this)
     this.#port = await transport.start({
       onMessages: (messages) => this.#onMessages(messages),
       onReachable: (peer) => this.#onReachable(peer),
@@ -168,7 +168,7 @@ export class RaftDriver implements RaftNode {
     if (this.#state === 'stopped') return
     this.#state = 'stopped'
     this.#ticker?.clear()
-    this.#news?.clear()
+    this.#announceTimer?.clear()
     this.#failAll(stopped())
     await this.components.transport.stop()
     await this.#snapshots?.stop()
@@ -188,7 +188,7 @@ export class RaftDriver implements RaftNode {
   fatal(error: unknown): void {
     if (this.#state === 'stopped') return
     this.#ticker?.clear()
-    this.#news?.clear()
+    this.#announceTimer?.clear()
     this.#state = 'stopped'
     this.#failAll(stopped())
     const cause = error instanceof Error ? error : new Error(messageOf(error))
@@ -257,7 +257,7 @@ export class RaftDriver implements RaftNode {
     this.components.events.onRemoved()
   }
 
-  #receiveSnapshot(message: Message): ReturnType<Snapshots['receive']> {
+  #receiveSnapshot(message: Message): ReturnType<RaftSnapshots['receive']> {
     if (this.#state !== 'running' || this.#snapshots === undefined) return Promise.reject(stopped())
     if (!this.#peers.admits(message.from)) return Promise.reject(memberUnknown(message.from))
     return this.#snapshots.receive(message)
@@ -294,18 +294,18 @@ export class RaftDriver implements RaftNode {
       if (!this.#application.isRestoring) this.#reads.applied(this.core.log.applied)
       this.waits.check()
       if (this.core.hasReady()) this.schedule()
-      if (this.core.hasCommitNews) this.#tellSoon()
+      if (this.core.hasUnannouncedCommit) this.#announceSoon()
       if (this.#state === 'running' && !this.#removed) this.#setPace()
       this.#notify()
     })
   }
 
-  #tellSoon(): void {
+  #announceSoon(): void {
     const { committed } = this.core.log
-    this.#news ??= this.components.clock.after(COMMIT_NEWS_MS, () => {
-      this.#news = undefined
+    this.#announceTimer ??= this.components.clock.after(ANNOUNCE_COMMIT_MS, () => {
+      this.#announceTimer = undefined
       if (this.#state !== 'running') return
-      this.core.tellCommit(committed)
+      this.core.announceCommit(committed)
       this.schedule()
     })
   }
@@ -358,13 +358,14 @@ export class RaftDriver implements RaftNode {
     this.#snapshots?.noteApplied(entries, bytes)
   }
 
-  onConfiguration(before: Configuration, now: Configuration): void {
+  onConfiguration(before: RaftConfiguration, now: RaftConfiguration): void {
     this.#peers.update()
-    const isIn = (list: Configuration): boolean => list.some((member) => member.raftId === this.settings.self.raftId)
+    const isIn = (list: RaftConfiguration): boolean =>
+      list.some((member) => member.raftId === this.settings.self.raftId)
     if (isIn(before) && !isIn(now)) this.#onRemoved()
   }
 
-  configurationAt(index: number): Configuration {
+  configurationAt(index: number): RaftConfiguration {
     return this.#application.configurationAt(index)
   }
 
@@ -489,7 +490,7 @@ export class RaftDriver implements RaftNode {
     const before = this.#keys
     this.#keys = { current, previous: before.current }
     try {
-      await this.#snapshots?.takeAnew()
+      await this.#snapshots?.takeAgain()
     } catch (error) {
       // No file uses the new key yet, so the caller may retry with a different one.
       this.#keys = before

@@ -29,7 +29,7 @@ export const ALONE_TICK_MS = 500
  * How long a new commit index waits to be sent together with entries. Short enough for followers not to notice, and
  * longer than the pause between the proposals of a busy client.
  */
-export const COMMIT_NEWS_MS = 5
+export const ANNOUNCE_COMMIT_MS = 5
 export const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 100, electionMs: 600 }
 export const DEFAULT_TUNING: RaftTuning = { snapshotEntries: 10_000, snapshotBytes: 64 << 20, keptEntries: 500 }
 

@@ -21,7 +21,7 @@ export class Peers {
   readonly #heardFrom = new Map<number, Member>()
   readonly #lastHeardMs = new Map<number, number>()
   /** Admitted senders outside the configuration. A member that missed their joining must be able to answer them. */
-  readonly #guests = new Map<number, Member>()
+  readonly #temporaryPeers = new Map<number, Member>()
   #silentTicks = 0
   #leaderlessTicks = 0
   #isAsking = false
@@ -40,8 +40,8 @@ export class Peers {
   update(): void {
     const { components, settings } = this.#host
     const peers = this.#known().map((member) => this.#reported(member) ?? member)
-    for (const { raftId } of peers) this.#guests.delete(raftId)
-    peers.push(...[...this.#guests.values()].map((guest) => this.#reported(guest) ?? guest))
+    for (const { raftId } of peers) this.#temporaryPeers.delete(raftId)
+    peers.push(...[...this.#temporaryPeers.values()].map((guest) => this.#reported(guest) ?? guest))
     components.transport.setPeers(peers.filter((member) => member.raftId !== settings.self.raftId))
   }
 
@@ -66,7 +66,7 @@ export class Peers {
     if (raftId === core.leader || this.#isMember(raftId)) return true
     if (core.leader !== 0) return false
     const isKnown = this.#known().some((member) => member.raftId === raftId)
-    return isKnown || this.#leaderlessTicks >= STRANGER_ELECTIONS * core.options.electionTicks
+    return isKnown || this.#leaderlessTicks >= NON_MEMBER_ELECTIONS * core.options.electionTicks
   }
 
   reachable(peer: Member): void {
@@ -76,20 +76,21 @@ export class Peers {
 
   heard(incoming: Message): void {
     remember(this.#lastHeardMs, incoming.from, this.#host.components.clock.monotonicMs())
-    this.#refuseStranger(incoming)
-    this.#receiveGuest(incoming.from)
+    this.#refuseNonMember(incoming)
+    this.#addTemporaryPeer(incoming.from)
   }
 
-  #receiveGuest(raftId: number): void {
+  #addTemporaryPeer(raftId: number): void {
     const sender = this.#heardFrom.get(raftId)
-    if (sender === undefined || this.#isMember(raftId) || this.#guests.has(raftId) || !this.admits(raftId)) return
-    remember(this.#guests, raftId, sender)
+    if (sender === undefined || this.#isMember(raftId) || this.#temporaryPeers.has(raftId) || !this.admits(raftId))
+      return
+    remember(this.#temporaryPeers, raftId, sender)
     this.update()
   }
 
-  #dismissGuests(): void {
-    if (this.#guests.size === 0 || !this.#isMember(this.#host.core.leader)) return
-    this.#guests.clear()
+  #dropTemporaryPeers(): void {
+    if (this.#temporaryPeers.size === 0 || !this.#isMember(this.#host.core.leader)) return
+    this.#temporaryPeers.clear()
     this.update()
   }
 
@@ -102,7 +103,7 @@ export class Peers {
 
   tick(): void {
     this.#leaderlessTicks = this.#host.core.leader === 0 ? this.#leaderlessTicks + 1 : 0
-    this.#dismissGuests()
+    this.#dropTemporaryPeers()
     this.#followAddresses()
     this.#askWhetherRemoved()
   }
@@ -111,12 +112,12 @@ export class Peers {
    * Tells a removed member that it is removed, because it keeps asking for votes until then. The leader can do so only
    * when it has applied all committed changes.
    */
-  #refuseStranger(incoming: Message): void {
+  #refuseNonMember(incoming: Message): void {
     const { core, components } = this.#host
     if (core.configuration.length === 0 || this.#isMember(incoming.from)) return
     if (core.role !== 'leader') this.#askAbout(incoming.from)
     else if (core.hasCommittedInTerm() && core.log.applied === core.log.committed)
-      components.transport.tellRemoved(incoming.from)
+      components.transport.notifyRemoved(incoming.from)
   }
 
   #isMember(raftId: number): boolean {
@@ -136,7 +137,7 @@ export class Peers {
     }
     this.#host.readIndex().then(() => {
       asked()
-      if (!this.#isMember(raftId)) this.#host.components.transport.tellRemoved(raftId)
+      if (!this.#isMember(raftId)) this.#host.components.transport.notifyRemoved(raftId)
     }, asked)
   }
 
@@ -181,8 +182,8 @@ export class Peers {
 
 const FIRST_TERM = 1
 
-/** Election time-outs without a leader until strangers are heard. A majority elects a leader within two or three. */
-const STRANGER_ELECTIONS = 5
+/** Election time-outs without a leader until non-members are heard. A majority elects a leader within two or three. */
+const NON_MEMBER_ELECTIONS = 5
 
 /**
  * Limit of remembered peers: current, future and past members. When a sender invents new ids, the entry that was

@@ -4,7 +4,7 @@
  */
 import { messageOf, systemErrorCode } from '../../../base/errors.ts'
 import { SerialQueue } from '../../../base/lifecycle.ts'
-import type { Configuration, Message, RaftCore, SnapshotMeta } from '../core/index.ts'
+import type { RaftConfiguration, Message, RaftCore, SnapshotMeta } from '../core/index.ts'
 import { SnapshotReader, SnapshotWriter, snapshotIndexes, snapshotName, type LogStore } from '../log/index.ts'
 import type { RaftKeys, RaftTuning } from '../contract.ts'
 import type { SnapshotSink } from '../transport/contract.ts'
@@ -19,7 +19,7 @@ export interface SnapshotHost {
   readonly store: LogStore
   keys(): RaftKeys
   isStopped(): boolean
-  configurationAt(index: number): Configuration
+  configurationAt(index: number): RaftConfiguration
   /** Schedules a round, because the core has new output. */
   schedule(): void
   fatal(error: unknown): void
@@ -35,7 +35,7 @@ interface Incoming {
   lease: number
 }
 
-export class Snapshots {
+export class RaftSnapshots {
   readonly #host: SnapshotHost
   #taking: Promise<void> | undefined
   #appliedEntries = 0
@@ -82,7 +82,7 @@ export class Snapshots {
    *
    * @throws `disk-full` when there is no room for it
    */
-  async takeAnew(): Promise<void> {
+  async takeAgain(): Promise<void> {
     await this.#taking
     await this.#giveUpIncoming()
     const taking = this.#take(true)

@@ -2,7 +2,7 @@
 import type { Entry, HardState } from '../core/index.ts'
 import { paddedLength, readSafe, writeSafe } from './records.ts'
 
-export interface Group {
+export interface WriteGroup {
   /**
    * The segment was durable up to this offset when the group was written. Damage below it is not an incomplete write.
    */
@@ -25,7 +25,7 @@ const HAS_BASE = 4
 const CATCHING_UP = 8
 const ENTRY_HEAD = 21
 
-export function groupBytes(group: Group): number {
+export function groupBytes(group: WriteGroup): number {
   let bytes = 2 + 8 + 4
   if (group.previousEnd !== undefined) bytes += 8
   if (group.hardState !== undefined) bytes += 24
@@ -34,7 +34,7 @@ export function groupBytes(group: Group): number {
   return paddedLength(bytes)
 }
 
-export function encodeGroup(group: Group): Uint8Array {
+export function encodeGroup(group: WriteGroup): Uint8Array {
   const bytes = Buffer.alloc(groupBytes(group))
   let at = 2
   const safe = (value: number): void => {
@@ -78,7 +78,7 @@ export function encodeGroup(group: Group): Uint8Array {
  *
  * @throws if a later version wrote it
  */
-export function decodeGroup(plaintext: Uint8Array): Group {
+export function decodeGroup(plaintext: Uint8Array): WriteGroup {
   const bytes = Buffer.from(plaintext.buffer, plaintext.byteOffset, plaintext.length)
   const form = bytes.readUInt8(0)
   if (form !== FORM)

@@ -3,7 +3,7 @@ import type { Entry, HardState } from '../core/index.ts'
 import type { RaftKeys } from '../contract.ts'
 import type { Disk } from './disk.ts'
 import { corruptLog, wrongKey } from './errors.ts'
-import { decodeGroup, type Group } from './groups.ts'
+import { decodeGroup, type WriteGroup } from './groups.ts'
 import { ALIGNMENT, HEADER_BYTES, RecordCipher, decodeHeader, keyFor } from './records.ts'
 
 export interface SegmentSummary {
@@ -47,7 +47,7 @@ export function segmentSequences(names: readonly string[]): readonly number[] {
 interface ScannedSegment {
   readonly sequence: number
   readonly name: string
-  readonly groups: readonly Group[]
+  readonly groups: readonly WriteGroup[]
   readonly end: number
   readonly cutBytes: number
 }
@@ -93,7 +93,7 @@ async function scanSegment(disk: Disk, keys: RaftKeys, sequence: number): Promis
 }
 
 function scanRecords(name: string, sequence: number, bytes: Uint8Array, cipher: RecordCipher): ScannedSegment {
-  const groups: Group[] = []
+  const groups: WriteGroup[] = []
   let end = HEADER_BYTES
   for (let record = cipher.open(bytes, end); record !== undefined; record = cipher.open(bytes, end)) {
     groups.push(decodeGroup(record.plaintext))
@@ -134,7 +134,7 @@ function endOfData(bytes: Uint8Array, from: number): number {
   return end
 }
 
-function maxIndexOf(groups: readonly Group[]): number {
+function maxIndexOf(groups: readonly WriteGroup[]): number {
   return groups.reduce((max, group) => Math.max(max, group.entries.at(-1)?.index ?? 0), 0)
 }
 

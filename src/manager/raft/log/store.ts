@@ -4,7 +4,7 @@ import type { Random } from '../../../base/random.ts'
 import type { RaftKeys } from '../contract.ts'
 import type { Entry, HardState } from '../core/index.ts'
 import type { Disk } from './disk.ts'
-import { encodeGroup, groupBytes, type Group } from './groups.ts'
+import { encodeGroup, groupBytes, type WriteGroup } from './groups.ts'
 import type { SegmentSummary } from './recovery.ts'
 import { paddedLength, recordBytes } from './records.ts'
 import { SegmentSupply, createSegment, type Segment } from './segments.ts'
@@ -193,7 +193,7 @@ export class LogStore {
   #seal(content: GroupContent, at: number): Uint8Array {
     const isFirst = at === this.#active.offset && this.#active.maxIndex < 0
     if (content.hardState !== undefined) this.#hardState = content.hardState
-    const group: Group = {
+    const group: WriteGroup = {
       ...content,
       hardState: isFirst ? this.#hardState : content.hardState,
       syncedTo: this.#active.offset,
@@ -243,7 +243,7 @@ export class LogStore {
 
 const EMPTY_STATE: HardState = { term: 0, vote: 0, commit: 0, catchingUp: false }
 
-type GroupContent = Pick<Group, 'hardState' | 'base' | 'entries'>
+type GroupContent = Pick<WriteGroup, 'hardState' | 'base' | 'entries'>
 
 /** Combines consecutive writes into groups of at most `MAX_GROUP_BYTES`. */
 function groupsOf(batch: readonly LogWrite[]): readonly GroupContent[] {

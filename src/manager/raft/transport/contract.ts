@@ -50,7 +50,7 @@ export interface Transport {
    */
   sendSnapshot(message: Message, open: (from: number) => AsyncIterable<Uint8Array>, signal: AbortSignal): Promise<void>
   /** Tells a peer that it is no longer a member. */
-  tellRemoved(raftId: number): void
+  notifyRemoved(raftId: number): void
   isReachable(raftId: number): boolean
   setCredentials(credentials: RaftCredentials): void
   /** Closes the connections of these nodes and accepts no new ones, but tells them that they are no members any more. */

@@ -63,7 +63,7 @@ class MemoryTransport implements Transport {
   #events: TransportEvents | undefined
   #peers: ReadonlySet<number> = new Set()
   /** Senders that were reported with `onReachable`. */
-  readonly #greeted = new WeakSet<MemoryTransport>()
+  readonly #reported = new WeakSet<MemoryTransport>()
   #hasEnded = false
   #isSilent = false
   /** Callbacks that reject calls to this member when it ends. */
@@ -112,10 +112,10 @@ class MemoryTransport implements Transport {
 
   receive(incoming: Message, sender: MemoryTransport): void {
     const group = groupOfPeer(this.#recoveredAtMs, sender.#recoveredAtMs)
-    if (group === 'before') this.tellRemoved(incoming.from)
+    if (group === 'before') this.notifyRemoved(incoming.from)
     if (group !== 'same') return
-    if (!this.#greeted.has(sender)) this.#events?.onReachable(sender.#self)
-    this.#greeted.add(sender)
+    if (!this.#reported.has(sender)) this.#events?.onReachable(sender.#self)
+    this.#reported.add(sender)
     this.#events?.onMessages([incoming])
   }
 
@@ -127,19 +127,19 @@ class MemoryTransport implements Transport {
     await this.#hop(message.to)
     const receiver = this.#network.endpoint(message.to)
     if (receiver === undefined) throw new Error(`member ${message.to} does not answer`)
-    const whileItLives = <T>(answer: Promise<T>): Promise<T> => receiver.orEnd(answer)
-    const sink = await whileItLives(receiver.openSnapshot(message, this.#recoveredAtMs))
+    const unlessStopped = <T>(answer: Promise<T>): Promise<T> => receiver.orEnd(answer)
+    const sink = await unlessStopped(receiver.openSnapshot(message, this.#recoveredAtMs))
     try {
       for await (const chunk of open(sink.offset)) {
         signal.throwIfAborted()
         await this.#hop(message.to)
-        await whileItLives(sink.write(chunk))
+        await unlessStopped(sink.write(chunk))
       }
     } catch (error) {
-      await whileItLives(sink.suspend())
+      await unlessStopped(sink.suspend())
       throw error
     }
-    await whileItLives(sink.finish())
+    await unlessStopped(sink.finish())
   }
 
   /**
@@ -173,7 +173,7 @@ class MemoryTransport implements Transport {
     return new Promise((resolve) => this.#network.clock.after(delay, resolve))
   }
 
-  tellRemoved(raftId: number): void {
+  notifyRemoved(raftId: number): void {
     for (const delay of this.#network.delays(this.#self.raftId, raftId)) {
       this.#network.clock.after(delay, () => this.#network.endpoint(raftId)?.noteRemoved())
     }

@@ -17,7 +17,7 @@ import { FrameReader, MAX_FRAME_BYTES, framed, fromWire } from './wire.ts'
 
 /** Interval at which the accepting side sends an empty frame, to show that it is running. See link.ts. */
 const SIGN_OF_LIFE_MS = 500
-const speaksForAnother = (): Error =>
+const wrongSender = (): Error =>
   invalidArgument('raft-message-refused', 'the peer sent a message with the id of another member')
 /** An empty frame. */
 const SIGN_OF_LIFE = new Uint8Array(4)
@@ -27,7 +27,7 @@ const MAX_HELLO_BYTES = 4096
 /** Limit of snapshot connections from one member: one in use, and some that broke without this side noticing. */
 const MAX_SNAPSHOTS_PER_MEMBER = 4
 /** Limits log lines about refused connections: three at once, then one in ten minutes, for each address. */
-const COMPLAINTS = { perSecond: 1 / 600, burst: 3, maxKeys: 1024 }
+const WARNING_LIMIT = { perSecond: 1 / 600, burst: 3, maxKeys: 1024 }
 
 export interface TcpTransportOptions {
   readonly self: Member
@@ -57,14 +57,14 @@ class TcpTransport implements Transport {
   #port = 0
   /** Number of accepted snapshot connections, by member. */
   readonly #snapshots = new Map<number, number>()
-  readonly #complaints: RateLimit
+  readonly #warnings: RateLimit
   /** Ids of nodes that were removed from the cluster. */
   #refusedNodes: ReadonlySet<string> = new Set()
 
   constructor(options: TcpTransportOptions) {
     this.#options = options
     this.#credentials = options.credentials
-    this.#complaints = new RateLimit(options, COMPLAINTS)
+    this.#warnings = new RateLimit(options, WARNING_LIMIT)
   }
 
   async start(events: TransportEvents): Promise<number> {
@@ -73,7 +73,7 @@ class TcpTransport implements Transport {
       this.#options.listen,
       this.#credentials,
       (socket) => this.#accept(socket),
-      (address, why) => this.#complain(address, why),
+      (address, why) => this.#logRefusal(address, why),
     )
     this.#port = this.#listener.port
     return this.#port
@@ -221,7 +221,7 @@ class TcpTransport implements Transport {
 
   #greet(socket: RaftSocket, hello: Hello, rest: Buffer): void {
     const refusal =
-      this.#strangerBy(socket, hello) ??
+      this.#whyUntrusted(socket, hello) ??
       this.#recoveryBetween(socket, hello) ??
       this.#mistakeIn(hello) ??
       this.#copyIn(hello)
@@ -256,14 +256,14 @@ class TcpTransport implements Transport {
     })
     const open = (message: Message): ReturnType<TransportEvents['openSnapshot']> => {
       if (this.#events === undefined) return Promise.reject(new Error('this manager is stopping'))
-      if (this.#isImpostor(peer) || message.from !== from) return Promise.reject(speaksForAnother())
+      if (this.#hasWrongNodeId(peer) || message.from !== from) return Promise.reject(wrongSender())
       return this.#events.openSnapshot(message)
     }
-    const refused = (why: string): void => this.#complain(socket.remoteAddress ?? '', why)
+    const refused = (why: string): void => this.#logRefusal(socket.remoteAddress ?? '', why)
     void receiveSnapshotFrom(socket, bodies, reader, open, refused).catch(() => socket.destroy())
   }
 
-  #strangerBy(socket: RaftSocket, hello: Hello): string | undefined {
+  #whyUntrusted(socket: RaftSocket, hello: Hello): string | undefined {
     if (hello.protocol !== PROTOCOL_VERSION)
       return `the peer uses protocol version ${hello.protocol}, and this manager uses ${PROTOCOL_VERSION}`
     if (this.#credentials === undefined) return undefined
@@ -290,11 +290,11 @@ class TcpTransport implements Transport {
       return `the peer expects member ${to}, but this is member ${this.#options.self.raftId}`
     const claimed = self?.raftId ?? 0
     if (claimed === 0 || claimed === this.#options.self.raftId) return `the peer claims to be member ${claimed}`
-    return self && this.#isImpostor(self) ? `member ${claimed} is another node` : undefined
+    return self && this.#hasWrongNodeId(self) ? `member ${claimed} is another node` : undefined
   }
 
   /** Checked for all that a peer sends, because its member id may be assigned to another node after the greeting. */
-  #isImpostor({ raftId, nodeId }: Member): boolean {
+  #hasWrongNodeId({ raftId, nodeId }: Member): boolean {
     return this.#credentials !== undefined && (this.#links.get(raftId)?.peer.nodeId ?? nodeId) !== nodeId
   }
 
@@ -309,13 +309,13 @@ class TcpTransport implements Transport {
   }
 
   #refuse(socket: RaftSocket, why: string): void {
-    this.#complain(socket.remoteAddress ?? '', why)
+    this.#logRefusal(socket.remoteAddress ?? '', why)
     // After `endAsRemoved`, the socket is destroyed as soon as its last message is sent.
     if (!socket.writableEnded) socket.destroy()
   }
 
-  #complain(address: string, why: string): void {
-    if (!this.#complaints.take(address)) return
+  #logRefusal(address: string, why: string): void {
+    if (!this.#warnings.take(address)) return
     this.#options.logger.warn({ address, why }, 'a raft connection was refused')
   }
 
@@ -334,7 +334,7 @@ class TcpTransport implements Transport {
     const deliver = (received: readonly Buffer[]): void => {
       const messages = received.flatMap((body) => RaftFrame.decode(body).messages.map(fromWire))
       // A manager may send only in its own name.
-      if (this.#isImpostor(peer) || messages.some((item) => item.from !== peer.raftId)) throw speaksForAnother()
+      if (this.#hasWrongNodeId(peer) || messages.some((item) => item.from !== peer.raftId)) throw wrongSender()
       if (messages.length > 0) this.#events?.onMessages(messages)
     }
     const guarded = (action: () => void): void => {
@@ -349,7 +349,7 @@ class TcpTransport implements Transport {
     socket.resume()
   }
 
-  tellRemoved(raftId: number): void {
+  notifyRemoved(raftId: number): void {
     this.#incoming.get(raftId)?.socket.write(framed(RaftFrame.encode({ messages: [], removed: true }).finish()))
   }
 }

@@ -3,7 +3,7 @@ import { invalidArgument } from '../../../base/errors.ts'
 import * as wire from '../../../../proto/gen/raft.ts'
 import {
   NO_ENTRIES,
-  type Configuration,
+  type RaftConfiguration,
   type CoreMember,
   type Message,
   type MessageType,
@@ -89,7 +89,7 @@ function entryFromWire(entry: wire.Entry): Message['entries'][number] {
 }
 
 function snapshotFromWire({ index, term, members }: wire.SnapshotMeta): SnapshotMeta {
-  const configuration: Configuration = members.map(memberFromWire)
+  const configuration: RaftConfiguration = members.map(memberFromWire)
   return { index, term, members: configuration }
 }
 

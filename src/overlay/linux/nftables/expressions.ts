@@ -45,11 +45,11 @@ function expression(name: string, fill: (writer: AttributeWriter, setIds: SetIdP
 const writeExpression = (writer: AttributeWriter, name: string, fill: (writer: AttributeWriter) => void): void =>
   void writer.attrString(NFTA_EXPR_NAME, name).nest(NFTA_EXPR_DATA, fill)
 
-export type VerdictWord = 'accept' | 'drop' | 'jump' | 'goto'
+export type VerdictName = 'accept' | 'drop' | 'jump' | 'goto'
 
 const VERDICTS = { accept: 1, drop: 0, jump: -3, goto: -4 } as const
 
-export function writeVerdict(writer: AttributeWriter, word: VerdictWord, chain: string | undefined): void {
+export function writeVerdict(writer: AttributeWriter, word: VerdictName, chain: string | undefined): void {
   writer.nest(NFTA_DATA_VERDICT, (verdict) => {
     verdict.attrU32BE(NFTA_VERDICT_CODE, VERDICTS[word])
     if (chain !== undefined) verdict.attrString(NFTA_VERDICT_CHAIN, chain)
@@ -105,7 +105,7 @@ export const mask = (bits: Buffer): Expression =>
 
 export const immediate = (value: Buffer, slot: number): Expression =>
   expression('immediate', (w) => writeValue(w.attrU32BE(1, registerAt(slot)), 2, value))
-export const verdict = (word: VerdictWord, chain?: string): Expression =>
+export const verdict = (word: VerdictName, chain?: string): Expression =>
   expression('immediate', (w) => w.attrU32BE(1, REGISTER_VERDICT).nest(2, (data) => writeVerdict(data, word, chain)))
 
 /** Name of a set in the table, or index of an anonymous set of the rule. */

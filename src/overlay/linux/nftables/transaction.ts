@@ -6,7 +6,7 @@ import type { RuleChain, RuleCommand, RuleSetObject, SetElement, TableChange } f
 import { commandText } from '../../kernel/ruleset-text.ts'
 import { AttributeWriter, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST } from '../netlink.ts'
 import { compileRule, type AnonymousSet } from './compile.ts'
-import { ANONYMOUS, big64, writeValue, writeVerdict, type VerdictWord } from './expressions.ts'
+import { ANONYMOUS, big64, writeValue, writeVerdict, type VerdictName } from './expressions.ts'
 import {
   bytesOf,
   encodeValue,
@@ -384,5 +384,5 @@ function writeTypes(
 /** Writes a verdict such as `goto chain` or `accept`. */
 function writeVerdictText(writer: AttributeWriter, text: string): void {
   const [word = '', chain] = text.split(' ')
-  writeVerdict(writer, word as VerdictWord, chain)
+  writeVerdict(writer, word as VerdictName, chain)
 }

@@ -1,6 +1,6 @@
 /** Parses the options of the syslog driver. Pure. */
 import { parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
-import type { TlsFiles } from './wire.ts'
+import type { TlsPaths } from './wire.ts'
 
 export type SyslogFormat = 'unix' | 'rfc3164' | 'rfc5424' | 'rfc5424micro'
 
@@ -11,7 +11,7 @@ export interface SyslogPlan {
   /** Facility number, 0 to 23. */
   readonly facility: number
   readonly format: SyslogFormat
-  readonly tls: TlsFiles
+  readonly tls: TlsPaths
 }
 
 export const SYSLOG_OPTIONS = [

@@ -14,7 +14,7 @@ const ANSWER_TIMEOUT_MS = 10_000
 const ANSWER_LIMIT_BYTES = 1024
 
 /** Paths of the TLS files on this node. */
-export interface TlsFiles {
+export interface TlsPaths {
   readonly ca?: string
   readonly certificate?: string
   readonly key?: string
@@ -28,7 +28,7 @@ export interface Wire {
 }
 
 /** @throws the system's error when the server is unreachable */
-export async function openWire(address: ServerAddress, clock: Clock, tls: TlsFiles = { verify: true }): Promise<Wire> {
+export async function openWire(address: ServerAddress, clock: Clock, tls: TlsPaths = { verify: true }): Promise<Wire> {
   switch (address.transport) {
     case 'unixgram':
       return new DatagramSocket(address.path, clock)

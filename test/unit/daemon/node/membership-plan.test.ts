@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ManagerPhase } from '../../../../proto/gen/local.ts'
 import {
   planMembership,
-  type ClusterWord,
+  type ClusterNotice,
   type MembershipStep,
   type NodeFacts,
 } from '../../../../src/daemon/node/membership-plan.ts'
@@ -16,7 +16,7 @@ const worker: NodeFacts = {
   isRenewalDue: false,
   hasMoved: false,
   twin: 'none',
-  told: undefined,
+  notice: undefined,
   hasNewManagers: false,
   manager: undefined,
   isLetGo: false,
@@ -32,27 +32,27 @@ const manager: NodeFacts = {
   certifiedRole: 'manager',
   manager: running(ManagerPhase.RUNNING),
 }
-const told = (role: ClusterWord['role'], renewNow = false): ClusterWord => ({ role, rootCaPem: '', renewNow })
+const told = (role: ClusterNotice['role'], renewNow = false): ClusterNotice => ({ role, rootCaPem: '', renewNow })
 
 const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: MembershipStep | undefined])[] = [
   ['a worker is left alone', worker, undefined],
   ['a manager is left alone', manager, undefined],
-  ['a worker that was told so before is left alone', { ...worker, told: told('worker') }, undefined],
+  ['a worker that was told so before is left alone', { ...worker, notice: told('worker') }, undefined],
   [
     'a worker that the cluster has as a manager asks for its certificate',
-    { ...worker, told: told('manager') },
+    { ...worker, notice: told('manager') },
     'ask-certificate',
   ],
   ['a worker whose certificate is half over asks for another', { ...worker, isRenewalDue: true }, 'ask-certificate'],
-  ['a worker that is told to renew does', { ...worker, told: told('worker', true) }, 'ask-certificate'],
+  ['a worker that is told to renew does', { ...worker, notice: told('worker', true) }, 'ask-certificate'],
   [
     'a manager that is told to renew does so in its process',
-    { ...manager, told: told('manager', true) },
+    { ...manager, notice: told('manager', true) },
     'renew-in-manager',
   ],
   [
     'a manager that starts is told to renew once it runs',
-    { ...manager, manager: running(ManagerPhase.STARTING), told: told('manager', true) },
+    { ...manager, manager: running(ManagerPhase.STARTING), notice: told('manager', true) },
     undefined,
   ],
   ['a node with the certificate of a manager starts one', { ...manager, manager: undefined }, 'start-manager'],
@@ -61,12 +61,12 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ['it then asks what the node is now', { ...manager, manager: undefined, isLetGo: true }, 'ask-certificate'],
   [
     'a manager that cannot start stays to say why',
-    { ...manager, manager: running(ManagerPhase.FAILED), told: told('manager') },
+    { ...manager, manager: running(ManagerPhase.FAILED), notice: told('manager') },
     undefined,
   ],
   [
     'once it is demoted it asks for the certificate of a worker',
-    { ...manager, manager: running(ManagerPhase.FAILED), told: told('worker') },
+    { ...manager, manager: running(ManagerPhase.FAILED), notice: told('worker') },
     'ask-certificate',
   ],
   [

@@ -103,7 +103,7 @@ test('a stall of the leader does not count against its nodes', () => {
 test('after a change of leader a dead node is unknown after a second, and down after a whole period', () => {
   const liveness = new Liveness(TIMINGS)
   liveness.advance(0)
-  for (const node of ['a', 'b', 'c', 'd']) liveness.doubt(node)
+  for (const node of ['a', 'b', 'c', 'd']) liveness.restartDetection(node)
   const seen = run(liveness, 0, 2_900, ['b', 'c', 'd'])
   assert.deepEqual(seen.unknown, ['a'])
   assert.deepEqual(seen.down, [])
@@ -130,7 +130,7 @@ test('repeated stalls extend timeouts only by their duration', () => {
     liveness.advance(atMs)
     for (const node of nodes.slice(1)) liveness.heard(node)
     // 600 ms of every second.
-    if (atMs % 1_000 === 900) liveness.excuse('n0', 600)
+    if (atMs % 1_000 === 900) liveness.extendDeadline('n0', 600)
     assert.deepEqual(liveness.verdicts().down, [])
   }
   assert.deepEqual(run(liveness, 3_000, 3_000, nodes.slice(1)).downAtMs, [1_800])

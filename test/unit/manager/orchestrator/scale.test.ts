@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { freeSlots, removalOrder, type Place } from '../../../../src/manager/orchestrator/scale.ts'
+import { freeSlots, removalOrder, type SlotState } from '../../../../src/manager/orchestrator/scale.ts'
 
 test('the lowest free slots are used', () => {
   assert.deepEqual(freeSlots(new Set([1, 3]), 3), [2, 4, 5])
@@ -8,9 +8,9 @@ test('the lowest free slots are used', () => {
   assert.deepEqual(freeSlots(new Set(), 0), [])
 })
 
-const on = (nodeId: string): Place => ({ nodeId, running: true })
-const idle: Place = { nodeId: '', running: false }
-const cases: readonly (readonly [string, readonly Place[], readonly number[]])[] = [
+const on = (nodeId: string): SlotState => ({ nodeId, running: true })
+const idle: SlotState = { nodeId: '', running: false }
+const cases: readonly (readonly [string, readonly SlotState[], readonly number[]])[] = [
   ['what does not run goes first, the highest number before', [idle, on('a'), idle], [3, 1, 2]],
   ['then the fullest node, one at a time', [on('a'), on('a'), on('a'), on('b')], [3, 2, 4, 1]],
   ['equal nodes lose the highest numbers', [on('a'), on('b'), on('a'), on('b')], [4, 3, 2, 1]],

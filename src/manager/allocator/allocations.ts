@@ -17,7 +17,7 @@ import {
   type TakeResult,
 } from '../../overlay/ipam/index.ts'
 
-export type Owner = `task:${string}` | `service:${string}` | `node:${string}`
+export type AllocationOwner = `task:${string}` | `service:${string}` | `node:${string}`
 
 export interface Holding {
   readonly networkId: string
@@ -34,10 +34,10 @@ export const LAST_VNI = 2 ** 24 - 1
 
 const NOTHING: readonly Holding[] = []
 
-export class Books {
+export class Allocations {
   /** The address spaces of a network, one per subnet. */
   readonly #spaces = new Map<string, readonly AddressSpace[]>()
-  readonly #holdings = new Map<Owner, readonly Holding[]>()
+  readonly #holdings = new Map<AllocationOwner, readonly Holding[]>()
   /** Number of used addresses per network. */
   readonly #heldIn = new Map<string, number>()
   /** Subnets (CIDR) of removed networks on which tasks still have addresses, because they have not stopped yet. */
@@ -111,12 +111,12 @@ export class Books {
     }
   }
 
-  held(owner: Owner): readonly Holding[] {
+  held(owner: AllocationOwner): readonly Holding[] {
     return this.#holdings.get(owner) ?? NOTHING
   }
 
   /** Sets the addresses of an owner and frees its others. Returns the networks in which an address became free. */
-  hold(owner: Owner, holdings: readonly Holding[]): readonly string[] {
+  hold(owner: AllocationOwner, holdings: readonly Holding[]): readonly string[] {
     const freed = this.held(owner).filter((old) => !holdings.some((kept) => sameHolding(old, kept)))
     for (const holding of freed) this.release(holding)
     for (const { networkId, address } of holdings) this.take(networkId, address)
