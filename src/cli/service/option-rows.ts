@@ -124,7 +124,7 @@ export const TEXTS: Items<string> = { parse: (text) => text }
 export function list<T>(field: string, usage: string, items: Items<T>): OptionRow {
   const { name, ...row } = repeatable(field, usage)
   const { parse, key = String, addKey = key, parseKey = TEXTS.parse, order = () => 0 } = items
-  const { without = (all, text) => all.filter((item) => key(item) !== text) } = items
+  const without: Items<T>['without'] = items.without ?? ((all, text) => all.filter((item) => key(item) !== text))
   return {
     ...row,
     async value(input, before) {
