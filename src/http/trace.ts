@@ -108,6 +108,12 @@ function describe(middleware: Middleware): string {
       return `allows cross-origin requests from ${middleware.origins.join(', ')}`
     case 'basicAuth':
       return 'answers 401 without a valid user and password'
+    case 'forwardAuth':
+      return `asks the login service at ${middleware.server.host}:${middleware.server.port} about each request`
+    case 'rateLimit':
+      return `answers 429 above ${middleware.requests} requests in ${middleware.windowMs / 1_000} s per ${middleware.key.subject}`
+    case 'openLimit':
+      return `answers 429 above ${middleware.requests} open requests per ${middleware.key.subject}`
     case 'allowClients':
       return `answers 403 to clients outside ${middleware.ranges.join(', ')}`
     case 'redirectScheme':

@@ -134,6 +134,20 @@ test('stacks that were written for Traefik work unchanged', async () => {
   assert.match(updated.stderr, /label traefik.typo is not supported/)
 })
 
+test('the stack of the guide to logins and limits', async () => {
+  const file = join(rootfs.folder, 'access.yml')
+  const [, stack = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/http-access.md'), 'utf8')) ?? []
+  writeFileSync(file, stack)
+  // The stand-in has no page at the address of the check, so it refuses everybody until the label names another one.
+  await importStandIn(manager, 'authelia/authelia:4', 9_091)
+  await deploy('office', file)
+  await expect('https://wiki.example.org/', /requested URL was not found.*404$/s)
+  const address = 'traefik.http.middlewares.login.forwardauth.address=http://login:9091/'
+  await manager.docker('service', 'update', '--detach', '--label-add', address, 'office_login')
+  await expect('https://wiki.example.org/', /answers client/)
+  await expect('https://login.example.org/?[1-30]', /authelia.*Too Many Requests/s)
+})
+
 test("a container gets routes from its own labels, and not from its image's", async () => {
   const claims = ['rule="Host(`blog.test`)"', 'priority=999'].map((each) => `LABEL traefik.http.routers.evil.${each}`)
   await importStandIn(worker, 'hostile:1', 8_000, ...claims)

@@ -48,6 +48,8 @@ balance roundrobin
 option dontlognull
 # A replaced process closes a connection after a response. If it closed an idle one, a request could be on its way.
 option idle-close-on-response
+# Tells the task when a client has left. A silent event stream would otherwise stay open, and keep its service running.
+option abortonclose
 retries 1
 option redispatch 1
 timeout connect 3s

@@ -60,10 +60,12 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
     // The path is a secret.
     'http-request set-log-level silent',
     `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
-    // The script fetches error pages here.
-    'frontend pages',
-    'bind unix@pages.sock mode 666',
-    `use_backend %[req.hdr(essaim-page),regsub(^,page:),map_beg(${TABLE_FILE})]`,
+    // The script fetches error pages and asks login services here.
+    'frontend internal',
+    'bind unix@internal.sock mode 666',
+    `http-request set-var(txn.backend) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
+    'http-request del-header essaim-route',
+    'use_backend %[var(txn.backend)]',
   ]
 }
 

@@ -43,7 +43,7 @@ export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> 
   const pathsOfSite = new Map<string, string[]>()
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
     const { terms, schemes } = placed.route.router
-    if (terms.length === 0) table.set(`page:${fingerprint(placed.route.id)}`, placed.backend)
+    if (terms.length === 0) table.set(`internal:${fingerprint(placed.route.id)}`, placed.backend)
     for (const { host, path } of terms.flatMap((term) => tableKey(term) ?? [])) {
       for (const site of schemes.map((scheme) => `${scheme}:${host}:`)) {
         const paths = pathsOfSite.get(site) ?? []

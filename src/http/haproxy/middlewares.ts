@@ -1,5 +1,5 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
-import { escapePattern, type Headers, type Middleware } from '../routes/index.ts'
+import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
 import { argument, bounded, fingerprint, literal, matches, word } from './syntax.ts'
 
 export interface Rules {
@@ -23,9 +23,14 @@ const COMPRESSIBLE = [
 /** The scheme that the visitor uses, even behind a trusted proxy. */
 const SCHEME = 'req.hdr(x-forwarded-proto)'
 
-/** @param position position in the router's list, which keeps the variables of middlewares apart */
-export function rulesOf(middleware: Middleware, position: number): Rules {
+/** A full table of counters takes about 15 MB. The oldest entries then make room. */
+const COUNTER_TABLE = 'stick-table type binary len 20 size 100k'
+const TOO_MANY = 'http-request return status 429 content-type text/plain string "Too Many Requests\\n"'
+
+/** @param position position in `all`, the router's list, which keeps the variables of middlewares apart */
+export function rulesOf(middleware: Middleware, position: number, all: readonly Middleware[]): Rules {
   const variable = `txn.step${position}`
+  const counter = all.slice(0, position).filter(isLimit).length
   switch (middleware.kind) {
     case 'headers':
       return {
@@ -38,8 +43,14 @@ export function rulesOf(middleware: Middleware, position: number): Rules {
       return cors(middleware, variable)
     case 'basicAuth':
       return basicAuth(middleware)
+    case 'forwardAuth':
+      return forwardAuth(middleware, variable)
     case 'allowClients':
       return allowClients(middleware, `allowed${position}`)
+    case 'rateLimit':
+      return rateLimit(middleware, variable, counter)
+    case 'openLimit':
+      return openLimit(middleware, variable, counter)
     case 'redirectScheme':
       return redirectScheme(middleware)
     case 'redirect':
@@ -114,9 +125,68 @@ function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>)
       'http-request deny deny_status 429 if { var(txn.login) -m str busy }',
       `http-request auth realm ${word(realm)} unless { var(txn.login) -m str valid }`,
       ...(userHeader === '' ? [] : [`http-request set-header ${userHeader} %[http_auth_user]`]),
-      // CGI and PHP would take a client's `X_User` for `X-User`.
-      ...(/^[a-z\d-]+$/i.test(userHeader) ? ['option http-restrict-req-hdr-names delete'] : []),
+      ...withoutLookalikes([userHeader]),
       ...(removesHeader ? ['http-request del-header authorization'] : []),
+    ],
+  }
+}
+
+/** CGI and PHP would take a client's `X_User` for the trusted `X-User`. So all headers with unusual names are removed. */
+function withoutLookalikes(trusted: readonly string[]): readonly string[] {
+  const isPlain = (name: string): boolean => /^[a-z\d-]+$/i.test(name)
+  return trusted.length > 0 && trusted.every(isPlain) ? ['option http-restrict-req-hdr-names delete'] : []
+}
+
+function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
+  const { server, path, route, requestHeaders, responseHeaders, cookies } = login
+  // The comma keeps an empty list from being an empty word.
+  const lists = [requestHeaders, responseHeaders, cookies].map((names) => `,${names.join()}`)
+  const words = [fingerprint(route), `${server.host}:${server.port}`, path, ...lists, variable].map(word)
+  return {
+    request: [
+      `http-request lua.forward_auth ${words.join(' ')}`,
+      // HAProxy goes on with the next rule if a script fails.
+      `http-request deny deny_status 503 unless ${isSet(variable)}`,
+      ...withoutLookalikes(responseHeaders),
+    ],
+    response: cookies
+      .map((_name, at) => `${variable}_cookie${at + 1}`)
+      .map((cookie) => `http-after-response add-header set-cookie %[var(${cookie})] if ${isSet(cookie)}`),
+  }
+}
+
+/** Returns the rules that connect one of the request's counters to its entry in a table. Routes share the tables. */
+function track(key: LimitKey, variable: string, counter: number, table: string): readonly string[] {
+  const value =
+    key.subject === 'header' ? `req.fhdr(${key.name})` : { client: 'src', host: 'var(txn.host)' }[key.subject]
+  return [
+    `http-request set-var-fmt(${variable}) %[be_id]:${counter}:%[${value}]`,
+    `http-request track-sc${counter} var(${variable}),sha1 table ${table}`,
+  ]
+}
+
+/** Refused requests are not counted, so a client that sends too fast still gets the allowed rate. */
+function rateLimit({ requests, windowMs, key }: Of<'rateLimit'>, variable: string, counter: number): Rules {
+  const table = `rates-${windowMs}`
+  const retryAfter = `hdr retry-after ${Math.ceil(windowMs / requests / 1_000)}`
+  return {
+    // The window slides over the current and the previous period.
+    section: `backend ${table}\n${COUNTER_TABLE} expire ${2 * windowMs} store gpc0,gpc0_rate(${windowMs})`,
+    request: [
+      ...track(key, variable, counter, table),
+      `${TOO_MANY} ${retryAfter} if { sc_gpc0_rate(${counter}) ge ${requests} }`,
+      `http-request sc-inc-gpc0(${counter})`,
+    ],
+  }
+}
+
+function openLimit({ requests, key }: Of<'openLimit'>, variable: string, counter: number): Rules {
+  return {
+    // An entry does not expire while a request uses it.
+    section: `backend open-requests\n${COUNTER_TABLE} expire 1s store conn_cur`,
+    request: [
+      ...track(key, variable, counter, 'open-requests'),
+      `${TOO_MANY} if { sc_conn_cur(${counter}) gt ${requests} }`,
     ],
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The three actions that HAProxy's rules cannot express, in Lua: wait for a task, check a password, and fetch an error
- * page. Requests of other routes never run Lua. Source: https://www.arpalert.org/haproxy-api.html
+ * The actions that HAProxy's rules cannot express, in Lua: wait for a task, check a password, fetch an error page, and
+ * ask a login service. Requests of other routes never run Lua. Source: https://www.arpalert.org/haproxy-api.html
  */
 
 /** Size of HAProxy's buffers. It limits the headers of a request, an error page, and a certificate with its chain. */
@@ -105,23 +105,89 @@ core.register_action("check_password", { "http-req" }, function(txn, userlist)
   txn:set_var("txn.login", "busy")
 end, 1)
 
--- Error pages -------------------------------------------------------------------------------------------------------
+-- Requests to other services ----------------------------------------------------------------------------------------
 
-local PAGE_LIMIT_BYTES = ${BUFFER_BYTES - 4_096}
+local RESPONSE_LIMIT_BYTES = ${BUFFER_BYTES - 4_096}
+
+local function set_of(list)
+  local set = {}
+  for name in list:gmatch("[^,]+") do set[name] = true end
+  return set
+end
+
+-- These describe one connection or one body, and are never passed on (RFC 9110, section 7.6.1).
+local HOP_HEADERS = set_of("connection,keep-alive,proxy-connection,te,trailer,transfer-encoding,upgrade,content-length")
+
+-- Sends a GET through an internal route. Headers are tables from a name in lower case to the list of its values.
+-- Returns nil without an answer. The answer has no body if it is too large.
+local function fetch(route, path, headers, timeout_seconds)
+  headers["essaim-route"] = { route }
+  local lines = { ("GET %s HTTP/1.0"):format(path) }
+  for name, values in pairs(headers) do
+    for _, value in ipairs(values) do
+      if (name .. value):find("[\r\n]") then return end
+      lines[#lines + 1] = name .. ": " .. value
+    end
+  end
+  local socket = core.tcp()
+  socket:settimeout(timeout_seconds)
+  if not socket:connect("unix@internal.sock") then return end
+  socket:send(table.concat(lines, "\r\n") .. "\r\n\r\n")
+  local text = socket:receive(RESPONSE_LIMIT_BYTES) or ""
+  socket:close()
+  local status, head, body = text:match("^HTTP/1.. (%d%d%d)(.-\r\n)\r\n(.*)$")
+  if not status then return end
+  local answer = { status = tonumber(status), headers = {}, body = #text < RESPONSE_LIMIT_BYTES and body or nil }
+  for name, value in head:gmatch("\n([^:]+): ([^\r]*)") do
+    if not HOP_HEADERS[name] then
+      answer.headers[name] = answer.headers[name] or {}
+      table.insert(answer.headers[name], value)
+    end
+  end
+  return answer
+end
+
+local function is_success(answer) return answer.status // 100 == 2 end
 
 -- If the page cannot be fetched or is too large, the client gets the original response.
-core.register_action("error_page", { "http-req", "http-res" }, function(txn, page, path)
+core.register_action("error_page", { "http-req", "http-res" }, function(txn, route, path)
   local status = txn.f:status() or 503
-  local socket = core.tcp()
-  socket:settimeout(5)
-  if not socket:connect("unix@pages.sock") then return end
-  local host = txn:get_var("txn.host") or ""
-  socket:send(("GET %s HTTP/1.0\r\nhost: %s\r\nessaim-page: %s\r\n\r\n"):format(path:gsub("{status}", status), host, page))
-  local response = socket:receive(PAGE_LIMIT_BYTES) or ""
-  socket:close()
-  local head, body = response:match("^(HTTP/1.. 2.-\r\n)\r\n(.*)$")
-  if not head or #response >= PAGE_LIMIT_BYTES then return end
-  local type = head:match("\ncontent%-type: ([^\r]*)") or "text/html"
-  txn:done(txn:reply({ status = status, headers = { ["content-type"] = { type } }, body = body }))
+  local page = fetch(route, (path:gsub("{status}", status)), { host = { txn:get_var("txn.host") or "" } }, 5)
+  if not (page and is_success(page) and page.body) then return end
+  local headers = { ["content-type"] = page.headers["content-type"] or { "text/html" } }
+  txn:done(txn:reply({ status = status, headers = headers, body = page.body }))
 end, 2)
+
+-- Returns the headers of the question to a login service: those of the request, and what the request asks for.
+local function login_headers(txn, host, chosen)
+  local headers = {}
+  for name, values in pairs(txn.http:req_get_headers()) do
+    local is_chosen = next(chosen) == nil or chosen[name] or name:find("^x%-forwarded%-")
+    -- HAProxy counts the values from 0.
+    if is_chosen and not HOP_HEADERS[name] and name ~= "expect" then headers[name] = table.move(values, 0, #values, 1, {}) end
+  end
+  headers.host = { host }
+  headers["x-forwarded-method"] = { txn.sf:capture_req_method() }
+  headers["x-forwarded-uri"] = { txn.sf:pathq() }
+  return headers
+end
+
+-- Sets the variable if the login service allows the request. Otherwise the client gets that service's answer.
+core.register_action("forward_auth", { "http-req" }, function(txn, route, host, path, asked, copied, cookies, variable)
+  local answer = fetch(route, path, login_headers(txn, host, set_of(asked)), 30)
+  if not answer then return end
+  if not is_success(answer) then return txn:done(txn:reply(answer)) end
+  for name in pairs(set_of(copied)) do
+    txn.http:req_del_header(name)
+    for _, value in ipairs(answer.headers[name] or {}) do txn.http:req_add_header(name, value) end
+  end
+  local position = 0
+  for name in cookies:gmatch("[^,]+") do
+    position = position + 1
+    for _, cookie in ipairs(answer.headers["set-cookie"] or {}) do
+      if cookie:match("^[^=]*") == name then txn:set_var(variable .. "_cookie" .. position, cookie) end
+    end
+  end
+  txn:set_var(variable, true)
+end, 7)
 `

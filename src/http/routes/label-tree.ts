@@ -107,6 +107,13 @@ export class LabelTree {
     return (this.text(key) ?? '').split(',').flatMap((each) => each.trim() || [])
   }
 
+  /** Reads names of headers or cookies that are separated by commas. */
+  tokens(key: string): readonly string[] {
+    const names = this.list(key)
+    if (names.every((name) => HEADER_NAME.test(name))) return names
+    throw this.invalid(key, 'must be names of letters, digits, "-", "_" and ".", separated by commas')
+  }
+
   choice<const T extends string>(key: string, allowed: readonly T[]): T | undefined {
     const value = this.text(key)?.toLowerCase()
     const chosen = allowed.find((each) => each === value)

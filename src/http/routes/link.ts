@@ -8,7 +8,7 @@ import type { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { hasCode } from '../../base/errors.ts'
 import { badLabel } from './label-tree.ts'
 import { parseRoutes, type Balancer, type Declarations, type Invalid, type Router } from './labels.ts'
-import { parseUser, type Middleware } from './middlewares.ts'
+import { isLimit, parseUser, type Middleware } from './middlewares.ts'
 
 /** A service or a container with routing labels. */
 export interface RouteSource {
@@ -39,6 +39,8 @@ export interface Route {
 
 /** Limits the expansion of chains, which may include each other. */
 const MIDDLEWARE_LIMIT = 64
+/** HAProxy has three counters for each request. */
+const MOST_LIMITS = 3
 
 /** Returns the routes. Of routes with the same priority, the first one wins. */
 export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
@@ -47,7 +49,7 @@ export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
   const linker = new Linker(ordered)
   const routes = ordered.flatMap((source) => source.declarations.routers.map((router) => linker.route(source, router)))
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
-  return [...byRule.values().flatMap(mergeReplicas), ...linker.pageRoutes.values()]
+  return [...byRule.values().flatMap(mergeReplicas), ...linker.internalRoutes.values()]
 }
 
 function mergeReplicas(routes: readonly Route[]): readonly Route[] {
@@ -61,6 +63,9 @@ function mergeReplicas(routes: readonly Route[]): readonly Route[] {
 /** A service and a container can have the same name. */
 const routeId = (source: RouteSource, name: string): string =>
   `${source.kind === 'service' ? '' : 'container:'}${source.name}/${encodeURIComponent(name.toWellFormed())}`
+
+/** A service must behave the same on all nodes, so it cannot depend on the containers of one. */
+const mayUse = (user: RouteSource, other: RouteSource): boolean => other.kind === 'service' || user.kind === 'container'
 
 /** All balancers or all middlewares, by name. */
 class Namespace<T extends object> {
@@ -87,10 +92,9 @@ class Namespace<T extends object> {
   find(from: RouteSource, reference: string): { value: T; owner: RouteSource; owners: readonly RouteSource[] } {
     // `auth@file` names one of Traefik's providers. Labels are the only provider here.
     const name = reference.toLowerCase().replace(/@.*/, '')
-    // A service must behave the same on all nodes, so it cannot depend on the containers of one.
     const owners = this.#declared(from).has(name)
       ? [from]
-      : (this.#owners.get(name) ?? []).filter(({ kind }) => kind === 'service' || from.kind === 'container')
+      : (this.#owners.get(name) ?? []).filter((owner) => mayUse(from, owner))
     const [owner, ...others] = owners
     const value = owner && this.#declared(owner).get(name)
     if (owner === undefined || value === undefined) throw badLabel(`no label declares the ${this.#what} ${reference}`)
@@ -103,12 +107,14 @@ class Namespace<T extends object> {
 }
 
 class Linker {
-  /** Routes that match no request. The proxy fetches error pages through them. */
-  readonly pageRoutes = new Map<string, Route>()
+  /** Routes that match no request. Through them, the proxy fetches error pages and asks login services. */
+  readonly internalRoutes = new Map<string, Route>()
+  readonly #sources: readonly RouteSource[]
   readonly #balancers
   readonly #middlewares
 
   constructor(sources: readonly RouteSource[]) {
+    this.#sources = sources
     this.#balancers = new Namespace('service', sources, (source) => source.declarations.balancers)
     this.#middlewares = new Namespace('middleware', sources, (source) => source.declarations.middlewares)
   }
@@ -120,6 +126,8 @@ class Linker {
     try {
       const seen: string[] = []
       const middlewares = router.middlewares.flatMap((name) => this.#expand(source, name, seen))
+      if (middlewares.filter(isLimit).length > MOST_LIMITS)
+        throw badLabel(`the router has more than ${MOST_LIMITS} middlewares of the types ratelimit and inflightreq`)
       // Routers that only redirect use this service.
       if (router.balancer === 'noop@internal') return { ...bare, middlewares }
       if (router.balancer.endsWith('@internal')) throw badLabel(`the service ${router.balancer} exists only in Traefik`)
@@ -138,6 +146,7 @@ class Linker {
     return value.flatMap((entry) => {
       if (typeof entry === 'string') return this.#expand(owner, entry, seen)
       if (entry.kind === 'errorPage') return { ...entry, service: this.#pageRoute(owner, entry.service) }
+      if (entry.kind === 'forwardAuth') return { ...entry, route: this.#loginRoute(owner, entry.server) }
       if (entry.kind !== 'basicAuth' || entry.usersFile === '') return entry
       const text = Object.hasOwn(owner.userFiles, entry.usersFile) ? owner.userFiles[entry.usersFile] : undefined
       if (!text) throw badLabel(`no secret has users for the file ${entry.usersFile}; create a secret with its name`)
@@ -145,16 +154,54 @@ class Linker {
     })
   }
 
-  #pageRoute(from: RouteSource, balancer: string): string {
-    const { owner } = this.#balancers.find(from, balancer)
-    const route = this.route(owner, {
-      // The name of a declared router has no dot.
-      ...{ name: `${balancer}.errors`, rule: '', terms: [], priority: 0, schemes: [], certificates: [] },
-      ...{ middlewares: [], balancer, accessLog: false, problem: '' },
-    })
-    this.pageRoutes.set(route.id, route)
-    return route.id
+  #pageRoute(from: RouteSource, name: string): string {
+    const { value, owner, owners } = this.#balancers.find(from, name)
+    return this.#internalRoute(owner, `${name}.errors`, value, owners)
   }
+
+  #loginRoute(from: RouteSource, { scheme, host, port }: LoginServer): string {
+    const login = findHost(host, from, this.#sources)
+    const balancer = { port, scheme, passesHost: true, cookie: undefined, healthCheck: undefined }
+    return this.#internalRoute(login, `${scheme}.${port}.login`, balancer, [login])
+  }
+
+  /** @param name must have a dot, which the name of a declared router cannot have */
+  #internalRoute(source: RouteSource, name: string, balancer: Balancer, targets: readonly RouteSource[]): string {
+    const id = routeId(source, name)
+    const router = { ...MATCHES_NOTHING, name }
+    this.internalRoutes.set(id, { id, source, router, middlewares: [], balancer, targets, problem: '' })
+    return id
+  }
+}
+
+type LoginServer = Extract<Middleware, { kind: 'forwardAuth' }>['server']
+
+const MATCHES_NOTHING: Omit<Router, 'name'> = {
+  ...{ rule: '', terms: [], priority: 0, schemes: [], certificates: [] },
+  ...{ middlewares: [], balancer: '', accessLog: false, problem: '' },
+}
+
+/**
+ * Finds the source that Traefik would reach under a host name. The proxy is on none of the user's networks and cannot ask
+ * their DNS, so it goes by the names that stacks (`auth_login`) and Compose (`auth-login-1`) give to the service `login`.
+ *
+ * @throws invalid-argument `http-label` if no source or more than one has the name
+ */
+function findHost(host: string, from: RouteSource, sources: readonly RouteSource[]): RouteSource {
+  const wanted = host.replace(/^tasks\./, '')
+  const isExact = ({ name }: RouteSource): boolean => name.toLowerCase() === wanted
+  const isShort = ({ kind, name }: RouteSource): boolean =>
+    kind === 'service'
+      ? name.toLowerCase().endsWith(`_${wanted}`)
+      : name.toLowerCase().replace(/-\d+$/, '').endsWith(`-${wanted}`)
+  if (isExact(from) || isShort(from)) return from
+  const visible = sources.filter((source) => mayUse(from, source))
+  const [found, other] = visible.some(isExact) ? visible.filter(isExact) : visible.filter(isShort)
+  if (found === undefined)
+    throw badLabel(`the login service ${host} is no service or container with routing labels; give it a router`)
+  if (other !== undefined)
+    throw badLabel(`the login service ${host} may be ${found.name} or ${other.name}; use the full name`)
+  return found
 }
 
 const serviceSources = new WeakMap<HttpService, RouteSource>()

@@ -14,6 +14,9 @@ export interface User {
   readonly hash: string
 }
 
+/** Requests with the same value share a limit. */
+export type LimitKey = { readonly subject: 'client' | 'host' } | { readonly subject: 'header'; readonly name: string }
+
 export type Middleware =
   | { readonly kind: 'headers'; readonly request: Headers; readonly response: Headers }
   /** A request with one of `tlsHeaders` counts as encrypted, because another proxy has received it over TLS. */
@@ -29,7 +32,24 @@ export type Middleware =
       readonly userHeader: string
       readonly removesHeader: boolean
     }
+  | {
+      readonly kind: 'forwardAuth'
+      /** The login service, which decides about each request. */
+      readonly server: { readonly scheme: 'http' | 'https'; readonly host: string; readonly port: number }
+      /** Path and query of the question. */
+      readonly path: string
+      /** Id of the route to the login service. `linkRoutes` sets it. */
+      readonly route: string
+      /** The headers that the login service sees, in lower case. It sees all if there are none. */
+      readonly requestHeaders: readonly string[]
+      /** Headers of its answer that the application gets, in lower case. */
+      readonly responseHeaders: readonly string[]
+      /** Cookies of its answer that the client gets. */
+      readonly cookies: readonly string[]
+    }
   | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
+  | { readonly kind: 'rateLimit'; readonly requests: number; readonly windowMs: number; readonly key: LimitKey }
+  | { readonly kind: 'openLimit'; readonly requests: number; readonly key: LimitKey }
   | {
       readonly kind: 'redirectScheme'
       readonly scheme: 'http' | 'https'
@@ -52,6 +72,12 @@ export type Middleware =
 /** A middleware, or the name of one that a chain includes. */
 export type MiddlewareEntry = Middleware | string
 
+/** Upper bounds for limits. The proxy counts requests and milliseconds in 32 bits. */
+const MOST_REQUESTS = 1e9
+const LONGEST_WINDOW_MS = 24 * 3_600_000
+
+export const isLimit = ({ kind }: Middleware): boolean => kind === 'rateLimit' || kind === 'openLimit'
+
 type Reader = (labels: LabelTree) => readonly MiddlewareEntry[]
 
 const READERS: Readonly<Record<string, Reader>> = {
@@ -62,9 +88,15 @@ const READERS: Readonly<Record<string, Reader>> = {
     { kind: 'compress', included: labels.list('includedcontenttypes'), excluded: labels.list('excludedcontenttypes') },
   ],
   errors: errorPage,
+  forwardauth: forwardAuth,
   headers: (labels) => [...tlsRedirect(labels), headers(labels), ...hsts(labels), ...cors(labels)],
+  inflightreq: (labels) => {
+    const [requests = 0, key] = [labels.integer('amount', 0, MOST_REQUESTS), limitKey(labels, 'host')]
+    return requests === 0 ? [] : [{ kind: 'openLimit', requests, key }]
+  },
   ipallowlist: allowClients,
   ipwhitelist: allowClients,
+  ratelimit: rateLimit,
   redirectregex: (labels) => [{ kind: 'redirect', ...rewrite(labels), permanent: labels.flag('permanent') ?? false }],
   redirectscheme: (labels) => [
     {
@@ -89,7 +121,7 @@ const READERS: Readonly<Record<string, Reader>> = {
  * Unsupported middlewares that do not decide who has access. A route works without them, and their labels cause
  * warnings. Any other unknown middleware may be a login, so its routes refuse all requests.
  */
-const DISPENSABLE = new Set(['buffering', 'circuitbreaker', 'contenttype', 'inflightreq', 'ratelimit', 'retry'])
+const DISPENSABLE = new Set(['buffering', 'circuitbreaker', 'contenttype', 'retry'])
 
 /** @throws invalid-argument `http-label` */
 export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
@@ -115,6 +147,54 @@ function allowClients(labels: LabelTree): readonly Middleware[] {
   if (labels.isOn('ipstrategy'))
     throw labels.invalid('ipstrategy', 'is not supported; use "essaim http enable --trusted-proxy" instead')
   return [{ kind: 'allowClients', ranges }]
+}
+
+/**
+ * Traefik uses a token bucket, and the proxy a sliding window. The window is as long as the bucket takes to fill, and
+ * at least one period. So the long-term rate is the same, and every burst that Traefik allows is allowed.
+ */
+function rateLimit(labels: LabelTree): readonly Middleware[] {
+  const average = labels.integer('average', 0, MOST_REQUESTS) ?? 0
+  const burst = labels.integer('burst', 0, MOST_REQUESTS) ?? 1
+  const periodMs = labels.durationMs('period') || 1_000
+  const key = limitKey(labels, 'client')
+  if (average === 0) return []
+  const requests = Math.min(Math.max(average, burst), Math.floor((average * LONGEST_WINDOW_MS) / periodMs))
+  return [{ kind: 'rateLimit', requests, windowMs: Math.ceil((requests * periodMs) / average), key }]
+}
+
+function limitKey(labels: LabelTree, usual: 'client' | 'host'): LimitKey {
+  const name = labels.token('sourcecriterion.requestheadername')
+  if (name !== undefined) return { subject: 'header', name }
+  if (labels.flag('sourcecriterion.requesthost')) return { subject: 'host' }
+  // Its options have no effect and cause warnings. `--trusted-proxy` decides who the client is.
+  return { subject: labels.isOn('sourcecriterion.ipstrategy') ? 'client' : usual }
+}
+
+function forwardAuth(labels: LabelTree): readonly Middleware[] {
+  const url = URL.parse(labels.text('address') ?? labels.missing('address'))
+  const scheme = (['http', 'https'] as const).find((each) => url?.protocol === `${each}:`)
+  if (url === null || scheme === undefined || url.username + url.password !== '')
+    throw labels.invalid('address', 'must be a URL without a password, such as http://login:9091/check')
+  // Ignoring these options could let a forged header or an unchecked body through.
+  if (labels.text('authresponseheadersregex'))
+    throw labels.invalid('authresponseheadersregex', 'is not supported; list the names in authresponseheaders')
+  if (labels.flag('forwardbody')) throw labels.invalid('forwardbody', 'is not supported')
+  // The proxy always does both: it has checked the X-Forwarded headers, and leaves redirects as they are.
+  labels.flag('trustforwardheader')
+  labels.flag('preservelocationheader')
+  const headerNames = (key: string): readonly string[] => labels.tokens(key).map((name) => name.toLowerCase())
+  return [
+    {
+      kind: 'forwardAuth',
+      server: { scheme, host: url.hostname, port: Number(url.port) || (scheme === 'https' ? 443 : 80) },
+      path: url.pathname + url.search,
+      route: '',
+      requestHeaders: headerNames('authrequestheaders'),
+      responseHeaders: headerNames('authresponseheaders'),
+      cookies: labels.tokens('addauthcookiestoresponse'),
+    },
+  ]
 }
 
 function errorPage(labels: LabelTree): readonly Middleware[] {

@@ -3,13 +3,14 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
-import { get, type IncomingMessage } from 'node:http'
+import { createServer as createPlainServer, get, type IncomingMessage } from 'node:http'
 import { createServer } from 'node:https'
 import { after, afterEach, test } from 'node:test'
 import * as grpc from '@grpc/grpc-js'
 import { WebSocket, WebSocketServer } from 'ws'
+import { eventually } from '../../kit/cluster.ts'
 import { certificateFor, routed, TestProxy, visit } from '../../kit/http-proxy.ts'
-import { received, startApplication, statusOf } from './application.ts'
+import { received, startApplication, statusOf, type Received } from './application.ts'
 
 const application = await startApplication()
 const node = new TestProxy()
@@ -120,6 +121,95 @@ test('basic authentication accepts every hash of htpasswd, and no other password
       assert.equal(await statusOf('http://app.test/', { auth: `${user}:${wrong}` }), 401)
   }
   assert.equal(await statusOf('http://app.test/', { auth: `nobody:${password}` }), 401)
+})
+
+/** Starts a login service that lets Ann in, and sends all others to its form. Returns the questions that it gets. */
+async function startLogin(stack: AsyncDisposableStack): Promise<IncomingMessage[]> {
+  const questions: IncomingMessage[] = []
+  const server = createPlainServer((request, response) => {
+    questions.push(request)
+    response.setHeader('set-cookie', ['session=new; Path=/', 'other=1'])
+    if (request.headers.cookie === 'session=ann') response.writeHead(204, { 'Remote-User': 'ann 100%ci', extra: 'x' })
+    else if (request.headers.cookie === 'session=large') response.writeHead(401).write('x'.repeat(100_000))
+    else response.writeHead(302, { location: 'https://login.test/form' }).write('see the form')
+    response.end()
+  })
+  await once(stack.use(server).listen(9_091, '127.0.0.7'), 'listening')
+  return questions
+}
+
+test('a login service decides about each request, and tells the application who the user is', async () => {
+  await using stack = new AsyncDisposableStack()
+  const questions = await startLogin(stack)
+  const options = {
+    address: "http://login:9091/check?rd=it's%20",
+    authResponseHeaders: 'Remote-User, Remote-Groups',
+    addAuthCookiesToResponse: 'absent,session',
+  }
+  const login = routed('auth_login', {}, { addresses: ['127.0.0.7'] })
+  await node.serve([withMiddleware('forwardauth', options), login])
+
+  const refused = await visit('https://app.test/a/../b?c', { method: 'PUT' }, Buffer.from('data'))
+  assert.deepEqual([refused.status, refused.body], [302, 'see the form'])
+  assert.partialDeepStrictEqual(refused.headers, {
+    location: 'https://login.test/form',
+    'set-cookie': ['session=new; Path=/', 'other=1'],
+  })
+  assert.deepEqual([questions[0]?.method, questions[0]?.url], ['GET', '/check?rd=it%27s%20'])
+  assert.partialDeepStrictEqual(questions[0]?.headers, {
+    ...{ host: 'login:9091', 'x-forwarded-host': 'app.test', 'x-forwarded-uri': '/b?c' },
+    ...{ 'x-forwarded-method': 'PUT', 'x-forwarded-proto': 'https', 'x-forwarded-for': '127.0.0.1' },
+  })
+  assert.equal(await statusOf('http://app.test/', { headers: { cookie: 'session=large' } }), 401)
+
+  const forged = { 'remote-user': 'root', remote_user: 'root', 'remote-groups': 'admins', 'essaim-route': 'x' }
+  const request = { method: 'POST', headers: { cookie: 'session=ann', ...forged } }
+  const allowed = await visit('http://app.test/', request, Buffer.alloc(100_000))
+  const { headers, bytes } = JSON.parse(allowed.body) as Received
+  assert.deepEqual(
+    Object.entries(headers).filter(([name]) => /^(remote|extra)/.test(name)),
+    [['remote-user', 'ann 100%ci']],
+  )
+  assert.deepEqual([bytes, allowed.headers['set-cookie']], [100_000, ['session=new; Path=/']])
+
+  await node.serve([withMiddleware('forwardauth', { ...options, authRequestHeaders: 'Accept' }), login])
+  assert.equal(await statusOf('http://app.test/', request), 302)
+  await node.serve([withMiddleware('forwardauth', options), { ...login, addresses: [] }])
+  assert.equal(await statusOf('http://app.test/', request), 503)
+})
+
+test('each client of each route has its own rate limit', async () => {
+  const limit = { average: '2', period: '1h', burst: '3' }
+  const other = routed('other', { 'routers.other.middlewares': 'm' })
+  await node.serve([withMiddleware('ratelimit', limit), other])
+  const statuses = async (...request: Parameters<typeof visit>): Promise<number[]> =>
+    Array.fromAsync({ length: 5 }, () => statusOf(...request))
+  const expected = [200, 200, 200, 429, 429]
+  assert.deepEqual(await statuses('http://app.test/'), expected)
+  assert.equal((await visit('https://app.test/')).headers['retry-after'], '1800')
+  assert.deepEqual(await statuses('http://app.test/', { localAddress: '127.0.0.9' }), expected)
+  assert.deepEqual(await statuses('http://other.test/'), expected)
+
+  await node.serve([withMiddleware('ratelimit', { ...limit, 'sourceCriterion.requestHeaderName': 'X-Key' })])
+  for (const headers of [{ 'x-key': 'a' }, { 'x-key': 'b' }, {}])
+    assert.deepEqual(await statuses('http://app.test/', { headers }), expected)
+
+  await node.serve([withMiddleware('ratelimit', { average: '2', period: '200ms' })])
+  await eventually('the limit', async () => (await statuses('http://app.test/')).includes(429))
+  await eventually('the next window', () => received('http://app.test/'))
+})
+
+test('open requests are limited until one of them ends', async () => {
+  await node.serve([withMiddleware('inflightreq', { amount: '2' })])
+  const open = async (): Promise<IncomingMessage> =>
+    (await once(get('http://127.0.0.1/events', { headers: { host: 'app.test' } }), 'response'))[0] as IncomingMessage
+  const streams = [await open(), await open()]
+  assert.deepEqual(
+    [...streams.map(({ statusCode }) => statusCode), await statusOf('http://app.test/')],
+    [200, 200, 429],
+  )
+  for (const stream of streams) stream.destroy()
+  await eventually('a free place', () => received('http://app.test/'))
 })
 
 test('no spelling of a path or a host leads around a protected router', async () => {

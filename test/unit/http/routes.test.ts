@@ -113,8 +113,12 @@ const WARNINGS: readonly (readonly [Labels, RegExp])[] = [
   [uses, /router a serves no requests: no label declares the middleware m/],
   [{ ...uses, 'http.middlewares.m.chain.middlewares': 'm,m' }, /the chain m includes itself/],
   [{ ...uses, 'http.middlewares.m.basicauth.users': 'me:plain' }, /^(?!.*plain).*must be name:hash/],
-  [{ ...uses, 'http.middlewares.m.ratelimit.average': '9' }, /^label .*average is not supported and has no effect$/],
-  [{ 'frontend.auth.forward.address': 'http://login' }, /serves no requests: .*forwardauth is not one of/],
+  [{ ...uses, 'http.middlewares.m.retry.attempts': '9' }, /^label .*attempts is not supported and has no effect$/],
+  [{ 'frontend.auth.digest.users': 'me:realm:hash' }, /serves no requests: .*digestauth is not one of/],
+  [{ 'frontend.auth.forward.address': 'http://login' }, /serves no requests: the login service login is no service/],
+  [{ ...uses, 'http.middlewares.m.forwardauth.address': 'login:80' }, /address must be a URL/],
+  [{ 'frontend.auth.forward.address': 'http://app', 'frontend.auth.forward.forwardBody': 'true' }, /serves no.*body/],
+  [{ 'http.routers.a.middlewares': 'm,m,m,m', 'http.middlewares.m.ratelimit.average': '9' }, /more than 3 middlewares/],
 ]
 for (const [labels, expected] of WARNINGS) {
   test(`a warning says ${expected.source}`, () => {
@@ -122,6 +126,32 @@ for (const [labels, expected] of WARNINGS) {
     assert.match(warningsOf(app, linkRoutes([app])).join(), expected)
   })
 }
+
+test('a login service is found by its full name, or by its name in a stack if that is unambiguous', () => {
+  const loginOf = (host: string, ...others: string[]): string | undefined => {
+    const app = source('app', { ...uses, 'http.middlewares.m.forwardauth.address': `http://${host}:9091/` })
+    const routes = linkRoutes([app, ...others.map((name) => source(name, { port: '80' }))])
+    return routes.find(({ balancer }) => balancer?.port === 9_091)?.source.name ?? warningsOf(app, routes).join()
+  }
+  assert.equal(loginOf('login', 'a_login', 'nologin'), 'a_login')
+  assert.equal(loginOf('login', 'a_login', 'login'), 'login')
+  assert.equal(loginOf('tasks.b_login', 'a_login', 'b_login'), 'b_login')
+  assert.match(loginOf('login', 'a_login', 'b_login')!, /may be a_login or b_login; use the full name/)
+})
+
+test('a rate limit allows the bursts and the average of its labels', () => {
+  const windowOf = (options: Labels): unknown => {
+    const labels = Object.entries(options).map(
+      ([key, value]) => [`http.middlewares.m.ratelimit.${key}`, value] as const,
+    )
+    const [limit] = linkRoutes([source('app', { ...uses, ...Object.fromEntries(labels) })])[0]!.middlewares
+    return limit?.kind === 'rateLimit' && [limit.requests, limit.windowMs]
+  }
+  assert.deepEqual(windowOf({ average: '100', burst: '50' }), [100, 1_000])
+  assert.deepEqual(windowOf({ average: '6', period: '1m', burst: '12' }), [12, 120_000])
+  assert.deepEqual(windowOf({ average: '1', period: '12h', burst: '1000' }), [2, 86_400_000])
+  assert.equal(windowOf({ average: '0' }), false)
+})
 
 test('no value of a label throws, or adds a line to the configuration', () => {
   const options = ['headers.customrequestheaders.x', 'addprefix.prefix', 'stripprefix.prefixes', 'redirectregex.regex']
