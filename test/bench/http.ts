@@ -19,9 +19,12 @@ import { isInstalled, ORIGIN, OTHER_PROXIES, startProxy } from './kit/proxies.ts
 import { median, print, ratioOf, row, type Row } from './kit/rows.ts'
 
 const { values, positionals } = parseArgs({
-  options: { rounds: { type: 'string', default: '9' }, json: { type: 'boolean' }, isolated: { type: 'boolean' } },
+  options: { rounds: { type: 'string', default: '5' }, json: { type: 'boolean' }, isolated: { type: 'boolean' } },
   allowPositionals: true,
 })
+
+/** The TLS handshakes at the start of a round take about 60 ms. In a shorter round, they would decide the p99. */
+const ROUND_SECONDS = 8
 
 const services = (count: number): TestService[] => Array.from({ length: count }, (_, at) => routed(`app${at}`))
 
@@ -29,7 +32,7 @@ async function wrk(port: number): Promise<{ readonly rate: number; readonly p99M
   const { stdout } = await runCommand('wrk', [
     '-t1',
     '-c32',
-    '-d2s',
+    `-d${ROUND_SECONDS}s`,
     '--latency',
     '-H',
     'Host: app0.test',

@@ -156,11 +156,10 @@ test('requests add tasks, which are removed after the quiet period', async () =>
 
 test('open requests add tasks', async () => {
   const flags = '--route poll.example.org=80 --scale-max 3 --scale-concurrency 2 --stop-grace-period 0s'
-  const neverAnswers = 'echo "exec sleep 600" | sed "1i#!/bin/sh" >/www/cgi-bin/index.cgi; exec httpd -f -h /www'
-  await sh(`essaim service create --name poll ${flags} essaim/demo:1 sh -c '${neverAnswers}'`)
-  await until('the route', async () => (await get('poll', '/none').catch(String)).includes('404'))
-  await until('the route on all nodes', async () => /poll +1\/1/.test(await sh('essaim http ls')))
-  const open = Promise.allSettled(Array.from({ length: 4 }, () => get('poll')))
+  const page = 'printf "#!/bin/sh\\nsleep 600" >/www/cgi-bin/wait; busybox chmod +x /www/cgi-bin/wait'
+  await sh(`essaim service create --name poll ${flags} essaim/demo:1 sh -c '${page}; exec httpd -f -h /www'`)
+  await until('the route', async () => (await get('poll')).includes('answers client'))
+  const open = Promise.allSettled(Array.from({ length: 4 }, () => get('poll', '/cgi-bin/wait')))
   await running('poll', 2)
   assert.match(await sh('essaim service ps poll'), /scaled from 1 to 2, .*open requests, target 2/)
   await sh('essaim service rm poll')

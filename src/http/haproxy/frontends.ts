@@ -1,7 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
-import { matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { ambiguityRules, matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { word } from './syntax.ts'
 
@@ -26,18 +26,10 @@ const NORMALISATION = [
   'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
 ]
 
-const HAS_ENCODED_SLASH = `{ path -m sub %2F %5C ${word('\\')} }`
-const ANY_SLASH = String.raw`(/|%2F|%5C|\x5C)`
-
-/**
- * Some applications need `%2F` in a path, and others take it or a backslash for a slash. Such a path is refused if the
- * second kind would see a dot segment in it, or a path of another route in the table.
- */
-const AMBIGUOUS_PATHS = [
-  `http-request set-var(txn.decoded) ${word(`var(txn.key),regsub("${ANY_SLASH}+",/,g),map_beg(${TABLE_FILE},none)`)} if ${HAS_ENCODED_SLASH}`,
-  `acl ambiguous path -m reg ${word(`${ANY_SLASH}[.][.]?(${ANY_SLASH}|$)`)}`,
-  `acl ambiguous var(txn.key),map_beg(${TABLE_FILE},none),strcmp(txn.decoded) -m bool`,
-  'http-request deny deny_status 400 if { var(txn.decoded) -m found } ambiguous',
+/** After a task has accepted one of these, the client could send it further requests that no router sees. */
+const NO_TUNNELS = [
+  'http-request deny deny_status 405 if METH_CONNECT',
+  'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
 ]
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
@@ -48,7 +40,7 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
   return [
     ...SCHEMES.flatMap((scheme) => [
-      ...frontend(scheme, listeners, matching[scheme]),
+      ...frontend(scheme, listeners, [...matching[scheme], ...ambiguityRules(routes, scheme)]),
       ...successor(scheme),
       ...tracer(scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
@@ -80,6 +72,7 @@ function frontend(scheme: Scheme, listeners: Listeners, matching: readonly strin
     `bind unix@${scheme}.sock mode 666 accept-proxy`,
     'log ring@requests len 2048 local0',
     `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
+    ...NO_TUNNELS,
     'http-request allow if { stopping }',
     ...(scheme === 'http'
       ? [`http-request return content-type text/plain lf-string %[${challenge}] if ${isChallenge}`]
@@ -89,7 +82,6 @@ function frontend(scheme: Scheme, listeners: Listeners, matching: readonly strin
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request allow if webhook',
     ...matching,
-    ...AMBIGUOUS_PATHS,
     'http-request lua.wait_for_task if { var(txn.route) -m end :waits } { var(txn.route),field(1,:),nbsrv eq 0 }',
     `use_backend successor-${scheme} if { stopping }`,
     'use_backend webhooks if webhook',

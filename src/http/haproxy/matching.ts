@@ -14,7 +14,7 @@
  */
 import { isExactHost, PRIORITY_LIMIT, type Condition, type Route, type Scheme, type Term } from '../routes/index.ts'
 import { waitsForTasks } from './profile.ts'
-import { bounded, fingerprint, matches } from './syntax.ts'
+import { bounded, fingerprint, matches, word } from './syntax.ts'
 
 export const TABLE_FILE = '../routes.map'
 
@@ -25,8 +25,38 @@ export interface PlacedRoute {
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
+/** One way to read the path of a request. `key` and `result` are the variables for its lookup in the table. */
+interface Reading {
+  readonly path: string
+  readonly key: string
+  readonly result: string
+  /** The requests to which it applies. */
+  readonly condition: string
+}
+
+const LITERAL: Reading = { path: 'path', key: 'txn.key', result: 'txn.route', condition: 'TRUE' }
+/** As some applications see it: `%2F` and a backslash are slashes, and `;` starts a parameter that does not count. */
+const LOOSE: Reading = {
+  path: 'var(txn.loose)',
+  key: 'txn.loose_key',
+  result: 'txn.loose_route',
+  condition: '{ var(txn.loose) -m found }',
+}
+
+const ENCODED_SLASH = String.raw`%2F|%5C|\x5C`
+const ANY_SLASH = `(/|${ENCODED_SLASH})`
+
+/** A rule whose path has such a sign wants its literal meaning. */
+const isLiteral = ({ router }: Route): boolean =>
+  router.terms
+    .flat()
+    .some(
+      ({ subject, test, value, negated }) =>
+        subject === 'path' && test !== 'regexp' && !negated && /;|%2F|%5C/i.test(value),
+    )
+
 const valueOf = ({ route, backend }: PlacedRoute): string =>
-  `${backend}:${route.router.priority}${waitsForTasks(route) ? ':waits' : ''}`
+  `${backend}:${route.router.priority}${isLiteral(route) ? ':literal' : ''}${waitsForTasks(route) ? ':waits' : ''}`
 
 /** Returns the host and the path's part of the key, or undefined if the term does not fit into the table. */
 function tableKey(term: Term): { readonly host: string; readonly path: string } | undefined {
@@ -59,14 +89,15 @@ export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> 
 }
 
 /** Returns the conditions for the terms of a route that do not fit into the table. */
-export function conditionsOf({ router }: Route): readonly (readonly string[])[] {
-  return router.terms.filter((term) => tableKey(term) === undefined).map((term) => term.map(conditionText))
+export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (readonly string[])[] {
+  const others = router.terms.filter((term) => tableKey(term) === undefined)
+  return others.map((term) => term.map((condition) => conditionText(condition, path)))
 }
 
-function conditionText({ subject, name, test, value, negated }: Condition): string {
+function conditionText({ subject, name, test, value, negated }: Condition, path: string): string {
   const sample = {
     host: 'var(txn.host) -i',
-    path: 'path',
+    path,
     method: 'capture.req.method',
     header: `req.fhdr(${name})`,
     query: `url_param(${name}),url_dec(1)`,
@@ -77,24 +108,51 @@ function conditionText({ subject, name, test, value, negated }: Condition): stri
 
 /** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
 export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
   return [
     // The host has no colon, so it cannot pose as the start of a path.
     'http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)',
-    `http-request set-var-fmt(txn.key) ${scheme}:%[var(txn.host)]:%[path]?`,
-    `http-request set-var(txn.route) var(txn.key),map_beg(${TABLE_FILE},unrouted-${scheme}:${-PRIORITY_LIMIT - 1})`,
-    ...others.flatMap((placed) => conditionsOf(placed.route).flatMap((term) => termRules(placed, term))),
+    ...readingRules(routes, scheme, LITERAL),
   ]
 }
 
-/** One rule for each condition, because a line can have only 64 words. */
-function termRules(placed: PlacedRoute, conditions: readonly string[]): readonly string[] {
+/**
+ * Returns rules that refuse a request whose route depends on how its path is read. Otherwise `/x/..;/admin` or
+ * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. They follow `matchingRules`.
+ */
+export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
+  const loosen = word(`path,regsub(";[^/]*",,g),regsub("${ANY_SLASH}+",/,g)`)
+  const dotSegment = `${ANY_SLASH}[.][.]?(${ANY_SLASH}|;|$)`
+  const slashInParameter = `;[^/]*(${ENCODED_SLASH})`
+  const refuse = `http-request deny deny_status 400 if ${LOOSE.condition}`
+  return [
+    `http-request set-var(txn.loose) ${loosen} if { path -m sub ; %2F %5C ${word('\\')} }`,
+    ...readingRules(routes, scheme, LOOSE),
+    `${refuse} ${matches('path', 'reg', `${dotSegment}|${slashInParameter}`)}`,
+    `${refuse} { var(txn.route),strcmp(${LOOSE.result}) -m bool } !{ var(txn.route) -m sub :literal }`,
+  ]
+}
+
+function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: Reading): readonly string[] {
+  const { path, result, key, condition } = reading
+  const unrouted = `unrouted-${scheme}:${-PRIORITY_LIMIT - 1}`
+  const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
+  return [
+    `http-request set-var-fmt(${key}) ${scheme}:%[var(txn.host)]:%[${path}]? if ${condition}`,
+    `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted}) if ${condition}`,
+    ...others.flatMap((placed) =>
+      conditionsOf(placed.route, reading).flatMap((term) => termRules(placed, term, result)),
+    ),
+  ]
+}
+
+/** One rule for each condition, because a line can have only 64 words. Does nothing while `result` is not set. */
+function termRules(placed: PlacedRoute, conditions: readonly string[], result: string): readonly string[] {
   const isCandidate = '{ var(txn.candidate) -m found }'
-  const isBetter = `{ var(txn.route),field(2,:) -m int lt ${placed.route.router.priority} }`
+  const isBetter = `{ var(${result}),field(2,:) -m int lt ${placed.route.router.priority} }`
   return [
     `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,
     ...conditions.map((condition) => `http-request unset-var(txn.candidate) unless ${isCandidate} ${condition}`),
-    `http-request set-var(txn.route) str(${valueOf(placed)}) if ${isCandidate}`,
+    `http-request set-var(${result}) str(${valueOf(placed)}) if ${isCandidate}`,
     'http-request unset-var(txn.candidate)',
   ]
 }

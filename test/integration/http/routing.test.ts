@@ -4,7 +4,9 @@ import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer as createPlainServer, get, type IncomingMessage } from 'node:http'
+import { connect as connectHttp2 } from 'node:http2'
 import { createServer } from 'node:https'
+import { connect } from 'node:net'
 import { after, afterEach, test } from 'node:test'
 import * as grpc from '@grpc/grpc-js'
 import { WebSocket, WebSocketServer } from 'ws'
@@ -227,13 +229,38 @@ test('no spelling of a path or a host leads around a protected router', async ()
     'http://app.test/admin',
   ])
     assert.equal(await statusOf('http://app.test/', { path }), 403, path)
-  for (const path of ['/x/..%2fadmin', '/%2Fadmin', '/x\\..\\admin'])
+  for (const path of ['/x/..%2fadmin', '/%2Fadmin', '/x\\..\\admin', '/x/..;/admin', '/;x/admin', '/;x%2Fadmin'])
     assert.equal(await statusOf('http://app.test/', { path }), 400, path)
-  assert.equal((await received('http://app.test/queues/%2F/a%2Fb')).url, '/queues/%2F/a%2Fb')
+  for (const path of ['/queues/%2F/a%2Fb', '/cart;session=1/items'])
+    assert.equal((await received(`http://app.test${path}`)).url, path)
   for (const host of ['app.test:/x', 'app.test/x', 'x,app.test'])
     assert.notEqual(await statusOf('http://app.test/admin', { headers: { host } }), 200, host)
   await node.serve([routed('app', { ...admin, 'middlewares.m.plugin.login.on': 'true' })])
   assert.deepEqual([await statusOf('http://app.test/admin'), await statusOf('http://app.test/')], [503, 200])
+})
+
+test('rules outside the route table are protected against such spellings too', async () => {
+  const guarded = { 'routers.admin.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' }
+  const pairs = [
+    ['Host(`app.test`)', 'PathRegexp(`^/admin(/.*)?$`)'],
+    ['Host(`app.test`) && !PathPrefix(`/admin`)', 'Host(`app.test`)'],
+  ]
+  for (const [open = '', admin = ''] of pairs) {
+    await node.serve([routed('app', { 'routers.app.rule': open, 'routers.admin.rule': admin, ...guarded })])
+    const paths = ['/admin', '/%2Fadmin', '/;x/admin', '/a%2Fb/c;d']
+    const statuses = await Promise.all(paths.map((path) => statusOf('http://app.test/', { path })))
+    assert.deepEqual(statuses, [403, 400, 400, 200], admin)
+  }
+})
+
+test('a client gets no tunnel for requests that the routers would not see', async () => {
+  await node.serve([routed('app')])
+  const socket = connect(80, '127.0.0.1')
+  socket.write('CONNECT app.test:80 HTTP/1.1\r\nHost: app.test:80\r\n\r\n')
+  assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 405/)
+  socket.destroy()
+  const headers = { connection: 'upgrade', upgrade: 'x, H2C' }
+  assert.equal((await received('http://app.test/', { headers })).headers.upgrade, undefined)
 })
 
 test('headers are set literally, whatever they contain', async () => {
@@ -315,6 +342,12 @@ test('responses are compressed, while events, uploads and WebSockets stream', as
   new WebSocketServer({ server: application }).on('connection', (peer) => peer.on('message', (data) => peer.send(data)))
   const socket = new WebSocket('wss://127.0.0.1/', { headers, rejectUnauthorized: false })
   await once(socket, 'open')
+  const session = connectHttp2('https://127.0.0.1', { rejectUnauthorized: false })
+  await once(session, 'remoteSettings')
+  const tunnel = { ':method': 'CONNECT', ':protocol': 'websocket', ':authority': 'app.test', ':path': '/' }
+  const response = await once(session.request({ ...tunnel, 'sec-websocket-version': '13' }), 'response')
+  assert.partialDeepStrictEqual(response[0], { ':status': 200 }, 'a WebSocket over HTTP/2 (RFC 8441)')
+  session.destroy()
   const before = node.pid
   await node.serve([withMiddleware('addprefix', { prefix: '/needs-a-new-process' })])
   assert.notEqual(node.pid, before)
