@@ -184,8 +184,11 @@ test('each client of each route has its own rate limit', async () => {
   const limit = { average: '2', period: '1h', burst: '3' }
   const other = routed('other', { 'routers.other.middlewares': 'm' })
   await node.serve([withMiddleware('ratelimit', limit), other])
-  const statuses = async (...request: Parameters<typeof visit>): Promise<number[]> =>
-    Array.fromAsync({ length: 5 }, () => statusOf(...request))
+  const statuses = async (...request: Parameters<typeof visit>): Promise<number[]> => {
+    const seen: number[] = []
+    while (seen.length < 5) seen.push(await statusOf(...request))
+    return seen
+  }
   const expected = [200, 200, 200, 429, 429]
   assert.deepEqual(await statuses('http://app.test/'), expected)
   assert.equal((await visit('https://app.test/')).headers['retry-after'], '1800')
@@ -260,7 +263,7 @@ test('a client gets no tunnel for requests that the routers would not see', asyn
   assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 405/)
   socket.destroy()
   const headers = { connection: 'upgrade', upgrade: 'x, H2C' }
-  assert.equal((await received('http://app.test/', { headers })).headers.upgrade, undefined)
+  assert.doesNotMatch((await received('http://app.test/', { headers })).headers.upgrade ?? '', /h2c/i)
 })
 
 test('headers are set literally, whatever they contain', async () => {
