@@ -62,6 +62,7 @@ import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
 import { Lifecycle } from './lifecycle/lifecycle.ts'
+import { removeLinkLines } from './network/host-files.ts'
 import { findLink, removeLink, renameLinkTarget } from './network/links.ts'
 import { LogForwarding } from './io/log-forwarding.ts'
 import { Listing, prune, type ContainerQuery } from './queries/listing.ts'
@@ -308,7 +309,7 @@ export class Engine implements ContainerEngine {
   }
 
   async remove(reference: string, options: ContainerRemoveOptions): Promise<void> {
-    if (options.link) removeLink(this.#context, reference)
+    if (options.link) removeLinkLines(this.#context, await removeLink(this.#context, reference))
     else await this.#ending.remove(this.#get(reference), reference, options)
   }
 

@@ -131,6 +131,12 @@ export interface PluginLink {
   readonly routes: readonly { readonly destination: string; readonly gateway: string }[]
 }
 
+/** Ports of another container that a container may reach although the default bridge isolates them (`--link`). */
+export interface Passage {
+  readonly containerId: string
+  readonly ports: readonly Pick<HostPortBinding, 'protocol' | 'containerPort'>[]
+}
+
 export interface DnsOptions {
   /** DNS servers that replace those of the host. */
   readonly nameservers: readonly string[]
@@ -274,6 +280,8 @@ export interface NetworkPlane {
    * the endpoint is removed. After a failure, the caller must remove the endpoint.
    */
   adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void>
+  /** Replaces the passages of a container. Ignores unknown ids. */
+  setPassages(containerId: string, passages: readonly Passage[]): Promise<void>
   renameSandbox(containerId: string, containerName: string): Promise<void>
   /** Removes the namespace and everything that belongs to it. Ignores unknown ids. */
   destroySandbox(containerId: string): Promise<void>

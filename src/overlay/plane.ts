@@ -15,6 +15,7 @@ import type {
   EndpointState,
   NetworkDefinition,
   NetworkPlane,
+  Passage,
   PlaneNotice,
   PluginLink,
   SandboxRequest,
@@ -204,7 +205,7 @@ export class Plane implements NetworkPlane {
       logger,
       alone: (task) => this.#run(task),
     })
-    return { kernel, programmer, relay, dns, networks, sandboxes, recovery, repair, cluster, audit }
+    return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
   }
 
   async stop(): Promise<void> {
@@ -309,6 +310,15 @@ export class Plane implements NetworkPlane {
     return this.#run((parts) => parts.sandboxes.adoptLink(containerId, networkId, link))
   }
 
+  setPassages(containerId: string, passages: readonly Passage[]): Promise<void> {
+    return this.#run(async (parts) => {
+      const record = this.#state.sandbox(containerId)
+      if (record === undefined) return
+      this.#state.putSandbox({ ...record, passages })
+      await parts.programmer.program(this.#state.model())
+    })
+  }
+
   renameSandbox(containerId: string, containerName: string): Promise<void> {
     return this.#run(async (parts) => parts.sandboxes.rename(containerId, containerName))
   }
@@ -388,7 +398,7 @@ export class Plane implements NetworkPlane {
       containerId: record.containerId,
       netnsPath: record.netnsPath,
       endpoints: record.endpoints.map(shownEndpoint),
-      ports: record.ports,
+      ports: this.#parts?.ports.withRelayed(record.ports) ?? record.ports,
       resolvConf: this.#resolvConfOf(record),
     }
   }
@@ -421,6 +431,7 @@ interface Parts {
   readonly kernel: Kernel
   readonly programmer: Programmer
   readonly relay: Ipv6Relay
+  readonly ports: PortHolder
   readonly dns: DnsServer
   readonly networks: LocalNetworks
   readonly sandboxes: Sandboxes

@@ -24,6 +24,7 @@ interface Held {
 }
 
 const normal = (address: string): string => (address === '' ? WILDCARD : address)
+const portKey = (protocol: PortProtocol, port: number): string => `${port}/${protocol}`
 const clash = (held: Held, protocol: PortProtocol, address: string, port: number): boolean =>
   held.protocol === protocol &&
   held.port === port &&
@@ -34,6 +35,8 @@ export class PortHolder {
   readonly #kernel: Kernel
   readonly #relay: Ipv6Relay
   readonly #held = new Set<Held>()
+  /** The silent sockets, by `portKey`. */
+  readonly #relayed = new Set<string>()
 
   constructor(kernel: Kernel, relay: Ipv6Relay) {
     this.#kernel = kernel
@@ -65,6 +68,15 @@ export class PortHolder {
     return done
   }
 
+  /** Returns the bindings, and another one for each that also answers IPv6 clients through the relay. */
+  withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
+    return bindings.flatMap((binding) =>
+      binding.hostAddress === '' && this.#relayed.has(portKey(binding.protocol, binding.hostPort))
+        ? [binding, { ...binding, hostAddress: WILDCARD6 }]
+        : binding,
+    )
+  }
+
   /** Releases the ports. */
   async release(bindings: readonly HostPortBinding[]): Promise<void> {
     for (const binding of bindings) {
@@ -92,6 +104,7 @@ export class PortHolder {
 
   async #close(held: Held): Promise<void> {
     this.#held.delete(held)
+    if (held.silent) this.#relayed.delete(portKey(held.protocol, held.port))
     if (!this.#relay.end(held.fd)) await this.#kernel.run([{ do: 'socket.close', fd: held.fd }])
   }
 
@@ -104,6 +117,7 @@ export class PortHolder {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address: WILDCARD6, port }])
       const { fd } = result as OpenedSocket
       this.#held.add({ protocol, address: WILDCARD6, port, fd, silent: true })
+      this.#relayed.add(portKey(protocol, port))
       this.#relay.serve(fd, { protocol, hostAddress: WILDCARD6, hostPort: port })
     } catch (thrown) {
       if (!(thrown instanceof EssaimError)) throw thrown

@@ -35,7 +35,10 @@ export function interfaceNameFor(
   const chosen = chosenBy(request)
   if (chosen !== undefined) {
     if (!present.includes(chosen)) return chosen
-    throw conflict('interface-name-taken', `the container already has an interface named ${chosen}`)
+    throw conflict(
+      'interface-name-taken',
+      `error renaming interface: file exists: the container already has an interface named ${chosen}`,
+    )
   }
   const taken = new Set([...present, ...coming.map(chosenBy)])
   let index = 0

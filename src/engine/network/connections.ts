@@ -8,6 +8,7 @@ import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { NetworkName } from '../contract.ts'
 import { updateHostFiles } from './host-files.ts'
+import { openLinks } from './links.ts'
 import { checkEndpoint, checkNotIngress, endpointRequest, networkKind, requireNetwork } from './networks.ts'
 
 export async function connectNetwork(
@@ -105,7 +106,9 @@ async function connect(
     if (container.running && isConnected(container, network)) {
       throw conflict(
         'already-connected',
-        `endpoint with name ${container.facts.name} already exists in network ${network.name}`,
+        known?.scope === 'swarm'
+          ? `${container.facts.name} is already attached to network ${network.name}`
+          : `endpoint with name ${container.facts.name} already exists in network ${network.name}`,
       )
     }
     const before = plane.sandbox(container.id)
@@ -114,6 +117,7 @@ async function connect(
     container.facts.endpoints = { ...others, [network.name]: settings }
     context.records.save(container.record)
     updateHostFiles(context, container, before)
+    await openLinks(context, container)
   })
   if (container.running && known) publishEvent(context, container, 'connect', known)
 }

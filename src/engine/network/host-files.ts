@@ -20,7 +20,7 @@ import type { DnsOptions, SandboxState } from '../../overlay/contract.ts'
 import { endpointAddresses } from '../../overlay/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
-import { bridgeEndpoint, linksOf, type Link } from './links.ts'
+import { bridgeEndpoint, linksOf, type Link, type OwnedLink } from './links.ts'
 import { networkKind, turnsIpv6Off } from './networks.ts'
 
 const LOCAL = ['127.0.0.1\tlocalhost']
@@ -77,17 +77,24 @@ export function updateHostFiles(context: EngineContext, container: Container, be
 }
 
 function updateLinksTo(context: EngineContext, target: Container): void {
-  const { directory, records, options } = context
-  for (const owner of directory.all()) {
-    for (const link of linksOf(owner, directory)) {
-      if (link.target !== target || !options.plane.sandbox(owner.id) || !bridgeEndpoint(options.plane, target)) continue
-      // A link's line has at least two names, and the first one is the alias.
-      const isOfLink = (line: string): boolean => line.includes(`\t${link.alias} `)
-      editHostFile(context, hostFilePaths(records.folder(owner.id)).hosts, (text) =>
-        textOf([...linesOf(text).filter((line) => !isOfLink(line)), ...linkLines(context, owner, link)]),
-      )
-    }
-  }
+  const { directory, options } = context
+  for (const owner of directory.all())
+    for (const link of linksOf(owner, directory))
+      if (link.target === target && bridgeEndpoint(options.plane, target))
+        replaceLinkLines(context, { ...link, owner }, linkLines(context, owner, link))
+}
+
+export function removeLinkLines(context: EngineContext, link: OwnedLink): void {
+  replaceLinkLines(context, link, [])
+}
+
+function replaceLinkLines(context: EngineContext, { owner, alias }: OwnedLink, lines: readonly string[]): void {
+  if (!context.options.plane.sandbox(owner.id)) return
+  // A link's line has at least two names, and the first one is the alias.
+  const isOfLink = (line: string): boolean => line.includes(`\t${alias} `)
+  editHostFile(context, hostFilePaths(context.records.folder(owner.id)).hosts, (text) =>
+    textOf([...linesOf(text).filter((line) => !isOfLink(line)), ...lines]),
+  )
 }
 
 /** Returns the names of the loopback. On the host's network, the container knows all names that the host knows. */

@@ -1,6 +1,8 @@
 /**
- * Implements `--link`. On the default bridge, a link gives a line in /etc/hosts and variables that describe the other
- * container. On other networks, it is only a DNS name. Source: Docker's guide to legacy container links.
+ * Implements `--link`. On the default bridge, a link gives a line in /etc/hosts, variables that describe the other
+ * container, and access to its exposed ports. On other networks, it is only a DNS name.
+ *
+ * Source: Docker's guide to legacy container links.
  */
 import { conflict, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EndpointState, NetworkPlane } from '../../overlay/contract.ts'
@@ -20,6 +22,10 @@ export interface Link {
   readonly alias: string
 }
 
+export interface OwnedLink extends Link {
+  readonly owner: Container
+}
+
 const linkTexts = ({ facts }: Container): readonly string[] =>
   'bridge' in facts.endpoints ? (facts.hostConfig.Links ?? []) : []
 
@@ -33,17 +39,24 @@ export function linksOf(container: Container, directory: ContainerDirectory): re
     })
 }
 
-/** @throws invalid-argument `no-such-link`, `link-isolated` */
-export function checkLinks({ directory, options }: EngineContext, container: Container): void {
-  for (const { name } of linkTexts(container).map(parseLink)) {
+/** @throws invalid-argument `no-such-link` */
+export function checkLinks({ directory }: EngineContext, container: Container): void {
+  for (const { name } of linkTexts(container).map(parseLink))
     if (directory.find(name) === undefined)
       throw invalidArgument('no-such-link', `could not get container for ${name}: No such container: ${name}`)
-    if (options.plane.network('bridge')?.options['com.docker.network.bridge.enable_icc'] === 'false')
-      throw invalidArgument(
-        'link-isolated',
-        `cannot link to ${name}: the daemon runs with --icc=false; put both containers on a network of their own`,
-      )
-  }
+}
+
+/** Lets a container that has just joined the default bridge reach the exposed ports of its links, despite `--icc=false`. */
+export async function openLinks(context: EngineContext, container: Container): Promise<void> {
+  const links = linksOf(container, context.directory)
+  if (links.length > 0) await setPassages(context, container, links)
+}
+
+function setPassages({ options }: EngineContext, owner: Container, links: readonly Link[]): Promise<void> {
+  return options.plane.setPassages(
+    owner.id,
+    links.map(({ target }) => ({ containerId: target.id, ports: exposedPorts(target.facts.config) })),
+  )
 }
 
 /**
@@ -67,27 +80,35 @@ export function linkNames(directory: ContainerDirectory): ReadonlyMap<string, re
 }
 
 /** Finds a link by its name, such as `/web/cache`. */
-export function findLink(
-  directory: ContainerDirectory,
-  name: string,
-): (Link & { readonly owner: Container }) | undefined {
+export function findLink(directory: ContainerDirectory, name: string): OwnedLink | undefined {
   const [, ownerName, alias] = /^\/?([^/]+)\/([^/]+)$/.exec(name) ?? []
   const owner = ownerName === undefined ? undefined : directory.find(ownerName)
   const link = owner && linksOf(owner, directory).find((each) => each.alias === alias)
   return owner && link && { ...link, owner }
 }
 
-/** Implements `docker rm --link`. @throws not-found `no-such-link`; conflict `not-a-link` */
-export function removeLink(context: EngineContext, name: string): void {
-  if (context.directory.find(name) !== undefined)
+/**
+ * Implements `docker rm --link`, except for the line in /etc/hosts.
+ * @throws not-found `no-such-link`; conflict `not-a-link`
+ */
+export async function removeLink(context: EngineContext, name: string): Promise<OwnedLink> {
+  const { directory } = context
+  if (directory.find(name) !== undefined)
     throw conflict('not-a-link', 'Conflict, cannot remove the default link name of the container')
-  const link = findLink(context.directory, name)
+  const link = findLink(directory, name)
   if (link === undefined) throw notFound('no-such-link', `No such container: ${name}`)
-  saveLinks(
-    context,
-    link.owner,
-    linkTexts(link.owner).filter((text) => parseLink(text).alias !== link.alias),
-  )
+  const { owner } = link
+  const stays = ({ alias }: { readonly alias: string }): boolean => alias !== link.alias
+  await owner.queue.run(async () => {
+    // In this order, a crash cannot leave ports open for a link that is gone.
+    await setPassages(context, owner, linksOf(owner, directory).filter(stays))
+    saveLinks(
+      context,
+      owner,
+      linkTexts(owner).filter((text) => stays(parseLink(text))),
+    )
+  })
+  return link
 }
 
 /** Keeps the links to a container that gets another name. */

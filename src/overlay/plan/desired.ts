@@ -41,7 +41,7 @@ import {
   tunnelName,
   WIREGUARD_LINK,
 } from '../kernel/names.ts'
-import { directAccess } from './publishing.ts'
+import { directAccess, passagesOf } from './publishing.ts'
 import { RecordSet } from './record-set.ts'
 
 /** Returns this node's own entry among the peers. */
@@ -323,6 +323,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     mesh: meshPorts(model).filter((port) => model.heldMeshPorts.has(port)),
     selfPairs,
     apart: endpointsApart(model).flatMap((endpoint) => endpoint.address || []),
+    passages: passagesOf(model, () => model.defaultBridgeName),
     outgoing: model.sandboxes
       .filter((sandbox) => sandbox.endpoints.every((endpoint) => endpoint.ingress))
       .flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.address)),

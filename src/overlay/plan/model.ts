@@ -5,6 +5,7 @@ import type {
   EndpointRequest,
   EndpointState,
   NetworkDefinition,
+  Passage,
   PluginLink,
   HostPortBinding,
 } from '../contract.ts'
@@ -52,6 +53,7 @@ export interface SandboxRecord {
   readonly dns: DnsOptions
   readonly endpoints: readonly EndpointRecord[]
   readonly ports: readonly HostPortBinding[]
+  readonly passages?: readonly Passage[]
   /** See `SandboxRequest`. */
   readonly withoutIpv6?: boolean
   /** See `SandboxRequest`. Absent in records of older versions, where the value is unknown. */

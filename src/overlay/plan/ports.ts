@@ -7,6 +7,7 @@ import { ingressGateways, isApart, networkOf } from './desired.ts'
 import { ROUTER_ADDRESS } from './links.ts'
 import { macOfAddress } from '../kernel/names.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
+import { passagesOf } from './publishing.ts'
 
 /** Returns undefined when no container is on a bridge: the table is then not needed. */
 export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {
@@ -23,6 +24,7 @@ export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {
   return {
     ports,
     gateways: gateways((port) => port.routes),
+    passages: passagesOf(model, (endpoint) => endpoint.hostInterface),
     apartGatewayMacs: [
       ...ingressGateways(model).map((gateway) => gateway.macAddress),
       ...gateways((port) => port.apart).flatMap(({ macAddress, addresses6 }) => [

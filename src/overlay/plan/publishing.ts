@@ -1,9 +1,19 @@
-/** Decides how clients reach the published ports of a container. */
+/** Decides how clients reach the published ports of a container, and linked containers its exposed ports. */
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
 import { familyOf, type Family } from '../ipam/index.ts'
 import type { DirectAccess } from '../rules/host.ts'
+import type { PassageEnd, RulesPassage } from '../rules/passages.ts'
 import { gatewayMode, trustedInterfaces } from './driver-options.ts'
-import { publishingEndpoint, publishingEndpoint6, type Model, type SandboxRecord } from './model.ts'
+import {
+  isDefaultBridge,
+  isTrue,
+  OPTION_INTER_CONTAINER,
+  publishingEndpoint,
+  publishingEndpoint6,
+  type EndpointRecord,
+  type Model,
+  type SandboxRecord,
+} from './model.ts'
 
 const ALL_ADDRESSES = { 4: '0.0.0.0', 6: '::' } as const
 
@@ -37,6 +47,26 @@ export function directAccess(model: Model, network: NetworkDefinition, family: F
   if (model.directRouting === true) return { mode, interfaces: 'all' }
   const interfaces = trustedInterfaces(network)
   return mode === 'nat' && interfaces.length === 0 ? undefined : { mode, interfaces }
+}
+
+/**
+ * Returns the passages whose containers both run on an isolating default bridge, with their current addresses.
+ *
+ * @param linkOf returns the interface on which a table sees the packets of an endpoint
+ */
+export function passagesOf(model: Model, linkOf: (endpoint: EndpointRecord) => string): readonly RulesPassage[] {
+  const bridge = model.networks.find(isDefaultBridge)
+  if (bridge === undefined || isTrue(bridge.options[OPTION_INTER_CONTAINER], true)) return []
+  const endOf = (sandbox: SandboxRecord | undefined): PassageEnd | undefined => {
+    const endpoint = sandbox?.endpoints.find(({ networkId }) => networkId === bridge.id)
+    return endpoint && { link: linkOf(endpoint), address: endpoint.address, macAddress: endpoint.macAddress }
+  }
+  return model.sandboxes.flatMap((sandbox) =>
+    (sandbox.passages ?? []).flatMap(({ containerId, ports }) => {
+      const [client, server] = [sandbox, model.sandboxes.find((each) => each.containerId === containerId)].map(endOf)
+      return client && server ? { client, server, ports } : []
+    }),
+  )
 }
 
 export type HostPort = Pick<HostPortBinding, 'protocol' | 'hostAddress' | 'hostPort'>

@@ -8,6 +8,7 @@
  */
 import { parseAddress6 } from '../ipam/ipv6.ts'
 import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
+import { bridgePassageRules, type RulesPassage } from './passages.ts'
 
 /** The host end of a container's interface. */
 export interface RulesPort {
@@ -29,6 +30,7 @@ export interface BridgeRulesInput {
   readonly gateways: readonly Pick<RulesPort, 'networkId' | 'macAddress' | 'addresses' | 'addresses6'>[]
   /** MAC addresses to which ports with `apart` may send. */
   readonly apartGatewayMacs: readonly string[]
+  readonly passages?: readonly RulesPassage[]
 }
 
 const BROADCAST = 'ff:ff:ff:ff:ff:ff'
@@ -74,6 +76,7 @@ export function bridgeRuleset(input: BridgeRulesInput): Ruleset {
     ...(routers.length > 0 ? routerRules(builder, input, routers, with6) : []),
     // IPv6 uses neighbour discovery instead of ARP. Its packets have the announced address at another position.
     ...(with6 ? ['icmpv6 type nd-neighbor-advert jump e_adverts'] : []),
+    ...bridgePassageRules(builder, input.passages ?? []),
     // Without this rule, the ingress network would connect the containers of all users.
     'iifname @e_apart ether daddr != @e_gateways drop',
     `iifname @e_apart ether daddr ${BROADCAST} ether type != arp drop`,

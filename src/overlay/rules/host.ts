@@ -2,6 +2,7 @@
 import { WIREGUARD_LINK } from '../kernel/names.ts'
 import { balanceRules } from './balance.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
+import { passageRules, type RulesPassage } from './passages.ts'
 import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
 import { IPV4, type FamilyWords } from './words.ts'
 
@@ -62,6 +63,7 @@ export interface HostRulesInput {
   readonly selfPairs: readonly (readonly [string, string])[]
   /** Addresses of containers that can only reach each other through published ports. */
   readonly apart: readonly string[]
+  readonly passages?: readonly RulesPassage[]
   /** Ingress addresses of tasks that are on no other network. Their outgoing connections use the ingress network. */
   readonly outgoing: readonly string[]
   /** Addresses of ended backends. Flows to them are reset. */
@@ -162,7 +164,12 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   )
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', words.refusal])
   builder.chain('e_in', inputRules(input, ingress, words), 'type filter hook input priority 0')
-  builder.chain('e_forward', forwardRules(input, ingress, words), 'type filter hook forward priority 0')
+  const passages = passageRules(builder, input.passages ?? [])
+  builder.chain(
+    'e_forward',
+    [...passages, ...forwardRules(input, ingress, words)],
+    'type filter hook forward priority 0',
+  )
   builder.chain('e_local_out', [`${ip} daddr @e_dead goto e_reset`], 'type filter hook output priority 0')
   builder.chain('e_post', postroutingRules(input, ingress, words), 'type nat hook postrouting priority 100')
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)

@@ -398,7 +398,9 @@ function boundPorts(task: Task, container: ContainerInspect): readonly PortConfi
   return hostPorts(task).map((port) => {
     const at = taken.get(portKey(port)) ?? 0
     taken.set(portKey(port), at + 1)
-    const bound = Number(container.NetworkSettings.Ports[portKey(port)]?.[at]?.HostPort ?? 0)
+    // Each port is listed a second time for IPv6.
+    const bindings = container.NetworkSettings.Ports[portKey(port)]?.filter(({ HostIp }) => HostIp !== '::')
+    const bound = Number(bindings?.[at]?.HostPort ?? 0)
     return bound === 0 ? port : { ...port, publishedPort: bound }
   })
 }

@@ -213,5 +213,34 @@ test('--icc=false keeps containers apart, and --allow-direct-routing opens their
   const address = await addressOf('alone')
   assert.equal(ask(outside, `${address} 80`), 'alone')
   await assert.rejects(docker(`run --rm box:1 nc -w 1 ${address} 81`), /nc: /)
-  await assert.rejects(docker('create --link alone box:1 sh'), /runs with --icc=false/)
+})
+
+test('with --icc=false, a link opens only exposed ports, in one direction, until it is removed', async () => {
+  await serve('client', '--link alone:db --expose 80')
+  const [client, server] = [await addressOf('client'), await addressOf('alone')]
+  const answer = (name: string, target: string): Promise<string> => inside(name, `nc -w 1 ${target} || echo closed`)
+  for (const filtered of [0, 1]) {
+    sh(`echo ${filtered} > /proc/sys/net/bridge/bridge-nf-call-iptables || true`)
+    assert.deepEqual(
+      await Promise.all([
+        inside('client', 'nc db 80'),
+        answer('client', 'db 81'),
+        answer('alone', `${client} 80`),
+        docker('run --rm box:1 sh -c', `nc -w 1 ${server} 80 || echo closed`),
+      ]),
+      ['alone', 'closed', 'closed', 'closed'],
+    )
+  }
+  await restart('--icc=false')
+  await docker('restart -t 0 alone')
+  await listening('alone')
+  assert.equal(await inside('client', 'nc db 80'), 'alone')
+  await docker('rm --link client/db')
+  assert.equal(await answer('client', `${await addressOf('alone')} 80`), 'closed')
+  assert.doesNotMatch(await inside('client', 'cat /etc/hosts'), /\bdb\b/)
+})
+
+test('a container without IPv6 lists the port at which it answers IPv6 clients', async () => {
+  assert.equal(await docker('port alone 80'), '0.0.0.0:8080\n[::]:8080')
+  assert.equal(ask(outside, 'fd00:51::1 8080'), 'alone')
 })

@@ -68,6 +68,7 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'ip6 saddr': payload(x.PAYLOAD.network, 8, TYPES.ipv6_addr, { bridge: 'ether type ip6' }),
   'ip6 daddr': payload(x.PAYLOAD.network, 24, TYPES.ipv6_addr, { bridge: 'ether type ip6' }),
   'arp saddr ip': payload(x.PAYLOAD.network, 14, TYPES.ipv4_addr, { bridge: 'ether type arp' }),
+  'th sport': payload(x.PAYLOAD.transport, 0, TYPES.inet_service),
   'th dport': payload(x.PAYLOAD.transport, 2, TYPES.inet_service),
   'udp dport': payload(x.PAYLOAD.transport, 2, TYPES.inet_service, always('meta l4proto udp')),
   'tcp dport': payload(x.PAYLOAD.transport, 2, TYPES.inet_service, always('meta l4proto tcp')),
