@@ -63,7 +63,10 @@ export class NodePlugins {
 
   /** Returns the plugins for the node's description. The scheduler places tasks where their drivers are. */
   described(): readonly EngineDescription_Plugin[] {
-    return this.directory.names('volumedriver').map((name) => ({ type: 'Volume', name }))
+    return [
+      ...this.directory.names('volumedriver').map((name) => ({ type: 'Volume', name })),
+      ...this.directory.names('networkdriver').map((name) => ({ type: 'Network', name })),
+    ]
   }
 
   #maybeReport(): void {
@@ -74,7 +77,9 @@ export class NodePlugins {
 
   #usersOf(name: string): readonly string[] {
     const volumes = this.#options.volumes().storedWith(name)
-    const networks = this.#options.networks().filter(({ plugin, ipam }) => plugin === name || ipam?.driver === name)
+    const networks = this.#options
+      .networks()
+      .filter(({ plugin, ipam }) => [plugin, `${plugin ?? ''}:latest`, ipam?.driver].includes(name))
     return [...volumes.map((volume) => `volume ${volume}`), ...networks.map((network) => `network ${network.name}`)]
   }
 }

@@ -12,13 +12,14 @@ import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '..
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { NODE_NETWORKS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
+import { hasPlugin, networkPluginOf } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
 import type { ReadView } from '../store/contract.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
-import { inUse, nameTaken } from './refusals.ts'
+import { badField, inUse, nameTaken } from './refusals.ts'
 import { taskName } from './tasks.ts'
 import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
@@ -107,6 +108,18 @@ function networkMatches({ id, spec }: Network, filters: ListFilters): boolean {
   )
 }
 
+/** Refuses a driver that no node has, because its name is probably misspelled. */
+function checkPlugin(view: ReadView, { driver }: NetworkSpec): void {
+  const plugin = networkPluginOf(driver?.name)
+  if (plugin === undefined) return
+  if ([...view.list('node')].some(({ description }) => hasPlugin(description?.engine?.plugins, 'Network', plugin)))
+    return
+  throw badField(
+    'Driver',
+    `network driver '${plugin}' is not overlay, bridge, macvlan or ipvlan, and no node has such a plugin`,
+  )
+}
+
 function checkNew(view: ReadView, spec: NetworkSpec): void {
   if (isNodeLocal(spec))
     requireLevel(
@@ -114,6 +127,7 @@ function checkNew(view: ReadView, spec: NetworkSpec): void {
       NODE_NETWORKS_LEVEL,
       'networks of the cluster can have other drivers than overlay',
     )
+  checkPlugin(view, spec)
   const name = spec.annotations?.name ?? ''
   if (view.byName('network', name).length > 0) throw nameTaken('network', `network with name ${name} already exists`)
   const ingress = spec.ingress ? findIngress(view) : undefined

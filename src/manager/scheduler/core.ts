@@ -12,6 +12,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { networkPluginOf } from '../../base/plugin-names.ts'
 import { effectiveMode } from '../service-state.ts'
 import { mayMoveEmpty } from '../local-volumes.ts'
 import { Candidates } from './candidates.ts'
@@ -81,9 +82,12 @@ export class SchedulerCore {
   #candidateCount = 0
   readonly #replicas = new Map<string, number>()
   readonly #keys = new GroupKeys()
-  readonly #subnets = new Map<string, readonly string[]>()
+  readonly #networks = new Map<string, { readonly subnets: readonly string[]; readonly plugin: string | undefined }>()
   #clusterStrategy = ''
-  readonly #cluster: ClusterFacts = { subnetsOf: (networkId) => this.#subnets.get(networkId) ?? [] }
+  readonly #cluster: ClusterFacts = {
+    subnetsOf: (networkId) => this.#networks.get(networkId)?.subnets ?? [],
+    pluginOf: (networkId) => this.#networks.get(networkId)?.plugin,
+  }
   #nowMs = 0
   readonly #sharingLimit: number
 
@@ -125,13 +129,15 @@ export class SchedulerCore {
 
   setNetwork(network: Network): void {
     const subnets = (network.ipam?.configs ?? []).map((config) => config.subnet)
-    if (subnets.join() === (this.#subnets.get(network.id) ?? []).join()) return
-    this.#subnets.set(network.id, subnets)
+    const plugin = networkPluginOf(network.spec?.driver?.name)
+    if (subnets.join() === this.#cluster.subnetsOf(network.id).join() && plugin === this.#cluster.pluginOf(network.id))
+      return
+    this.#networks.set(network.id, { subnets, plugin })
     this.#forgetCandidates((key) => this.#requirements.get(key)?.networkIds.includes(network.id) ?? true)
   }
 
   removeNetwork(networkId: string): void {
-    this.#subnets.delete(networkId)
+    this.#networks.delete(networkId)
   }
 
   /** Applies a task's state from the store. */

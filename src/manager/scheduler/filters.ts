@@ -3,6 +3,7 @@
  * list it in `FILTERS`.
  */
 import { requestText, selectDevices } from '../../base/device-requests.ts'
+import { hasPlugin } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
 import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
@@ -27,6 +28,8 @@ type Filter = (requirement: Requirement, cluster: ClusterFacts) => readonly Node
 export interface ClusterFacts {
   /** Returns the subnets (CIDR) of a network. */
   subnetsOf(networkId: string): readonly string[]
+  /** Returns the driver of a network if it is a plugin. */
+  pluginOf(networkId: string): string | undefined
 }
 
 function onNodes(nodes: number): string {
@@ -88,15 +91,19 @@ const devices: Filter = (requirement) => {
 }
 
 /**
- * Refuses nodes without the volume or log drivers that the task needs. A node that reports no log drivers at all is
- * accepted, as in swarm.
+ * Refuses nodes without the volume, network or log drivers that the task needs. A node that reports no log drivers at
+ * all is accepted, as in swarm.
  */
-const plugins: Filter = ({ volumeDrivers, logDriver }) => {
+const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
   const explain = (driver: string) => (nodes: number) => `missing plugin ${driver} ${onNodes(nodes)}`
-  const checks: NodeCheck[] = volumeDrivers.map((driver) => ({
-    passes: (node) => namesOf(node, 'Volume').some((name) => name === driver || name === `${driver}:latest`),
-    explain: explain(driver),
-  }))
+  const needs =
+    (type: 'Volume' | 'Network') =>
+    (driver: string): NodeCheck => ({
+      passes: ({ node }) => hasPlugin(node.description?.engine?.plugins, type, driver),
+      explain: explain(driver),
+    })
+  const networkDrivers = networkIds.flatMap((id) => cluster.pluginOf(id) ?? [])
+  const checks = [...volumeDrivers.map(needs('Volume')), ...networkDrivers.map(needs('Network'))]
   if (logDriver !== '' && logDriver !== 'none') {
     checks.push({
       passes: (node) => {

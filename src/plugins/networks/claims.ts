@@ -27,6 +27,8 @@ export interface Claim {
   readonly networkId: string
   /** Only for an endpoint. */
   readonly containerId?: string
+  /** Only for this node's instance of a network of the cluster. A later instance may get other subnets. */
+  readonly subnets?: string
   isComplete: boolean
   /** In the order of acquisition. They are sent from the last to the first. */
   readonly releases: Release[]

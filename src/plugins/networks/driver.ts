@@ -64,7 +64,7 @@ export class DriverPlugin {
     if (Scope !== 'local')
       throw notImplemented(
         'plugin-scope',
-        `network plugin ${this.#name} does not have the scope "local"; only the overlay driver can span the cluster`,
+        `network plugin ${this.#name} does not have the scope "local"; only the overlay driver can connect nodes by itself`,
       )
   }
 

@@ -4,9 +4,12 @@
  * Plugins are called before and after the plane's own operations, never inside them. So a plugin that hangs, or that
  * calls the Engine API, delays only the containers on its own networks. Stopping a container and removing a network
  * succeed without the plugin: it is told when it is back (claims.ts).
+ *
+ * The plane has an instance of a network of the cluster only while containers use it. The plugin learns of it with the
+ * first container, and forgets it after the last.
  */
 import type { Clock } from '../../base/clock.ts'
-import { hasCode, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { hasCode, invalidArgument, messageOf, notFound, unavailable } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -35,7 +38,7 @@ export interface NetworkPluginComponents {
 
 type NetworkRequest = Parameters<NetworkPlane['createNetwork']>[0]
 /** Starts the claim of a new network or endpoint. */
-type Begin = (owner: Pick<Claim, 'id' | 'networkId' | 'containerId'>) => Defer
+type Begin = (owner: Pick<Claim, 'id' | 'networkId' | 'containerId' | 'subnets'>) => Defer
 /** `defer` is set if the endpoint's network has a plugin. */
 type Prepared = EndpointRequest & { readonly defer?: Defer }
 
@@ -57,6 +60,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, folder: 
     sandbox: plane.sandbox.bind(plane),
     sandboxes: plane.sandboxes.bind(plane),
     adoptLink: plane.adoptLink.bind(plane),
+    setPassages: plane.setPassages.bind(plane),
     renameSandbox: plane.renameSandbox.bind(plane),
     applyCluster: plane.applyCluster.bind(plane),
     reaches: plane.reaches.bind(plane),
@@ -73,7 +77,7 @@ class NetworkPlugins {
   readonly #directory: () => PluginDirectory
   readonly #claims: Claims
   readonly #loop: ReconcileLoop
-  /** By claim id for releases, and by plugin name for replays. */
+  /** By claim id for releases, by plugin name for replays, and by network for new instances. */
   readonly #queue = new KeyedQueue()
   readonly #creating = new Set<Claim>()
   /** Claims whose failed release is in the log already. */
@@ -155,8 +159,13 @@ class NetworkPlugins {
 
   /** Releases what a container or network no longer uses. Stops at the first failure, and leaves the rest to the loop. */
   async releaseUnused(id: string): Promise<void> {
-    for (const claim of this.#claims.all())
-      if ([claim.containerId, claim.networkId].includes(id) && !(await this.#maybeRelease(claim))) return
+    const own = this.#claims.all().filter((claim) => [claim.containerId, claim.networkId].includes(id))
+    const instances = this.#claims
+      .all()
+      .filter(
+        (claim) => claim.subnets !== undefined && own.some((each) => each !== claim && each.networkId === claim.id),
+      )
+    for (const claim of new Set([...own, ...instances])) if (!(await this.#maybeRelease(claim))) return
   }
 
   /** Runs a creation. If it fails, everything that it has claimed is released. */
@@ -204,6 +213,7 @@ class NetworkPlugins {
     const endpoint = this.#endpoint(containerId, request.endpointId)
     if (endpoint === undefined)
       throw notFound('endpoint-not-found', `container ${containerId} has left network ${network.name}`)
+    if (network.scope === 'swarm') await this.#announceInstance(network, network.plugin)
     const driver = new DriverPlugin(this.#directory(), network.plugin, request.defer)
     const joining = { endpoint, request, ports, netnsPath: this.#plane.sandbox(containerId)?.netnsPath ?? '' }
     await this.#plane.adoptLink(containerId, network.id, await driver.join(joining))
@@ -211,12 +221,37 @@ class NetworkPlugins {
     return !network.internal
   }
 
+  /** Creates this node's instance of a network of the cluster in its plugin, unless the plugin has it. */
+  #announceInstance(network: NetworkDefinition, plugin: string): Promise<void> {
+    const { id } = network
+    const subnets = JSON.stringify(network.subnets)
+    return this.#queue.run(`instance ${id}`, async () => {
+      // Waits for a release that has already started. No further one can, because an endpoint has a claim.
+      const held = await this.#queue.run(id, async () => this.#claims.all().find((claim) => claim.id === id))
+      if (held?.isComplete === true && held.subnets === subnets) return
+      if (held !== undefined)
+        throw unavailable(
+          'earlier-instance',
+          `plugin ${plugin} has not yet removed an earlier instance of network ${network.name}`,
+        )
+      await this.#claiming(async (begin) => {
+        const driver = new DriverPlugin(this.#directory(), plugin, begin({ id, networkId: id, subnets }))
+        await driver.requireLocalScope()
+        await driver.createNetwork(network)
+      })
+    })
+  }
+
   /** Returns false if the claim should be released, but cannot be now. */
   #maybeRelease(claim: Claim): Promise<boolean> {
     const { id, networkId, containerId } = claim
     return this.#queue.run(id, async () => {
       const exists =
-        (containerId === undefined ? this.#plane.network(id) : this.#endpoint(containerId, id)) !== undefined
+        containerId === undefined
+          ? this.#plane.networks().some((network) => network.id === id)
+          : this.#endpoint(containerId, id) !== undefined
+      // An earlier call may have released it.
+      if (!this.#claims.all().includes(claim)) return true
       if (this.#creating.has(claim) || (exists && claim.isComplete)) return true
       // A plugin would refuse to delete a network before its endpoints.
       if (this.#claims.all().some((other) => other.networkId === id && other !== claim)) return false

@@ -1,5 +1,6 @@
 /** Converts assignments to the state that the data plane must have. Pure. */
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
+import { networkPluginOf } from '../../base/plugin-names.ts'
 import type {
   ClusterNetworkState,
   NetworkDefinition,
@@ -77,9 +78,11 @@ export const isPredefined = (network: Network | undefined): boolean =>
 
 function template(network: Network): NetworkDefinition {
   const { spec } = network
+  const plugin = networkPluginOf(spec?.driver?.name)
   return {
     ...definition(network),
     driver: (['macvlan', 'ipvlan'] as const).find((name) => name === spec?.driver?.name) ?? 'bridge',
+    ...(plugin !== undefined && { driver: 'plugin', plugin }),
     subnets: (spec?.ipam?.configs ?? []).map((config) => ({ ...subnet(config), reserved: config.reserved })),
     ...(spec?.configFrom && { configFrom: spec.configFrom }),
   }

@@ -12,7 +12,7 @@ const machine = new Machine('np')
 const daemon = machine.daemon()
 const docker = dockerOf(daemon)
 const plugin = new LanPlugin(machine)
-const [OFFICE = '', LEASED = ''] = [...commandsOf(join(ROOT, 'docs/network-plugins.md')).values()]
+const [OFFICE = '', LEASED = '', SHOP = ''] = [...commandsOf(join(ROOT, 'docs/network-plugins.md')).values()]
   .flat()
   .map((line) => line.slice('docker '.length))
 const BOTH = 'network create --driver lan --ipam-driver lan both'
@@ -123,4 +123,26 @@ test('containers and networks are removed while the plugin is away, and it is to
   await crash()
   assert.equal(plugin.held.size, 5)
   await plugin.start()
+})
+
+test('tasks share one instance of a network of the cluster, which the plugin forgets after the last', async () => {
+  await docker('swarm init --advertise-addr 127.0.0.1')
+  await assert.rejects(docker(SHOP.replace('lan', 'nosuch')), /no node has such a plugin/)
+  await eventually('the node to report the plugin', () => docker(SHOP))
+  assert.equal(plugin.held.size, 0)
+  plugin.faults.set('NetworkDriver.CreateNetwork', () => ({ Err: 'no uplink' }))
+  await docker(
+    'service create -d --name shop --replicas 2 --network shop --restart-delay 100ms --stop-grace-period 0s box:1 nc -ll -p 80 -e echo',
+  )
+  await eventually('the refusal', async () => (await docker('service ps --no-trunc shop')).includes('no uplink'))
+  plugin.faults.clear()
+  const tasks = await eventually('two tasks', async () => {
+    const ids = (await docker('ps -q')).split('\n')
+    return ids.length === 2 ? ids : assert.fail(ids.join())
+  })
+  for (const id of tasks) assert.match(await docker(`exec ${id} ip address show lan0`), /inet /)
+  await crash()
+  await eventually('the manager', () => docker('service rm shop'))
+  await holds(0)
+  await docker('swarm leave --force')
 })

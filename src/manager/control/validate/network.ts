@@ -39,8 +39,7 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
 }
 
 /** Returns true for a network of which each node creates its own instance. */
-export const isNodeLocal = ({ driver }: NetworkSpec): boolean =>
-  ['bridge', 'macvlan', 'ipvlan'].includes(driver?.name ?? '')
+export const isNodeLocal = ({ driver }: NetworkSpec): boolean => (driver?.name || 'overlay') !== 'overlay'
 
 function validateDriver(spec: NetworkSpec): void {
   const driver = spec.driver?.name || 'overlay'
@@ -49,10 +48,10 @@ function validateDriver(spec: NetworkSpec): void {
       'ConfigFrom',
       'an overlay has the same settings on all nodes, and cannot use a configuration network',
     )
-  if (driver !== 'overlay' && !isNodeLocal(spec))
+  if (['host', 'null', 'none'].includes(driver))
     throw badField(
       'Driver',
-      `network driver '${driver}' cannot span the cluster: use overlay, bridge, macvlan or ipvlan`,
+      `network driver '${driver}' cannot span the cluster: use overlay, bridge, macvlan, ipvlan or a plugin`,
     )
   if (driver !== 'overlay' && spec.ingress) throw badField('Driver', 'the ingress network must be an overlay')
   // All nodes would assign the same addresses on one physical network.

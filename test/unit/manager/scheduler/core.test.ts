@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { Network, TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore, type Decisions } from '../../../../src/manager/scheduler/index.ts'
 import { FAILURE_LIMIT, FAILURE_WINDOW_MS } from '../../../../src/manager/scheduler/failures.ts'
 import { makeNetwork, makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
@@ -178,6 +178,13 @@ test('a node that routes the network of a task does not get it', () => {
   core.setNetwork(makeNetwork('net', '10.0.1.0/24'))
   add(core, 2, { networks: ['net'] })
   assert.deepEqual(counts(core.decide(0, 100)), { b: 2 })
+})
+
+test('a task on the network of a plugin needs a node with that plugin', () => {
+  const core = coreWith({ a: {} })
+  core.setNetwork(Network.fromPartial({ id: 'net', spec: { driver: { name: 'lan' } } }))
+  add(core, 1, { networks: ['net'] })
+  assert.equal(core.decide(0, 100).refusals[0]?.reason, 'no suitable node (missing plugin lan on 1 node)')
 })
 
 test('named generic resources are handed out once each and come back', () => {
