@@ -35,6 +35,8 @@ const MAX_STAGES_AT_ONCE = 8
 interface StageResult {
   readonly imageId: string
   readonly config: ImageConfig
+  /** The image that a stage has started from. */
+  readonly baseId?: string
 }
 
 /** A running stage. Its signal also aborts when another stage fails. */
@@ -163,11 +165,15 @@ class Build {
     // Stages start in order and wait only for earlier ones, so the limit cannot block them.
     const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
     await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
-    const { imageId } = await this.#result(target, this.#parts.signal)
+    const { imageId, baseId = '' } = await this.#result(target, this.#parts.signal)
     if (imageId === '') throw invalidArgument('no-image', 'No image was generated. Is your Dockerfile empty?')
     const unused = this.#arguments.unused()
     if (unused.length > 0) await reporter.warn(`One or more build-args [${unused.join(' ')}] were not consumed`)
-    return imageId
+    const { request, images, holds, signal } = this.#parts
+    if (request.squash !== true) return imageId
+    const squashed = await images.squash(imageId, baseId, signal)
+    holds.add(squashed)
+    return squashed
   }
 
   close(): void {
@@ -198,6 +204,7 @@ class Build {
     const stage = this.#dockerfile.stages[index]
     assert(stage !== undefined)
     await reporter.begin(stage.from)
+    const base = await this.#base(stage, running)
     const run = new StageRun(
       {
         ...this.#parts,
@@ -208,7 +215,7 @@ class Build {
         treeOf: (from, forContainer) => this.#treeOf(from, running, forContainer ?? false),
         scratch: this.#scratch,
       },
-      await this.#base(stage, running),
+      base,
     )
     await this.#trigger(run, running)
     await reporter.done(run.imageId)
@@ -218,7 +225,7 @@ class Build {
       await reporter.done(run.imageId)
     }
     if (run.imageId !== '') await reporter.stageMade(run.imageId)
-    return { imageId: run.imageId, config: run.config }
+    return { imageId: run.imageId, config: run.config, baseId: base.imageId }
   }
 
   /** Runs the ONBUILD instructions of the base image. */

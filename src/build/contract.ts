@@ -25,6 +25,8 @@ export interface BuildRequest {
   readonly noCache: boolean
   /** Ask the registries for newer base images. */
   readonly pull: boolean
+  /** Merge the layers that the target stage adds to its base. */
+  readonly squash?: boolean
   /** Remove the containers of successful steps. */
   readonly remove: boolean
   /** Also remove the containers of failed steps. */

@@ -56,6 +56,7 @@ export function buildRequestOf(
     cacheFrom: listIn(parameters, 'cachefrom'),
     noCache: parameters['nocache'] === true,
     pull: parameters['pull'] === true,
+    ...(parameters['squash'] === true && { squash: true }),
     remove: forceRemove || parameters['rm'] !== false,
     forceRemove,
     platform: textIn(parameters, 'platform').toLowerCase(),

@@ -30,7 +30,7 @@ export const BUILD_FIELDS: readonly Field[] = fieldsUnder('', [
   ['cpusetmems', 'text', 'memory nodes of RUN', PURE],
   ['cgroupparent', 'text', 'parent of the cgroups of RUN', PURE],
   ['securityopt', 'texts', 'as `--security-opt` of containers, for RUN', PURE],
-  ['squash', 'flag', '', { refused: 'layers cannot be squashed into one' }],
+  ['squash', 'flag', 'merges the layers that the last stage adds to its base image'],
   ['isolation', 'text', 'must be default; other values are for Windows', PURE],
   ['outputs', 'any', '', { refused: 'the classic builder only produces images; use BuildKit, or docker cp' }],
   [

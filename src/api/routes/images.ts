@@ -94,10 +94,7 @@ function variantOf(ctx: RouteContext, images: ImageRouteService, since: ApiVersi
 function platformsOf(ctx: RouteContext): readonly string[] {
   const platforms = ctx.version < 48 ? [] : ctx.query.all('platform').filter((text) => text !== '')
   if (platforms.length > 1 && ctx.version < 52)
-    throw invalidArgument(
-      'api-version',
-      'multiple platform parameters are not supported in this API version; use API version 1.52 or later',
-    )
+    throw invalidArgument('api-version', 'multiple platform parameters not supported')
   return platforms
 }
 
@@ -261,6 +258,7 @@ async function push(ctx: RouteContext, images: ImageRouteService): Promise<void>
   await images.push(reference, {
     auth: registryAuth(ctx),
     allTags: tag === undefined && !hasTag(nameOf(ctx)),
+    onlyManifest: platform !== undefined,
     progress: progress.sink,
     signal: ctx.signal,
   })

@@ -55,7 +55,7 @@ export const build: CommandSpec = {
     { flags: '--rm', help: 'Remove intermediate containers after a successful build', bool: true, default: true },
     { flags: '--security-opt <strings>', list: true, help: 'Security options' },
     { flags: '--shm-size <bytes>', help: 'Size of "/dev/shm"' },
-    { flags: '--squash', help: 'Refused: layers cannot be squashed into one' },
+    { flags: '--squash', help: 'Squash newly built layers into a single new layer' },
     { flags: '-t, --tag <list>', list: true, help: 'Name and optionally a tag in the "name:tag" format' },
     { flags: '--target <string>', help: 'Set the target build stage to build.' },
     { flags: '--ulimit <ulimit>', list: true, help: 'Ulimit options' },

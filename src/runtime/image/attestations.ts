@@ -43,28 +43,41 @@ export async function entriesOf(
 export async function withAttestations(
   content: ContentStore,
   form: ImageForm,
-  obtain: (blob: OciDescriptor, kind: 'manifest' | 'statement') => Promise<void> | void,
+  obtain: (blob: OciDescriptor, kind: 'manifest' | 'blob') => Promise<void> | void,
 ): Promise<ImageForm> {
   const entries = (await entriesOf(content, form)).filter((entry) => attestedBy(entry) === form.manifest.digest)
   const attestations: Attestation[] = []
   let freeBytes = MOST_BYTES
+  const keeps = async (blob: OciDescriptor): Promise<boolean> => {
+    if (blob.size > freeBytes) return false
+    freeBytes -= blob.size
+    await obtain(blob, 'blob')
+    return content.size(blob.digest) === blob.size
+  }
   for (const manifest of entries.slice(0, MOST_MANIFESTS)) {
-    const statements: OciDescriptor[] = []
     try {
       await obtain(manifest, 'manifest')
-      for (const layer of readManifest(await content.readJson(manifest.digest)).layers.slice(0, MOST_STATEMENTS)) {
-        if (layer.annotations?.[PREDICATE_TYPE] === undefined || layer.size > freeBytes) continue
-        freeBytes -= layer.size
-        await obtain(layer, 'statement')
-        if (content.size(layer.digest) === layer.size) statements.push(layer)
-      }
-      attestations.push({ manifest, statements })
+      const { config, layers } = readManifest(await content.readJson(manifest.digest))
+      const statements: OciDescriptor[] = []
+      for (const layer of layers.slice(0, MOST_STATEMENTS))
+        if (layer.annotations?.[PREDICATE_TYPE] !== undefined && (await keeps(layer))) statements.push(layer)
+      const isWhole = statements.length === layers.length && (await keeps(config).catch(() => false))
+      attestations.push({ manifest, statements, ...(isWhole && { config }) })
     } catch {
       // The list of images shows this manifest as not available.
     }
   }
   return attestations.length === 0 ? form : { ...form, attestations }
 }
+
+/** Returns the blobs that this node has of an attestation, including its manifest. */
+export function blobsOfAttestation({ manifest, statements, config }: Attestation): readonly OciDescriptor[] {
+  return [manifest, ...statements, ...(config ? [config] : [])]
+}
+
+/** Returns the attestations that `save` and `push` can pass on. */
+export const wholeAttestations = ({ attestations = [] }: ImageForm): readonly Attestation[] =>
+  attestations.filter(({ config }) => config !== undefined)
 
 /** @throws data-loss `bad-statement` */
 export async function readStatements(

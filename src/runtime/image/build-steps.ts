@@ -12,6 +12,7 @@ import type { ImageStore } from './image-store.ts'
 import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
 import type { StoredImage } from './records.ts'
+import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
 import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
@@ -40,6 +41,8 @@ export interface BuildImages {
    * @param sources references of images that the caller trusts
    */
   findStep(step: BuildStep, sources: readonly string[]): Promise<string | undefined>
+  /** See `squashImage`. */
+  squash(imageId: string, baseId: string, signal: AbortSignal): Promise<string>
   /** Returns the steps that are kept as build cache. */
   steps(): readonly BuildCacheRecord[]
   pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
@@ -87,6 +90,10 @@ export class BuildSteps implements BuildImages {
       isBuildStep: true,
       signal,
     })
+  }
+
+  squash(imageId: string, baseId: string, signal: AbortSignal): Promise<string> {
+    return squashImage(this.#store, imageId, baseId, signal)
   }
 
   #authorOf(imageId: string): string {

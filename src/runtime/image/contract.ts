@@ -20,6 +20,7 @@ import type {
   ImagesPruneReport,
   ImageSummary,
   ManifestSummary,
+  OciDescriptor,
   ProgressMessage,
 } from '../../engine-api/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
@@ -34,6 +35,8 @@ export interface ResolvedImage {
   readonly id: string
   /** Digest of the manifest for this platform. Images that were loaded or built on this node have one, too. */
   readonly manifestDigest: string
+  /** That manifest, with its platform. */
+  readonly manifest?: OciDescriptor | undefined
   /** Digest that the reference points to: an index if there is one, otherwise the manifest. */
   readonly targetDigest: string
   readonly repoTags: readonly string[]
@@ -81,6 +84,8 @@ export interface PushOptions extends Transfer {
   readonly auth?: AuthConfig
   /** Pushes every local tag of the repository. */
   readonly allTags?: boolean
+  /** Leaves out the image's index, with its other platforms and attestations. */
+  readonly onlyManifest?: boolean
 }
 
 export interface EnsureOptions extends PullOptions {

@@ -202,7 +202,10 @@ export class Images implements ImageService {
       throw notFound('no-such-image', `An image does not exist locally with the tag: ${familiarName(reference)}`)
     for (const tag of wanted)
       if (!tags.includes(tag)) throw notFound('no-such-image', `tag does not exist: ${familiarName(reference)}:${tag}`)
-    await this.#transfers.push({ ...reference, tag: undefined }, wanted, this.#context(options))
+    await this.#transfers.push({ ...reference, tag: undefined }, wanted, {
+      ...this.#context(options),
+      onlyManifest: options.onlyManifest === true,
+    })
     this.#emit(
       'push',
       familiarString(options.allTags === true ? { ...reference, tag: undefined } : withDefaultTag(reference)),

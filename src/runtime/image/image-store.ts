@@ -7,6 +7,7 @@ import type { Logger } from '../../base/logger.ts'
 import { chainsOf } from '../snapshot/chain.ts'
 import type { LayerStore } from '../snapshot/layer-store.ts'
 import type { Snapshots } from '../snapshot/snapshots.ts'
+import { blobsOfAttestation } from './attestations.ts'
 import type { ContentStore } from './content-store.ts'
 import { MEDIA, makeManifest, readImageDocument, type ImageDocument } from './manifest.ts'
 import type { ImageForm, ImageRecord, ImageRecords, StoredImage, StoredReference } from './records.ts'
@@ -239,8 +240,8 @@ export class ImageStore {
       for (const chainId of image.chainIds) chains.add(chainId)
       blobs.add(image.id)
       for (const form of image.forms) for (const digest of digestsOf(form)) blobs.add(digest)
-      for (const { manifest, statements } of image.forms.flatMap((form) => form.attestations ?? []))
-        for (const { digest } of [manifest, ...statements]) blobs.add(digest)
+      for (const attestation of image.forms.flatMap((form) => form.attestations ?? []))
+        for (const { digest } of blobsOfAttestation(attestation)) blobs.add(digest)
     }
     const gone: string[] = []
     for (const layer of [...this.layers.all()]) {

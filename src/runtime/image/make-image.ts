@@ -22,7 +22,9 @@ export interface ImportRequest {
 
 /** @returns the new image's id */
 export async function importImage(store: ImageStore, request: ImportRequest): Promise<string> {
-  // Check the name and the changes before the archive is read.
+  // Check the request before the archive is read.
+  if (request.platform.os !== 'linux')
+    throw invalidArgument('bad-platform', `operating system is not supported: ${request.platform.os} (allowed: linux)`)
   const names = namesFrom(request.reference)
   const config = applyChanges({}, request.changes)
   const lease = store.lease()
@@ -39,7 +41,7 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
       os: request.platform.os,
       rootfs: { type: 'layers', diff_ids: [diffId] },
     }
-    return await record(store, lease, document, [blob], { names, parent: '' })
+    return await recordImage(store, lease, document, [blob], { names, parent: '' })
   } finally {
     lease.release()
     await store.collect()
@@ -103,7 +105,7 @@ export async function commitLayer(store: ImageStore, request: LayerRequest): Pro
     for (const blob of below) lease.blob(blob.digest)
     const top = await topLayer(store, lease, parent?.chainIds.at(-1) ?? '', request)
     const document = committedDocument(store, request, parent?.document, top?.diffId)
-    const id = await record(store, lease, document, top === undefined ? below : [...below, top.blob], {
+    const id = await recordImage(store, lease, document, top === undefined ? below : [...below, top.blob], {
       names: request.names ?? [],
       parent: parent?.id ?? '',
       isBuildStep: request.isBuildStep === true,
@@ -165,7 +167,8 @@ function committedDocument(
   }
 }
 
-async function record(
+/** Stores the config and a manifest, and makes the image visible. @returns its id */
+export async function recordImage(
   store: ImageStore,
   lease: Lease,
   document: ImageDocument,
@@ -184,7 +187,7 @@ function namesFrom(reference: string | undefined): readonly ImageReference[] {
   return reference === undefined || reference === '' ? [] : [withDefaultTag(parseReference(reference))]
 }
 
-function nowText(store: ImageStore): string {
+export function nowText(store: ImageStore): string {
   return new Date(store.clock.wallMs()).toISOString()
 }
 

@@ -16,7 +16,7 @@ const ARCHITECTURES: Readonly<Record<string, string>> = {
 }
 
 /** A platform of one word must be one of these. */
-const SYSTEMS = ['linux', 'windows', 'darwin', 'freebsd']
+const SYSTEMS = ['linux', 'windows', 'darwin', 'macos', 'freebsd']
 const GO_ARCHITECTURE = /^(386|amd64|arm(64)?|loong64|mips(64)?(le)?|ppc64(le)?|riscv64|s390x|sparc64|wasm)$/
 
 function normalised(platform: OciPlatform): OciPlatform {
@@ -48,7 +48,13 @@ export function machinePlatform(nodeArch: string): OciPlatform {
 export function parsePlatform(text: string, hostPlatform: OciPlatform): OciPlatform {
   if (text.trim().startsWith('{')) return parseJson(text)
   const parts = text.split('/')
-  if (parts.length > 3 || parts.some((part) => !/^[A-Za-z0-9_.-]+$/.test(part))) throw bad(text)
+  if (parts.length > 3) throw bad(text)
+  for (const [index, part] of parts.entries())
+    if (!/^[\w.-]+$/.test(part))
+      throw invalidArgument(
+        'bad-platform',
+        `invalid platform: "${part}" is an invalid ${index === 0 ? 'OS ' : ''}component of "${text}"`,
+      )
   const [first = '', architecture, variant] = parts
   if (architecture !== undefined)
     return normalised({ os: first, architecture, ...(variant === undefined ? {} : { variant }) })

@@ -34,6 +34,8 @@ export interface ImageForm {
 export interface Attestation {
   readonly manifest: OciDescriptor
   readonly statements: readonly OciDescriptor[]
+  /** Only set if this node has all blobs of the manifest. Otherwise the attestation cannot be passed on. */
+  readonly config?: OciDescriptor
 }
 
 export interface ImageRecord {
@@ -235,7 +237,7 @@ function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 
     const pulledFrom = [...new Set([...(before?.pulledFrom ?? []), ...(form.pulledFrom ?? [])])].slice(
       -MOST_REPOSITORIES,
     )
-    forms.set(key, { ...form, ...before, pulledFrom })
+    forms.set(key, { ...form, ...before, ...(form.attestations && { attestations: form.attestations }), pulledFrom })
   }
   const [first, ...others] = forms.values()
   return {

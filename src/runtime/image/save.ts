@@ -5,11 +5,11 @@
 import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../engine-api/images.ts'
 import { TAR_END, tarHeader, tarPadding } from '../snapshot/tar/writer.ts'
+import { blobsOfAttestation, wholeAttestations } from './attestations.ts'
 import { noSuchImage, type ImageStore } from './image-store.ts'
-import { platformOf } from './manifest.ts'
-import type { StoredImage } from './records.ts'
+import type { ImageForm, StoredImage } from './records.ts'
 import { canonicalName, familiarName, familiarString, parseReference, type ImageReference } from './reference.ts'
-import { createdMs } from './views.ts'
+import { createdMs, descriptorWithPlatform } from './views.ts'
 
 interface SavedImage {
   readonly image: StoredImage
@@ -75,8 +75,16 @@ function tagsOf(
 
 function blobsOf(image: StoredImage): readonly string[] {
   const form = image.forms[0]
-  return form === undefined ? [image.id] : [image.id, form.manifest.digest, ...form.layers.map((layer) => layer.digest)]
+  if (form === undefined) return [image.id]
+  const blobs = [entryOf(form), form.manifest, ...form.layers, ...wholeAttestations(form).flatMap(blobsOfAttestation)]
+  return [image.id, ...blobs.map(({ digest }) => digest)]
 }
+
+/**
+ * Returns what `index.json` points to. Only the image's index connects it with its attestations. As with containerd, that
+ * index may list platforms that are not in the archive.
+ */
+const entryOf = (form: ImageForm): OciDescriptor => (wholeAttestations(form).length > 0 ? form.target : form.manifest)
 
 const FOLDER = 'folder'
 const BLOBS = 'blobs/sha256'
@@ -117,14 +125,11 @@ function* writeDocument(path: string, value: unknown): Generator<Buffer> {
 /** Returns an index with one entry per name, as containerd and Docker 28 write it. */
 function indexOf(selected: readonly SavedImage[]): object {
   const manifests = selected.flatMap(({ image, names }): readonly OciDescriptor[] => {
-    const manifest = image.forms[0]?.manifest
-    if (manifest === undefined) return []
-    const plain = {
-      mediaType: manifest.mediaType,
-      digest: manifest.digest,
-      size: manifest.size,
-      platform: platformOf(image.document),
-    }
+    const [form] = image.forms
+    if (form === undefined) return []
+    const { mediaType, digest, size } = entryOf(form)
+    const plain =
+      digest === form.manifest.digest ? descriptorWithPlatform(image, form.manifest) : { mediaType, digest, size }
     if (names.length === 0) return [plain]
     return names.map((name) => ({
       ...plain,

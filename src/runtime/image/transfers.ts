@@ -12,6 +12,8 @@ export interface TransferContext {
   readonly signal: AbortSignal | undefined
   /** Set when a task of a service needs the image and no user requested it. */
   readonly ofTask?: true
+  /** See `PushOptions`. */
+  readonly onlyManifest?: boolean
 }
 
 export interface ImageTransfers {

@@ -33,7 +33,16 @@ export async function openImageTree(
   writable: boolean,
   place = HERE,
 ): Promise<ImageTree> {
-  const chainIds = imageId === '' ? [] : store.need(imageId).chainIds
+  return await openLayers(store, imageId === '' ? [] : store.need(imageId).chainIds, writable, place)
+}
+
+/** Mounts layers, which need not start with the lowest of an image. */
+export async function openLayers(
+  store: ImageStore,
+  chainIds: readonly string[],
+  writable: boolean,
+  place = HERE,
+): Promise<ImageTree> {
   const lease = store.lease()
   for (const chainId of chainIds) lease.chain(chainId)
   try {

@@ -4,10 +4,10 @@
  */
 import { notFound } from '../../base/errors.ts'
 import type { ManifestSummary, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
-import { attestedBy, entriesOf } from './attestations.ts'
+import { attestedBy, blobsOfAttestation, entriesOf, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
-import { platformOf } from './manifest.ts'
+import { MEDIA, platformOf } from './manifest.ts'
 import { formatPlatform, platformFit } from './platform.ts'
 import type { ImageForm, StoredImage } from './records.ts'
 import { identityOf } from './views.ts'
@@ -39,6 +39,30 @@ export function variantFor(store: ImageStore, reference: string, platform: OciPl
     'no-such-platform',
     `image with reference ${reference} was found but does not provide the specified platform (${formatPlatform(platform)})`,
   )
+}
+
+/** A manifest of an index, with its config and layers. */
+export interface IndexPart {
+  readonly manifest: OciDescriptor
+  readonly blobs: readonly OciDescriptor[]
+}
+
+/** Returns all manifests of a form's index. Returns undefined if it has no index, or if this node lacks a part of it. */
+export async function wholeIndex(store: ImageStore, form: ImageForm): Promise<readonly IndexPart[] | undefined> {
+  if (form.target.digest === form.manifest.digest) return undefined
+  const entries = await entriesOf(store.content, form)
+  const present = variantsOf(store, form.target).flatMap(({ image, form: own }): readonly IndexPart[] => {
+    const config = { mediaType: MEDIA.ociConfig, digest: image.id, size: store.content.size(image.id) ?? 0 }
+    return [
+      { manifest: own.manifest, blobs: [config, ...own.layers] },
+      ...wholeAttestations(own).map((each) => ({ manifest: each.manifest, blobs: blobsOfAttestation(each).slice(1) })),
+    ]
+  })
+  const parts = entries.flatMap(({ digest }) => present.find(({ manifest }) => manifest.digest === digest) ?? [])
+  const isWhole =
+    parts.length === entries.length &&
+    parts.every(({ blobs }) => blobs.every(({ digest }) => store.content.has(digest)))
+  return isWhole ? parts : undefined
 }
 
 /** See `ImageService.manifests`. */

@@ -7,11 +7,13 @@ import type {
   ImageIdentity,
   ImageInspect,
   ImageSummary,
+  OciDescriptor,
 } from '../../engine-api/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ImageListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'
 import type { ImageStore } from './image-store.ts'
+import { platformOf } from './manifest.ts'
 import type { StoredImage } from './records.ts'
 import { familiarString, type ImageReference } from './reference.ts'
 
@@ -30,12 +32,18 @@ export function createdMs(image: StoredImage): number {
   return Number.isNaN(created) ? 0 : created
 }
 
+/** Returns the descriptor of an image's manifest, with its platform and without the annotations of its origin. */
+export function descriptorWithPlatform(image: StoredImage, { mediaType, digest, size }: OciDescriptor): OciDescriptor {
+  return { mediaType, digest, size, platform: platformOf(image.document) }
+}
+
 export function resolved(store: ImageStore, image: StoredImage, reference: string): ResolvedImage {
   const names = store.records.namesOf(image.id)
   const form = store.formOf(reference, image)
   return {
     id: image.id,
     manifestDigest: form?.manifest.digest ?? '',
+    manifest: form && descriptorWithPlatform(image, form.manifest),
     targetDigest: form?.target.digest ?? '',
     repoTags: repoTags(names),
     repoDigests: repoDigests(names),

@@ -7,12 +7,13 @@ import pLimit from 'p-limit'
 import type { OciDescriptor } from '../../engine-api/images.ts'
 import { EssaimError, notFound, unavailable } from '../../base/errors.ts'
 import { sleep } from '../../base/clock.ts'
-import { configDescriptor, type ImageStore, type Lease } from '../image/image-store.ts'
+import { configDescriptor, digestsOf, type ImageStore, type Lease } from '../image/image-store.ts'
 import { MEDIA } from '../image/manifest.ts'
 import { ProgressMeter, shortDigest } from '../image/progress.ts'
 import type { ImageForm, StoredImage } from '../image/records.ts'
-import { DEFAULT_DOMAIN, canonicalName, type ImageReference } from '../image/reference.ts'
+import { DEFAULT_DOMAIN, canonicalName, familiarString, type ImageReference } from '../image/reference.ts'
 import type { TransferContext } from '../image/transfers.ts'
+import { wholeIndex } from '../image/variants.ts'
 import { gzip } from '../snapshot/compression.ts'
 import { headerText, pullScope, pushScope, type RegistryClient } from './client.ts'
 
@@ -36,43 +37,53 @@ export interface PushRequest extends PushTarget {
 const MOST_TRIES = 5
 const FIRST_WAIT_MS = 1_000
 
-/** Pushes one tag. Afterwards the image also has the pushed digest as a name. */
+/**
+ * Pushes one tag. Afterwards the image also has the pushed digest as a name. As with Docker, an image keeps its index, and
+ * so its digest and attestations, if this node has everything that the index lists. Otherwise only its manifest is pushed.
+ */
 export async function pushTag(request: PushRequest): Promise<void> {
-  const { store, repository, context } = request
+  const { store, repository, context, image, tag } = request
   const lease = store.lease()
   try {
-    for (const diffId of request.image.document.rootfs.diff_ids)
-      context.progress({ status: 'Preparing', progressDetail: {}, id: shortDigest(diffId) })
-    const form = await pushableForm(request, lease)
+    const diffIds = image.document.rootfs.diff_ids
+    for (const diffId of diffIds) context.progress({ status: 'Preparing', progressDetail: {}, id: shortDigest(diffId) })
+    const own = await pushableForm(request, lease)
+    const parts = context.onlyManifest ? undefined : await wholeIndex(store, own)
+    const form = parts === undefined && own.target.digest !== own.manifest.digest ? withoutIndex(own) : own
+    for (const { manifest, blobs } of parts ?? []) for (const { digest } of [manifest, ...blobs]) lease.blob(digest)
     const uploads = pLimit(request.uploadsAtOnce)
-    const diffIds = request.image.document.rootfs.diff_ids
     const results = await Promise.allSettled(
       form.layers.map((layer, index) =>
         uploads(() => pushBlob(request, layer, shortDigest(diffIds[index] ?? layer.digest))),
       ),
     )
     for (const result of results) if (result.status === 'rejected') throw result.reason
-    const config = await store.content.read(request.image.id)
-    await pushBlob(request, configDescriptor(request.image.id, config), undefined)
-    const digest = await putManifest(request, form.manifest)
-    await store.add({ id: request.image.id, form, names: [{ ...repository, digest }] })
-    context.progress({ status: `${request.tag}: digest: ${digest} size: ${form.manifest.size}` })
-    context.progress({ progressDetail: {}, aux: { Tag: request.tag, Digest: digest, Size: form.manifest.size } })
+    await pushBlob(request, configDescriptor(image.id, await store.content.read(image.id)), undefined)
+    for (const { manifest, blobs } of parts ?? []) {
+      if (manifest.digest !== form.manifest.digest) for (const blob of blobs) await pushBlob(request, blob, undefined)
+      await putManifest({ ...request, tag: manifest.digest }, manifest)
+    }
+    const digest = await putManifest(request, form.target)
+    await store.add({ id: image.id, form, names: [{ ...repository, digest }] })
+    context.progress({ status: `${tag}: digest: ${digest} size: ${form.target.size}` })
+    context.progress({ progressDetail: {}, aux: { Tag: tag, Digest: digest, Size: form.target.size } })
   } finally {
     lease.release()
   }
 }
 
+const withoutIndex = ({ attestations: _, ...form }: ImageForm): ImageForm => ({ ...form, target: form.manifest })
+
 /** Returns a form with compressed layers: the form that was pulled, or a new one. */
 async function pushableForm(request: PushRequest, lease: Lease): Promise<ImageForm> {
   const { store, image } = request
-  const ready = image.forms.find((form) =>
-    form.layers.every((layer) => isCompressed(layer) && store.content.has(layer.digest)),
-  )
+  const named = store.formOf(familiarString({ ...request.repository, tag: request.tag }), image)
+  const ready = [named ?? [], image.forms]
+    .flat()
+    .find((form) => form.layers.every((layer) => isCompressed(layer) && store.content.has(layer.digest)))
   if (ready !== undefined) {
-    for (const layer of ready.layers) lease.blob(layer.digest)
-    lease.blob(ready.manifest.digest)
-    return ready.target.digest === ready.manifest.digest ? ready : { ...ready, target: ready.manifest }
+    for (const digest of digestsOf(ready)) lease.blob(digest)
+    return ready
   }
   const form = image.forms[0]
   if (form === undefined) throw notFound('no-such-image', `image ${image.id} has no content`)

@@ -132,10 +132,7 @@ class Packer {
     if (path.length >= PATH_MAX)
       throw invalidArgument('tree-too-deep', `cannot pack ${toText(path.slice(0, 100))}…: the path is too long`)
     if (stats.isSocket()) return undefined
-    if (this.#options.isLayer && isWhiteout(stats)) {
-      const name = path.lastIndexOf('/') + 1
-      return mark(path.slice(0, name) + WHITEOUT_PREFIX + path.slice(name))
-    }
+    if (this.#options.isLayer && isWhiteout(stats)) return whiteout(path)
     const first = this.#firstPath(entry)
     const type = first === undefined ? typeOf(stats) : 'hardlink'
     return {
@@ -189,6 +186,14 @@ class Packer {
 }
 
 const mark = (path: string): TarMember => ({ path, type: 'file', size: 0, mode: 0o600, mtimeSeconds: 0 })
+
+function whiteout(path: string): TarMember {
+  const name = path.lastIndexOf('/') + 1
+  return mark(path.slice(0, name) + WHITEOUT_PREFIX + path.slice(name))
+}
+
+/** Returns the entry of a layer that deletes a path, which is a byte string. */
+export const whiteoutOf = (path: string): Buffer => tarHeader(whiteout(path))
 
 function typeOf(stats: Stats): TarMember['type'] {
   if (stats.isFile()) return 'file'

@@ -30,7 +30,7 @@ const APPLETS = [
 ]
 
 before(async () => {
-  await daemon.start()
+  await daemon.start({ flags: ['--experimental'] })
   await daemon.importBox(APPLETS)
 })
 after(() => machine.remove())
@@ -63,6 +63,26 @@ const cachedSteps = (output: string): readonly number[] =>
   [...output.matchAll(/^Step (\d+)\/\d+ : .*\n ---> Using cache$/gm)].map(([, step]) => Number(step))
 const run = (image: string, command: string, ...options: readonly string[]): Promise<string> =>
   docker('run', '--rm', '--network', 'none', '--entrypoint', 'sh', ...options, image, '-c', command)
+
+test('--squash merges the new layers into one that has the same files', async () => {
+  const base =
+    'FROM box:1\nRUN mkdir -p /d/sub /e /f && touch /d/kept /d/gone /d/sub/x /e/old /f/y /top && ln -s d /link'
+  await docker('build', '-t', 'unsquashed-base', contextOf({ Dockerfile: base }))
+  const context = contextOf({
+    Dockerfile: `FROM unsquashed-base
+RUN echo secret > /temporary && rm -r /d/gone /d/sub /e /f /link && echo file > /f
+ENV A=b
+RUN rm /temporary /top && mkdir /e /link && echo new > /e/new && ln /e/new /e/same`,
+  })
+  await docker('build', '-t', 'unsquashed', context)
+  await docker('build', '--squash', '-t', 'squashed', context)
+  const files = 'echo $A; find /d /e /f /link; ls /; cat /f /e/same; stat -c %h /e/new'
+  assert.equal(await run('squashed', files), await run('unsquashed', files))
+  const layers = await docker('inspect', '-f', '{{len .RootFS.Layers}}', 'unsquashed-base', 'unsquashed', 'squashed')
+  assert.equal(layers, '2\n4\n3')
+  assert.match(await docker('history', '--no-trunc', 'squashed'), /merge sha256:.*rm \/temporary/s)
+  await docker('rmi', 'squashed', 'unsquashed', 'unsquashed-base')
+})
 
 test('an image matches its Dockerfile', async () => {
   const context = contextOf({

@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import type { ImageService } from '../../../src/runtime/image/index.ts'
 import { OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
 import { createWorkplace, openStore, startRegistry } from './images-fixture.ts'
 
@@ -55,4 +56,27 @@ test('a pull records the repository and keeps the attestations, which the pull o
     ['image true', 'image false', 'attestation true'],
   )
   assert.deepEqual(manifests[0]?.ImageData?.Identity, { Pull: [{ Repository: repository }] })
+})
+
+test('attestations survive save and load, and a push keeps the index if the node has all its parts', async () => {
+  const name = `${(await startRegistry(place)).host}/passed:1`
+  const open = async (folder: string): Promise<ImageService> => (await openStore(place, folder)).images
+  const [first, second, third] = [await open('saving'), await open('loading'), await open('pulling')]
+  const pushed = async (options: { readonly onlyManifest?: boolean }): Promise<string> => {
+    await second.push(name, options)
+    await third.pull(name, {})
+    return third.resolve(name).targetDigest
+  }
+  await first.load(createReadStream(archive), {})
+  await first.tag('multi:1', name)
+  await first.prune(new Map())
+  await second.load(await first.save([name], {}), {})
+  const statements = await second.attestations(name, ALL)
+  assert.equal(statements.length, PREDICATES.length)
+  const { manifestDigest, targetDigest } = first.resolve(name)
+  assert.equal(await pushed({}), manifestDigest)
+  await second.load(createReadStream(archive), { platforms: ['linux/s390x'] })
+  assert.equal(await pushed({}), targetDigest)
+  assert.deepEqual(await third.attestations(name, ALL), statements)
+  assert.equal(await pushed({ onlyManifest: true }), manifestDigest)
 })

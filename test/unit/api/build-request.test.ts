@@ -59,7 +59,6 @@ test('by default, containers are removed after success and kept after failure', 
 })
 
 for (const [query, message] of [
-  ['squash=1', /squash: layers cannot be squashed/],
   ['buildargs=x', /invalid value for parameter "buildargs"/],
   ['buildargs=["a"]', /an object of strings is expected/],
   ['memory=1g', /invalid value "1g" for parameter "memory": an integer is expected/],

@@ -1,0 +1,112 @@
+/**
+ * Merges the top layers of an image into one (`docker build --squash`).
+ *
+ * overlayfs does the merging: a mount of only these layers shows the files that remain of them. It cannot show what they
+ * delete, so that is found by comparing the whole image with its base.
+ */
+import { closeSync, fstatSync, openSync } from 'node:fs'
+import { Readable } from 'node:stream'
+import { folderTar, whiteoutOf } from '../snapshot/archive.ts'
+import { entriesBelow, entriesOf, OPEN_FOLDER, openEntry, openInRoot } from '../tree/index.ts'
+import type { ImageStore } from './image-store.ts'
+import { nowText, recordImage } from './make-image.ts'
+import type { ImageDocument } from './manifest.ts'
+import { storeLayer } from './new-layer.ts'
+import type { StoredImage } from './records.ts'
+import { openLayers } from './trees.ts'
+
+/**
+ * Creates an image with the layers of `baseId` and one more. The original image stays.
+ *
+ * @param baseId an image that `imageId` was built from; '' for none
+ * @returns the new image's id, or `imageId` if it adds no layer
+ */
+export async function squashImage(
+  store: ImageStore,
+  imageId: string,
+  baseId: string,
+  signal: AbortSignal,
+): Promise<string> {
+  const [image, base] = [store.need(imageId), baseId === '' ? undefined : store.need(baseId)]
+  const kept = base?.chainIds ?? []
+  if (image.chainIds.length === kept.length) return imageId
+  using stack = new DisposableStack()
+  const lease = stack.adopt(store.lease(), (held) => held.release())
+  const below = base?.forms[0]?.layers ?? []
+  for (const { digest } of below) lease.blob(digest)
+  const mount = async (chainIds: readonly string[]): Promise<string> =>
+    stack.adopt(await openLayers(store, chainIds, false), (tree) => tree.close()).folder
+  const folders = {
+    before: await mount(kept),
+    added: await mount(image.chainIds.slice(kept.length)),
+    after: await mount(image.chainIds),
+  }
+  const archive = Readable.from(difference(folders), { objectMode: false })
+  const { diffId, blob } = await storeLayer(store, lease, kept.at(-1) ?? '', archive, signal)
+  const document = squashedDocument(image, base, diffId, nowText(store))
+  return await recordImage(store, lease, document, [...below, blob], { names: [], parent: '' })
+}
+
+/** As in Docker, the history keeps all steps, and its new last entry has the layer. */
+function squashedDocument(
+  { id, document }: StoredImage,
+  base: StoredImage | undefined,
+  diffId: string,
+  created: string,
+): ImageDocument {
+  const inherited = base?.document.history?.length ?? 0
+  const steps = (document.history ?? []).map((step, at) => (at < inherited ? step : { ...step, empty_layer: true }))
+  return {
+    ...document,
+    created,
+    history: [...steps, { created, comment: base ? `merge ${id} to ${base.id}` : `create new from ${id}` }],
+    rootfs: { type: 'layers', diff_ids: [...(base?.document.rootfs.diff_ids ?? []), diffId] },
+  }
+}
+
+/** Yields the archive of the merged layer. Whiteouts come first, so that the entries of their folders set the times. */
+async function* difference(folders: Readonly<Record<'before' | 'added' | 'after', string>>): AsyncGenerator<Buffer> {
+  using stack = new DisposableStack()
+  const open = (folder: string): number => stack.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+  const [before, after] = [open(folders.before), open(folders.after)]
+  yield* whiteouts(before, after, '')
+  // A layer that deletes an entry also has its folder.
+  for await (const { path, stats } of entriesBelow(open(folders.added)))
+    if (stats.isDirectory()) yield* whiteouts(before, after, `${path}/`)
+  yield* folderTar(folders.added) as AsyncIterable<Buffer>
+}
+
+/** @param prefix path of a folder of `after`, as a byte string that is empty or ends with a slash */
+async function* whiteouts(before: number, after: number, prefix: string): AsyncGenerator<Buffer> {
+  using stack = new DisposableStack()
+  const old = folderAt(before, prefix)
+  if (old === undefined) return
+  stack.adopt(old, closeSync)
+  const fresh = stack.adopt(openInRoot(after, Buffer.from(prefix, 'latin1'), OPEN_FOLDER), closeSync)
+  for await (const name of entriesOf(old)) if (!has(fresh, name) && has(old, name)) yield whiteoutOf(prefix + name)
+}
+
+/** Opens a folder without following links. Returns undefined if the path leads to something else. */
+function folderAt(root: number, path: string): number | undefined {
+  let folder: number | undefined = openInRoot(root, '', OPEN_FOLDER)
+  for (const name of path.split('/').slice(0, -1)) {
+    const parent: number = folder
+    try {
+      folder = openEntry(parent, name)
+    } finally {
+      closeSync(parent)
+    }
+    if (folder === undefined) return undefined
+    if (fstatSync(folder).isDirectory()) continue
+    closeSync(folder)
+    return undefined
+  }
+  return folder
+}
+
+/** overlayfs may list a whiteout among the names of a folder, but it cannot be opened. */
+function has(folder: number, name: string): boolean {
+  const entry = openEntry(folder, name)
+  if (entry !== undefined) closeSync(entry)
+  return entry !== undefined
+}
