@@ -5,7 +5,8 @@
 import type { IncomingMessage } from 'node:http'
 import { TLSSocket } from 'node:tls'
 import { invalidArgument } from '../base/errors.ts'
-import { isJson, type Exchange } from './exchange.ts'
+import type { Exchange } from './exchange.ts'
+import { isJson } from './json-body.ts'
 
 const CREDENTIALS = new Set(['authorization', 'x-registry-auth', 'x-registry-config'])
 

@@ -5,6 +5,7 @@ import { Duplex, Readable, type Writable } from 'node:stream'
 import type { Clock, Timer } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
 import { countMoved, drained } from '../base/streams.ts'
+import { parseJsonBody } from './json-body.ts'
 import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
 import { replyOfError } from './status.ts'
 
@@ -94,7 +95,7 @@ export class Exchange implements RouteContext {
   }
 
   async body(): Promise<unknown> {
-    return this.#parsed(await this.text())
+    return parseJsonBody(await this.text(), this.headers['content-type'])
   }
 
   /**
@@ -144,16 +145,6 @@ export class Exchange implements RouteContext {
       throw unavailable('body-cut', 'the client closed the connection in the middle of the request body')
     this.#bytes = all.subarray(0, declared)
     return this.#bytes.toString('utf8').trim()
-  }
-
-  #parsed(text: string): unknown {
-    if (text === '') return undefined
-    requireJson(this.headers['content-type'] ?? '')
-    try {
-      return JSON.parse(text)
-    } catch (error) {
-      throw invalidArgument('malformed-json', `invalid JSON: ${(error as Error).message}`)
-    }
   }
 
   setHeader(name: string, value: string): void {
@@ -311,26 +302,6 @@ export class Exchange implements RouteContext {
 
 function jsonResponse(status: number, value: unknown): ResponseSummary {
   return { status, contentType: 'application/json', body: `${JSON.stringify(value)}\n` }
-}
-
-const mediaTypeOf = (contentType = ''): string | undefined => contentType.split(';', 1)[0]?.trim().toLowerCase()
-
-export const isJson = (contentType: string | undefined): boolean => mediaTypeOf(contentType) === 'application/json'
-
-/**
- * Refuses bodies with another content type. Web pages can send other types to any server without a preflight request.
- * Source: moby, api/server/httputils.
- *
- * @throws invalid-argument `content-type`
- */
-function requireJson(contentType: string): void {
-  if (isJson(contentType)) return
-  throw invalidArgument(
-    'content-type',
-    mediaTypeOf(contentType) === ''
-      ? `malformed Content-Type header (${contentType}): mime: no media type`
-      : `unsupported Content-Type header (${contentType}): must be 'application/json'`,
-  )
 }
 
 /** Returns the exit code of a failed build command. The client exits with the same code. */

@@ -63,6 +63,8 @@ export interface ApiServerComponents {
 export interface ApiServerOptions {
   /** The product's version, for the header `Server`. */
   readonly version: string
+  /** For the header `Docker-Experimental`. */
+  readonly experimental?: boolean
   readonly limits?: Partial<ApiLimits>
 }
 
@@ -158,8 +160,7 @@ function isLong({ long = false }: ApiRoute, query: Query): boolean {
   return typeof long === 'function' ? long(query) : long
 }
 
-interface Serving {
-  readonly version: string
+interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
   readonly limits: ApiLimits
   readonly bound: ConnectionBound
   readonly clock: Clock
@@ -183,10 +184,10 @@ async function handle(
   router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, limits, bound, clock, logger, socket, share, authorization }: Serving,
+  { version, experimental = false, limits, bound, clock, logger, socket, share, authorization }: Serving,
 ): Promise<void> {
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
-  response.setHeader('Docker-Experimental', 'false')
+  response.setHeader('Docker-Experimental', String(experimental))
   response.setHeader('Ostype', 'linux')
   response.setHeader('Server', `Essaim/${version} (linux)`)
   const { path, query } = splitTarget(request.url ?? '/')

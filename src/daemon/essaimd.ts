@@ -160,7 +160,7 @@ function apiServerOf(parts: Parts): ApiServer {
   })
   return createApiServer(
     { routes, authorization: parts.plugins.authorization, logger: logger.child({ part: 'api' }) },
-    { version: version.product },
+    { version: version.product, experimental: parts.configuration.experimental },
   )
 }
 

@@ -3,6 +3,7 @@
  *
  * Requests are `Partial`: a client may omit any field, or send null where Go does. Responses have all fields.
  */
+import type { OciDescriptor } from './images.ts'
 
 /** Go's nil in JSON. */
 type Nullable<T> = T | null | undefined
@@ -343,6 +344,7 @@ export interface ContainerInspect {
   readonly State: ContainerState
   /** The image's id. */
   readonly Image: string
+  readonly ImageManifestDescriptor?: OciDescriptor | undefined
   readonly ResolvConfPath: string
   readonly HostnamePath: string
   readonly HostsPath: string
@@ -378,6 +380,7 @@ export interface ContainerSummary {
   readonly Names: readonly string[]
   readonly Image: string
   readonly ImageID: string
+  readonly ImageManifestDescriptor?: OciDescriptor | undefined
   readonly Command: string
   /** In seconds since the Unix epoch. */
   readonly Created: number

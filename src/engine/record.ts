@@ -18,6 +18,7 @@ import { checkedJson, parseCheckedJson } from '../base/checked-file.ts'
 import { messageOf, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ContainerConfig, EndpointSettings, Health, HostConfig } from '../engine-api/containers.ts'
+import type { OciDescriptor } from '../engine-api/images.ts'
 import type { Attachment } from './components.ts'
 import type { ProcessIdentity } from '../runtime/container/index.ts'
 import type { IdRange } from '../runtime/userns/index.ts'
@@ -54,6 +55,8 @@ export interface ContainerFacts {
   name: string
   readonly createdNs: string
   readonly imageId: string
+  /** Absent in records of older versions. */
+  readonly imageManifest?: OciDescriptor | undefined
   readonly platform: string
   /** Architecture of the image, as Go names it. */
   readonly architecture: string

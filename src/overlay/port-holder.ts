@@ -70,11 +70,10 @@ export class PortHolder {
 
   /** Returns the bindings, and another one for each that also answers IPv6 clients through the relay. */
   withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
-    return bindings.flatMap((binding) =>
-      binding.hostAddress === '' && this.#relayed.has(portKey(binding.protocol, binding.hostPort))
-        ? [binding, { ...binding, hostAddress: WILDCARD6 }]
-        : binding,
+    const relayed = bindings.filter(
+      ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has(portKey(protocol, hostPort)),
     )
+    return [...bindings, ...relayed.map((binding) => ({ ...binding, hostAddress: WILDCARD6 }))]
   }
 
   /** Releases the ports. */

@@ -39,13 +39,16 @@ export function buildRoutes(deps: BuildRouteDeps): readonly ApiRoute[] {
   ]
 }
 
-/**
- * Takes over the connection for HTTP/2.
- * @throws invalid-argument `no-upgrade`
- */
+/** @throws invalid-argument `no-upgrade` */
+function requireUpgrade({ headers: { upgrade }, path }: RouteContext): void {
+  if (upgrade?.toLowerCase() === 'h2c') return
+  const problem = upgrade === undefined ? 'no upgrade in the request' : `protocol ${upgrade} not supported`
+  throw invalidArgument('no-upgrade', `${problem}: ${path} requires HTTP/2; request an upgrade to h2c`)
+}
+
+/** Takes over the connection for HTTP/2. */
 function upgraded(ctx: RouteContext): Duplex {
-  if (ctx.headers.upgrade?.toLowerCase() !== 'h2c')
-    throw invalidArgument('no-upgrade', `${ctx.path} requires HTTP/2: request an upgrade to h2c`)
+  requireUpgrade(ctx)
   const connection = ctx.hijack('application/grpc')
   // HTTP/2 has its own end of a stream. When the client closes its side of the connection, it is gone.
   connection.allowHalfOpen = false
@@ -53,6 +56,7 @@ function upgraded(ctx: RouteContext): Duplex {
 }
 
 async function session(ctx: RouteContext, { buildkit }: BuildRouteDeps): Promise<void> {
+  requireUpgrade(ctx)
   const id = ctx.headers['x-docker-expose-session-uuid']
   if (typeof id !== 'string' || id === '')
     throw invalidArgument('no-session-id', 'the header X-Docker-Expose-Session-Uuid is missing')

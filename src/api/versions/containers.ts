@@ -77,7 +77,7 @@ export function createWarnings(
   return warnings
 }
 
-const SUMMARY: FieldVersions<ContainerSummary> = { Health: { since: 52 } }
+const SUMMARY: FieldVersions<ContainerSummary> = { ImageManifestDescriptor: { since: 48 }, Health: { since: 52 } }
 
 export function containerSummaryFor(version: ApiVersion, summary: ContainerSummary): object {
   return {
@@ -86,17 +86,20 @@ export function containerSummaryFor(version: ApiVersion, summary: ContainerSumma
   }
 }
 
-export function containerFor(version: ApiVersion, found: ContainerInspect): object {
+/**
+ * Keeps `NetworkSettings.IPAddress` and its neighbours in all versions, although Docker has removed them in 1.52. Many
+ * scripts and courses read them with `docker inspect -f`, which also finds fields that the client does not know.
+ */
+export function containerFor(version: ApiVersion, inspected: ContainerInspect): object {
+  const found = version < 48 ? { ...inspected, ImageManifestDescriptor: undefined } : inspected
   if (version < 45)
     return { ...found, NetworkSettings: { ...found.NetworkSettings, Networks: withOldAliases(version, found) } }
   if (version < 52) return found
-  const { SandboxID, SandboxKey, Ports, Networks } = found.NetworkSettings
   const { OnBuild } = found.Config
   return {
     ...found,
     Config: { ...found.Config, MacAddress: undefined, OnBuild: OnBuild?.length ? OnBuild : undefined },
     HostConfig: { ...found.HostConfig, KernelMemoryTCP: undefined },
-    NetworkSettings: { SandboxID, SandboxKey, Ports, Networks },
   }
 }
 

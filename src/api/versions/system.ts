@@ -72,7 +72,9 @@ export function diskUsageFor(
     ),
     Containers: requested(
       'container',
-      usage.Containers.map((container) => containerSummaryFor(version, container)),
+      usage.Containers.map((container) =>
+        containerSummaryFor(version, { ...container, ImageManifestDescriptor: undefined }),
+      ),
     ),
     Volumes: requested('volume', usage.Volumes),
     BuildCache: requested('build-cache', usage.BuildCache),

@@ -196,7 +196,7 @@ function systemDeps(parts: RouteParts): SystemDeps {
         devices: () => parts.devices.list(),
         nowMs: () => clock.wallMs(),
       }),
-    version: async () => versionReply(version, machine, build, await tools()),
+    version: async () => versionReply(version, machine, build, await tools(), configuration().experimental),
     diskUsage: (types) => diskUsage(parts, types),
     login: (auth, signal) => images.login(auth, signal),
     subscribe: (listener) => bus.subscribe(listener),

@@ -52,6 +52,7 @@ export function versionReply(
   hostInfo: HostInfo,
   build: BuildFacts,
   tools: ToolVersions,
+  experimental: boolean,
 ): VersionReply {
   const facts = {
     ApiVersion: version.api,
@@ -67,7 +68,7 @@ export function versionReply(
   return {
     Platform: { Name: 'Essaim' },
     Components: [
-      { Name: 'Engine', Version: version.product, Details: { ...facts, Experimental: 'false' } },
+      { Name: 'Engine', Version: version.product, Details: { ...facts, Experimental: String(experimental) } },
       ...[tools.runtime, tools.monitor].map((line) => {
         const [name = '', number = ''] = line.split(' ')
         return { Name: name, Version: number }
@@ -147,7 +148,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     NoProxy: process.env['NO_PROXY'] ?? process.env['no_proxy'] ?? '',
     Name: machine.hostname,
     Labels: configuration.labels,
-    ExperimentalBuild: false,
+    ExperimentalBuild: configuration.experimental,
     ServerVersion: serverVersion(version),
     Runtimes: Object.fromEntries([...parts.runtimes].map(([name, path]) => [name, { path }])),
     DefaultRuntime: configuration.defaultRuntime,

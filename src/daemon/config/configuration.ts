@@ -4,7 +4,7 @@
  * As in dockerd, a setting with different values in both places is an error.
  */
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
 import { FLAGS, flagByKey, type DaemonFlag } from './flags.ts'
 import {
@@ -41,6 +41,8 @@ export interface Configuration {
   readonly group: string
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error' | 'fatal'
   readonly labels: readonly string[]
+  /** Only announced to clients. The daemon has the same features without it. */
+  readonly experimental: boolean
   readonly authorizationPlugins: readonly string[]
   readonly insecureRegistries: readonly string[]
   readonly registryMirrors: readonly string[]
@@ -99,34 +101,30 @@ export function settingsOfFile(text: string, file: string): Settings {
     // As in dockerd, an empty file sets nothing.
     parsed = text.trim() === '' ? {} : JSON.parse(text)
   } catch (error) {
-    throw configurationError(`unable to configure the daemon with file ${file}: ${(error as Error).message}`)
+    throw fileError(file, messageOf(error))
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) {
-    throw configurationError(`unable to configure the daemon with file ${file}: a JSON object is expected`)
+    throw fileError(file, 'a JSON object is expected')
   }
   const settings = new Map<string, SettingValue>()
   const unknown: string[] = []
   const { proxies, ...directives } = parsed as Readonly<Record<string, unknown>>
   if (proxies !== undefined && (typeof proxies !== 'object' || proxies === null || Array.isArray(proxies)))
-    throw configurationError(
-      `unable to configure the daemon with file ${file}: "proxies" must be an object with http-proxy, https-proxy and no-proxy`,
-    )
+    throw fileError(file, '"proxies" must be an object with http-proxy, https-proxy and no-proxy')
   for (const [key, value] of Object.entries({ ...directives, ...proxies })) {
     const flag = flagByKey(key)
     if (flag === undefined) unknown.push(key)
     else settings.set(flag.name, settingOf(flag, value, key, file))
   }
   if (unknown.length > 0) {
-    throw configurationError(
-      `unable to configure the daemon with file ${file}: the following directives don't match any configuration option: ${unknown.join(', ')}`,
-    )
+    throw fileError(file, `the following directives don't match any configuration option: ${unknown.join(', ')}`)
   }
   return settings
 }
 
 function settingOf(flag: DaemonFlag, value: unknown, key: string, file: string): SettingValue {
   const wrong = (expected: string): never => {
-    throw configurationError(`unable to configure the daemon with file ${file}: "${key}" must be ${expected}`)
+    throw fileError(file, `"${key}" must be ${expected}`)
   }
   switch (flag.kind) {
     case 'flag':
@@ -245,6 +243,7 @@ export function configurationOf(settings: Settings): Configuration {
     group: text('group'),
     logLevel: level,
     labels: list('label'),
+    experimental: flag('experimental'),
     authorizationPlugins: list('authorization-plugin'),
     insecureRegistries: list('insecure-registry'),
     registryMirrors: list('registry-mirror').map(checkedMirror),
@@ -302,6 +301,11 @@ function isOneOf<const T extends string>(value: string, allowed: readonly T[]): 
 
 function configurationError(message: string): Error {
   return invalidArgument('configuration', message)
+}
+
+/** The first words are those of dockerd, because scripts that validate `daemon.json` look for them. */
+function fileError(file: string, problem: string): Error {
+  return configurationError(`unable to configure the Docker daemon with file ${file}: ${problem}`)
 }
 
 function checkedHost(host: string): string {

@@ -218,8 +218,8 @@ export const FLAGS: readonly DaemonFlag[] = [
   {
     name: 'experimental',
     kind: 'flag',
-    help: 'Enable experimental features',
-    disposition: harmless('there are no experimental features'),
+    help: 'Announce experimental features, which docker needs for build --squash',
+    disposition: implemented,
   },
   {
     name: 'feature',

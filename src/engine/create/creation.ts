@@ -14,6 +14,7 @@ import {
   planUlimits,
 } from '../../runtime/spec/index.ts'
 import type { ResolvedImage } from '../../runtime/image/contract.ts'
+import { isImageId, parseReference } from '../../runtime/image/reference.ts'
 import { DEFAULT_LOG_DRIVER, DEFAULT_SHM_BYTES } from '../components.ts'
 import { Container } from '../container.ts'
 import { nowNs, type EngineContext } from '../context.ts'
@@ -41,6 +42,7 @@ export async function createContainer(
   const { images } = context.options
   const { request } = options
   if (!request.Image) throw invalidArgument('no-image', 'no image specified: config.Image is empty')
+  checkReference(request.Image)
   const image = images.resolve(request.Image)
   checkPlatform(image, request.Image, options.platform)
   const id = newLocalId()
@@ -72,6 +74,11 @@ async function createOf(
     context.directory.release(name)
     throw error
   }
+}
+
+/** An invalid name must not be "not found", because clients would then try to pull it. */
+function checkReference(text: string): void {
+  if (!isImageId(text)) parseReference(text)
 }
 
 function checkPlatform(image: ResolvedImage, reference: string, platform: string | undefined): void {
@@ -218,6 +225,7 @@ async function build(
         name,
         createdNs: String(nowNs(context)),
         imageId: image.id,
+        imageManifest: image.manifest,
         platform: image.os,
         architecture: image.architecture,
         path: whole.path,

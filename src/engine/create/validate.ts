@@ -63,7 +63,10 @@ const CHECKS: readonly Check[] = [
     WorkingDir === '' || WorkingDir.startsWith('/')
       ? undefined
       : `the working directory '${WorkingDir}' is invalid, it needs to be an absolute path`,
-  (_, { Env }) => (Env.some((entry) => entry.startsWith('=')) ? 'invalid environment variable: =' : undefined),
+  (_, { Env }) => {
+    const nameless = Env.find((entry) => entry.startsWith('='))
+    return nameless === undefined ? undefined : `invalid environment variable: ${nameless} (it has no name)`
+  },
   (_, { StopTimeout }) =>
     StopTimeout !== undefined && StopTimeout < -1 ? `invalid stop timeout: ${StopTimeout}` : undefined,
   (_, { Hostname }) =>

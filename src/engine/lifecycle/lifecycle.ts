@@ -21,7 +21,7 @@ import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, ty
 import { hostFilePaths, writeHostFiles } from '../network/host-files.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
-import { linkEnvironment } from '../network/links.ts'
+import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
 import type { ContainerProgress } from '../record.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
@@ -204,6 +204,7 @@ export class Lifecycle {
       ...sandboxRequest(container, options.plane, options.dns ?? NO_DNS),
       ...(remapping && { userNamespace: remapping.namespacePath }),
     })
+    await openLinks(this.#context, container)
     publishNetworkEvents(this.#context, container, 'connect')
     return sandbox
   }
@@ -237,7 +238,7 @@ export class Lifecycle {
       linkEnvironment: linkEnvironment(container, options.plane, this.#context.directory),
       mounts,
       shmSource: this.#shm(container),
-      pidOf: (reference) => this.#runningOther(reference, 'namespace').progress.process?.pid ?? 0,
+      pidOf: (reference, namespace) => this.#runningOther(reference, namespace).progress.process?.pid ?? 0,
       defaults: {
         ulimits: options.defaultUlimits ?? [],
         seccomp: options.seccompProfile,
@@ -252,7 +253,7 @@ export class Lifecycle {
     const { IpcMode, ShmSize } = container.facts.hostConfig
     if (IpcMode === 'shareable') return mountShm(join(bundleFolder(this.#context, container.id), 'shm'), ShmSize)
     if (!IpcMode.startsWith('container:')) return undefined
-    const other = this.#runningOther(IpcMode.slice('container:'.length), 'ipc')
+    const other = this.#runningOther(IpcMode.slice('container:'.length), 'IPC')
     if (other.facts.hostConfig.IpcMode !== 'shareable')
       throw conflict(
         'not-shareable',
@@ -262,10 +263,15 @@ export class Lifecycle {
   }
 
   /** Returns another container, which must be running. @throws conflict `container-not-running` */
-  #runningOther(reference: string, what: string): Container {
+  #runningOther(reference: string, namespace: string): Container {
     const other = this.#context.directory.get(reference)
     if (!other.running || !other.progress.process)
-      throw conflict('container-not-running', `cannot join ${what} of a non running container: ${other.id}`)
+      throw conflict(
+        'container-not-running',
+        `failed to join ${namespace} namespace: container ${other.id} is not running`,
+        // Docker answers with this status for all namespaces except the network's.
+        namespace === 'network' ? {} : { facts: { status: 500 } },
+      )
     return other
   }
 

@@ -54,7 +54,7 @@ export interface Prepared {
   /** Host path of a /dev/shm that other containers may join. */
   readonly shmSource: string | undefined
   /** Returns the pid of another container's first process, for `--pid` and `--ipc container:`. */
-  readonly pidOf: (reference: string) => number
+  readonly pidOf: (reference: string, namespace: string) => number
   readonly defaults: {
     readonly ulimits: readonly UlimitRequest[]
     readonly seccomp: string | undefined
@@ -181,7 +181,11 @@ function namespaces(container: Container, prepared: Prepared): readonly OciNames
   const add = (type: OciNamespaceType, mode: string, procName: string): void => {
     if (mode === 'host') return
     const other = /^container:(.+)$/.exec(mode)?.[1]
-    list.push(other === undefined ? { type } : { type, path: `/proc/${prepared.pidOf(other)}/ns/${procName}` })
+    list.push(
+      other === undefined
+        ? { type }
+        : { type, path: `/proc/${prepared.pidOf(other, type.toUpperCase())}/ns/${procName}` },
+    )
   }
   add('uts', hostConfig.UTSMode, 'uts')
   add('ipc', hostConfig.IpcMode, 'ipc')

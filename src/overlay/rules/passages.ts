@@ -42,6 +42,7 @@ export function bridgePassageRules(builder: RulesetBuilder, passages: readonly R
     `"${server.link}" . ${client.macAddress}`,
   ])
   builder.set('e_linked', 'type ifname . ether_addr', new Set(pairs))
-  builder.chain('e_links', ['ether type arp accept', ...passageRules(builder, passages)])
+  const packets = passageRules(builder, passages).map((rule) => `ether type ip ${rule}`)
+  builder.chain('e_links', ['ether type arp accept', ...packets])
   return ['iifname . ether daddr @e_linked jump e_links']
 }

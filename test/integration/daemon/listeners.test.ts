@@ -253,7 +253,7 @@ describe('the configuration', () => {
   })
 
   for (const [sentence, content, flags, words] of [
-    ['a file that is not JSON', '{', [], /unable to configure the daemon with file .*daemon\.json: /],
+    ['a file that is not JSON', '{', [], /unable to configure the Docker daemon with file .*daemon\.json: /],
     [
       'an unknown key',
       '{"storage-colour": "red"}',

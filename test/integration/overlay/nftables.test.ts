@@ -201,6 +201,18 @@ const PORT6 = {
 const BRIDGES: readonly Ruleset[] = [
   { ports: [], gateways: [], apartGatewayMacs: [] },
   { ports: [PORT], gateways: [], apartGatewayMacs: [] },
+  {
+    ports: [PORT],
+    gateways: [],
+    apartGatewayMacs: [],
+    passages: [
+      {
+        client: { link: 'veth1', address: '172.17.0.2', macAddress: '02:42:ac:11:00:02' },
+        server: { link: 'veth2', address: '172.17.0.3', macAddress: '02:42:ac:11:00:03' },
+        ports: [{ protocol: 'udp', containerPort: 53 }],
+      },
+    ],
+  },
   { ports: [PORT, PORT6], gateways: [], apartGatewayMacs: ['02:42:0a:00:00:01'] },
   {
     ports: [PORT, { ...PORT6, routes: true, apart: false }],

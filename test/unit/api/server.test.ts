@@ -125,11 +125,21 @@ describe('versions', () => {
 })
 
 describe('bodies', () => {
-  test('malformed JSON is refused', async () => {
-    const reply = await call('POST', '/echo', '{"a":', { 'Content-Type': 'application/json' })
-    assert.equal(reply.status, 400)
-    assert.match(reply.text, /invalid JSON/)
-  })
+  for (const [body, message] of [
+    ['{"a":', /invalid JSON: Unexpected end/],
+    ['{a', /invalid character 'a' looking for beginning of object key string, at position 1/],
+    ['{"a":1,b', /'b' looking for beginning of object key string/],
+    ['{"a"=1}', /'=' after object key,/],
+    ['{"a":1;}', /';' after object key:value pair/],
+    ['[1 2]', /'2' after array element/],
+    ['{} x', /unexpected content after JSON/],
+  ] as const) {
+    test(`the malformed JSON ${body} is refused`, async () => {
+      const reply = await call('POST', '/echo', body, { 'Content-Type': 'application/json' })
+      assert.equal(reply.status, 400)
+      assert.match(reply.text, message)
+    })
+  }
   for (const [type, message] of [
     // What a web page may send to a foreign server without being asked.
     ['text/plain', "unsupported Content-Type header (text/plain): must be 'application/json'"],
