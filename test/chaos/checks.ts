@@ -11,6 +11,7 @@ import { WEB, type World } from './world.ts'
 
 const WATCH_PERIOD_MS = 2_000
 const RETRY_MS = 1_000
+const SAY_PERIOD_MS = 10_000
 
 function assertDistinct(values: readonly string[], what: string): void {
   const twice = values.filter((value, index) => values.indexOf(value) !== index)
@@ -57,7 +58,7 @@ export async function watch(world: World, signal: AbortSignal): Promise<void> {
 
 /** Every machine is a ready node, with its current address and with the role that the cluster wants. */
 async function checkNodes(world: World, { nodes, isRotating }: View): Promise<void> {
-  for (const machine of world.machines) {
+  await world.onEach(async (machine) => {
     const { name, address } = machine
     const info = await swarmInfo(machine)
     assert(info.LocalNodeState === 'active' && info.Error === '', `${name} is ${info.LocalNodeState}: ${info.Error}`)
@@ -69,7 +70,7 @@ async function checkNodes(world: World, { nodes, isRotating }: View): Promise<vo
     const hasRole = Spec.Role === 'manager' ? info.ControlAvailable && serves : !info.ControlAvailable && !ManagerStatus
     assert(hasRole, `${name} is not a ${Spec.Role}: ${JSON.stringify(ManagerStatus)}`)
     assert(Spec.Availability === 'active', `${name} is drained`)
-  }
+  })
   assert(nodes.filter((node) => node.ManagerStatus).length >= world.setting.managerCount, 'a manager is missing')
   assert(!isRotating, 'the rotation of the CA has not ended')
 }
@@ -82,11 +83,11 @@ async function checkTasks(world: World, { services, tasks, running, nodes }: Vie
     const count = running.filter(({ ServiceID }) => ServiceID === ID).length
     assert(count === Spec.Mode.Replicated?.Replicas, `${Spec.Name} has ${count} running tasks`)
   }
-  for (const machine of world.machines) {
+  await world.onEach(async (machine) => {
     const own = nodes.filter((node) => nameOf(node) === machine.name).map(({ ID }) => ID)
     const wanted = running.filter(({ NodeID }) => own.includes(NodeID)).map(({ ID }) => ID)
     assertSame(await tasksOn(machine), wanted, `the containers on ${machine.name} belong to the tasks`)
-  }
+  })
 }
 
 /** The published port, the virtual IP and DNS lead to the running tasks only, on every machine. */
@@ -108,7 +109,7 @@ async function checkEndpoints(world: World, { services, running, nodes }: View):
     assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} answers`)
     checkAnswers(seen, live, calls, `the virtual IP on ${machine.name}`)
   }
-  await Promise.all(world.machines.map(check))
+  await world.onEach(check)
 }
 
 function checkAnswers(text: string, live: readonly Task[], calls: number, what: string): void {
@@ -124,7 +125,7 @@ async function checkAll(world: World): Promise<void> {
   world.ledger.expect()(view.facts)
   await checkNodes(world, view)
   await checkTasks(world, view)
-  for (const machine of world.machines) await checkOwners(machine)
+  await world.onEach(checkOwners)
   await checkEndpoints(world, view)
   const inventory = await inventoryOf(manager, world.machines)
   world.inventory.expect()(inventory)
@@ -149,12 +150,14 @@ export async function recovered(world: World): Promise<void> {
 export async function soon(world: World, check: () => Promise<unknown>): Promise<void> {
   const { recoveryMs } = world.setting
   const late = delay(recoveryMs, 'late' as const, { ref: false })
-  for (let attempt = 1, last = 'a call does not return'; ; attempt += 1) {
+  let saidMs = performance.now()
+  for (let last = 'a call does not return'; ; await delay(RETRY_MS)) {
     const outcome = await Promise.race([late, check().then(() => undefined, messageOf)])
     if (outcome === undefined) return
     assert(outcome !== 'late', `after ${recoveryMs / 1000} s: ${last}`)
     last = outcome
-    if (attempt % 5 === 0) world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
-    await delay(RETRY_MS)
+    if (performance.now() - saidMs < SAY_PERIOD_MS) continue
+    saidMs = performance.now()
+    world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
   }
 }

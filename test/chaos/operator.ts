@@ -33,17 +33,15 @@ export async function noteUnlockKeys(world: World): Promise<void> {
 }
 
 export async function unlockManagers(world: World): Promise<void> {
-  await Promise.all(
-    world.machines.map(async (machine) => {
-      if ((await swarmInfo(machine)).LocalNodeState !== 'locked') return
-      await noteUnlockKeys(world)
-      world.say(`  ${machine.name}$ docker swarm unlock`)
-      for (const key of world.unlockKeys) {
-        const unlock = ['-H', `unix://${machine.socket}`, 'swarm', 'unlock']
-        if ((await runCommand(DOCKER, unlock, { input: `${key}\n` })).status === 0) return
-      }
-    }),
-  )
+  await world.onEach(async (machine) => {
+    if ((await swarmInfo(machine)).LocalNodeState !== 'locked') return
+    await noteUnlockKeys(world)
+    world.say(`  ${machine.name}$ docker swarm unlock`)
+    for (const key of world.unlockKeys) {
+      const unlock = ['-H', `unix://${machine.socket}`, 'swarm', 'unlock']
+      if ((await runCommand(DOCKER, unlock, { input: `${key}\n` })).status === 0) return
+    }
+  })
 }
 
 /** Takes the next steps. Call this again and again until the cluster has recovered. */
@@ -52,10 +50,10 @@ export async function operate(world: World, manager: Machine): Promise<void> {
   for (const { ID, Spec } of nodes)
     if (Spec.Availability === 'drain') await world.command(manager, 'node', 'update', '--availability=active', ID)
   for (const machine of world.needRepair) await repair(world, manager, machine)
-  for (const machine of world.machines) {
+  await world.onEach(async (machine) => {
     for (const { Id, Labels } of await containersOf(machine))
       if (!(TASK_LABEL in Labels)) await machine.docker('rm', '--force', Id)
-  }
+  })
 }
 
 async function repair(world: World, manager: Machine, machine: Machine): Promise<void> {

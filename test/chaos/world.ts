@@ -72,6 +72,12 @@ export class World {
     return this.machines.filter((machine) => !this.managers.includes(machine))
   }
 
+  /** Acts on all machines at the same time. @throws the first error, after all actions have ended */
+  async onEach(action: (machine: Machine) => Promise<void>): Promise<void> {
+    const results = await Promise.allSettled(this.machines.map(action))
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+
   /** Runs and prints a command. Resolves with true if it succeeded. */
   async command(machine: Machine, ...args: readonly string[]): Promise<boolean> {
     const { status, stderr } = await machine.tryDocker(...args)
