@@ -35,11 +35,13 @@ async function tasksOn(machine: Machine): Promise<readonly string[]> {
 export async function watch(world: World, signal: AbortSignal): Promise<void> {
   const tasks = new Map<Machine, readonly string[]>()
   const watchMachine = async (machine: Machine): Promise<void> => {
-    while (!signal.aborted) {
+    for (let turn = world.machines.indexOf(machine); !signal.aborted; turn += 1) {
       await delay(WATCH_PERIOD_MS)
       if (machine.hasCrashed) assert.fail(`essaimd on ${machine.name} has ended: ${machine.log().slice(-1_500)}`)
       tasks.set(machine, await tasksOn(machine).catch(() => []))
       assertDistinct([...tasks.values()].flat(), 'a task has two containers')
+      // The managers take turns, because reading the whole cluster is most of the work that a run causes at rest.
+      if (turn % world.setting.managerCount !== 0) continue
       const checkFacts = world.ledger.expect()
       const view = await viewFrom(machine).catch(() => undefined)
       if (view === undefined) continue

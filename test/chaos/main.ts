@@ -9,7 +9,7 @@
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { rmSync } from 'node:fs'
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -55,6 +55,17 @@ const plan = {
   operations: listOf('operations', Object.keys(OPERATIONS)),
 }
 
+/**
+ * With cgroup version 1, the containers of all machines are in one CPU group, which weighs as much as one thread of one
+ * daemon. On a busy processor they would hardly run. This gives them the weight that they have on separate machines.
+ */
+function weighContainers(cgroup: string, machineCount: number): void {
+  const root = '/sys/fs/cgroup/cpu'
+  if (!existsSync(join(root, 'cpu.shares'))) return
+  mkdirSync(join(root, cgroup), { recursive: true })
+  writeFileSync(join(root, cgroup, 'cpu.shares'), String(1_024 * machineCount))
+}
+
 async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const [managerCount, workerCount] = [numberOf('managers', 3), numberOf('workers', 1)]
   const bugs = listOf('plant', Object.keys(OLD_BUGS)).flatMap((name) => OLD_BUGS[name] ?? [])
@@ -73,6 +84,7 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const machines: Machine[] = []
   for (let number = 1; number <= managerCount + workerCount; number += 1)
     machines.push(await install(`node${number}`, number))
+  weighContainers(network.options.name, machines.length)
   await Promise.all(machines.map((machine) => machine.startDaemon()))
   const recoveryMs = numberOf('recovery-seconds', 1) * 1000
   return new World({ network, machines, spare, managerCount, imageArchive: image.archive, recoveryMs })
