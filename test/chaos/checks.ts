@@ -105,8 +105,8 @@ async function checkEndpoints(world: World, { services, running, nodes }: View):
     const node = nodes.find((each) => nameOf(each) === machine.name)
     const container = running.find(({ NodeID }) => NodeID === node?.ID)?.Status.ContainerStatus?.ContainerID
     if (container === undefined) return
-    const script = `nslookup -type=a tasks.${WEB.name}.${` && busybox timeout 3 wget -qO- ${WEB.name}`.repeat(calls)}`
-    const seen = await machine.docker('exec', container, 'sh', '-c', script)
+    const script = `nslookup -type=a tasks.$0.; for _ in $(busybox seq $1); do busybox timeout 3 wget -qO- $0; done`
+    const seen = await machine.docker('exec', container, 'sh', '-ec', script, WEB.name, String(calls))
     const addresses = live.map((task) => addressOn(task, WEB.network))
     assertSame(seen.match(/(?<=^Address: )[\d.]+$/gm) ?? [], addresses, `DNS on ${machine.name} answers`)
     checkAnswers(seen, live, calls, `the virtual IP on ${machine.name}`)
@@ -153,11 +153,12 @@ export async function soon(world: World, check: () => Promise<unknown>): Promise
   const { recoveryMs } = world.setting
   const late = delay(recoveryMs, 'late' as const, { ref: false })
   let saidMs = performance.now()
-  for (let last = 'a call does not return'; ; await delay(RETRY_MS)) {
+  for (let last = 'a call does not return'; ;) {
     const outcome = await Promise.race([late, check().then(() => undefined, messageOf)])
     if (outcome === undefined) return
     assert(outcome !== 'late', `after ${recoveryMs / 1000} s: ${last}`)
     last = outcome
+    await delay(RETRY_MS)
     if (performance.now() - saidMs < SAY_PERIOD_MS) continue
     saidMs = performance.now()
     world.say(`waiting: ${last.replaceAll('\n', ' ').slice(0, 250)}`)
