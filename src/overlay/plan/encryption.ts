@@ -26,6 +26,8 @@ export interface WireguardPlan {
   readonly peers: ReadonlyMap<string, string>
 }
 
+type Peer = ClusterNetworkState['peers'][number]
+
 /** A public key of 32 bytes in base64. Nodes report their own, and the kernel refuses others. */
 const PUBLIC_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
@@ -43,7 +45,10 @@ export function wireguardPlan(model: Model, overlays: readonly NetworkDefinition
     cluster.endpoints.filter((endpoint) => encrypted.has(endpoint.networkId)).map((endpoint) => endpoint.nodeId),
   )
   const isIngress = overlays.some((network) => network.ingress && encrypted.has(network.id))
-  const peers = cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && (isIngress || nodes.has(peer.nodeId)))
+  const peers = withoutRivals(
+    cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && (isIngress || nodes.has(peer.nodeId))),
+    nodes,
+  )
   return {
     ...tunnelKeys,
     port: wireguardPort(cluster),
@@ -57,4 +62,18 @@ export function wireguardPlan(model: Model, overlays: readonly NetworkDefinition
       ),
     ),
   }
+}
+
+/**
+ * Leaves out the peers that claim the address of a node with endpoints, but have another key. WireGuard gives an address
+ * to the key that claimed it last, and follows that key to any machine. So a hostile node could read the other's packets.
+ */
+function withoutRivals(peers: readonly Peer[], withEndpoints: ReadonlySet<string>): readonly Peer[] {
+  const holders = Map.groupBy(
+    peers.filter(({ nodeId }) => withEndpoints.has(nodeId)),
+    ({ vtepAddress }) => vtepAddress,
+  )
+  return peers.filter(({ vtepAddress, tunnelKey }) =>
+    (holders.get(vtepAddress) ?? []).every((holder) => holder.tunnelKey === tunnelKey),
+  )
 }

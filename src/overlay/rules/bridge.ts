@@ -60,10 +60,17 @@ export function bridgeRuleset(input: BridgeRulesInput): Ruleset {
   builder.set('e_apart', 'type ifname', namesOf(ports.filter((port) => port.apart)))
   const legit = (kind: 'addresses' | 'addresses6'): readonly string[] =>
     ports.flatMap((port) => port[kind].map((address) => `${quoted(port.name)} . ${port.macAddress} . ${address}`))
+  builder.set(
+    'e_own_macs',
+    'type ifname . ether_addr',
+    ports.map((port) => `${quoted(port.name)} . ${port.macAddress}`),
+  )
   builder.set('e_legit', 'type ifname . ether_addr . ipv4_addr', legit('addresses'))
   if (with6) builder.set('e_legit6', 'type ifname . ether_addr . ipv6_addr', legit('addresses6'))
   builder.set('e_gateways', 'type ether_addr', new Set([BROADCAST, ...input.apartGatewayMacs]))
   const rules = [
+    // A frame that ends before its IP address matches none of the next rules, but the bridge would learn its source.
+    'iifname @e_ports iifname . ether saddr != @e_own_macs drop',
     'iifname @e_ports ether type ip iifname . ether saddr . ip saddr != @e_legit drop',
     'iifname @e_ports ether type arp iifname . ether saddr . arp saddr ip != @e_legit drop',
     ...(with6
@@ -102,11 +109,6 @@ function routerRules(
 ): readonly string[] {
   builder.set('e_routers', 'type ifname', namesOf(routers))
   builder.set('e_macs', 'type ether_addr', new Set([...ports, ...gateways].map((each) => each.macAddress)))
-  builder.set(
-    'e_own_macs',
-    'type ifname . ether_addr',
-    routers.map((port) => `${quoted(port.name)} . ${port.macAddress}`),
-  )
   const networks = [...new Set(routers.map((port) => port.networkId))].sort()
   return [
     `iifname @e_routers ${EMPTY_VLAN_TAG} drop`,

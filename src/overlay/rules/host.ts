@@ -214,6 +214,8 @@ function inputRules(
       : [`iifname @e_ours udp dport ${vxlanPort} drop`, `udp dport ${vxlanPort} ip saddr != @e_vteps drop`]),
     // Containers on an internal network can reach their gateway on the host, but not its published ports.
     `iifname @e_internal fib daddr type local iifname . ${ip} daddr != @e_internal_gateways drop`,
+    // Broadcast and multicast addresses are not local, but UDP servers of the host receive such datagrams.
+    `iifname @e_internal meta l4proto udp iifname . ${ip} daddr != @e_internal_gateways drop`,
     'iifname @e_internal meta l4proto . th dport @e_relayed drop',
     // Ports of the mesh without a backend are refused at once. Otherwise the connection would wait in the socket's
     // queue.

@@ -4,7 +4,7 @@ import { after, before, it } from 'node:test'
 import type { SandboxState } from '../../../src/overlay/index.ts'
 import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
 import { sendFrames, type Datagram } from './frames.ts'
-import { addressOf, Lab, sandboxRequest } from './hosts.ts'
+import { addressOf, Lab, networkRequest, sandboxRequest } from './hosts.ts'
 
 const lab = new Lab(1)
 const host = lab.hosts[0]!
@@ -55,6 +55,29 @@ it('a link-local frame does not lead the packets of another container to its sen
   )
   // The victim has sent nothing, so the bridge can have learned its address only from an attacker.
   assert.doesNotMatch(host.sh('bridge fdb show br docker0'), new RegExp(macOf(victim)))
+})
+
+it('a frame without an IP address does not lead the packets of another container to its sender', async () => {
+  await assertDropped(
+    7004,
+    [0x0800, 0x0806].map((emptyAs) => ({ emptyAs, sourceMac: macOf(victim) })),
+  )
+  assert.doesNotMatch(host.sh('bridge fdb show br docker0'), new RegExp(macOf(victim)))
+})
+
+it('broadcast and multicast datagrams of an isolated network do not reach the host', async () => {
+  const options = { 'com.docker.network.bridge.gateway_mode_ipv4': 'isolated' }
+  const { id } = await host.plane.createNetwork(networkRequest('isolated', { internal: true, options }))
+  const inside = await host.plane.createSandbox(sandboxRequest('inside', [id]))
+  host.sh('sysctl -qw net.ipv4.conf.all.rp_filter=0')
+  const listener = await lab.server(host.netns, 'host', 7005)
+  const from = { sourceMac: macOf(inside), destinationMac: 'ff:ff:ff:ff:ff:ff', source: addressOf(inside), port: 7005 }
+  sendFrames(
+    inside.netnsPath,
+    ['255.255.255.255', '224.0.0.1', '198.18.0.255'].map((destination) => ({ ...from, destination })),
+  )
+  await lab.ask(lab.outside, 'udp', host.address, 7005)
+  assert.equal(await listener.line(), '198.18.0.10')
 })
 
 it('a VLAN tag does not hide a forged address', () =>

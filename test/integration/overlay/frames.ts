@@ -10,6 +10,8 @@ export interface Datagram {
   readonly source: string
   readonly destination: string
   readonly port: number
+  /** Sends only the Ethernet header, with this type. */
+  readonly emptyAs?: number
 }
 
 const UDP_PROTOCOL = 17
@@ -25,7 +27,16 @@ function checksum(header: Buffer): number {
 }
 
 /** Returns a frame with a UDP datagram of one byte. */
-export function frameOf({ sourceMac, destinationMac, tags = [], source, destination, port }: Datagram): Buffer {
+export function frameOf({
+  sourceMac,
+  destinationMac,
+  tags = [],
+  source,
+  destination,
+  port,
+  emptyAs,
+}: Datagram): Buffer {
+  if (emptyAs !== undefined) return Buffer.concat([macBytes(destinationMac), macBytes(sourceMac), words(emptyAs)])
   const udp = Buffer.concat([words(40_000, port, 9, 0), Buffer.from('!')])
   const ip = Buffer.concat([
     words(0x4500, 20 + udp.length, 0, 0, (64 << 8) | UDP_PROTOCOL, 0),
