@@ -7,10 +7,11 @@ import { createSocket, type RemoteInfo, type Socket as DatagramSocket } from 'no
 import { connect, createServer, type Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
+import { PendingConnections } from '../base/pending-connections.ts'
 import type { HostPort, RelayTarget } from './plan/publishing.ts'
 
-/** Maximum number of concurrent connections per port. Further ones are closed. */
-const CONNECTION_LIMIT = 1_024
+/** Maximum number of concurrent connections per port. Beyond it, the address with the most loses its oldest one. */
+export const CONNECTION_LIMIT = 1_024
 /** Maximum number of clients per UDP port. The least recently active one is dropped. */
 const CLIENT_LIMIT = 1_024
 /**
@@ -68,12 +69,13 @@ export class Ipv6Relay {
 
 function serveConnections(fd: number, target: Target, onError: (error: Error) => void): Served {
   const sockets = new Set<Socket>()
+  const clients = new PendingConnections<Socket>(CONNECTION_LIMIT)
   const server = createServer({ allowHalfOpen: true }, (client) => {
+    clients.add(client)
     const to = target()
     if (to === undefined) client.destroy()
     else join(client, connect({ ...to, allowHalfOpen: true }), sockets)
   })
-  server.maxConnections = CONNECTION_LIMIT
   server.on('error', onError)
   server.listen({ fd })
   server.unref()
@@ -93,10 +95,14 @@ function join(client: Socket, server: Socket, sockets: Set<Socket>): void {
   ] as const) {
     sockets.add(socket)
     socket.pipe(other)
-    socket.on('error', () => other.resetAndDestroy())
+    // The `close` event follows.
+    socket.on('error', () => undefined)
     socket.on('close', () => {
       sockets.delete(socket)
-      other.end()
+      if (socket.readableEnded && socket.writableFinished) return
+      // A reset fails while the end is being sent, and Node.js then never closes the descriptor.
+      if (other.writableEnded || other.connecting) other.destroy()
+      else if (!other.destroyed) other.resetAndDestroy()
     })
   }
 }
