@@ -9,6 +9,8 @@ import { acmeSettingsOf } from './settings.ts'
 
 /** Further names of a worker's plain containers get no certificate, and the status says so. */
 export const MAX_NAMES_PER_WORKER = 20
+/** Further names of a worker are ignored. Tens of thousands would block the leader for seconds in each round. */
+const MAX_NAMES_READ = 200
 /** While the store has this many certificates, workers get no new ones. A worker could change its names for ever. */
 const MAX_CERTIFICATES_FOR_WORKERS = 2_000
 
@@ -48,6 +50,7 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSour
   }
   for (const { description } of nodes) {
     description?.httpDomains
+      .slice(0, MAX_NAMES_READ)
       .filter(isDomain)
       .forEach((domain, at) => add(domain, () => orderForWorker(view, domain, at)))
   }

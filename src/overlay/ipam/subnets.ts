@@ -31,10 +31,13 @@ export function* freeSubnets(pool: AddressPoolDefinition, avoid: readonly Cidr[]
   const last = lastAddress(pool.base)
   const blockers = avoid.filter((cidr) => overlaps(cidr, pool.base)).sort((left, right) => left.base - right.base)
   let base = pool.base.base
+  let next = 0
   while (base + step - 1 <= last) {
     const candidate: Cidr = { base, prefixLength: pool.size }
-    const blocker = blockers.find((cidr) => overlaps(cidr, candidate))
-    if (blocker === undefined) {
+    let blocker = blockers[next]
+    // Each prefix is passed only once, because a worker can report tens of thousands.
+    while (blocker !== undefined && lastAddress(blocker) < base) blocker = blockers[(next += 1)]
+    if (blocker === undefined || !overlaps(blocker, candidate)) {
       yield candidate
       base += step
       continue

@@ -72,6 +72,20 @@ describe('subnets from pools', () => {
     assert.throws(() => local('0.0.0.0/0'), { code: 'address-pools-exhausted' })
   })
 
+  it('looks at each taken subnet only a few times', () => {
+    const pool = { base: cidr('10.0.0.0/8'), size: 24 }
+    let looks = 0
+    const taken = Array.from({ length: 2_000 }, (_, index) => ({
+      prefixLength: 24,
+      get base() {
+        looks += 1
+        return pool.base.base + index * 256
+      },
+    }))
+    assert.deepEqual(firstFreeSubnet([pool], taken), cidr('10.7.208.0/24'))
+    assert.ok(looks < 50 * taken.length, `${looks} looks`)
+  })
+
   it('agrees with trying every subnet in turn', () => {
     const pool = { base: cidr('10.0.0.0/16'), size: 24 }
     const taken = fc.array(fc.tuple(fc.integer({ min: 0, max: 65_535 }), fc.integer({ min: 14, max: 32 })))

@@ -49,6 +49,11 @@ test('a worker gets no DNS challenge, no wildcard and a limited number of names'
   assert.equal(sourcesIn(clusterWith(NodeRole.WORKER, many)).indexOf('nowhere'), MAX_NAMES_PER_WORKER)
 })
 
+test('thousands of names of a worker are not even read', () => {
+  const flood = Array.from({ length: 5_000 }, (_, at) => `n${at}.org`)
+  assert.ok(wantedNames(clusterWith(NodeRole.WORKER, flood)).size <= 10 * MAX_NAMES_PER_WORKER)
+})
+
 test("names that Let's Encrypt cannot validate are not ordered there", () => {
   const names = ['app.localhost', 'intranet', '192.0.2.1', '*.a.org']
   assert.deepEqual(sourcesIn(clusterWith(NodeRole.MANAGER, names)), ['nowhere', 'nowhere', 'nowhere', 'nowhere'])
