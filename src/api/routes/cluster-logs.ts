@@ -115,7 +115,8 @@ function detailsOf({ nodeId, serviceId, taskId, attributes }: LogLine): string {
     'com.docker.swarm.service.id': serviceId,
     'com.docker.swarm.task.id': taskId,
   }
-  return Object.entries({ ...context, ...attributes })
+  // The context comes first, and the attributes, which the task's node has chosen, cannot replace it.
+  return Object.entries({ ...context, ...attributes, ...context })
     .map(([key, value]) => `${encodeURIComponent(key)}=${encodeURIComponent(value)}`)
     .join(',')
 }

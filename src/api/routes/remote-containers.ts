@@ -234,9 +234,12 @@ async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id:
 /** Headers to forward from the node's response. The others belong to the connection. */
 const ANSWER_HEADERS = ['content-length', 'x-docker-container-path-stat']
 
+/** A browser would run the scripts of another type, such as HTML, with the right to call this node's API. */
+const ANSWER_TYPE = /^application\/(?:json|jsonl|x-ndjson|x-tar|vnd\.docker\.[a-z-]+)$/
+
 async function passOn(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<void> {
   const { status, headers, upgraded, body } = await ask(ctx, route, engine, id)
-  const type = headers['content-type'] ?? 'application/json'
+  const type = ANSWER_TYPE.exec(headers['content-type'] ?? '')?.[0] ?? 'application/json'
   if (upgraded !== undefined) {
     await join(ctx.hijack(type), upgraded)
     return

@@ -4,7 +4,7 @@
  * When an agent reconnects to any manager, the logs of a followed task continue where they stopped, without duplicate
  * lines.
  */
-import type { LogBatch, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
+import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { SessionLogs } from '../dispatcher/session-logs.ts'
@@ -13,6 +13,7 @@ import type { Store } from '../store/contract.ts'
 interface WantedTask {
   readonly id: string
   readonly nodeId: string
+  readonly serviceId: string
   asked: boolean
   finished: boolean
   lastNs: bigint
@@ -38,6 +39,15 @@ const batch = (subscriptionId: string, parts: Partial<LogBatch>): LogBatch => ({
   acceptedTaskIds: [],
   ...parts,
 })
+
+/** The end of the year 9999. Clients cannot read a later time. */
+const LATEST_S = 253_402_300_799
+
+/** Returns the line with its true origin and a valid time. A hostile worker could name another service or node. */
+function checkedLine(line: LogLine, { nodeId, serviceId }: WantedTask): LogLine {
+  const timestampS = Math.min(Math.max(line.timestampS, 0), LATEST_S)
+  return { ...line, nodeId, serviceId, timestampS, timestampNanos: Math.min(line.timestampNanos, 999_999_999) }
+}
 
 export class SessionSide {
   readonly #store: Store
@@ -87,8 +97,8 @@ export class SessionSide {
     const fresh: WantedTask[] = []
     for (const id of taskIds) {
       if (subscription.tasks.has(id)) continue
-      const nodeId = this.#store.view((view) => view.get('task', id)?.nodeId ?? '')
-      const task: WantedTask = { id, nodeId, asked: false, finished: false, lastNs: 0n, resumed: false }
+      const { nodeId = '', serviceId = '' } = this.#store.view((view) => view.get('task', id)) ?? {}
+      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, lastNs: 0n, resumed: false }
       subscription.tasks.set(id, task)
       fresh.push(task)
     }
@@ -124,16 +134,17 @@ export class SessionSide {
       return task?.nodeId === nodeId ? task : undefined
     }
     const resumedFrom = new Map<string, bigint>()
-    const lines = received.lines.filter((line) => {
-      const task = own(line.taskId)
-      if (task === undefined) return false
+    const lines = received.lines.flatMap((reported) => {
+      const task = own(reported.taskId)
+      if (task === undefined) return []
+      const line = checkedLine(reported, task)
       const before = resumedFrom.get(line.taskId) ?? task.lastNs
       resumedFrom.set(line.taskId, before)
       const timestampNs = BigInt(line.timestampS) * 1_000_000_000n + BigInt(line.timestampNanos)
       // Compares only with earlier batches, because lines of one batch may have the same time.
-      if (timestampNs < before || (task.resumed && timestampNs === before)) return false
+      if (timestampNs < before || (task.resumed && timestampNs === before)) return []
       if (timestampNs > task.lastNs) task.lastNs = timestampNs
-      return true
+      return [line]
     })
     const finished = received.finishedTaskIds.filter((taskId) => own(taskId) !== undefined)
     for (const taskId of finished) {

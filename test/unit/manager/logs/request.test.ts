@@ -103,6 +103,20 @@ describe('logs of several nodes', () => {
     }
   }
 
+  test('a node cannot name another service or node as the origin of its lines, or a time that no client reads', async () => {
+    hub.opened('node1', ({ frame }) => {
+      if (frame?.$case !== 'logSubscription' || frame.value.cancel) return
+      const honest = batch(frame.value.subscriptionId, 'task1', 'forged', 2 ** 50)
+      const lines = honest.lines.map((line) => ({ ...line, serviceId: 'db', nodeId: 'node2' }))
+      queueMicrotask(() => hub.received('node1', { ...honest, lines }))
+    })
+    await asked(() => clock.advance(0))
+    assert.partialDeepStrictEqual(
+      replies.flatMap(({ lines }) => lines),
+      [{ serviceId: 'web', nodeId: 'node1', timestampS: Date.UTC(10_000, 0) / 1_000 - 1 }],
+    )
+  })
+
   test('lines of several tasks come in the order of their times', async () => {
     for (const [number, times] of [
       [1, [10, 30]],

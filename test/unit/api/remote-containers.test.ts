@@ -1,0 +1,33 @@
+/** What a manager passes on from the node of a container, which may be hostile. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { Readable } from 'node:stream'
+import { test } from 'node:test'
+import { passedOn, type RemoteAnswer } from '../../../src/api/routes/remote-containers.ts'
+import { createApiServer } from '../../../src/api/server.ts'
+import { notFound } from '../../../src/base/errors.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+
+test("another node cannot serve a web page from this node's API", async (t) => {
+  const ask = (): Promise<RemoteAnswer> =>
+    Promise.resolve({
+      status: 200,
+      headers: { 'content-type': 'text/html' },
+      upgraded: undefined,
+      body: Readable.from(['<script></script>']),
+    })
+  const routes = passedOn(
+    [{ method: 'GET', path: '/containers/{id}/json', handle: () => assert.fail('the container is not here') }],
+    { glance: () => Promise.reject(notFound('no-such-container', 'not here')), list: () => Promise.resolve([]) },
+    { find: () => Promise.resolve({ containerId: 'c', engine: { ask } }) },
+  )
+  const api = createApiServer({ routes, logger: silentLogger }, { version: '1' })
+  const server = createServer(api.httpOptions)
+  api.serve(server)
+  t.after(() => server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { headers } = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}/containers/web/json`)
+  assert.equal(headers.get('content-type'), 'application/json')
+})
