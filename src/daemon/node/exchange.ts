@@ -34,6 +34,7 @@ import {
   serveBlobs,
   type BlobSource,
   type PeerRequest,
+  type Permit,
 } from '../../runtime/registry/index.ts'
 import { joinHostPort } from './addresses.ts'
 import { hasAddress } from './own-addresses.ts'
@@ -68,6 +69,8 @@ export class BlobExchange {
   /** Addresses for which a refusal was already logged. */
   readonly #refused = new Set<string>()
   readonly #sockets = new Set<Socket>()
+  /** Connections on which a manager has made requests, with its node id. */
+  readonly #ofManagers = new Map<Socket, string>()
   readonly #handshakes = new PendingConnections<Socket>(MAX_HANDSHAKES)
   #identity: SwarmIdentity | undefined
   #server: Server | undefined
@@ -95,6 +98,7 @@ export class BlobExchange {
       this.#identity = identity
       if (identity === undefined || before?.advertiseAddress !== identity.advertiseAddress) await this.#close()
       if (identity === undefined) return
+      this.#closeFormerManagers(identity)
       if (this.#server === undefined) await this.#listen(identity)
       else if (before === undefined || !sameCredentials(before.credentials, identity.credentials))
         this.#server.setSecureContext(serverContextOf(identity.credentials))
@@ -125,7 +129,7 @@ export class BlobExchange {
   }
 
   async #listen(identity: SwarmIdentity): Promise<void> {
-    const { images, logger } = this.#components
+    const { images, clock, logger } = this.#components
     const containers = this.#components.containers()
     const server = createServer({
       ...containers.httpOptions,
@@ -149,6 +153,7 @@ export class BlobExchange {
     })
     const sendBlob = serveBlobs({
       images,
+      clock,
       logger,
       authorise: (ticket, request) => this.#authorise(ticket, request),
     })
@@ -217,13 +222,21 @@ export class BlobExchange {
     return { caller, own }
   }
 
-  #admitManager(request: PeerRequest): void {
+  #admitManager(request: IncomingMessage): void {
     const { caller, own } = this.#caller(request)
     if (caller.role !== 'manager' || !isManagerOf(own, caller.nodeId))
       throw permissionDenied('not-a-manager', 'only managers may access the containers of another node')
+    const { socket } = request
+    if (!this.#ofManagers.has(socket)) socket.once('close', () => this.#ofManagers.delete(socket))
+    this.#ofManagers.set(socket, caller.nodeId)
   }
 
-  async #authorise(ticket: string, request: PeerRequest): Promise<{ readonly targetDigest: string }> {
+  /** A stream, such as a shell in a container, is authorised only at its start. */
+  #closeFormerManagers(own: SwarmIdentity): void {
+    for (const [socket, nodeId] of this.#ofManagers) if (!isManagerOf(own, nodeId)) socket.destroy()
+  }
+
+  async #authorise(ticket: string, request: PeerRequest): Promise<Permit> {
     const { caller, own } = this.#caller(request)
     const targetDigest = checkTicket(ticket, {
       rootPem: own.credentials.ca,
@@ -234,7 +247,7 @@ export class BlobExchange {
     // This error can be retried: this node may not know yet that the other one has joined.
     if (!(await this.#components.isMember(caller.nodeId)))
       throw unavailable('unknown-node', `node ${caller.nodeId} is not a known member of the cluster`)
-    return { targetDigest }
+    return { nodeId: caller.nodeId, targetDigest }
   }
 
   /**

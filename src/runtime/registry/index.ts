@@ -18,5 +18,6 @@ export {
   serveBlobs,
   type HttpPeerOptions,
   type PeerRequest,
+  type Permit,
   type PeerServerOptions,
 } from './peer.ts'

@@ -19,6 +19,7 @@ import {
   resourceExhausted,
   unavailable,
 } from '../../base/errors.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { ContentBlob, ImageService } from '../image/contract.ts'
 import { isDigest } from '../image/reference.ts'
@@ -34,6 +35,10 @@ const VERIFY_HEADER = 'essaim-verify'
  * too much. A refused node tries another one.
  */
 const MOST_TRANSFERS = 16
+/** So that a node that does not read cannot take all places. */
+export const MOST_TRANSFERS_PER_NODE = MOST_TRANSFERS / 2
+/** A transfer ends if the other node takes no chunk for this long. That node can resume it. */
+export const STALL_MS = 60_000
 
 /** The parts of HTTP/1.1 and HTTP/2 requests that are used here. */
 export interface PeerRequest {
@@ -46,30 +51,39 @@ export type PeerResponse = Writable & {
   writeHead(status: number, headers: Readonly<Record<string, string | number>>): unknown
 }
 
+export interface Permit {
+  readonly nodeId: string
+  readonly targetDigest: string
+}
+
 export interface PeerServerOptions {
   readonly images: Pick<ImageService, 'contentBlob' | 'blobsUnder' | 'verifyBlob'>
   /**
-   * Returns the target digest that a ticket is valid for. `request` is the server's own request object, whose
-   * connection identifies the caller.
+   * Returns the node and the target digest that a ticket is valid for. `request` is the server's own request object,
+   * whose connection identifies the caller.
    *
    * @throws permission-denied, unauthenticated when the ticket is invalid or expired; unavailable when this cannot be
    * decided yet
    */
-  readonly authorise: (ticket: string, request: PeerRequest) => Promise<{ readonly targetDigest: string }>
+  readonly authorise: (ticket: string, request: PeerRequest) => Promise<Permit>
+  readonly clock: Clock
   readonly logger: Logger
 }
 
 /** Returns a request listener for an HTTP/1.1 or HTTP/2 server. It answers every request and never throws. */
 export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, response: PeerResponse) => void {
-  let transfers = 0
+  /** The receiver of each running transfer. */
+  const receivers: string[] = []
   const answer = async (request: PeerRequest, response: PeerResponse): Promise<void> => {
-    if (transfers >= MOST_TRANSFERS)
+    const { nodeId, digest } = await permitted(options, request)
+    const ofNode = receivers.filter((each) => each === nodeId).length
+    if (receivers.length >= MOST_TRANSFERS || ofNode >= MOST_TRANSFERS_PER_NODE)
       throw resourceExhausted('peer-busy', 'too many transfers', { facts: { status: 503 } })
-    transfers += 1
+    receivers.push(nodeId)
     try {
-      await sendBlob(options, request, response)
+      await sendBlob(options, digest, request, response)
     } finally {
-      transfers -= 1
+      receivers.splice(receivers.indexOf(nodeId), 1)
     }
   }
   return (request, response) => {
@@ -80,15 +94,28 @@ export function serveBlobs(options: PeerServerOptions): (request: PeerRequest, r
   }
 }
 
-async function sendBlob(options: PeerServerOptions, request: PeerRequest, response: PeerResponse): Promise<void> {
+/** Returns the calling node and the blob that it asks for. Throws unless its ticket covers that blob. */
+async function permitted(
+  options: PeerServerOptions,
+  request: PeerRequest,
+): Promise<{ readonly nodeId: string; readonly digest: string }> {
   const path = request.url ?? ''
   const digest = path.startsWith(PEER_PATH) ? path.slice(PEER_PATH.length) : ''
   if (request.method !== 'GET' || !isDigest(digest)) throw notFound('no-such-blob', 'no such blob')
   const authorization = request.headers.authorization ?? ''
   if (!authorization.startsWith(TICKET_SCHEME)) throw permissionDenied('no-ticket', 'a ticket is needed')
-  const { targetDigest } = await options.authorise(authorization.slice(TICKET_SCHEME.length), request)
+  const { nodeId, targetDigest } = await options.authorise(authorization.slice(TICKET_SCHEME.length), request)
   // The answer is the same as for a missing blob, so that a ticket reveals nothing about other images.
   if (!options.images.blobsUnder(targetDigest).includes(digest)) throw notFound('no-such-blob', 'no such blob')
+  return { nodeId, digest }
+}
+
+async function sendBlob(
+  options: PeerServerOptions,
+  digest: string,
+  request: PeerRequest,
+  response: PeerResponse,
+): Promise<void> {
   const blob = await wholeBlob(options, digest, request.headers[VERIFY_HEADER] !== undefined)
   const start = Number(/^bytes=(\d{1,15})-$/.exec(request.headers.range ?? '')?.[1] ?? 0)
   if (start > 0 && start >= blob.size) {
@@ -99,7 +126,25 @@ async function sendBlob(options: PeerServerOptions, request: PeerRequest, respon
   const headers = { 'content-type': 'application/octet-stream', 'content-length': blob.size - start }
   if (start === 0) response.writeHead(200, headers)
   else response.writeHead(206, { ...headers, 'content-range': `bytes ${start}-${blob.size - 1}/${blob.size}` })
-  await pipeline(blob.open(start), response)
+  await pipeUnlessStalled(blob.open(start), response, options.clock)
+}
+
+async function pipeUnlessStalled(source: Readable, response: PeerResponse, clock: Clock): Promise<void> {
+  // Rejects by itself, because a response that waits behind another one on its connection never reports its end.
+  const stalled = Promise.withResolvers<never>()
+  let hasMoved = true
+  const timer = clock.every(STALL_MS, () => {
+    if (!hasMoved) stalled.reject(unavailable('transfer-too-slow', 'the other node does not read the blob'))
+    hasMoved = false
+  })
+  try {
+    const sent = pipeline(source, response)
+    source.on('data', () => (hasMoved = true))
+    await Promise.race([sent, stalled.promise])
+  } finally {
+    timer.clear()
+    source.destroy()
+  }
 }
 
 /** Returns a blob of an image on this node. A missing blob was damaged and deleted. */

@@ -10,6 +10,7 @@ import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { Agent } from 'undici'
 import { hasCode, permissionDenied, unavailable } from '../../../src/base/errors.ts'
+import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { httpPeer, serveBlobs, type BlobSource } from '../../../src/runtime/registry/index.ts'
 import {
@@ -47,10 +48,11 @@ describe('images from another node', () => {
   async function serve({ images }: Store): Promise<string> {
     const listener = serveBlobs({
       images,
+      clock: systemClock(),
       logger: silentLogger,
       authorise: (ticket) =>
         ticket.startsWith('good:')
-          ? Promise.resolve({ targetDigest: ticket.slice(5) })
+          ? Promise.resolve({ nodeId: 'taker', targetDigest: ticket.slice(5) })
           : Promise.reject(permissionDenied('bad-ticket', 'no')),
     })
     const server = createServer(listener)
@@ -205,7 +207,8 @@ describe('images from another node', () => {
       serveBlobs({
         images: giver.images,
         logger: silentLogger,
-        authorise: () => Promise.resolve({ targetDigest: target }),
+        clock: systemClock(),
+        authorise: () => Promise.resolve({ nodeId: 'taker', targetDigest: target }),
       }),
     )
     server.listen(0, '127.0.0.1')

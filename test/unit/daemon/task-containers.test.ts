@@ -167,6 +167,16 @@ describe('containers of tasks on another node', () => {
     if (!connection.destroyed) await once(connection, 'close')
   })
 
+  test('a manager that is demoted loses its streams', async (t) => {
+    const own = identities.get('worker')!
+    t.after(() => exchange.become(own))
+    const attach = { method: 'POST', path: `/v1.50/containers/${CONTAINER}/attach`, upgrade: true }
+    const connection = (await ask('manager', attach)).upgraded!
+    const closed = new Promise((resolve) => connection.resume().once('close', resolve).once('end', resolve))
+    await exchange.become({ ...own, managers: [] })
+    await closed
+  })
+
   test('workers and demoted managers are refused, whatever their certificate says', async () => {
     for (const who of ['neighbour', 'demoted']) {
       const answer = await ask(who, {})
