@@ -7,11 +7,17 @@
 export const MAX_MESSAGE_BYTES = 4 * 1024 * 1024
 /** Limit for a reply to another manager or to the own node. A list of 10,000 nodes or services has about 30 MB. */
 export const MAX_REPLY_BYTES = 64 * 1024 * 1024
-/** An agent needs two streams. A follower sends its relay and all forwarded calls of its users over one connection. */
+/** A follower sends all forwarded calls of its users over one connection. */
 export const MAX_STREAMS_PER_CONNECTION = 1_000
+
 /**
- * Limits for clients that are not nodes of the cluster. A request is read before it is authorised, so with the limits
- * above, one such connection could use 4 GB. Joining needs one request of about 600 bytes at a time.
+ * A worker has one stream on each connection, and for a moment its successor. Each stream can hold an unfinished
+ * request in the manager's memory. So this limit and `MAX_CONNECTIONS_PER_NODE` leave a hostile worker 1 GiB.
+ */
+export const MAX_WORKER_STREAMS = 4
+/**
+ * Limits for clients that are not nodes of the cluster. A request is read before it is authorised, and there can be a
+ * thousand such clients. Joining needs one request of about 600 bytes at a time.
  */
 export const MAX_ANONYMOUS_MESSAGE_BYTES = 32 * 1024
 export const MAX_ANONYMOUS_STREAMS = 4

@@ -1,6 +1,6 @@
 /** The two servers of a manager: the control port with mutual TLS, and the unix socket for its own machine. */
 import { chmod, rename, rm } from 'node:fs/promises'
-import { Server, ServerCredentials, type ConnectionInjector, type ServerOptions } from '@grpc/grpc-js'
+import { Server, ServerCredentials, setLogger, type ConnectionInjector, type ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../base/clock.ts'
 import { permissionDenied, unauthenticated } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -26,6 +26,7 @@ import {
   MAX_ANONYMOUS_MESSAGE_BYTES,
   MAX_ANONYMOUS_STREAMS,
   MAX_STREAMS_PER_CONNECTION,
+  MAX_WORKER_STREAMS,
 } from './limits.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import { TlsListener, type Peer } from './tls-listener.ts'
@@ -70,8 +71,12 @@ export interface ControlServerComponents {
 
 export class ControlServer {
   readonly #listener: TlsListener
-  readonly #forNodes = innerServer(SERVER_OPTIONS)
-  readonly #forAnonymous = innerServer(ANONYMOUS_OPTIONS)
+  /** By the role in the client's certificate. Each has its own limits. */
+  readonly #servers = {
+    manager: innerServer(SERVER_OPTIONS),
+    worker: innerServer({ ...SERVER_OPTIONS, 'grpc.max_concurrent_streams': MAX_WORKER_STREAMS }),
+    anonymous: innerServer(ANONYMOUS_OPTIONS),
+  }
   /** Connections with a call that only managers may make. */
   readonly #privileged = new WeakSet<Peer>()
   readonly #components: ControlServerComponents
@@ -88,8 +93,7 @@ export class ControlServer {
         logger: components.logger,
         onConnection: (socket, peer) => {
           const isNode = peer.kind === 'node' && !components.isRemoved(peer.identity.nodeId)
-          const { injector } = isNode ? this.#forNodes : this.#forAnonymous
-          injector.injectConnection(socket)
+          this.#servers[isNode ? peer.identity.role : 'anonymous'].injector.injectConnection(socket)
         },
       },
       options,
@@ -111,19 +115,23 @@ export class ControlServer {
       admitAnonymous: (address) => rate.take(address),
       onLeader: (method, request, call, serveHere) => components.leaderProxy.serve(method, request, call, serveHere),
     }
-    for (const { server } of [this.#forNodes, this.#forAnonymous])
+    for (const { server } of Object.values(this.#servers))
       for (const service of components.services) addService(server, service, adapter)
   }
 
   start(): Promise<void> {
+    // By default, grpc-js prints each invalid header of any client in full. A stranger could fill the disk.
+    setLogger({
+      error: (...parts: unknown[]) => this.#components.logger.debug({ parts }, 'message of the gRPC library'),
+    })
     return this.#listener.start()
   }
 
   async stop(): Promise<void> {
-    const both = [this.#forNodes, this.#forAnonymous]
-    for (const { injector } of both) injector.destroy()
+    const all = Object.values(this.#servers)
+    for (const { injector } of all) injector.destroy()
     await this.#listener.stop()
-    for (const { server } of both) server.forceShutdown()
+    for (const { server } of all) server.forceShutdown()
   }
 
   get port(): number {

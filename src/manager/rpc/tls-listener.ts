@@ -157,6 +157,13 @@ export class TlsListener {
     const peer = this.#judge(socket)
     this.#handshakes.known(socket)
     socket.on('error', () => undefined)
+    // Calls name their connection only by the client's address and port. Two connections can share these if they lead
+    // to different addresses of this machine. The calls of one would then get the rights of the other.
+    if (this.#peers.has(peer.address)) {
+      this.#logRefusal(socket.remoteAddress, 'another connection comes from the same port')
+      socket.destroy()
+      return
+    }
     if (peer.kind === 'refused') this.#logRefusal(socket.remoteAddress, peer.reason)
     if (peer.kind === 'node') this.#admitNode(socket, peer.identity.nodeId)
     else if (!this.#admitAnonymous(socket)) return
