@@ -791,6 +791,8 @@ export interface NodeCertificate {
   readonly error: string;
   readonly csrPem: string;
   readonly certificatePem: string;
+  /** Latest expiry of the node's earlier certificates (ms). They may have a longer life than this one. */
+  readonly earlierExpiryMs: number;
 }
 
 export interface Node {
@@ -911,7 +913,7 @@ export interface RootCa {
   readonly joinTokens: JoinTokens | undefined;
   readonly rotation: RootCa_RootRotation | undefined;
   readonly lastForcedRotation: number;
-  /** Earlier roots. A node that was offline may still trust one of them. */
+  /** The previous root, which a node that was offline may still trust. */
   readonly retired: readonly RootCa_RetiredRoot[];
 }
 
@@ -1087,10 +1089,19 @@ export interface Cluster {
   /** Counter for Raft ids. Other numbers, such as ordinals and VNIs, are derived from the existing objects. */
   readonly nextRaftId: number;
   /** Not part of the spec, because `docker swarm update` drops the fields of the spec that it does not know. */
-  readonly http: HttpSettings | undefined;
+  readonly http:
+    | HttpSettings
+    | undefined;
+  /** Workers that were managers: node id → start of validity of its last certificate as a manager (ms). */
+  readonly demotedNodes: { [key: string]: number };
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
+  readonly key: string;
+  readonly value: number;
+}
+
+export interface Cluster_DemotedNodesEntry {
   readonly key: string;
   readonly value: number;
 }
@@ -6912,7 +6923,7 @@ export const ManagerStatus = {
 };
 
 function createBaseNodeCertificate(): NodeCertificate {
-  return { role: 0, state: 0, error: "", csrPem: "", certificatePem: "" };
+  return { role: 0, state: 0, error: "", csrPem: "", certificatePem: "", earlierExpiryMs: 0 };
 }
 
 export const NodeCertificate = {
@@ -6931,6 +6942,9 @@ export const NodeCertificate = {
     }
     if (message.certificatePem !== "") {
       writer.uint32(42).string(message.certificatePem);
+    }
+    if (message.earlierExpiryMs !== 0) {
+      writer.uint32(48).int64(message.earlierExpiryMs);
     }
     return writer;
   },
@@ -6977,6 +6991,13 @@ export const NodeCertificate = {
 
           message.certificatePem = reader.string();
           continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.earlierExpiryMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6996,6 +7017,7 @@ export const NodeCertificate = {
     message.error = object.error ?? "";
     message.csrPem = object.csrPem ?? "";
     message.certificatePem = object.certificatePem ?? "";
+    message.earlierExpiryMs = object.earlierExpiryMs ?? 0;
     return message;
   },
 };
@@ -9512,6 +9534,7 @@ function createBaseCluster(): Cluster {
     featureLevel: 0,
     nextRaftId: 0,
     http: undefined,
+    demotedNodes: {},
   };
 }
 
@@ -9553,6 +9576,9 @@ export const Cluster = {
     if (message.http !== undefined) {
       HttpSettings.encode(message.http, writer.uint32(98).fork()).ldelim();
     }
+    Object.entries(message.demotedNodes).forEach(([key, value]) => {
+      Cluster_DemotedNodesEntry.encode({ key: key as any, value }, writer.uint32(106).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -9650,6 +9676,16 @@ export const Cluster = {
 
           message.http = HttpSettings.decode(reader, reader.uint32());
           continue;
+        case 13:
+          if (tag !== 106) {
+            break;
+          }
+
+          const entry13 = Cluster_DemotedNodesEntry.decode(reader, reader.uint32());
+          if (entry13.value !== undefined) {
+            message.demotedNodes[entry13.key] = entry13.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9689,6 +9725,15 @@ export const Cluster = {
     message.http = (object.http !== undefined && object.http !== null)
       ? HttpSettings.fromPartial(object.http)
       : undefined;
+    message.demotedNodes = Object.entries(object.demotedNodes ?? {}).reduce<{ [key: string]: number }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.Number(value);
+        }
+        return acc;
+      },
+      {},
+    );
     return message;
   },
 };
@@ -9743,6 +9788,62 @@ export const Cluster_BlacklistedCertificatesEntry = {
   },
   fromPartial(object: DeepPartial<Cluster_BlacklistedCertificatesEntry>): Cluster_BlacklistedCertificatesEntry {
     const message = createBaseCluster_BlacklistedCertificatesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseCluster_DemotedNodesEntry(): Cluster_DemotedNodesEntry {
+  return { key: "", value: 0 };
+}
+
+export const Cluster_DemotedNodesEntry = {
+  encode(message: Cluster_DemotedNodesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(16).int64(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Cluster_DemotedNodesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCluster_DemotedNodesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.value = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Cluster_DemotedNodesEntry>): Cluster_DemotedNodesEntry {
+    return Cluster_DemotedNodesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Cluster_DemotedNodesEntry>): Cluster_DemotedNodesEntry {
+    const message = createBaseCluster_DemotedNodesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? 0;
     return message;

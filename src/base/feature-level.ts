@@ -36,6 +36,9 @@ export const DEVICES_AND_IMAGE_MOUNTS_LEVEL = 4
  */
 export const AUTOMATION_LEVEL = 4
 
+/** Needed for `Cluster.demoted_nodes` and `NodeCertificate.earlier_expiry_ms`, which an earlier build drops. */
+export const OLD_CERTIFICATES_LEVEL = 4
+
 /**
  * Checks that the cluster supports a feature. Callers of the leader use this, because the leader may run an earlier
  * build.

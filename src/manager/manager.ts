@@ -27,7 +27,13 @@ import { attachmentsService, createControlHandlers, createWebhookHandlers } from
 import { linearizable } from './control/linearizable.ts'
 import { LeaderLoops, leadershipOf } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
-import { createClusterVerbs, createMembershipHandlers, createNodeVerbs, createRoleManager } from './membership/index.ts'
+import {
+  createClusterVerbs,
+  createMembershipHandlers,
+  createNodeVerbs,
+  createRoleManager,
+  writeRole,
+} from './membership/index.ts'
 import { createOrchestration } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
 import {
@@ -41,7 +47,7 @@ import {
 import type { NodeRoleName } from './rpc/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
 import { stateMachineOf } from './state-machine.ts'
-import { createStore, type LeaderLoop, type Store } from './store/index.ts'
+import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -240,11 +246,15 @@ class ComposedManager implements Manager {
   }
 
   /**
-   * Applies the Raft settings of the cluster's spec and its list of removed nodes. Each manager takes its own snapshots.
+   * Applies the Raft settings of the cluster's spec and its removed and demoted nodes. Each manager takes its own
+   * snapshots.
    */
   #tuneRaft(): void {
     const cluster = this.store.view((view) => view.cluster())
-    this.raft.refuseNodes(Object.keys(cluster?.blacklistedCertificates ?? {}))
+    this.raft.refuseNodes({
+      removed: Object.keys(cluster?.blacklistedCertificates ?? {}),
+      demoted: cluster?.demotedNodes ?? {},
+    })
     const { snapshotInterval = 0, logEntriesForSlowFollowers = 0 } = cluster?.spec?.raft ?? {}
     this.raft.tune({
       ...(snapshotInterval > 0 ? { snapshotEntries: snapshotInterval } : {}),
@@ -326,7 +336,7 @@ class ComposedManager implements Manager {
       others.map((id) =>
         this.store.update((view) => {
           const node = view.get('node', id)
-          if (node) view.update('node', asUnknownWorker(node))
+          if (node) writeAsUnknownWorker(view, node)
         }),
       ),
     )
@@ -335,22 +345,16 @@ class ComposedManager implements Manager {
 }
 
 /**
- * Returns a node for a recovered cluster, as a worker with an unknown state, because its state in the store is out of
+ * Writes a node of a recovered cluster as a worker with an unknown state, because its state in the store is out of
  * date.
  */
-function asUnknownWorker(node: Node): Node {
+function writeAsUnknownWorker(view: WriteView, node: Node): void {
   const status: NodeStatus = {
     address: node.status?.address ?? '',
     state: node.status?.state === NodeState.DOWN ? NodeState.DOWN : NodeState.DISCONNECTED,
     message: 'no heartbeat since the cluster was recovered',
     restartGraceMs: 0,
   }
-  if (node.spec?.desiredRole !== NodeRole.MANAGER) return { ...node, status }
-  return {
-    ...node,
-    status,
-    spec: { ...node.spec, desiredRole: NodeRole.WORKER },
-    role: NodeRole.WORKER,
-    manager: undefined,
-  }
+  if (node.spec?.desiredRole !== NodeRole.MANAGER) view.update('node', { ...node, status })
+  else writeRole(view, { ...node, status, spec: { ...node.spec, desiredRole: NodeRole.WORKER } }, NodeRole.WORKER)
 }

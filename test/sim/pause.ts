@@ -83,7 +83,7 @@ export class Stoppable {
       notifyRemoved: (raftId) => transport.notifyRemoved(raftId),
       isReachable: (raftId) => transport.isReachable(raftId),
       setCredentials: (credentials) => transport.setCredentials(credentials),
-      refuseNodes: (nodeIds) => transport.refuseNodes(nodeIds),
+      refuseNodes: (nodes) => transport.refuseNodes(nodes),
     }
   }
 }

@@ -1,4 +1,5 @@
 /** Decides which certificate a client receives. Pure. */
+import { certificatesOf } from '../../base/certificate-chain.ts'
 import { invalidArgument, notFound, unauthenticated } from '../../base/errors.ts'
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
@@ -78,6 +79,12 @@ export function issuingRoot(cluster: Cluster, nowMs: number): IssuingRoot {
  */
 export function trustRoot(cluster: Cluster | undefined): string {
   return cluster?.rootCa?.certificatePem ?? ''
+}
+
+/** Returns when the last of all certificates that the node has received expires; 0 if it has none. */
+export function lastExpiryMs({ certificate }: Node): number {
+  const [current] = certificatesOf(certificate?.certificatePem ?? '')
+  return Math.max(current?.validToDate.getTime() ?? 0, certificate?.earlierExpiryMs ?? 0)
 }
 
 /** Returns the blacklist with a removed node added. Each entry is kept until the node's certificate expires. */

@@ -69,7 +69,6 @@ export function finishedRoot(
   if (!root || !rotation || rotation.certificatePem !== nextPem || !planRound(rotation, nodes, new Map(), 0).converged)
     return undefined
   const { certificatePem, keyPem, crossSignedPem } = rotation
-  const retired = root.retired.filter(({ untilMs }) => untilMs > parts.nowMs)
   return {
     ...root,
     certificatePem,
@@ -80,8 +79,9 @@ export function finishedRoot(
       manager: newJoinToken(certificatePem, parts.random),
     },
     rotation: undefined,
-    // A node that has just disconnected trusts the old root until it returns or its certificate expires.
-    retired: [...retired, { crossSignedPem, untilMs: lastEndMs(nodes) }],
+    // A node that has just disconnected trusts the old root until it returns or its certificate expires. No node
+    // trusts an earlier root: each has received the old one together with its new certificate.
+    retired: [{ crossSignedPem, untilMs: lastEndMs(nodes) }],
   }
 }
 

@@ -2,7 +2,8 @@
  * The handlers of the CA service. `IssueCertificate` runs on the leader. The others run on every manager and use its
  * copy of the store.
  */
-import { EssaimError, failedPrecondition, messageOf } from '../../base/errors.ts'
+import { EssaimError, failedPrecondition, messageOf, unavailable } from '../../base/errors.ts'
+import { OLD_CERTIFICATES_LEVEL } from '../../base/feature-level.ts'
 import type { Clock } from '../../base/clock.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -22,6 +23,7 @@ import {
   certificateLifeMs,
   decideIssuance,
   issuingRoot,
+  lastExpiryMs,
   roleNumber,
   trustRoot,
   type Issuance,
@@ -136,11 +138,16 @@ class Issuer {
     signal: AbortSignal,
   ): Promise<void> {
     const role = roleNumber(issuance.role)
-    const certificate = { role, state: IssuanceState.ISSUED, error: '', csrPem: request.csrPem, certificatePem }
+    const { csrPem } = request
+    const certificate = { role, state: IssuanceState.ISSUED, error: '', csrPem, certificatePem, earlierExpiryMs: 0 }
     await this.#components.store.update((view) => {
       const known = view.get('node', nodeId)
       if (known) {
-        view.update('node', { ...known, certificate })
+        if (issuance.role === 'manager' && known.role !== role)
+          throw unavailable('role-changed', `node ${nodeId} was demoted while its certificate was signed: ask again`)
+        const isStored = (view.cluster()?.featureLevel ?? 0) >= OLD_CERTIFICATES_LEVEL
+        const earlierExpiryMs = isStored ? lastExpiryMs(known) : 0
+        view.update('node', { ...known, certificate: { ...certificate, earlierExpiryMs } })
         return
       }
       if (issuance.kind === 'renewal')

@@ -2,7 +2,6 @@
  * Handlers for ListNodes, GetNode, UpdateNode and RemoveNode. They run on the leader, because only it knows which
  * managers are reachable.
  */
-import { X509Certificate } from 'node:crypto'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { ControlService } from '../../../proto/gen/control.ts'
@@ -15,9 +14,10 @@ import {
   type Node,
   type NodeSpec,
 } from '../../../proto/gen/objects.ts'
-import { blacklistWith } from '../ca/issuance.ts'
+import { blacklistWith, lastExpiryMs } from '../ca/issuance.ts'
 import type { MemberStatus, RaftNode } from '../raft/contract.ts'
 import type { Handlers } from '../rpc/contract.ts'
+import { withoutDemotion } from './roles.ts'
 import { batch } from '../store/batch.ts'
 import type { Store, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -144,11 +144,10 @@ function orphan(view: WriteView, taskId: string, nowMs: number): void {
 }
 
 function withBlacklisted(cluster: Cluster, node: Node, nowMs: number): Cluster {
-  const pem = node.certificate?.certificatePem ?? ''
-  if (pem === '') return cluster
-  const expiresAtMs = new X509Certificate(pem).validToDate.getTime()
+  const expiresAtMs = lastExpiryMs(node)
+  if (expiresAtMs === 0) return cluster
   return {
-    ...cluster,
+    ...withoutDemotion(cluster, node.id),
     blacklistedCertificates: blacklistWith(cluster.blacklistedCertificates, node.id, expiresAtMs, nowMs),
   }
 }

@@ -11,6 +11,7 @@ import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, LeaderLoop, Store } from '../store/contract.ts'
 import { planFeatureLevel, planRoles, type RoleStep } from './role-plan.ts'
+import { writeRole } from './roles.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */
 const RETRY_MS = 1_000
@@ -46,7 +47,7 @@ class RoleManager extends RoundLoop {
         await store.update((view) => {
           const node = view.get('node', step.nodeId)
           // The leader that removed the member may have failed before it could write that to the node.
-          if (node && node.role !== step.role) view.update('node', { ...node, role: step.role, manager: undefined })
+          if (node && node.role !== step.role) writeRole(view, node, step.role)
         }, signal)
       },
       transfer: (_step, signal) => raft.transferLeadership(undefined, signal),

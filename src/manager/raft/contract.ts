@@ -101,6 +101,13 @@ export interface PeerPolicy {
   readonly organizationalUnit?: string
 }
 
+export interface RefusedNodes {
+  /** Ids of the nodes that were removed from the cluster. */
+  readonly removed: readonly string[]
+  /** By node id: its certificates whose validity starts at this time (ms) or earlier are from before its demotion. */
+  readonly demoted: Readonly<Record<string, number>>
+}
+
 /** How the node starts. */
 export type RaftStart =
   /** Starts the first member of a new cluster. Throws `raft-state-exists` if the folder already holds a log. */
@@ -234,10 +241,10 @@ export interface RaftNode {
    * that unsubscribes.
    */
   onStateChange(listener: (status: RaftStatus) => void): () => void
-  /** Sets renewed certificates. Open connections stay open. */
+  /** Sets renewed certificates. Open connections of members stay open. */
   setCredentials(credentials: RaftCredentials): void
-  /** Refuses connections of nodes that were removed from the cluster, although their certificates are still valid. */
-  refuseNodes(nodeIds: readonly string[]): void
+  /** Refuses connections of nodes that are no managers any more, although their certificates are still valid. */
+  refuseNodes(nodes: RefusedNodes): void
   /** Rewrites log and snapshot with a new key. Resolves when no file on disk needs the old key. */
   rotateKey(current: Uint8Array): Promise<void>
   /** Changes the given values from now on and keeps the others. */

@@ -14,6 +14,7 @@ import type {
   RaftSettings,
   RaftStatus,
   RaftTuning,
+  RefusedNodes,
   StateMachine,
 } from './contract.ts'
 import { notLeader, stopped, tooLarge } from './driver/errors.ts'
@@ -403,7 +404,7 @@ class ThreadedRaftNode implements RaftNode {
     this.#post({ kind: 'credentials', credentials })
   }
 
-  refuseNodes(nodeIds: readonly string[]): void {
-    this.#post({ kind: 'refuse-nodes', nodeIds })
+  refuseNodes(nodes: RefusedNodes): void {
+    this.#post({ kind: 'refuse-nodes', nodes })
   }
 }

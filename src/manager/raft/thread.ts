@@ -92,7 +92,7 @@ class RaftThread {
         this.#driver?.setCredentials(message.credentials)
         break
       case 'refuse-nodes':
-        this.#driver?.refuseNodes(message.nodeIds)
+        this.#driver?.refuseNodes(message.nodes)
         break
       case 'tune':
         this.#driver?.tune(message.tuning)

@@ -3,11 +3,14 @@ import { existsSync, readFileSync } from 'node:fs'
 import path from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { connect } from 'node:tls'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { ManagerPhase } from '../../../proto/gen/local.ts'
 import { NodeRole, Reachability, type Node } from '../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../src/base/errors.ts'
 import { identify } from '../../../src/base/process-identity.ts'
+import { encodeHello } from '../../../src/manager/raft/transport/link.ts'
+import { framed } from '../../../src/manager/raft/transport/wire.ts'
 import { openManagerChannel, serverStream } from '../../../src/manager/rpc/client.ts'
 import { TestSwarm, until, type TestNode } from './swarm-nodes.ts'
 
@@ -208,6 +211,40 @@ test('a demoted manager loses the streams that it has opened before', LIMIT, asy
   )
   await one.setRole(two.id, NodeRole.WORKER)
   await assert.rejects(Readable.from(events).toArray(), { code: 'rpc-failed' })
+})
+
+test('a demoted manager is refused on the Raft port until it is promoted again', LIMIT, async (t) => {
+  await using swarm = new TestSwarm()
+  const [one, two] = [await swarm.add(), await swarm.add()]
+  const managersAre = (count: number): Promise<unknown> =>
+    until(
+      `${count} managers vote`,
+      () => one.status(),
+      ({ managerState }) => managerState?.managerCount === count,
+    )
+  await one.init()
+  await two.join(one, (await one.tokens()).manager)
+  await managersAre(2)
+  const { id } = two
+  const { certificate: cert, privateKey: key } = two.swarm.identity()!.credentials
+  await one.setRole(id, NodeRole.WORKER)
+  await until(
+    'it is a worker',
+    () => one.control.getNode({ reference: id }),
+    ({ role }) => role === NodeRole.WORKER,
+  )
+  // It claims a member id that the other manager has never heard of, as a manager that joined later would.
+  const socket = connect({ host: one.address, port: 7946, cert, key, rejectUnauthorized: false })
+  t.after(() => socket.destroy())
+  socket.write(framed(encodeHello({ raftId: 99, nodeId: id, address: 'x:1', raftPort: 1 }, 1, 'messages', 0)))
+  const answer = await new Promise((resolve) => socket.on('error', resolve).on('close', resolve).on('data', resolve))
+  assert.ok(!Buffer.isBuffer(answer))
+  await one.setRole(id, NodeRole.MANAGER)
+  await until(
+    'the demotion is forgotten',
+    () => one.cluster(),
+    ({ demotedNodes }) => !(id in demotedNodes),
+  )
 })
 
 test('a manager that was demoted while it was down learns of it when it comes back', LIMIT, async () => {

@@ -3,11 +3,13 @@
  * without Raft.
  */
 import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
+import { connect as connectHttp2, type ClientHttp2Session } from 'node:http2'
 import { connect } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { connect as tlsConnect } from 'node:tls'
+import { connect as tlsConnect, type TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, type sendUnaryData } from '@grpc/grpc-js'
 import { CAService } from '../../../proto/gen/ca.ts'
 import { ControlService } from '../../../proto/gen/control.ts'
@@ -24,6 +26,7 @@ import {
   completeSpec,
   createClusterVerbs,
   createMembershipHandlers,
+  createNodeVerbs,
   newCluster,
   newFirstNode,
 } from '../../../src/manager/membership/index.ts'
@@ -38,6 +41,7 @@ import {
   type NodeCredentials,
   type ServiceDefinitionOf,
 } from '../../../src/manager/rpc/index.ts'
+import { MAX_WORKER_STREAMS } from '../../../src/manager/rpc/limits.ts'
 import type { RequestOf, ReplyOf } from '../../../src/manager/rpc/contract.ts'
 import type { NodeRoleName } from '../../../src/manager/rpc/identity.ts'
 import { createStore, type Store } from '../../../src/manager/store/index.ts'
@@ -68,12 +72,24 @@ async function leaf(
   }
 }
 
+const UNAUTHENTICATED = '16'
+
+/** Calls `GetCluster` without a gRPC client, and returns the status of a refusal. */
+async function statusOf(session: ClientHttp2Session, headers = {}): Promise<string | undefined> {
+  const target = { ':method': 'POST', ':path': ControlService.getCluster.path, 'content-type': 'application/grpc' }
+  const call = session.request({ ...target, ...headers })
+  const [response] = (await once(call.end(Buffer.alloc(5)).resume(), 'response')) as [Record<string, string>]
+  return response['grpc-status']
+}
+
 describe('the control port', () => {
   const warnings: { readonly facts: Readonly<Record<string, unknown>>; readonly message: string }[] = []
   const logger: Logger = {
     ...silentLogger,
     warn: (facts, message) => void warnings.push({ facts: { ...facts }, message }),
   }
+  const clock = systemClock({ keepAlive: false })
+  const raft = { status: () => ({ members: [] }) } as unknown as RaftNode
   const removed = new Set<string>()
   const demoted = new Set<string>()
   /** Brings the store up to date, as the Raft group does. */
@@ -88,7 +104,6 @@ describe('the control port', () => {
   before(async () => {
     root = await createRoot({ random: systemRandom }, Date.now())
     credentials = new RotatingCredentials(await leaf(root, { role: 'manager', nodeId: 'm1' }))
-    const clock = systemClock({ keepAlive: false })
     const proposer = new MemoryProposer()
     store = createStore({ proposer, clock })
     proposer.attach(store)
@@ -96,8 +111,13 @@ describe('the control port', () => {
     await addManager('m1')
     const found = store.view((view) => view.cluster()?.rootCa?.joinTokens)
     tokens = { worker: found?.worker ?? '', manager: found?.manager ?? '' }
-    const raft = { status: () => ({ members: [] }) } as unknown as RaftNode
-    server = new ControlServer(
+    server = serverOn(HOST)
+    await server.start()
+    address = `${HOST}:${String(server.port)}`
+  })
+
+  function serverOn(host: string): ControlServer {
+    return new ControlServer(
       {
         credentials,
         clock,
@@ -129,11 +149,9 @@ describe('the control port', () => {
           },
         ],
       },
-      { host: HOST, port: 0, clusterId: CLUSTER_ID },
+      { host, port: 0, clusterId: CLUSTER_ID },
     )
-    await server.start()
-    address = `${HOST}:${String(server.port)}`
-  })
+  }
   after(() => server.stop())
 
   async function addManager(nodeId: string): Promise<void> {
@@ -259,6 +277,41 @@ describe('the control port', () => {
     }
   })
 
+  test("a stranger does not get a manager's rights by sharing its address and port", async (t) => {
+    const wide = serverOn('0.0.0.0')
+    await wide.start()
+    t.after(() => wide.stop())
+    const dial = async (host: string, localPort: number, own = {}): Promise<TLSSocket> => {
+      const socket = connect({ host, port: wide.port, localAddress: HOST, localPort })
+      const secure = tlsConnect({ socket, rejectUnauthorized: false, ALPNProtocols: ['h2'], ...own })
+      await once(secure, 'secureConnect')
+      return secure.on('error', () => undefined)
+    }
+    const socket = await dial('127.0.0.2', 20_000 + (process.pid % 10_000))
+    const stranger = connectHttp2('https://manager', { createConnection: () => socket }).on('error', () => undefined)
+    assert.equal(await statusOf(stranger), UNAUTHENTICATED)
+    const { certificate, privateKey } = await leaf(root, { role: 'manager' })
+    const manager = await dial(HOST, socket.localPort ?? 0, { cert: certificate, key: privateKey })
+    await new Promise((resolve) => manager.once('data', resolve).once('close', resolve))
+    assert.equal(await statusOf(stranger), UNAUTHENTICATED)
+  })
+
+  test('does not print the invalid headers of a stranger', async (t) => {
+    const printed = t.mock.method(console, 'error', () => undefined)
+    const stranger = connectHttp2(`https://${address}`, { rejectUnauthorized: false })
+    t.after(() => stranger.destroy())
+    assert.equal(await statusOf(stranger, { 'not!valid': 'x' }), UNAUTHENTICATED)
+    assert.equal(printed.mock.callCount(), 0)
+  })
+
+  test('lets a worker keep only a few requests unfinished on a connection', async (t) => {
+    const { certificate, privateKey } = await leaf(root, { role: 'worker' })
+    const worker = connectHttp2(`https://${address}`, { rejectUnauthorized: false, cert: certificate, key: privateKey })
+    t.after(() => worker.destroy())
+    await once(worker, 'remoteSettings')
+    assert.equal(worker.remoteSettings.maxConcurrentStreams, MAX_WORKER_STREAMS)
+  })
+
   test('refuses an oversized request, and keeps serving', async () => {
     const manager = await leaf(root, { role: 'manager' })
     await assert.rejects(call(manager, ControlService.getCluster, { reference: 'x'.repeat(5 * 1024 * 1024) }), {
@@ -346,6 +399,24 @@ describe('the control port', () => {
     const renewed = await requestRenewal([address], joined.credentials, CLUSTER_ID)
     assert.equal(renewed.role, 'manager')
     assert.notEqual(renewed.credentials.privateKey, joined.credentials.privateKey, 'a renewal has a new key')
+  })
+
+  test('refuses a removed node until its longest certificate ends, not only its last one', async () => {
+    const attempt = { addresses: [address], token: tokens.worker, availability: NodeAvailability.ACTIVE }
+    const { nodeId, credentials: long } = await requestFirstCertificate({ ...attempt, nowMs: Date.now() })
+    await store.update((view) => {
+      const cluster = view.cluster()!
+      view.update('cluster', { ...cluster, spec: { ...cluster.spec!, nodeCertExpiryMs: HOUR_MS } })
+    })
+    await requestRenewal([address], long, CLUSTER_ID)
+    await createNodeVerbs({ store, clock, raft }).removeNode(
+      { reference: nodeId, force: true },
+      { caller: { kind: 'local' }, signal: new AbortController().signal },
+    )
+    assert.equal(
+      store.view((view) => view.cluster()?.blacklistedCertificates[nodeId]),
+      new X509Certificate(long.certificate).validToDate.getTime(),
+    )
   })
 
   // The last one: it uses up what this address may ask.

@@ -319,7 +319,7 @@ test('a removed node is notified and its messages are dropped, although its cert
   b.transport.send([message('heartbeat', 1, { from: 2, term: 1 })])
   assert.equal((await a.receive(1)).length, 1)
   const cut = once(b, 'removed')
-  a.transport.refuseNodes(['node2'])
+  a.transport.refuseNodes({ removed: ['node2'], demoted: {} })
   await cut
   // It connects again and again, and speaks as a leader.
   const again = once(b, 'removed')
@@ -328,6 +328,20 @@ test('a removed node is notified and its messages are dropped, although its cert
   b.transport.send([message('append', 1, { from: 2, term: 2 })])
   await again
   assert.equal(a.received.length, 1)
+})
+
+test('a demoted node is heard only with a certificate from after its demotion', async () => {
+  const [a, b] = await connected({ name: 'over TLS', make: tlsTransports })
+  b.once('removed', () => assert.fail('it may have been promoted again'))
+  const cut = once(a, 'unreachable')
+  a.transport.refuseNodes({ removed: [], demoted: { node2: Date.now() } })
+  await cut
+  const greeted = once(a, 'reachable').then(() => 'greeted')
+  // Its link reports each connection that was opened and closed again.
+  const refusedTwice = once(b, 'unreachable').then(() => once(b, 'unreachable').then(() => 'refused'))
+  assert.equal(await Promise.race([greeted, refusedTwice]), 'refused')
+  a.transport.refuseNodes({ removed: [], demoted: { node2: Date.UTC(2001, 0) } })
+  await greeted
 })
 
 test('a member is heard from a new address only when it no longer answers at the old one', async () => {
@@ -404,10 +418,19 @@ describe('a transport over TLS, when a node is removed,', () => {
       for (const frame of [...rest, ...snapshotFrames([{ offset: 3, last: true }])]) peer.write(frame)
     })
     peer.resume()
-    a.transport.refuseNodes(['node2'])
+    a.transport.refuseNodes({ removed: ['node2'], demoted: {} })
     await over
     assert.equal(a.finished, false)
     assert.deepEqual(a.chunks, [])
+  })
+
+  test("closes a stranger's connection when the root of its certificate is replaced", async (t) => {
+    const { a, peer } = await start()
+    t.after(() => peer.destroy())
+    peer.write(helloOf(2, 'messages'))
+    await once(a, 'reachable')
+    a.transport.setCredentials(await (await newTestCa('cluster-a')).issue('node1', 'swarm-manager'))
+    await once(a, 'unreachable')
   })
 
   test('passes over connections that are already closing', async (t) => {
@@ -416,7 +439,7 @@ describe('a transport over TLS, when a node is removed,', () => {
     peer.write(helloOf(1, 'messages'))
     await refusal
     // The refused connection is destroyed, but its `close` event comes in a later turn.
-    a.transport.refuseNodes(['node2'])
+    a.transport.refuseNodes({ removed: ['node2'], demoted: {} })
   })
 })
 

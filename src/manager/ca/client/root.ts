@@ -1,6 +1,6 @@
 /** Decides what a node does with a root certificate that it receives from a manager. Pure. */
 import type { NodeCredentials } from '../../rpc/credentials.ts'
-import { certificatesOf, isIssuedBy, leadsTo, samePem } from '../../../base/certificate-chain.ts'
+import { certificatesOf, leadsTo, samePem } from '../../../base/certificate-chain.ts'
 
 export type RootDecision =
   | 'keep'
@@ -20,10 +20,8 @@ export function decideRoot(credentials: NodeCredentials, offeredPem: string): Ro
  * may offer such roots.
  */
 function isPredecessor(offeredPem: string, { ca, certificate }: NodeCredentials): boolean {
-  const [offered] = certificatesOf(offeredPem)
   const [trusted] = certificatesOf(ca)
-  if (!offered || !trusted) return false
-  return certificatesOf(certificate)
-    .slice(1)
-    .some((each) => each.publicKey.equals(trusted.publicKey) && isIssuedBy(each, offered))
+  const chain = certificatesOf(certificate)
+  const at = chain.findIndex((each) => trusted?.publicKey.equals(each.publicKey))
+  return at > 0 && leadsTo(chain.slice(at).join(''), offeredPem)
 }

@@ -1,7 +1,7 @@
 /** The main loop of a Raft node: passes inputs to the core and executes the work that the core returns. */
 import { failedPrecondition, internalError, messageOf } from '../../../base/errors.ts'
 import type { Timer } from '../../../base/clock.ts'
-import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTuning } from '../contract.ts'
+import type { Member, RaftCredentials, RaftKeys, RaftNode, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
 import { RaftCore, type RaftConfiguration, type Entry, type Message, type Proposed, type Ready } from '../core/index.ts'
 import { openRaftLog, type LogStore } from '../log/index.ts'
 import { Application } from './application.ts'
@@ -471,8 +471,8 @@ export class RaftDriver implements RaftNode {
     this.components.transport.setCredentials(credentials)
   }
 
-  refuseNodes(nodeIds: readonly string[]): void {
-    this.components.transport.refuseNodes(nodeIds)
+  refuseNodes(nodes: RefusedNodes): void {
+    this.components.transport.refuseNodes(nodes)
   }
 
   tune(tuning: Partial<RaftTuning>): void {

@@ -1,7 +1,7 @@
 /** Messages between the manager's thread and the Raft thread. The port keeps their order in both directions. */
 import { EssaimError, messageOf, type ErrorClass } from '../../../base/errors.ts'
 import type { LogLevel } from '../../../base/logger.ts'
-import type { RaftCredentials, RaftSettings, RaftStatus, RaftTuning } from '../contract.ts'
+import type { RaftCredentials, RaftSettings, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
 
 export type CallName =
   | 'stop'
@@ -35,7 +35,7 @@ export type ToThread =
   | { readonly kind: 'abort'; readonly id: number }
   | { readonly kind: 'credentials'; readonly credentials: RaftCredentials }
   | { readonly kind: 'tune'; readonly tuning: Partial<RaftTuning> }
-  | { readonly kind: 'refuse-nodes'; readonly nodeIds: readonly string[] }
+  | { readonly kind: 'refuse-nodes'; readonly nodes: RefusedNodes }
   | { readonly kind: 'applied'; readonly delivery: number }
   | {
       readonly kind: 'snapshot-cut'

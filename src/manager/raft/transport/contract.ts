@@ -1,7 +1,7 @@
 /**
  * The driver's interface to the network. The in-memory transport and the TLS transport pass the same compliance suite.
  */
-import type { Member, RaftCredentials } from '../contract.ts'
+import type { Member, RaftCredentials, RefusedNodes } from '../contract.ts'
 import type { Message } from '../core/index.ts'
 
 /** Destination of a received snapshot. */
@@ -53,6 +53,6 @@ export interface Transport {
   notifyRemoved(raftId: number): void
   isReachable(raftId: number): boolean
   setCredentials(credentials: RaftCredentials): void
-  /** Closes the connections of these nodes and accepts no new ones, but tells them that they are no members any more. */
-  refuseNodes(nodeIds: readonly string[]): void
+  /** Closes the connections of these nodes and accepts no new ones. Tells the removed ones that they are no members. */
+  refuseNodes(nodes: RefusedNodes): void
 }

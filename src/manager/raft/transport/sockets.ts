@@ -2,12 +2,13 @@
  * Connections between managers, with mutual TLS, or plain TCP if there are no credentials. Also checks the peer's
  * identity.
  */
+import { constants, type X509Certificate } from 'node:crypto'
 import net from 'node:net'
 import tls from 'node:tls'
 import { refusalOfCertificate } from '../../../base/certificate-chain.ts'
 import { permissionDenied } from '../../../base/errors.ts'
 import { PendingConnections } from '../../../base/pending-connections.ts'
-import type { Member, PeerPolicy, RaftCredentials } from '../contract.ts'
+import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
 
 const PROTOCOL = 'essaim-raft/1'
 /** Time limit for the TCP and TLS handshakes together. After it, the connection is tried again. */
@@ -40,8 +41,29 @@ export function refusalOf(
   return undefined
 }
 
+/** Returns the peer's certificate. A destroyed socket has none. */
+export function certificateOf(socket: RaftSocket): X509Certificate | undefined {
+  return socket instanceof tls.TLSSocket && !socket.destroyed ? socket.getPeerX509Certificate() : undefined
+}
+
+/** Returns whether the peer is one of these nodes. Its certificate decides, whatever the peer says. */
+export function standingOf(socket: RaftSocket, { removed, demoted }: RefusedNodes): 'removed' | 'demoted' | undefined {
+  const certificate = certificateOf(socket)
+  const nodeId = /^CN=(.*)$/m.exec(certificate?.subject ?? '')?.[1]
+  if (certificate === undefined || nodeId === undefined) return undefined
+  if (removed.includes(nodeId)) return 'removed'
+  return certificate.validFromDate.getTime() <= (demoted[nodeId] ?? -Infinity) ? 'demoted' : undefined
+}
+
 function secureOptions(credentials: RaftCredentials): tls.SecureContextOptions {
-  return { ca: credentials.ca, cert: credentials.certificate, key: credentials.privateKey, minVersion: 'TLSv1.3' }
+  return {
+    ca: credentials.ca,
+    cert: credentials.certificate,
+    key: credentials.privateKey,
+    minVersion: 'TLSv1.3',
+    // A resumed session could continue after its certificate has expired.
+    secureOptions: constants.SSL_OP_NO_TICKET,
+  }
 }
 
 /**

@@ -1,18 +1,29 @@
 /** The transport over TLS, or over plain TCP on loopback for benchmarks and tests. */
-import { TLSSocket } from 'node:tls'
+import type { X509Certificate } from 'node:crypto'
+import type { TLSSocket } from 'node:tls'
+import { certificatesOf, isIssuedBy } from '../../../base/certificate-chain.ts'
 import { invalidArgument, messageOf, unavailable } from '../../../base/errors.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
 import { RateLimit } from '../../../base/rate-limit.ts'
 import type { Random } from '../../../base/random.ts'
 import { Hello, RaftFrame } from '../../../../proto/gen/raft.ts'
-import type { Member, PeerPolicy, RaftCredentials } from '../contract.ts'
+import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
 import type { Message } from '../core/index.ts'
 import type { Transport, TransportEvents } from './contract.ts'
 import { PeerLink, encodeHello, type LinkHost } from './link.ts'
 import { groupOfPeer } from './recovery.ts'
 import { receiveSnapshotFrom, sendSnapshotOver } from './snapshot-stream.ts'
-import { CONNECT_TIMEOUT_MS, connectTo, listenOn, refusalOf, type RaftListener, type RaftSocket } from './sockets.ts'
+import {
+  certificateOf,
+  CONNECT_TIMEOUT_MS,
+  connectTo,
+  listenOn,
+  refusalOf,
+  standingOf,
+  type RaftListener,
+  type RaftSocket,
+} from './sockets.ts'
 import { FrameReader, MAX_FRAME_BYTES, framed, fromWire } from './wire.ts'
 
 /** Interval at which the accepting side sends an empty frame, to show that it is running. See link.ts. */
@@ -58,8 +69,7 @@ class TcpTransport implements Transport {
   /** Number of accepted snapshot connections, by member. */
   readonly #snapshots = new Map<number, number>()
   readonly #warnings: RateLimit
-  /** Ids of nodes that were removed from the cluster. */
-  #refusedNodes: ReadonlySet<string> = new Set()
+  #refused: RefusedNodes = { removed: [], demoted: {} }
 
   constructor(options: TcpTransportOptions) {
     this.#options = options
@@ -89,23 +99,32 @@ class TcpTransport implements Transport {
   }
 
   setCredentials(credentials: RaftCredentials): void {
+    const hasNewRoot = credentials.ca !== this.#credentials?.ca
     this.#credentials = credentials
     this.#listener?.setCredentials(credentials)
+    if (hasNewRoot) this.#closeOutside(certificatesOf(credentials.ca))
   }
 
-  refuseNodes(nodeIds: readonly string[]): void {
-    this.#refusedNodes = new Set(nodeIds)
+  /**
+   * Closes connections with a certificate of another root, whose key may be in foreign hands. Those of members stay,
+   * because a broken connection can cause an election. No impostor keeps their place: the member would replace it.
+   */
+  #closeOutside(roots: readonly X509Certificate[]): void {
+    const ofMembers = [...this.#incoming].flatMap(([raftId, { socket }]) => (this.#links.has(raftId) ? [socket] : []))
     for (const socket of this.#accepted) {
-      // A destroyed socket has no certificate any more. It stays in the set until its `close` event.
-      if (!socket.destroyed && this.#isRefused(socket)) endAsRemoved(socket)
+      const certificate = certificateOf(socket)
+      if (certificate && !ofMembers.includes(socket) && !roots.some((root) => isIssuedBy(certificate, root)))
+        socket.destroy()
     }
   }
 
-  /** By its certificate, whatever it says. */
-  #isRefused(socket: RaftSocket): boolean {
-    if (this.#refusedNodes.size === 0 || !(socket instanceof TLSSocket)) return false
-    const { CN } = socket.getPeerCertificate().subject
-    return typeof CN === 'string' && this.#refusedNodes.has(CN)
+  refuseNodes(nodes: RefusedNodes): void {
+    this.#refused = nodes
+    for (const socket of this.#accepted) {
+      const standing = standingOf(socket, nodes)
+      if (standing === 'removed') endAsRemoved(socket)
+      else if (standing === 'demoted') socket.destroy()
+    }
   }
 
   #self(): Member {
@@ -223,6 +242,7 @@ class TcpTransport implements Transport {
     const refusal =
       this.#whyUntrusted(socket, hello) ??
       this.#recoveryBetween(socket, hello) ??
+      this.#demotionOf(socket) ??
       this.#mistakeIn(hello) ??
       this.#copyIn(hello)
     const peer = hello.self
@@ -267,7 +287,7 @@ class TcpTransport implements Transport {
     if (hello.protocol !== PROTOCOL_VERSION)
       return `the peer uses protocol version ${hello.protocol}, and this manager uses ${PROTOCOL_VERSION}`
     if (this.#credentials === undefined) return undefined
-    if (this.#isRefused(socket)) {
+    if (standingOf(socket, this.#refused) === 'removed') {
       endAsRemoved(socket)
       return "the peer's node was removed from the cluster"
     }
@@ -283,6 +303,13 @@ class TcpTransport implements Transport {
     if (group === 'later') return 'the cluster was recovered elsewhere: this manager is no longer in its raft group'
     endAsRemoved(socket)
     return 'the peer belongs to the raft group from before the recovery, and is no longer a manager'
+  }
+
+  /** The peer is not told that it was removed. This manager may have missed that it was promoted again. */
+  #demotionOf(socket: RaftSocket): string | undefined {
+    return standingOf(socket, this.#refused) === 'demoted'
+      ? "the peer's certificate is from before its demotion"
+      : undefined
   }
 
   #mistakeIn({ to, self }: Hello): string | undefined {

@@ -24,7 +24,7 @@ import { issuingRoot, trustRoot } from '../../../../src/manager/ca/issuance.ts'
 import { changedRoot } from '../../../../src/manager/ca/root-change.ts'
 import { planRoot } from '../../../../src/manager/ca/root-plan.ts'
 import { createRootRotation } from '../../../../src/manager/ca/root-rotation.ts'
-import { PLACE_HELD_MS, MAX_ASKED, planRound } from '../../../../src/manager/ca/rotation-round.ts'
+import { finishedRoot, PLACE_HELD_MS, MAX_ASKED, planRound } from '../../../../src/manager/ca/rotation-round.ts'
 import { createStore, type Store } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
@@ -276,6 +276,19 @@ describe('the effect of an update on the root', () => {
     )
   })
 
+  test('a certificate leads to the last two roots only, however often the root was replaced', async () => {
+    let cluster = clusterOf(root)
+    const { certificate: certificatePem } = await leafOf(root)
+    for (const caForceRotate of [1, 2, 3]) {
+      const during = { ...cluster, rootCa: await changedRoot(parts, cluster, spec({ caForceRotate })) }
+      const next = issuingRoot(during, NOW_MS).certificatePem
+      const tls = { certIssuerPublicKey: publicKeyOf(new X509Certificate(next)) }
+      const nodes = [Node.fromPartial({ certificate: { certificatePem }, description: { tls } })]
+      cluster = { ...during, rootCa: finishedRoot(during, next, nodes, { random: systemRandom, nowMs: NOW_MS }) }
+      assert.equal(issuingRoot(cluster, NOW_MS).chainPem, during.rootCa.rotation?.crossSignedPem)
+    }
+  })
+
   test('a second rotation before the first has ended starts from the root that all trust', async () => {
     const cluster = clusterOf(root)
     const once = { ...cluster, rootCa: await changedRoot(parts, cluster, spec({ caForceRotate: 1 })) }
@@ -302,6 +315,17 @@ describe('what a node does with a root that it is told of', () => {
       'keep',
       'a manager that reads its log again comes by it',
     )
+  })
+
+  test('does not go back by two roots either', async () => {
+    const [first, second, third] = [await newRoot(), await newRoot(), await newRoot()]
+    const leaf = await leafOf(third)
+    const chain = [
+      await crossSign(parts, second, third.certificatePem),
+      await crossSign(parts, first, second.certificatePem),
+    ]
+    const own = { ...leaf, ca: third.certificatePem, certificate: [leaf.certificate, ...chain].join('') }
+    assert.equal(decideRoot(own, first.certificatePem), 'keep')
   })
 })
 

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import {
   ClusterSpec,
+  IssuanceState,
   NodeAvailability,
   NodeRole,
   NodeState,
@@ -18,6 +19,7 @@ import {
   createNodeVerbs,
   newCluster,
   newFirstNode,
+  writeRole,
 } from '../../../../src/manager/membership/index.ts'
 import type { MemberStatus, RaftStatus } from '../../../../src/manager/raft/contract.ts'
 import type { CallContext } from '../../../../src/manager/rpc/contract.ts'
@@ -279,6 +281,22 @@ describe('nodes', () => {
     await assert.rejects(nodes.updateNode({ reference: 'w1', version: (demoted.meta?.version ?? 0) + 1, spec }, CALL), {
       code: 'out-of-sequence',
     })
+  })
+
+  test('that are promoted again renew the certificate that they had before their demotion', async () => {
+    const { store } = await setUp()
+    const become = (role: NodeRole): Promise<void> =>
+      store.update((view) => writeRole(view, view.get('node', 'm1')!, role))
+    await become(NodeRole.WORKER)
+    assert.deepEqual(
+      store.view((view) => view.cluster()?.demotedNodes),
+      { m1: Date.UTC(2025, 11, 31, 23) },
+    )
+    await become(NodeRole.MANAGER)
+    assert.equal(
+      store.view((view) => view.get('node', 'm1')?.certificate?.state),
+      IssuanceState.RENEW,
+    )
   })
 
   test('that are removed are refused until their certificate ends, and their tasks are orphaned', async () => {
