@@ -20,7 +20,10 @@ test("another node cannot serve a web page from this node's API", async (t) => {
     })
   const routes = passedOn(
     [{ method: 'GET', path: '/containers/{id}/json', handle: () => assert.fail('the container is not here') }],
-    { glance: () => Promise.reject(notFound('no-such-container', 'not here')), list: () => Promise.resolve([]) },
+    {
+      inspectBriefly: () => Promise.reject(notFound('no-such-container', 'not here')),
+      list: () => Promise.resolve([]),
+    },
     { find: () => Promise.resolve({ containerId: 'c', engine: { ask } }) },
   )
   const api = createApiServer({ routes, logger: silentLogger }, { version: '1' })
