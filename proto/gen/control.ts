@@ -170,7 +170,7 @@ export interface CreateNetworkRequest {
   readonly spec: NetworkSpec | undefined;
 }
 
-/** Who has an address on a network. Addresses are in CIDR notation. */
+/** The owner of an address on a network. Addresses are in CIDR notation. */
 export interface NetworkUsage {
   /** Of nodes, services and tasks. */
   readonly addresses: readonly string[];

@@ -325,7 +325,7 @@ export interface RelaySession {
   readonly closed: boolean;
   /** The session ended by a refused or reset connection rather than by silence. */
   readonly suspect: boolean;
-  /** Of a closed session: for so long the agent may be away (see RestartNotice). */
+  /** For a closed session: how long the agent may be absent (see RestartNotice). */
   readonly graceMs: number;
 }
 

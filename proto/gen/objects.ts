@@ -855,7 +855,7 @@ export interface Network {
   readonly spec:
     | NetworkSpec
     | undefined;
-  /** As allocated. One config per address family, with its subnet and gateway (the anycast gateway). */
+  /** The allocated settings: one config per address family, with its subnet and anycast gateway. */
   readonly ipam: Ipam | undefined;
   readonly vni: number;
   /** True for a network that each node has locally, such as bridge or host. Nothing is allocated for it. */

@@ -1,7 +1,4 @@
-/**
- * What cannot work is refused at once, with the field named and docker's exit status; no service is left that stays at
- * 0.
- */
+/** An invalid spec is refused at once, with the name of the field and docker's exit status. No service is created. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { DOCKER_20_10, TestCluster, runCommand, type TestHost } from '../kit/cluster.ts'
@@ -33,7 +30,7 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** Arguments of `service create` before the image; what it must say. */
+/** Each row has the arguments of `service create` before the image, and the expected error. */
 const CREATIONS: readonly [string, readonly string[], RegExp][] = [
   [
     'an unknown constraint key',

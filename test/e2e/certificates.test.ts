@@ -1,6 +1,6 @@
 /**
- * Certificates that end: refused at every port, renewed in time, and what becomes of nodes that were off until theirs
- * had expired.
+ * Expiry of certificates: every port refuses expired ones, nodes renew them in time, and nodes that were off for too
+ * long can recover.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -18,13 +18,13 @@ import { settledTasks } from '../kit/service-tasks.ts'
 const IMAGE = 'certificates:1'
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
-/** A machine that is busy with other tests takes none of these nodes for dead. */
+/** Long enough that no node is declared down while other tests load the machine. */
 const HEARTBEAT_NS = 5e9
 const CONTROL_PORT = 2377
 const RAFT_PORT = 7946
-/** Connections with the same bad certificate, and the lines of log that they may cost. */
+/** Number of connections with the same bad certificate, and the most log lines that they may cause. */
 const ATTEMPTS = 5
-const MAX_COMPLAINTS = 3
+const MAX_WARNINGS = 3
 
 let cluster: TestCluster
 let m1: TestHost
@@ -35,7 +35,7 @@ let root: RootMaterial
 before(async () => {
   cluster = await TestCluster.start({ name: 'e2ecert', hosts: ['m1', 'm2', 'w1'], prefix: '198.18.72' })
   ;[m1, m2, w1] = cluster.hosts as [TestHost, TestHost, TestHost]
-  // The test keeps its key, and can issue what the swarm would have issued at other times.
+  // The test keeps the root's key, so that it can issue certificates with any period of validity.
   root = await createRoot({ random: systemRandom }, Date.now() - 30 * DAY_MS)
   const CAConfig = { SigningCACert: root.certificatePem, SigningCAKey: root.keyPem }
   const { status } = await m1.api('POST', '/swarm/init', {
@@ -76,19 +76,19 @@ test('every port refuses expired and not yet valid certificates with a short rea
         key,
         payload: '',
         times: ATTEMPTS,
-        ...(port === CONTROL_PORT ? { alpn: 'h2', patienceMs: 300 } : {}),
+        ...(port === CONTROL_PORT ? { alpn: 'h2', timeoutMs: 300 } : {}),
       }
       const output = await cluster.network.runOutside([
         process.execPath,
         join(ROOT, 'test/kit/hostile.ts'),
         JSON.stringify(request),
       ])
-      // On the control port each call is answered with the reason instead, as two calls need no certificate.
+      // The control port accepts the connection, because two calls need no certificate. It refuses each call instead.
       if (port !== CONTROL_PORT)
         for (const answer of output.trim().split('\n')) assert.match(answer, /^"closed/, `port ${port}`)
       const news = refusals(m1).slice(before)
-      assert.ok(news.length <= MAX_COMPLAINTS, `port ${port}: ${JSON.stringify(news)}`)
-      // The two others count lines by address alone.
+      assert.ok(news.length <= MAX_WARNINGS, `port ${port}: ${JSON.stringify(news)}`)
+      // The other two ports limit log lines by address, whatever the reason.
       const isFirst = port === CONTROL_PORT || says === bad[0]?.says
       if (isFirst)
         assert.ok(
@@ -161,7 +161,7 @@ test('managers that were all off until their certificates had expired come back 
 const statusOf = (name: string): Promise<string> =>
   m1.docker('node', 'ls', '--filter', `name=${name}`, '--format', '{{.Status}}')
 
-/** What a host's essaimd and manager have logged of peers that they did not take. */
+/** Returns the log lines of a host's essaimd and manager about refused peers. */
 function refusals(host: TestHost): readonly LogLine[] {
   return [...logLines(host, managerLogFile(host)), ...logLines(host)].filter(({ msg }) => /refused/.test(msg))
 }

@@ -1,4 +1,4 @@
-/** The clients that people have: both docker clients, raw calls of old API versions, dockerode, testcontainers. */
+/** Common clients work: two versions of docker, raw calls with old API versions, dockerode and testcontainers. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -197,7 +197,7 @@ test('events cover cluster objects and containers, with scope and filters', asyn
   all.stdout?.on('data', (chunk: Buffer) => (told += chunk.toString()))
   services.stdout?.on('data', (chunk: Buffer) => (filtered += chunk.toString()))
   try {
-    // What is told before the client listens is lost: ask until it hears.
+    // Events are lost until the client has subscribed, so repeat the action.
     await eventually('the clients to listen', async () => {
       const name = `probe-${performance.now().toFixed(0)}`
       await m1.docker('service', 'create', '--detach', '--name', name, '--replicas', '0', IMAGE)
@@ -261,7 +261,7 @@ for (const version of ['1.24', '1.41', '1.50', '1.55']) {
     assert.equal(((await get('/nodes')) as readonly unknown[]).length, 1)
     for (const path of ['/containers/json', '/images/json', '/networks', '/volumes', '/version', '/swarm'])
       await get(path)
-    // Came with 1.25.
+    // This route exists since version 1.25.
     assert.equal((await m1.api('GET', `/v${version}/secrets`)).status, version === '1.24' ? 400 : 200)
   })
 }
@@ -362,8 +362,7 @@ test('dockerode drives containers and services', async () => {
 })
 
 test('testcontainers starts a container, waits for it, runs a command in it, and removes it', async () => {
-  // It reads its settings from the environment, and its ports are the node's, in the node's namespace: a process of its
-  // own there.
+  // The library needs its own process: it reads the environment, and connects to ports in the node's namespace.
   const script = `
     import { GenericContainer, Wait } from 'testcontainers'
     const container = await new GenericContainer('${IMAGE}').withExposedPorts(80).withWaitStrategy(Wait.forListeningPorts()).start()

@@ -1,7 +1,4 @@
-/**
- * What fails fails with the same words and the same status from docker and from essaim: command-lines/faults.txt has
- * the lines.
- */
+/** The commands in command-lines/faults.txt fail with the same message and status in docker and in essaim. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { compareAtOnce, linesOf, startCommandFixture, type CommandFixture } from '../kit/command-fixture.ts'

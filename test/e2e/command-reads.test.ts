@@ -1,4 +1,4 @@
-/** What shows something prints the same from docker and from essaim: command-lines/reads.txt has the lines. */
+/** The commands in command-lines/reads.txt print the same in docker and in essaim. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { compareAtOnce, linesOf, startCommandFixture, type CommandFixture } from '../kit/command-fixture.ts'

@@ -1,7 +1,4 @@
-/**
- * Whole sessions, typed with docker and with essaim: every line prints the same and ends the same.
- * command-lines/sessions.txt has them.
- */
+/** Each line of the sessions in command-lines/sessions.txt has the same output and status in docker and in essaim. */
 import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,7 +23,7 @@ for (const line of linesOf('sessions.txt', 'FOLDER')) {
   else sessions.at(-1)?.lines.push(line)
 }
 
-/** What the session leaves in its folder would be in the other's way. */
+/** Files that a session creates. They are removed before the other client runs. */
 const LEFT = ['back.env', 'folder', 'saved.tar', 'box.tar', 'here.dockercontext', 'config']
 
 async function typed(

@@ -1,7 +1,4 @@
-/**
- * essaimd dies under running containers, or is told to end: they live on with their connections, and the next essaimd
- * takes them up.
- */
+/** Containers and their connections survive when essaimd is killed or stopped. The next essaimd adopts them. */
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -14,15 +11,15 @@ import { logLines, managerState } from '../kit/manager-state.ts'
 import { settledTasks, tasksOf } from '../kit/service-tasks.ts'
 
 const IMAGE = 'restart:1'
-/** Longer than any restart in here: how long a node may be silent is another test's subject. */
+/** Longer than any restart in this file, so that no node is declared down. */
 const HEARTBEAT = '60s'
 const KILLS = 10
 /** Printed, so that a failure can be run again. */
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 20_261)
 /** Longer than a start of a container takes on a quiet machine. */
 const MAX_KILL_DELAY_MS = 700
-/** Waits until it is told to end, then exits with 3. */
-const ENDS_WHEN_TOLD = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.1; done; exit 3']
+/** Waits for a signal from the test, then exits with 3. */
+const ENDS_ON_SIGNAL = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.1; done; exit 3']
 const ECHO = ['nc', '-ll', '-p', '7', '-e', '/bin/cat']
 
 let cluster: TestCluster
@@ -37,7 +34,7 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await manager.docker('swarm', 'update', '--dispatcher-heartbeat', HEARTBEAT)
   await cluster.importDemoImage(IMAGE)
-  // What stands once and for all (the default bridge, the ingress network) is there from now on.
+  // The first container creates the permanent objects: the default bridge and the ingress network.
   await worker.docker('run', '--rm', IMAGE, 'true')
   await createService('web', '--publish', '8080:7', IMAGE, ...ECHO)
   await settledTasks(manager, 'web', 1)
@@ -61,11 +58,11 @@ test('processes and connections survive kill -9 of essaimd, and the next daemon 
     '-c',
     'i=0; while true; do i=$((i+1)); echo $i; sleep 0.05; done',
   )
-  await worker.docker('run', '--detach', '--name', 'ender', IMAGE, ...ENDS_WHEN_TOLD)
-  await worker.docker('run', '--detach', '--name', 'gone', '--rm', IMAGE, ...ENDS_WHEN_TOLD)
-  await worker.docker('run', '--detach', '--name', 'again', '--restart', 'always', IMAGE, ...ENDS_WHEN_TOLD)
+  await worker.docker('run', '--detach', '--name', 'ender', IMAGE, ...ENDS_ON_SIGNAL)
+  await worker.docker('run', '--detach', '--name', 'gone', '--rm', IMAGE, ...ENDS_ON_SIGNAL)
+  await worker.docker('run', '--detach', '--name', 'again', '--restart', 'always', IMAGE, ...ENDS_ON_SIGNAL)
   await createService('web', '--publish', '8080:7', IMAGE, ...ECHO)
-  await createService('once', '--restart-condition', 'none', IMAGE, ...ENDS_WHEN_TOLD)
+  await createService('once', '--restart-condition', 'none', IMAGE, ...ENDS_ON_SIGNAL)
   const [web] = await settledTasks(manager, 'web', 1)
   const [once] = await settledTasks(manager, 'once', 1)
   const pids = new Map(
@@ -106,7 +103,7 @@ test('processes and connections survive kill -9 of essaimd, and the next daemon 
       (await pidOf('again')) !== pids.get('again'),
   )
   await assertCounts('counter')
-  // Also that of the command which had only just been started.
+  // This includes the monitor of the exec that had just started.
   await eventually('all monitors to be out of the cgroup of the daemon', async () => monitorsWithDaemon() === 0)
   const names = (await worker.docker('ps', '--format', '{{.Names}}')).split('\n')
   for (const name of ['echo', 'counter']) assert.ok(names.includes(name), names.join())
@@ -192,7 +189,7 @@ async function createService(name: string, ...args: readonly string[]): Promise<
 const pidOf = async (container: string): Promise<number> =>
   Number(await worker.docker('inspect', '--format', '{{.State.Pid}}', container))
 
-/** The numbers in its log follow one another, and go on. */
+/** Asserts that the container's log has consecutive numbers and still grows. */
 async function assertCounts(container: string): Promise<void> {
   const numbers = async (): Promise<readonly number[]> =>
     (await worker.docker('logs', container)).split('\n').filter(Boolean).map(Number)
@@ -211,10 +208,7 @@ async function assertManagerAdopted(before: { readonly pid: number; readonly raf
   assert.ok(logLines(manager).some(({ msg, pid }) => msg === 'manager process adopted' && pid === before.pid))
 }
 
-/**
- * Starts, stops and removals at once. Gives the containers whose start was acknowledged and that nobody touched
- * afterwards.
- */
+/** Starts, stops and removes containers concurrently. Returns those whose last acknowledged operation was a start. */
 async function workload(round: number): Promise<readonly string[]> {
   const earlier = (await worker.tryDocker('ps', '--quiet', '--no-trunc')).stdout.split('\n').filter(Boolean)
   const [stopped = 'none', removed = 'none', restarted = 'none'] = earlier
@@ -245,7 +239,7 @@ async function assertConsistent(where: string, acknowledged: readonly string[]):
       'true',
       `${where}: ${id} was started`,
     )
-  // One that restarts has no process for a moment.
+  // A restarting container has no process for a moment.
   await eventually(`${where}: a process of its own for each that runs`, async () => {
     const running = (await worker.docker('ps', '--quiet', '--no-trunc')).split('\n').filter(Boolean)
     if (running.length === 0) return true
@@ -277,7 +271,7 @@ function generator(seed: number): () => number {
   }
 }
 
-/** One TCP connection from beside the hosts, kept open. */
+/** A TCP connection from outside the hosts that stays open. */
 class Held implements Disposable {
   readonly #client: ChildProcess
   #received = ''

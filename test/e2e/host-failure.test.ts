@@ -1,5 +1,5 @@
 /**
- * A worker's machine dies, or is cut off and comes back: its tasks run elsewhere, once, and nobody is sent to a dead
+ * A worker fails, or is disconnected and returns. Each of its tasks is replaced once, and no traffic goes to a dead
  * address.
  */
 import assert from 'node:assert/strict'
@@ -12,13 +12,13 @@ import { withoutTraffic } from '../kit/rules-text.ts'
 
 const IMAGE = 'hostfail:1'
 const REPLICAS = 3
-/** With three backends, the chance that one of them has none of so many flows is one in 16,000. */
+/** With three backends, the chance that one of them gets no flow is 1 in 16,000. */
 const FLOWS = 24
 const PUBLISHED = 7007
 
 let cluster: TestCluster
 let manager: TestHost
-/** Node id → its host. */
+/** Hosts by node id. */
 let hostOf: ReadonlyMap<string, TestHost>
 
 before(async () => {
@@ -130,14 +130,14 @@ test('scaling down moves UDP flows before the task stops, and closes its connect
   await settledTasks(manager, 'echo', REPLICAS)
 })
 
-test('a worker dies: its tasks run elsewhere, flows to it end at once, nobody is sent to a dead address', async (t) => {
+test('a worker dies: its tasks run elsewhere, flows to it end at once, no traffic goes to a dead address', async (t) => {
   const before = await settledTasks(manager, 'echo', REPLICAS)
   const victim = hostOfTask(before[0])
   const survivors = cluster.hosts.filter((host) => host !== victim)
   const lost = before.filter((task) => hostOfTask(task) === victim)
   const lostIds = new Set(lost.map(({ ID }) => ID))
   const entry = survivors[survivors.length - 1] ?? manager
-  // The newest task runs before the nodes have it in their load balancers. This waits for them.
+  // Wait until all load balancers have the newest task.
   await assertNoWayTo([], cluster.hosts)
   using inside = new Flows(await clientNamespace(manager), await virtualAddress(), ECHO_PORT, FLOWS)
   using outside = new Flows(cluster.network.outsideNetns, entry.address, PUBLISHED, FLOWS)
@@ -147,7 +147,7 @@ test('a worker dies: its tasks run elsewhere, flows to it end at once, nobody is
   const doomed = all.map((flows) => flows.at('tcp', lostIds))
   const killedAtMs = Date.now()
 
-  // The cable first, as when the power goes: a process that is killed while it is connected says goodbye.
+  // Cut the link first, as in a power failure. Otherwise the kernel would close the connections of killed processes.
   await victim.host.setLink(false)
   await victim.host.kill()
 
@@ -159,7 +159,7 @@ test('a worker dies: its tasks run elsewhere, flows to it end at once, nobody is
       doomed[index],
       'connections to living tasks go on, those to dead ones end',
     )
-    // A waiting socket is destroyed, one that sends is answered with a reset.
+    // An idle socket is destroyed, and a sending one gets a reset.
     for (const { ended } of flows.ends) assert.ok(ended === 'ECONNABORTED' || ended === 'ECONNRESET', ended)
     t.diagnostic(`connections reset ${Math.max(...flows.ends.map(({ atMs }) => atMs)) - killedAtMs} ms after the death`)
   }
@@ -191,7 +191,7 @@ async function everyTaskHasSome(all: readonly Flows[]): Promise<void> {
   }
 }
 
-/** Connections to these tasks have ended, and datagrams have found others. */
+/** Waits until the connections to these tasks have ended, and UDP flows have moved to other tasks. */
 async function nobodyAt(all: readonly Flows[], taskIds: ReadonlySet<string>): Promise<void> {
   for (const flows of all) {
     await eventually('connections to the task to end, and datagrams to find another', () => {
@@ -219,7 +219,7 @@ const clientNamespace = async (host: TestHost): Promise<string> => `/proc/${awai
 const clientPid = async (host: TestHost): Promise<number> =>
   Number(await host.docker('inspect', '--format', '{{.State.Pid}}', await clientContainer(host)))
 
-/** As a client's DNS has it. */
+/** Returns the service's virtual IP, as a client resolves it. */
 async function virtualAddress(): Promise<string> {
   const [address] = await lookUp(manager, 'echo')
   if (address === undefined) throw new Error('echo has no address')
@@ -231,7 +231,7 @@ async function lookUp(host: TestHost, name: string): Promise<readonly string[]> 
   return [...answer.matchAll(/^Address: ([0-9.]+)$/gm)].map(([, address]) => address ?? '').sort()
 }
 
-/** No name, no load balancer and no published port of the hosts given leads to the tasks. */
+/** Asserts that no DNS name, load balancer or published port of these hosts leads to the tasks. */
 async function assertNoWayTo(lost: readonly ListedTask[], hosts: readonly TestHost[]): Promise<void> {
   const dead = ['back', 'ingress'].flatMap((network) => lost.map((task) => addressOn(task, network)))
   const lostIds = new Set(lost.map(({ ID }) => ID))
@@ -259,7 +259,7 @@ async function assertNoWayTo(lost: readonly ListedTask[], hosts: readonly TestHo
       String(PUBLISHED),
       String(4 * REPLICAS),
     ]
-    // A replacement that has only just begun to run refuses until its server listens.
+    // A new task refuses connections until its server listens.
     await eventually(`answers through ${host.name}`, async () => {
       const answers = (await cluster.network.runOutside(ask)).trim().split('\n')
       for (const answer of answers)
@@ -279,7 +279,7 @@ async function stateOnHost(host: TestHost, task: ListedTask): Promise<string> {
   return result.status === 0 ? result.stdout.trim() : 'removed'
 }
 
-/** The containers that run on the hosts are those of the tasks that run, each once. */
+/** Checks that the hosts run exactly one container for each running task. */
 async function exactContainers(hosts: readonly TestHost[]): Promise<true> {
   const tasks = [...(await runningTasksOf(manager, 'echo')), ...(await runningTasksOf(manager, 'client'))].filter(
     (task) => hosts.includes(hostOfTask(task)),

@@ -1,6 +1,6 @@
 /**
- * Strangers, liars and garbage on every port: each is refused, the log says so in few words, and the cluster goes on as
- * if nothing had been.
+ * Every port refuses unknown clients, forged identities and garbage. The log stays short, and the cluster keeps
+ * working.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -18,19 +18,19 @@ const CONTROL_PORT = 2377
 const RAFT_PORT = 7946
 const API_PORT = 2375
 const METRICS_PORT = 9323
-/** A burst of one kind from one address may cost so many lines of log: three at once, then one in ten minutes. */
-const MAX_COMPLAINTS = 5
+/** Most log lines for a burst of one kind from one address. The limit is three at once, then one in ten minutes. */
+const MAX_WARNINGS = 5
 const BURST = 12
-/** A slice of `npm run fuzz`, the same each time. */
+/** A short run of `npm run fuzz` with a fixed seed. */
 const FUZZ_SEED = 1
 const FUZZ_CASES = 20
-/** For connections that are not cut: each call on them is refused. */
-const STANDING_MS = 300
+/** Time to wait on a connection that stays open and only has its calls refused. */
+const OPEN_MS = 300
 
 let cluster: TestCluster
 let manager: TestHost
 let worker: TestHost
-/** Has a swarm of its own. */
+/** A member of another swarm. */
 let stranger: TestHost
 let blobPort: number
 let healthy: {
@@ -123,13 +123,13 @@ test('certificates of another swarm, on every port that takes one', async () => 
       port,
       ...own,
       payload: preface(port),
-      ...(port === CONTROL_PORT ? { alpn: 'h2', patienceMs: STANDING_MS } : {}),
+      ...(port === CONTROL_PORT ? { alpn: 'h2', timeoutMs: OPEN_MS } : {}),
       times: BURST,
     })
     for (const answer of answers) assert.match(answer, /^(closed|open)/)
     if (port !== CONTROL_PORT) for (const answer of answers) assert.match(answer, /^closed/, `port ${port}`)
     const news = complaints().slice(length)
-    assert.ok(news.length <= MAX_COMPLAINTS && news.length >= 1, `port ${port}: ${JSON.stringify(news)}`)
+    assert.ok(news.length <= MAX_WARNINGS && news.length >= 1, `port ${port}: ${JSON.stringify(news)}`)
   }
 })
 
@@ -154,14 +154,14 @@ test('TLS ports survive plain TCP and garbage', async () => {
       times: 2,
     }))
       assert.match(answer, /^closed/, `port ${port}`)
-    assert.ok(complaints().length - length <= MAX_COMPLAINTS, `port ${port}`)
+    assert.ok(complaints().length - length <= MAX_WARNINGS, `port ${port}`)
   }
 })
 
 test("oversized and malformed messages under a worker's certificate", async () => {
   const own = credentialsOf(worker)
   const { length } = complaints()
-  // A frame that claims 4 GiB, and one that is no message.
+  // A frame that claims 4 GiB, and one with an invalid message.
   for (const payload of [Buffer.from([0xff, 0xff, 0xff, 0xff]), Buffer.from([0, 0, 0, 4, 1, 2, 3, 4])]) {
     for (const answer of await attack({
       transport: 'tls',
@@ -188,7 +188,7 @@ test("oversized and malformed messages under a worker's certificate", async () =
     fillBytes: 1 << 20,
   }))
     assert.match(answer, /^closed/)
-  // Blobs without a ticket, with a forged one, and with headers without end.
+  // Request blobs without a ticket, with a forged ticket, and with endless headers.
   const ask = (ticket: string): string =>
     Buffer.from(
       `GET /v2/blobs/sha256:${'a'.repeat(64)} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n${ticket}\r\n`,
@@ -213,7 +213,7 @@ test("oversized and malformed messages under a worker's certificate", async () =
     fillWith: 'y',
   }))
     assert.match(answer, /^closed +(HTTP\/1\.1 431|\[|$)/)
-  assert.ok(complaints().length - length <= MAX_COMPLAINTS + 3, JSON.stringify(complaints().slice(length)))
+  assert.ok(complaints().length - length <= MAX_WARNINGS + 3, JSON.stringify(complaints().slice(length)))
 })
 
 test('the Engine API survives invalid HTTP, invalid JSON, oversized and unknown requests', async () => {
@@ -299,7 +299,7 @@ test("a container's DNS server survives invalid packets", async () => {
         ...place,
         payload: Buffer.concat([Buffer.from([0xff, 0xff]), payload]).toString('base64'),
         fillBytes: 70_000,
-        patienceMs: STANDING_MS,
+        timeoutMs: OPEN_MS,
       },
       undefined,
       into,
@@ -323,7 +323,7 @@ async function assertJoinRefused(token: string, says: RegExp): Promise<void> {
   assert.match(result.stderr, says)
 }
 
-/** Runs from beside the hosts, inside of one, or behind another prefix. */
+/** Runs an attack from outside the hosts, inside a host, or with another command prefix. */
 async function attack(
   request: HostileRequest,
   from?: TestHost,
@@ -342,7 +342,7 @@ async function attack(
         .map((line) => JSON.parse(line) as string)
 }
 
-/** The first bytes that the port expects: of HTTP/2, of a frame, of HTTP. */
+/** Returns the first bytes that the port's protocol expects. */
 function preface(port: number): string {
   if (port === CONTROL_PORT)
     return Buffer.concat([
@@ -353,7 +353,7 @@ function preface(port: number): string {
   return Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n').toString('base64')
 }
 
-/** A node's own, from its disk. */
+/** Reads a node's credentials from its disk. */
 function credentialsOf(host: TestHost): { readonly certificate: string; readonly key: string } {
   const folder = join(host.dataRoot, 'swarm/certificates')
   return {
@@ -364,7 +364,7 @@ function credentialsOf(host: TestHost): { readonly certificate: string; readonly
 
 const managerLog = (): string => readFileSync(managerLogFile(manager), 'utf8')
 
-/** Lines above `info` of the manager's host. */
+/** Returns the warnings and errors in the log of the manager's host. */
 function complaints(): readonly unknown[] {
   return [...logLines(manager, managerLogFile(manager)), ...logLines(manager)].filter(
     ({ level }) => level === 'warn' || level === 'error',

@@ -1,4 +1,4 @@
-/** docs/install.md, command by command: five machines with a Debian of their own each, at the addresses of the page. */
+/** Runs each command of docs/install.md on five Debian machines that have the addresses of the page. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -20,7 +20,7 @@ test('five machines, from nothing to a rolling update', async () => {
     DebianMachine,
     DebianMachine,
   ]
-  /** The page's next command has to be the one that is meant. */
+  /** Returns the page's next command, and asserts that it starts as expected. */
   const next = (start: string): string => {
     const command = commands.shift() ?? ''
     assert.ok(command.startsWith(start), `${command} instead of ${start}`)

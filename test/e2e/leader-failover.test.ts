@@ -1,4 +1,4 @@
-/** A leader dies, process or machine: the others go on, and nothing that was acknowledged is lost. */
+/** The leader's process or machine fails. The other managers continue, and no acknowledged write is lost. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
@@ -7,7 +7,7 @@ import { killManager, leaderAmong, logLines, managerState } from '../kit/manager
 import { nodeIdOf, settledTasks, type ListedTask } from '../kit/service-tasks.ts'
 
 const IMAGE = 'failover:1'
-/** Enough that losing one would not be luck. */
+/** Enough writes that a bug would lose at least one. */
 const WRITES_BEFORE = 20
 const WRITES_AFTER = 20
 
@@ -57,7 +57,7 @@ test('kill -9 of the leading manager process: writes resume, none that was ackno
   const successor = await leaderAmong(others)
   assert.ok((await managerState(successor)).raftTerm > raftTerm)
   await assertSessions(served, leader)
-  // essaimd starts the manager again; it takes its place and has everything.
+  // essaimd restarts the manager, which rejoins and catches up.
   await eventually('the killed manager to be back', async () => {
     const state = await managerState(leader)
     return state.pid !== pid && state.leaderNodeId !== ''
@@ -120,7 +120,7 @@ test('without a quorum, changes are refused and tasks keep running; nothing is l
   assert.deepEqual(identities(await settledTasks(last, 'web', 4)), tasks)
 })
 
-/** A task, its container and the container's process: a restart changes one of them. */
+/** Returns each task with its container and process id. A restart changes one of them. */
 function identities(tasks: readonly ListedTask[]): readonly string[] {
   return tasks.map(
     ({ ID, NodeID, Status }) =>
@@ -152,9 +152,9 @@ async function assertKept(hosts: readonly TestHost[], writers: readonly ConfigWr
 
 interface Session {
   readonly host: TestHost
-  /** Address of the manager that serves it. */
+  /** Address of the manager that has the session. */
   readonly manager: unknown
-  /** Sessions that its agent has had since essaimd started. */
+  /** Number of sessions since essaimd started. */
   readonly count: number
 }
 
@@ -168,7 +168,7 @@ async function sessions(hosts: readonly TestHost[]): Promise<readonly Session[]>
   })
 }
 
-/** Those of the dead manager have a new session elsewhere; the others have the one they had. */
+/** Asserts that only the agents of the dead manager have new sessions. */
 async function assertSessions(earlier: readonly Session[], dead: TestHost): Promise<void> {
   const deadAddress = `${dead.address}:2377`
   for (const { host, manager, count } of earlier) {

@@ -1,7 +1,4 @@
-/**
- * What clients see through three managers stays one history, whatever happens to the managers' processes, links and
- * disks.
- */
+/** The history that clients see through three managers stays linearizable when processes, links and disks fail. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -9,11 +6,11 @@ import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 import { HistoryClients } from '../kit/history-clients.ts'
 import { killManager, leaderAmong, logLines, managerLogFile, managerState } from '../kit/manager-state.ts'
 
-/** The log of one manager lies here: room for a few segments of 16 MiB. */
+/** Size of one manager's disk for the log. It holds a few segments of 16 MiB. */
 const SMALL_DISK_MIB = 64
 /** Longer than an election. */
 const AWAY_MS = 3_000
-/** Some forty of these fill a segment. */
+/** About 40 of these fill a segment. */
 const LARGE = Buffer.alloc(480_000, 65).toString('base64')
 const HOSTS = ['m1', 'm2', 'm3']
 
@@ -90,7 +87,6 @@ test('the disk of a manager is full, and has free space again', async () => {
   await clients.observe(small)
   await small.host.run(['rm', ballast])
   await eventually('the manager to write again', async () => said('has free space again'))
-  // It has caught up once it may lead: the other two are not enough without each other.
   await clients.progress(20)
 })
 

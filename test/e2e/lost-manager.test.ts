@@ -1,6 +1,6 @@
 /**
- * The only manager loses its power, and with it the tasks that ran there: the other nodes find out by themselves, and
- * nobody is sent to a dead address.
+ * The only manager loses power, and its tasks end. The other nodes detect this by themselves, and send no traffic to a
+ * dead address.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -9,16 +9,16 @@ import { nodeIdOf, settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'lostmanager:1'
 const PORT = 8080
-/** With three tasks in turn, a dead one among them would be asked. */
+/** Enough calls to reach each of three tasks. */
 const CALLS = 12
-/** Of a host's own firewall: nothing comes in but for managers and by VXLAN. */
+/** A host firewall that admits only traffic for managers and VXLAN. */
 const WALL =
   'table inet wall { chain in { type filter hook input priority 0; policy drop; iif lo accept; ct state established,related accept; tcp dport 2377 accept; udp dport 4789 accept; }; }'
 
 let cluster: TestCluster
 let manager: TestHost
 let workers: readonly TestHost[]
-/** Node id → name. */
+/** Host names by node id. */
 let names: ReadonlyMap<string, string>
 
 before(async () => {
@@ -46,7 +46,7 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** Names of the nodes whose tasks answer on the host's published port. Fails when any call does. */
+/** Returns the names of the nodes whose tasks answer on the host's published port. Rejects if a call fails. */
 async function answering(host: TestHost): Promise<readonly string[]> {
   const found = new Set<string>()
   for (let call = 0; call < CALLS; call += 1) {
@@ -70,11 +70,11 @@ async function answerEverywhere(hosts: readonly TestHost[], expected: readonly s
 
 test("without any manager, nodes remove a lost node's tasks from their load balancers until it returns", async (t) => {
   await answerEverywhere(cluster.hosts, ['m1', 'w1', 'w2'])
-  // The cable first, as when the power goes: a process that is killed while it is connected says goodbye.
+  // Cut the link first, as in a power failure. Otherwise the kernel would close the connections of killed processes.
   await manager.host.setLink(false)
   await manager.host.kill()
   const killedAtMs = Date.now()
-  // Some of these knock at the dead task first.
+  // Some of these calls first try the dead task.
   const patient = Array.from({ length: CALLS }, () =>
     cluster.curl(`http://${workers[0]?.address ?? ''}:${PORT}/`, '--max-time', '60'),
   )

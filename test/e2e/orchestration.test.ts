@@ -1,4 +1,4 @@
-/** What services ask of the scheduler, of updates and of jobs, in the containers, nodes and words that come of it. */
+/** Scheduling, updates and jobs, checked by their effect on containers, nodes and messages. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
@@ -36,7 +36,7 @@ const says = (service: string, words: RegExp): Promise<boolean> =>
     if (!words.test(said)) throw new Error(said)
     return true
   })
-/** What the service's only task, which has to be on the host, finds in its volume. */
+/** Reads the page from the volume of the service's only task, which must run on this host. */
 const pageOf = async (service: string, host: TestHost): Promise<string> => {
   const [task] = await settledTasks(m1, service, 1)
   assert.equal(task?.NodeID, await nodeIdOf(host))
@@ -198,8 +198,7 @@ test('a task gets connections only when it is healthy, and an unhealthy task is 
 })
 
 test('a failed update pauses, rolls back or continues as configured; start-first starts first', async () => {
-  // Under load, the end of a task that fails at once is heard of long after its start: the monitor period is docker's
-  // own, 5 s.
+  // Keep docker's monitor period of 5 s: under load, the failure of a task is reported long after its start.
   const update = (action: string): readonly string[] => [
     '--replicas',
     '2',

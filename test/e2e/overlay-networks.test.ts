@@ -1,6 +1,6 @@
 /**
- * Names, virtual addresses, the mesh, the way out, and containers run by hand, on networks of the cluster: through the
- * stock client.
+ * Cluster networks through the stock client: names, virtual IPs, the routing mesh, outgoing traffic and attached
+ * containers.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'

@@ -1,6 +1,6 @@
 /**
- * The Debian package on this machine's own Debian: installed, upgraded under a running container, removed and purged,
- * over an overlay of the root.
+ * Installs the Debian package, upgrades it under a running container, removes it and purges it, on an overlay of this
+ * machine's root.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -63,7 +63,7 @@ test('essaim-docker takes the place of docker: its command, its socket and its g
       await run('curl --silent --unix-socket /var/run/docker.sock http://engine/containers/json'),
       /"\/lives"/,
     )
-    // What ssh:// contexts run on the far side.
+    // ssh:// contexts run this command on the remote machine.
     assert.match(
       await run(
         "printf 'GET /_ping HTTP/1.1\\r\\nHost: engine\\r\\nConnection: close\\r\\n\\r\\n' | /usr/bin/docker system dial-stdio",
@@ -82,7 +82,7 @@ test('removing the package stops containers and keeps the data; purging deletes 
   const pid = (await run('essaim inspect --format {{.State.Pid}} lives')).trim()
   await machine.stop()
   await run('dpkg --remove essaim')
-  // Killed; whoever inherits it has to take note.
+  // The container was killed, but its new parent must still reap it.
   await eventually('the container to end', async () => !existsSync(`/proc/${pid}`))
   assert.equal(await run('ls /run/essaim 2>/dev/null || true; nft list tables | grep essaim || true'), '')
   assert.match(await run('ls /var/lib/essaim'), /containers/)

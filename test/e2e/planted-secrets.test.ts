@@ -1,7 +1,6 @@
 /**
- * Values that can be recognised are given to a cluster as secrets, credentials and keys; it works with them, fails with
- * them, is killed and unlocked. Then all disks, logs, answers and command lines are searched: they are only where they
- * may be.
+ * Gives a cluster recognisable secrets, credentials and keys. The cluster uses them, fails with them, is killed and is
+ * unlocked. Then all disks, logs, responses and command lines are searched for the values.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -14,14 +13,14 @@ const NAME = 'e2epla'
 const IMAGE = 'planted:1'
 const SECRET = 'planted-secret-Vq8mZt41'
 const PASSWORD = 'planted-password-Rk2wXn67'
-/** Everybody may see this one: a search that does not find it would find nothing. */
+/** A public value. It proves that the search works. */
 const VISIBLE = 'planted-in-sight-Hd5cJy93'
 const ANSWERS = `/run/${NAME}/answers`
 
 let cluster: TestCluster
 let m1: TestHost
 let w1: TestHost
-/** What must not be found, by what it is. */
+/** The values that must not be found, with their descriptions. */
 const planted = new Map([
   ['secret', SECRET],
   ['password of a registry', PASSWORD],
@@ -45,10 +44,10 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** The part of a join token that is none of the root's digest. */
+/** Returns the secret part of a join token. */
 const secretOf = (token: string): string => token.split('-').at(-1) ?? ''
 
-/** The stock client with credentials for a registry; what it says is kept. */
+/** Runs the stock client with credentials for a registry, and records its output. */
 async function ask(host: TestHost, args: readonly string[], input?: string): Promise<CommandResult> {
   const result = await runCommand(DOCKER, ['-H', `unix://${host.socket}`, ...args], {
     env: { DOCKER_CONFIG: `/run/${NAME}/client` },
@@ -64,7 +63,7 @@ async function succeed(host: TestHost, args: readonly string[], input?: string):
   return stdout.trim()
 }
 
-/** A text as it stands there, in hexadecimal, and in base64 wherever it begins within a group of three bytes. */
+/** Returns a text as it is, in hexadecimal, and in base64 at each of the three alignments. */
 function formsOf(text: string): readonly string[] {
   const encoded = [0, 1, 2].map((shift) =>
     Buffer.from('\0'.repeat(shift) + text)
@@ -74,10 +73,7 @@ function formsOf(text: string): readonly string[] {
   return [text, Buffer.from(text).toString('hex'), ...encoded]
 }
 
-/**
- * The files below a folder that hold the text in any form; mounts of the hosts are not seen from here, so these are the
- * disks.
- */
+/** Returns the files below a folder that contain the text in any form. The hosts' tmpfs mounts are not visible here. */
 async function filesWith(text: string, folder: string): Promise<readonly string[]> {
   const { stdout } = await runCommand(
     'grep',
@@ -97,7 +93,7 @@ function processesWith(text: string): readonly string[] {
           const content = readFileSync(`/proc/${pid}/${file}`, 'latin1')
           return forms.some((form) => content.includes(form)) ? [`${file} of ${content.split('\0')[0] ?? ''}`] : []
         } catch {
-          // It has ended.
+          // The process has ended.
           return []
         }
       }),
@@ -128,11 +124,11 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
   await succeed(m1, ['service', 'create', '--detach', '--no-resolve-image', '--name', 'web', ...placed, IMAGE])
   const [task] = await settledTasks(m1, 'web', 1, 60_000)
   const container = task?.Status.ContainerStatus?.ContainerID ?? ''
-  // Where they may be; these answers are not kept.
+  // These responses may contain the values, so they are not recorded.
   assert.equal(await w1.docker('exec', container, 'cat', '/run/secrets/password'), SECRET)
   assert.equal(await w1.docker('exec', container, 'cat', '/settings'), `password = ${SECRET}`)
 
-  // Failures: a registry that is not there, names taken, a token and an unlock key that are nearly right.
+  // Cause errors: a missing registry, names in use, and a token and an unlock key that are nearly right.
   await succeed(m1, [
     'service',
     'create',
@@ -178,7 +174,7 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
 
   const folders = [...cluster.hosts.map(({ host }) => host.stateDir), ANSWERS]
   const seen = (await Promise.all(folders.map((folder) => filesWith(VISIBLE, folder)))).map((files) => files.length > 0)
-  // The manager's disk holds it encrypted alone.
+  // The manager's disk has the value only in encrypted form.
   assert.deepEqual(seen, [false, true, true])
   assert.ok(processesWith(VISIBLE).some((place) => place.startsWith('environ')))
   for (const [what, value] of planted) {
@@ -189,6 +185,6 @@ test('secrets, credentials and keys are in no file, log, answer or command line'
     )
     assert.deepEqual(processesWith(value), [], `the ${what} is in command lines or environments`)
   }
-  // Under autolock the manager's own key is sealed, too.
+  // With autolock, the manager's own key is encrypted too.
   assert.deepEqual(await filesWith('-----BEGIN PRIVATE KEY', m1.host.stateDir), [])
 })

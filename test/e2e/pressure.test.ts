@@ -1,6 +1,5 @@
 /**
- * Hosts that are drowning in work are busy, not down: no node is declared down, no election happens, no task is
- * replaced.
+ * Overloaded hosts are not treated as failed: no node is declared down, no election happens, and no task is replaced.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -15,12 +14,12 @@ const IMAGE = 'pressure:1'
 const BALLAST = 'ballast:1'
 /** A minute in CI; ESSAIM_TEST_PRESSURE_S=600 makes it ten. */
 const PRESSURE_S = Number(process.env['ESSAIM_TEST_PRESSURE_S'] ?? 60)
-/** Far above what two cores have for four hosts. */
+/** Far more load than two cores can serve for four hosts. */
 const HOGS_PER_HOST = 2
-/** So much is allocated and dropped, over and over, on each host. */
+/** Memory that each host repeatedly allocates and frees. */
 const MEMORY_MB = 150
 const BALLAST_MB = 24
-/** One after another; each waits for the last. */
+/** The images are loaded one after another. */
 const MAX_LOADS_PER_HOST = 200
 
 test(`${PRESSURE_S} s of CPU hogs, memory pressure and image loads: no node is declared down, no election happens`, async (t) => {
@@ -66,11 +65,11 @@ test(`${PRESSURE_S} s of CPU hogs, memory pressure and image loads: no node is d
   }
 })
 
-/** Sessions that the host's agent has had. */
+/** Returns the number of sessions that the host's agent has had. */
 const sessionsOf = (host: TestHost): number =>
   logLines(host).filter(({ msg }) => msg === 'session with a manager opened').length
 
-/** An image with a layer of bytes that do not compress. */
+/** Creates an image with an incompressible layer. */
 async function ballastArchive(host: TestHost, folder: string): Promise<string> {
   const root = join(folder, 'ballast')
   const { status, stderr } = await runCommand('sh', [

@@ -1,4 +1,4 @@
-/** The README's first command, as a newcomer runs it. */
+/** Runs the first command of the README. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { eventually, ROOT, runCommand } from '../kit/cluster.ts'
 import { machineState } from '../kit/machine-state.ts'
 
-/** Where a container is put that is in no cgroup of the quick start's. */
+/** Cgroup parent for a container outside the quick start's cgroups. */
 const PARENT = '/essaimq-elsewhere'
 const foldersOf = (cgroup: string): readonly string[] =>
   ['', ...readdirSync('/sys/fs/cgroup')]
@@ -21,7 +21,7 @@ const cgroupsIn = (cgroup: string): readonly string[] =>
     .filter((name) => /^[0-9a-f]{64}$/.test(name))
 const SCRIPT = join(ROOT, 'deploy/quickstart.sh')
 
-/** Runs the client against the first manager; gives what it printed, errors too. */
+/** Runs the client against the first manager, and returns its output and errors. */
 async function essaim(...args: readonly string[]): Promise<string> {
   const { status, stdout, stderr } = await runCommand(join(ROOT, 'bin/essaim'), [
     '-H',
@@ -32,7 +32,7 @@ async function essaim(...args: readonly string[]): Promise<string> {
   return `${stdout}${stderr}`.trim()
 }
 
-/** Interrupted once its first daemon answers: what it has made stays. */
+/** Interrupts the quick start when its first daemon answers, so that it leaves an incomplete cluster. */
 async function startHalfway(): Promise<void> {
   const run = spawn(SCRIPT, [], { stdio: 'ignore' })
   const ended = once(run, 'exit')
@@ -79,7 +79,7 @@ test(
       assert.equal(down.status, 0, down.stderr)
     }
     assert.deepEqual(cgroupsIn(PARENT), [])
-    // The parent was the user's word.
+    // The user chose this parent, so the quick start does not remove it.
     for (const folder of foldersOf(PARENT)) rmdirSync(folder)
     assert.deepEqual(await machineState(), before)
     assert.match(readFileSync(join(ROOT, 'README.md'), 'utf8'), /deploy\/quickstart\.sh/)

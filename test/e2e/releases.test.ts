@@ -1,4 +1,4 @@
-/** Managers of this build start on what each earlier release left on the disk, and find everything. */
+/** Managers of this build start with the data of each earlier release, and find all objects. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readdirSync, rmSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { ROOT, TestCluster, eventually } from '../kit/cluster.ts'
 
 const FIXTURES = join(ROOT, 'test/fixtures/releases')
 
-/** Command → what it prints. */
+/** Commands with their expected output. */
 const CONTENTS: readonly (readonly [readonly string[], string])[] = [
   [
     ['service', 'ls', '--format', '{{.Name}} {{.Mode}} {{.Replicas}} {{.Image}} {{.Ports}}'],
@@ -53,7 +53,7 @@ for (const release of releases) {
       assert.equal(await m1.docker(...command), expected, command.slice(0, 2).join(' '))
     await m1.docker('service', 'scale', '--detach', 'web=4')
     assert.match(await m1.docker('service', 'ls'), /0\/4/, 'it goes on from there')
-    // Beyond 104 days, which no manager of 0.1.0 can read.
+    // A duration above 104 days, which managers of 0.1.0 cannot read.
     await eventually(
       'what this build alone can read',
       () => m1.docker('swarm', 'update', '--cert-expiry', '8760h'),

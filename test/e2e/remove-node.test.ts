@@ -1,4 +1,4 @@
-/** deploy/remove-node.sh: nothing of a node is left on its machine, whatever it ran and however its daemon ended. */
+/** deploy/remove-node.sh leaves nothing of a node, whatever the node ran and however its daemon ended. */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +8,7 @@ import { leftOver, snapshotOf } from '../kit/host-snapshot.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'gone:1'
-/** Below the host's own, in which the host itself lives. */
+/** The node's cgroup, below the cgroup of its host. */
 const CGROUP = '/e2gone/m1/node'
 
 let cluster: TestCluster
@@ -74,7 +74,7 @@ test('a manager with services, networks, volumes and containers is removed witho
     )
 
   await remove()
-  // The cgroup above the node's own is the host's; containers' folders are data, which stays unless asked for.
+  // The parent cgroup belongs to the host. The folders of containers are data, which is kept by default.
   const left = leftOver(bare, await snapshotOf(node)).filter(
     (line) => !line.endsWith('/e2gone/m1') && !line.startsWith('containerFolders: '),
   )

@@ -8,10 +8,7 @@ import { settledTasks } from '../kit/service-tasks.ts'
 
 const UPDATES = 5
 const REPLICAS = 4
-/**
- * How many tasks are updated at a time: stop-first keeps half of them serving all the while, start-first does all (0)
- * at once.
- */
+/** Tasks to update at a time. With stop-first, half of them keep serving. With start-first, 0 updates all at once. */
 const PARALLELISM = { 'stop-first': 2, 'start-first': 0 }
 const PORT = 8080
 
@@ -70,7 +67,7 @@ for (const [order, parallelism] of Object.entries(PARALLELISM)) {
     }
     const { answered, skipped, failures, bodies, losses } = await load.stop()
     assert.deepEqual(failures, {}, `${answered} were answered, ${skipped} never asked; ${JSON.stringify(losses)}`)
-    // Under load all the time, and every version has served.
+    // The load never paused, and every version has served requests.
     assert.deepEqual(
       Object.keys(bodies)
         .filter((body) => body !== 'v1')

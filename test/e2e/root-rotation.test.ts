@@ -1,6 +1,6 @@
 /**
- * The root CA is rotated under a serving cluster, with docker's own client: nobody is lost, whoever was away comes
- * back, a killed leader changes nothing.
+ * Rotates the root CA of a running cluster with docker's client. All nodes stay members, even if they are offline or
+ * the leader is killed.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ import { killManager, leaderAmong } from '../kit/manager-state.ts'
 
 const HOSTS = ['m1', 'm2', 'm3', 'w1', 'w2'] as const
 
-/** Hostname → TLS status, as `docker node ls` shows it. */
+/** Returns the TLS status of `docker node ls`, by hostname. */
 async function tlsStatus(host: TestHost): Promise<Readonly<Record<string, string>>> {
   const lines = (await host.docker('node', 'ls', '--format', '{{.Hostname}}={{.TLSStatus}}')).split('\n')
   return Object.fromEntries(lines.map((line) => line.split('=') as [string, string]))
@@ -31,7 +31,7 @@ test(
     const firstToken = await tokenOf(m1)
     assert.match(firstRoot, /^-----BEGIN CERTIFICATE-----/)
 
-    // A worker is away when it begins.
+    // One worker is offline when the rotation begins.
     await w2.killDaemon('SIGKILL')
     await eventually(
       'w2 to be down',
@@ -46,7 +46,7 @@ test(
     assert.equal(await m1.docker('swarm', 'ca'), firstRoot, 'all trust the old root until the last has come')
     assert.equal(await tokenOf(m1), firstToken)
 
-    // The leader dies in the middle of it.
+    // The leader dies during the rotation.
     await killManager(await leaderAmong(managers))
     await w2.startDaemon()
     await eventually('the rotation to end', async () => (await inProgress(m2)) === 'false')
@@ -61,7 +61,7 @@ test(
     })
     assert.equal(Object.keys(ready).length, HOSTS.length)
 
-    // Tokens of before admit nobody; one that left comes back with one of now.
+    // Old tokens are refused. A node that has left joins again with a new token.
     await w1.docker('swarm', 'leave')
     const refused = await w1.tryDocker('swarm', 'join', '--token', firstToken, `${m2.address}:2377`)
     assert.match(refused.stderr, /remote CA does not match fingerprint/)
@@ -74,7 +74,7 @@ test(
       .filter((line) => line.endsWith('Down'))
     await m2.docker('node', 'rm', old?.split(' ')[0] ?? '')
 
-    // In the foreground, as docker's client shows it.
+    // Without --detach, docker's client shows the progress.
     const shown = await m2.docker('swarm', 'ca', '--rotate', '--cert-expiry', '720h')
     assert.ok(new Set(shown.match(/sha256:[0-9a-f]{64}/g)).size === 2, 'it has waited from the one root to the other')
     assert.deepEqual(new Set(Object.values(await tlsStatus(m2))), new Set(['Ready']))

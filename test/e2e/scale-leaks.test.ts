@@ -10,7 +10,7 @@ import { runningTasksOf, settledTasks, tasksOf } from '../kit/service-tasks.ts'
 
 const IMAGE = 'leak:1'
 const SCALES = [1, 50, 3, 0]
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 let cluster: TestCluster
 let m1: TestHost
@@ -20,7 +20,7 @@ before(async () => {
   m1 = cluster.host('m1')
   await cluster.formSwarm(['m1'])
   await cluster.importDemoImage(IMAGE)
-  // What stays for good is made by the first task with a published port.
+  // The first task with a published port creates the permanent objects.
   await m1.docker('service', 'create', '--detach', '--mode', 'global', '--name', 'first', '--publish', '8079:80', IMAGE)
   await settledTasks(m1, 'first', 2)
   await m1.docker('service', 'rm', 'first')
@@ -36,7 +36,7 @@ async function gone(what: string): Promise<void> {
     await eventually(
       `the containers of ${what} to go from ${host.name}`,
       async () => (await containers(host)).length === 0,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
 }
 
@@ -44,14 +44,14 @@ async function allSnapshots(): Promise<ReadonlyMap<TestHost, HostSnapshot>> {
   return new Map(await Promise.all(cluster.hosts.map(async (host) => [host, await snapshotOf(host)] as const)))
 }
 
-/** Waits for the last of what is on its way out; what is still there then was left. */
+/** Waits until removals have finished, and asserts that nothing is left. */
 async function assertSame(earlier: ReadonlyMap<TestHost, HostSnapshot>): Promise<void> {
   for (const [host, snapshot] of earlier) {
     let left: readonly string[] = []
     const same = eventually(
       'no difference',
       async () => {
-        // What was on its way out when the first picture was taken is no leak.
+        // Objects that were being removed during the first snapshot are not leaks.
         left = leftOver(snapshot, await snapshotOf(host))
         return left.length === 0
       },
@@ -62,7 +62,7 @@ async function assertSame(earlier: ReadonlyMap<TestHost, HostSnapshot>): Promise
   }
 }
 
-/** What is compared does show containers while they run. */
+/** Asserts that the snapshots can detect running containers. */
 async function assertSeen(earlier: ReadonlyMap<TestHost, HostSnapshot>): Promise<void> {
   for (const [host, snapshot] of earlier) {
     const kinds = new Set(differences(snapshot, await snapshotOf(host)).map((line) => line.split(':')[0]))
@@ -111,13 +111,13 @@ test('a service scaled from 1 to 50, 3 and 0 has the right number of tasks and l
   )
   for (const scale of SCALES) {
     await m1.docker('service', 'scale', '--detach', `many=${scale}`)
-    await settledTasks(m1, 'many', scale, PATIENCE_MS)
+    await settledTasks(m1, 'many', scale, TIMEOUT_MS)
     await eventually(
       `${scale} containers`,
       async () => (await Promise.all(cluster.hosts.map(containers))).flat().length === scale,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
-    // Slots are whole numbers from 1 on, one task each.
+    // Slots are numbered from 1, and each has one task.
     const slots = (await runningTasksOf(m1, 'many')).map((task) => task.Slot)
     assert.equal(new Set(slots).size, scale)
     if (scale === 50) await assertSeen(earlier)
@@ -153,7 +153,7 @@ test('a service removed while its tasks start leaves nothing either', async () =
   await eventually(
     'no task',
     async () => ((await m1.api('GET', '/tasks')).body as readonly unknown[]).length === 0,
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   await gone('brief')
   await assertSame(earlier)

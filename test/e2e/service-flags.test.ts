@@ -1,7 +1,4 @@
-/**
- * Every flag of `docker service create` and `update` that shapes a container has its effect there; those that cannot
- * have one are refused.
- */
+/** Each flag of `docker service create` and `update` has its effect on the container, or is refused. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -46,7 +43,7 @@ interface Inspected {
   }
 }
 
-/** What a process in the service's container sees, and what the engine says of it. */
+/** Returns what a process in the service's container sees, and the engine's `inspect` of the container. */
 async function look(service: string): Promise<{ readonly text: string; readonly inspected: Inspected }> {
   const [task] = await settledTasks(m1, service, 1)
   const id = task?.Status.ContainerStatus?.ContainerID ?? ''

@@ -1,11 +1,11 @@
-/** Services as users handle them: what is asked for holds in the containers, and the verbs do what docker's do. */
+/** Everyday use of services: options take effect in the containers, and commands behave as in Docker. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { DOCKER, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
 import { nodeIdOf, runningTasksOf, settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'svc:1'
-/** No other file of the hosts holds it. */
+/** No other file on the hosts contains this text. */
 const SECRET = 'b3f1-the-quiet-word-77aa'
 
 let cluster: TestCluster

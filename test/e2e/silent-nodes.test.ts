@@ -1,6 +1,6 @@
 /**
- * What a manager makes of a node's silence: one that was told to end is awaited, one that was killed is replaced, and
- * the user says how soon.
+ * A manager waits for a node that was stopped, and replaces the tasks of a node that was killed. The user can set the
+ * delay.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -9,7 +9,7 @@ import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { nodeIdOf, settledTasks, tasksOf } from '../kit/service-tasks.ts'
 
 const IMAGE = 'silent:1'
-/** After which a node is down when the user has set no period. */
+/** Time until a silent node is down, with the default heartbeat period. */
 const DEFAULT_DOWN_MS = 3_000
 
 let cluster: TestCluster
@@ -39,7 +39,7 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** As `docker node inspect` has it: state and message. */
+/** Returns the state and message of `docker node inspect`. */
 const stateOf = async (host: string): Promise<string> =>
   (await manager.docker('node', 'inspect', '--format', '{{.Status.State}} {{.Status.Message}}', host)).trim()
 

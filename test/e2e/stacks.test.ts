@@ -1,4 +1,4 @@
-/** `docker stack deploy` of the stock client: what a compose file says comes to stand, changes in place, and goes. */
+/** `docker stack deploy` of the stock client creates, updates and removes what a Compose file describes. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -165,7 +165,7 @@ test('a changed file changes its services in place, and prunes when asked to', a
     await m1.docker('service', 'inspect', '--format', '{{.Spec.TaskTemplate.ContainerSpec.Env}}', 'shop_web'),
     /GREETING=bonjour/,
   )
-  // Those that were replaced count until they have ended.
+  // Replaced tasks count until they have ended.
   await eventually(
     'the replaced tasks to end',
     async () => (await services()).join() === 'shop_each global 1/1,shop_web replicated 3/3',
@@ -222,7 +222,7 @@ test('a changed config or secret gets a new version, its services are updated, a
   await essaim('stack', 'deploy', '--detach=true', '--compose-file', file, 'shop')
   assert.deepEqual(await specs(), ofDocker, 'essaim makes of a file what docker makes of it')
   assert.match(await deployed('another page'), /Creating config shop_page_v2/)
-  // The one before stays for as long as a rollback would need it.
+  // The previous config stays while a rollback could need it.
   assert.deepEqual(await configs(), ['shop_page', 'shop_page_v2'])
   assert.match(await deployed('a third page'), /Creating config shop_page_v3[\s\S]*Removing config shop_page\n/)
   assert.deepEqual(await configs(), ['shop_page_v2', 'shop_page_v3'])
@@ -286,7 +286,7 @@ test('a service is created when its dependencies are ready, and has the Essaim-o
   await essaim('stack', 'rm', 'tour')
 })
 
-/** Stands for an image of Docker Hub: the demo image, with the programs that the example's health checks run. */
+/** Builds a substitute for an image of Docker Hub: the demo image, with the programs of the example's health checks. */
 async function buildStandIn(name: string, port: number): Promise<void> {
   const dockerfile = `FROM ${IMAGE}
 RUN printf '#!/bin/sh\\ntrue\\n' > /bin/pg_isready && busybox chmod 755 /bin/pg_isready
@@ -307,7 +307,7 @@ test('the application of docs/stacks.md is deployed with its secret, volume and 
   await buildStandIn('adminer:5', 8080)
   writeFileSync(join(folder, 'password'), 'correct horse')
   await m1.docker('secret', 'create', 'database_password', join(folder, 'password'))
-  // The other stack of this file has the port.
+  // The other stack in this file already uses the port.
   const moved = join(folder, 'notes.yaml')
   writeFileSync(moved, readFileSync(example, 'utf8').replace('8080:8080', '8081:8080'))
   await m1.docker('stack', 'deploy', '--compose-file', moved, 'notes')

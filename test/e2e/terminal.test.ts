@@ -1,4 +1,4 @@
-/** Somebody at a terminal, with docker's clients and with essaim: shells, windows, keys that detach, Ctrl-C, pipes. */
+/** Interactive use of docker and essaim on a terminal: shells, resizing, detach keys, Ctrl-C and pipes. */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -56,8 +56,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
     first.resize(42, 102)
     first.type('until [ "$(stty size)" = "42 102" ]; do sleep 0.1; done; echo size $((40 + 2))\n')
     await first.until(/size 42/)
-    // Says that it runs before it waits: a signal that comes to a shell's child before it is a program of its own is
-    // lost.
+    // Wait for output from cat. A signal is lost if it reaches the shell's child before exec.
     first.type('cat /proc/version -\n')
     const waiting = (await first.until(/Linux version[^\n]*\n/)).length
     first.type('\x03')
@@ -137,7 +136,7 @@ for (const [client, file] of Object.entries(CLIENTS)) {
   })
 }
 
-/** Drops its own flags, and runs the rest as the far side's shell would. */
+/** A substitute for ssh. It skips its own flags, and runs the command locally. */
 const SSH = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift; done\nshift 2\nexec sh -c "$*"\n'
 
 test("a container's input and output work over ssh", async () => {

@@ -1,6 +1,6 @@
 /**
- * Five managers lose two at once, the leader among them, in each way that managers are lost: writes go on, and the
- * history stays one.
+ * Two of five managers, including the leader, fail at once in several ways. Writes continue, and the history stays
+ * linearizable.
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
@@ -9,8 +9,8 @@ import { HistoryClients } from '../kit/history-clients.ts'
 import { leaderAmong, managerState } from '../kit/manager-state.ts'
 
 const HOSTS = ['m1', 'm2', 'm3', 'm4', 'm5']
-/** Elections, and managers that start, on a machine with much else to do. */
-const PATIENCE_MS = 90_000
+/** Time limit for elections and starting managers on a busy machine. */
+const TIMEOUT_MS = 90_000
 
 let cluster: TestCluster
 let clients: HistoryClients
@@ -22,7 +22,10 @@ before(async () => {
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
-/** Once all five follow one leader, it and another are lost; the three others serve. */
+/**
+ * Waits until all five managers follow one leader. Then fails the leader and one follower, and checks that the others
+ * serve.
+ */
 async function loseTwo(
   lose: (host: TestHost, managerPid: number) => void | Promise<void>,
   giveBack: (host: TestHost, managerPid: number) => void | Promise<void>,
@@ -34,7 +37,7 @@ async function loseTwo(
       const leaders = new Set(found.map(({ leaderNodeId }) => leaderNodeId))
       return leaders.size === 1 && !leaders.has('') && found.toSorted((a, b) => Number(b.leader) - Number(a.leader))
     },
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   const [lost, staying] = [states.slice(0, 2), states.slice(2)]
   try {

@@ -1,6 +1,6 @@
 /**
- * A cluster goes from this release, or the one that ESSAIM_TEST_PRODUCT names, to the next, one machine after the
- * other, and no manager goes back.
+ * Upgrades a cluster to the next release, one machine after the other, and checks that no manager can be downgraded.
+ * The old release is this checkout, or ESSAIM_TEST_PRODUCT.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -11,8 +11,8 @@ import { PRODUCT, TestCluster, eventually, type TestHost } from '../kit/cluster.
 import { buildNextRelease, NEXT_VERSION } from '../kit/next-release.ts'
 
 const IMAGE = 'versions:1'
-/** Managers start while the machine has others to care for. */
-const PATIENCE_MS = 120_000
+/** Time limit for starting a manager on a busy machine. */
+const TIMEOUT_MS = 120_000
 
 let cluster: TestCluster
 let folder: string
@@ -32,7 +32,7 @@ after(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-/** Writes without a pause, to whoever takes it, until told to stop; gives the names that were acknowledged. */
+/** Writes continuously through any manager that answers. `stop` returns the acknowledged names. */
 function writer(): { stop(): Promise<readonly string[]> } {
   const acknowledged: string[] = []
   let stopped = false
@@ -81,7 +81,7 @@ test('versions mix during an upgrade under load: nothing acknowledged is lost, n
     await eventually(
       `${at + 1} nodes of the new version`,
       async () => (await versions()).filter((version) => version === NEXT_VERSION).length === at + 1,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await eventually(
       'three managers',
@@ -89,7 +89,7 @@ test('versions mix during an upgrade under load: nothing acknowledged is lost, n
         (await host.docker('node', 'ls', '--format', '{{.ManagerStatus}}'))
           .split('\n')
           .filter((status) => /Leader|Reachable/.test(status)).length === 3,
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await host.docker('config', 'create', `with-${at + 1}-new`, '/etc/hostname')
   }
@@ -114,20 +114,20 @@ test('after a complete upgrade, a downgraded manager refuses to start until it i
       (
         await Promise.all(cluster.hosts.map((each) => each.host.run(['sh', '-c', `cat ${each.dataRoot}/manager.log`])))
       ).some((log) => log.includes('raise-feature-level')),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   const { product } = host
   await change(host, PRODUCT)
   await eventually(
     'the refusal',
     async () => /written by a later version of Essaim/.test(await host.docker('info')),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   assert.match(await old.docker('config', 'create', 'meanwhile', '/etc/hostname'), /^\w+$/, 'the others go on')
   await change(host, product)
   await eventually(
     'it to know what was written meanwhile',
     async () => (await configs(host)).has('meanwhile'),
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 })

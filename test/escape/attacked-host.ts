@@ -15,12 +15,12 @@ import { eventually } from '../kit/cluster.ts'
 import { Machine, type Daemon, type Reply } from '../kit/daemon-under-test.ts'
 import { unframe } from '../kit/unframe.ts'
 
-/** For containers on a busy machine. */
-export const PATIENCE_MS = 120_000
+/** Time limit for containers on a busy machine. */
+export const TIMEOUT_MS = 120_000
 
 export const RUNTIME = process.env['ESSAIM_TEST_RUNTIME'] ?? 'crun'
 
-/** Part of the request that creates a container; `HostConfig` among it. */
+/** Part of the request that creates a container, including `HostConfig`. */
 export type ContainerConfig = Readonly<Record<string, unknown>>
 
 export interface Finished {
@@ -40,19 +40,19 @@ export class AttackedHost {
   readonly machine: Machine
   readonly daemon: Daemon
 
-  /** @param name short, another one for each test file. @param flags more flags of essaimd */
+  /** @param name short, and unique for each test file @param flags more flags for essaimd */
   constructor(name: string, flags: readonly string[] = []) {
     this.machine = new Machine(name)
     this.daemon = this.machine.daemon(['--default-runtime', RUNTIME, ...flags])
   }
 
-  /** Starts essaimd and gives it the image `box:1`, which is busybox. */
+  /** Starts essaimd and imports busybox as the image `box:1`. */
   async start(): Promise<void> {
     await this.daemon.start()
     await this.daemon.importBox(BUSYBOX_NAMES)
   }
 
-  /** Gives it an image with busybox, the files that `plant` puts into the folder given, and Dockerfile instructions. */
+  /** Imports an image with busybox, the files that `plant` writes, and Dockerfile instructions. */
   importImage(image: string, plant: (tree: string) => void, changes: readonly string[] = []): Promise<void> {
     return this.daemon.importImage(image, BUSYBOX_NAMES, plant, changes)
   }
@@ -61,7 +61,7 @@ export class AttackedHost {
     return this.machine.remove()
   }
 
-  /** A path on the host, in a folder that goes away with it. */
+  /** Returns a path in a folder of the host that is removed with the host. */
   path(name: string): string {
     return join(this.machine.folder, name)
   }
@@ -73,7 +73,7 @@ export class AttackedHost {
     return reply
   }
 
-  /** Creates a container that would run the shell script. @returns its id */
+  /** Creates a container for the shell script, without starting it. @returns its id */
   async create(script: string, config: ContainerConfig = {}): Promise<string> {
     const body = { Image: 'box:1', Cmd: ['sh', '-c', script], ...config }
     return (await this.call('POST', '/containers/create', body)).json<{ Id: string }>().Id
@@ -95,7 +95,7 @@ export class AttackedHost {
     return { status, output }
   }
 
-  /** Runs a command in a running container to its end, beside the first process. @param options more of the request */
+  /** Runs a command in a running container and waits for its end. @param options more fields of the request */
   async exec(
     id: string,
     command: readonly string[],
@@ -110,10 +110,10 @@ export class AttackedHost {
 
   /** Resolves when the container has printed the text. */
   async printed(id: string, text: string): Promise<void> {
-    await eventually(`"${text}" in the log`, async () => (await this.logs(id)).includes(text), PATIENCE_MS)
+    await eventually(`"${text}" in the log`, async () => (await this.logs(id)).includes(text), TIMEOUT_MS)
   }
 
-  /** What a container without a terminal has printed. */
+  /** Returns the output of a container without a terminal. */
   async logs(id: string): Promise<string> {
     const { stdout, stderr } = unframe((await this.call('GET', `/containers/${id}/logs?stdout=1&stderr=1`)).body)
     return stdout + stderr

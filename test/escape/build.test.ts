@@ -1,4 +1,4 @@
-/** Dockerfiles, contexts and images that mean harm to the machine that builds them. */
+/** Dockerfiles, contexts and images that attack the machine that builds them. */
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ const host = new AttackedHost('b')
 const { machine, daemon } = host
 /** A folder of the host that no build may touch. */
 const outside = host.path('outside')
-/** The same, as a name that leads there from any folder of a build. */
+/** A relative path that leads to this folder from any folder of a build. */
 const climbing = `${'../'.repeat(20)}${outside.slice(1)}`
 
 before(async () => {
@@ -22,7 +22,7 @@ before(async () => {
 })
 after(() => host.remove())
 
-/** @returns what the build printed, or the whole answer when it did not begin */
+/** @returns the build's output, or the whole response if the build did not start */
 async function post(query: string, context: Buffer): Promise<string> {
   return printed((await daemon.call('POST', `/build?networkmode=none&forcerm=1&${query}`, context)).text)
 }
@@ -39,7 +39,7 @@ function printed(answer: string): string {
 const build = (dockerfile: string, ...files: readonly RawMember[]): Promise<string> =>
   post('', rawTar({ name: 'Dockerfile', data: dockerfile }, ...files))
 
-/** Text that a web server in the machine's network gives at an address. */
+/** Serves a text over HTTP in the machine's network. */
 async function served(name: string, text: string): Promise<string> {
   const folder = host.path('web')
   if (!existsSync(folder)) {
@@ -87,7 +87,7 @@ test('a file in an excluded folder is not written through a link that replaces t
 
 test('a pipe or a device in a context is not opened', async () => {
   const pipe: RawMember = { name: 'p', type: '6' }
-  // As many as there are threads to open files.
+  // One build for each thread of Node's pool for file operations.
   const builds = await Promise.all(Array.from({ length: 4 }, () => build('FROM scratch\nADD p /x/', pipe)))
   for (const text of builds) assert.match(text, /ADD failed: p is neither a file nor a folder/)
   assert.match(await build('FROM box:1\nCOPY . /x/\nRUN ls /x', pipe, { name: 'f' }), /^Dockerfile\nf\n/m)
@@ -137,7 +137,7 @@ describe('a git repository', () => {
       await git(folder, 'add', '--all')
       await git(folder, 'commit', '--quiet', '--message=x')
     }
-    // Not by `git daemon`, which would leave this process behind when it is ended.
+    // `git daemon` would leave this child process behind when it is stopped.
     const server = join((await runCommand('git', ['--exec-path'])).stdout.trim(), 'git-daemon')
     machine.spawn(server, '--reuseaddr', '--listen=127.0.0.1', '--export-all', `--base-path=${repositories}`)
     await eventually('the git server', async () => machine.run('git', 'ls-remote', 'git://127.0.0.1/whole') !== '')
@@ -175,7 +175,7 @@ describe('an image from elsewhere', () => {
     )
     await host.call('POST', '/images/load', archive)
     const stages = 'FROM scratch AS first\nCOPY f /f\nFROM box:1\nCOPY --from=first /f /f\nRUN cat /f'
-    // Whoever names the image trusts it, for this build alone.
+    // The user trusts the image, but only for this build.
     const context = rawTar({ name: 'Dockerfile', data: stages }, file)
     assert.match(await post(`cachefrom=${encodeURIComponent('["poison:1"]')}`, context), /^poison/m)
     assert.match(await post('', context), /^honest/m)

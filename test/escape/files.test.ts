@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { DEFAULT_LAUNCH_LIMIT } from '../../src/engine/components.ts'
 import { eventually } from '../kit/cluster.ts'
-import { AttackedHost, HOST_PROGRAMS, PATIENCE_MS, RUNTIME } from './attacked-host.ts'
+import { AttackedHost, HOST_PROGRAMS, TIMEOUT_MS, RUNTIME } from './attacked-host.ts'
 
 const host = new AttackedHost('f')
 before(() => host.start())
@@ -23,7 +23,7 @@ test('a container whose /etc/passwd is a pipe does not stop essaimd when a comma
   const [output, health] =
     RUNTIME === 'runc' ? [/did not start the process within/, 'unhealthy'] : [/^alive\n$/, 'healthy']
   assert.match((await host.exec(id, ['echo', 'alive'])).output, output)
-  await eventually('health', async () => (await host.inspect(id)).State.Health?.Status === health, PATIENCE_MS)
+  await eventually('health', async () => (await host.inspect(id)).State.Health?.Status === health, TIMEOUT_MS)
   const { Processes } = (await host.call('GET', `/containers/${id}/top`)).json<{ Processes: unknown[] }>()
   assert.ok(Processes.length < 5, `blocked processes stay: ${JSON.stringify(Processes)}`)
   await host.call('DELETE', `/containers/${id}?force=1`)
@@ -78,7 +78,7 @@ test('folders that are deeper than the longest path are deleted with their conta
   assert.ok(remains())
   await host.call('DELETE', `/containers/${id}?force=1`)
   await host.call('DELETE', '/volumes/deep')
-  await eventually('the deletion', async () => !remains(), PATIENCE_MS)
+  await eventually('the deletion', async () => !remains(), TIMEOUT_MS)
 })
 
 test("a link from /etc/passwd to a file of the host does not give a container the host's users", async () => {
@@ -99,12 +99,12 @@ test('a container that swaps folders of a volume has no folder of the host mount
     HostConfig: { Mounts: [{ Type: 'volume', Source: 'shared', Target: '/m', VolumeOptions: { Subpath: 'part' } }] },
   }
   assert.equal((await host.run('cat /m/file', part)).output, 'of the volume\n')
-  // renameat2(RENAME_EXCHANGE), for ever.
+  // Calls renameat2(RENAME_EXCHANGE) in an endless loop.
   const swap = `($a, $b) = ("/v/part", "/v/link"); syscall(${process.arch === 'x64' ? 316 : 276}, -100, $a, -100, $b, 2) while 1`
   const attacker = await host.launch(`perl -e '${swap}'`, { HostConfig: { Binds: ['shared:/v', ...HOST_PROGRAMS] } })
   for (let start = 0; start < 8; start += 1) {
     const id = await host.create('cat /m/file', part)
-    // Where the link stands there is no such folder.
+    // The folder is not found while the link is in its place.
     const { status } = await host.daemon.call('POST', `/containers/${id}/start`)
     assert.ok([204, 404].includes(status), `${status}`)
     await host.call('POST', `/containers/${id}/wait`)
@@ -151,7 +151,7 @@ test('pipes, devices and clients that leave during docker cp leave nothing open 
   assert.match(listed, /^p.* d\/pipe$/m)
   assert.match(listed, /^c.* d\/null$/m)
   long.destroy()
-  await eventually('all to close', async () => !isMounted(id) && openFolders(host.daemon.pid) <= before, PATIENCE_MS)
+  await eventually('all to close', async () => !isMounted(id) && openFolders(host.daemon.pid) <= before, TIMEOUT_MS)
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
@@ -192,7 +192,7 @@ test('a container cannot write to any file in the exec root, which is in memory'
   )
 })
 
-/** Begins to copy from or to a container. The caller ends it in the middle. */
+/** Starts a copy from or to a container. The caller aborts it. */
 async function transfer(method: string, id: string): Promise<ClientRequest> {
   const path = `/containers/${id}/archive?path=/v`
   const headers = method === 'PUT' ? { 'Content-Length': 1 << 20 } : {}
@@ -206,10 +206,10 @@ async function transfer(method: string, id: string): Promise<ClientRequest> {
   return call
 }
 
-/** Whether a root filesystem of the container is mounted. */
+/** Returns true if the container's root filesystem is mounted. */
 const isMounted = (id: string): boolean => readFileSync('/proc/self/mountinfo', 'utf8').includes(id)
 
-/** Descriptors of folders that a process has. */
+/** Returns the number of folders that a process has open. */
 function openFolders(pid: number): number {
   const folder = `/proc/${pid}/fd`
   return readdirSync(folder).filter((fd) => statSync(join(folder, fd), { throwIfNoEntry: false })?.isDirectory()).length

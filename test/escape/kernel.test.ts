@@ -1,4 +1,4 @@
-/** A process in a container, root there, reaches for the kernel's interfaces that belong to the host. */
+/** Root in a container tries to use kernel interfaces of the host. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { AttackedHost, type ContainerConfig } from './attacked-host.ts'
@@ -30,7 +30,7 @@ for (const [name, script] of Object.entries(ATTACKS)) {
   })
 }
 
-/** What a container writes to when nothing but AppArmor keeps it from there. */
+/** A write that only AppArmor prevents. */
 const WRITE_TO_HOST = 'cat /proc/self/attr/current; echo core > /proc/sys/kernel/core_pattern && echo escaped'
 const unlocked = (...options: readonly string[]): ContainerConfig => ({
   HostConfig: { SecurityOpt: ['systempaths=unconfined', ...options] },

@@ -1,4 +1,4 @@
-/** Published escapes from other engines and runtimes, tried on this one. The names give the advisories. */
+/** Tries published escapes from other engines and runtimes. The test names contain the advisories. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -8,9 +8,9 @@ import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS, type ContainerConfig } from './attacked-host.ts'
 
 const host = new AttackedHost('p')
-/** A folder of the host that no container was given. */
+/** A folder of the host that is not mounted into any container. */
 const victim = host.path('victim')
-/** The same folder for somebody who got out of the container's root by `..`. */
+/** The path to this folder for a process that can leave the container's root with `..`. */
 const upToVictim = `${'../'.repeat(16)}${victim.slice(1)}`
 
 before(async () => {
@@ -177,7 +177,7 @@ test('CVE-2019-5736: the program of the runtime cannot be changed through /proc'
   const id = await host.launch('mkdir /bundle; mkfifo /bundle/config.json; exec sleep 1000', {
     HostConfig: { Binds: HOST_PROGRAMS },
   })
-  // The command is the runtime itself, which then waits in the container for its configuration: a pipe.
+  // The command is the runtime itself. It then waits in the container for its configuration, which is a pipe.
   const runtime = host.exec(id, ['/proc/self/exe', '--root', '/bundle', 'run', '--bundle', '/bundle', 'attacked'])
   const script = `
     for _ in $(seq 600); do found=$(grep -l '[a]ttacked' /proc/[0-9]*/cmdline) && break; sleep 0.1; done
@@ -195,7 +195,7 @@ test('CVE-2019-5736: the program of the runtime cannot be changed through /proc'
   await host.call('DELETE', `/containers/${id}?force=1`)
 })
 
-/** Builds a Dockerfile without a context. @returns what the builder answered */
+/** Builds a Dockerfile without a context. @returns the builder's output */
 const build = async (...lines: readonly string[]): Promise<string> =>
   (
     await host.daemon.call(

@@ -1,4 +1,4 @@
-/** A container uses up what it shares with the engine, or speaks to it without end. */
+/** A container exhausts resources that it shares with the engine, or sends it endless data. */
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -10,12 +10,12 @@ const host = new AttackedHost('r')
 before(() => host.start())
 after(() => host.remove())
 
-/** The engine serves others: a container of theirs runs from its creation to its removal. */
+/** Asserts that the engine can still create, run and remove another container. */
 async function assertServes(): Promise<void> {
   assert.equal((await host.run('echo served')).output, 'served\n')
 }
 
-/** Ends a container, however busy it is. */
+/** Removes a container by force. */
 const remove = (id: string): Promise<unknown> => host.call('DELETE', `/containers/${id}?force=1`)
 
 test('containers without a limit leave process ids to the host', () => {
@@ -82,13 +82,13 @@ test('unread output of an exec does not block the daemon', async () => {
 
 test('leases on files that the engine uses do not block it', async () => {
   const files = ['/etc/passwd', '/etc/group', '/etc/hosts', '/etc/resolv.conf', '/etc/hostname']
-  // F_SETLEASE with F_WRLCK: whoever opens the file waits up to 45 s for the container to give it back.
+  // F_SETLEASE with F_WRLCK blocks every open of the file for up to 45 s.
   const lease = `$SIG{IO} = "IGNORE"; for (@ARGV) { open(my $file, "<", $_) or die; push @files, $file; fcntl($file, 1024, 1) or die $! }`
   const script = `echo root:x:0:0::/: > /etc/passwd; echo root:x:0: > /etc/group
     exec perl -e '$| = 1; ${lease} print "leased"; sleep 1000' ${files.join(' ')}`
   const id = await host.launch(script, { HostConfig: { Binds: HOST_PROGRAMS } })
   await host.printed(id, 'leased')
-  // The runtime may wait for the container; nobody else does.
+  // Only the runtime may block on the lease.
   const command = host.exec(id, ['true']).catch(() => undefined)
   await assertServes()
   await remove(id)

@@ -60,7 +60,7 @@ async function open32(image: string, call: SocketCall, families: readonly number
 }
 
 test('32-bit system calls are refused in an image without 32-bit programs', async () => {
-  // The kernel kills it for the foreign call; a kernel without 32-bit programs does not start it.
+  // seccomp kills the program for a call of another architecture. A kernel without 32-bit support does not start it.
   assert.notDeepEqual(await open32('box:1', 'socket', [AF_INET]), [0])
 })
 

@@ -1,6 +1,6 @@
 /**
- * Sends the cases of one round from where this process runs, some at a time, and prints what came of them as one line
- * of JSON. Argument: JSON of `Round`. The same round sends the same bytes, except for what TLS makes of them.
+ * Sends the cases of one round, several at a time, and prints the result as one line of JSON. The argument is a `Round`
+ * as JSON. The same round always sends the same bytes, before encryption.
  */
 import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
@@ -13,7 +13,7 @@ export interface Place {
   readonly host?: string
   readonly port?: number
   readonly path?: string
-  /** PEM texts; absent: no certificate. */
+  /** PEM texts. Absent for a client without a certificate. */
   readonly certificate?: string
   readonly key?: string
 }
@@ -29,20 +29,20 @@ export interface Round {
 export interface Outcome {
   /** Connections that got an answer of any kind. */
   readonly answered: number
-  /** Requests that were answered with 500: nobody outside may bring that about. */
+  /** Requests that got the status 500. No client may be able to cause it. */
   readonly serverErrors: readonly string[]
 }
 
 const AT_ONCE = 8
-/** Whoever waits for more of a request is left waiting after this. */
-const PATIENCE_MS = 250
+/** Time until the attacker abandons a connection on which the server waits for more data. */
+const TIMEOUT_MS = 250
 const SHOWN_BYTES = 600
 /** A stale version of a service is answered with 500, as Docker does. */
 const OUT_OF_SEQUENCE = 'update out of sequence'
 
 function open(
   place: Place,
-  { alpn, spoiledWireByte }: Case,
+  { alpn, corruptedWireByte }: Case,
   onReady: () => void,
 ): { readonly socket: Socket; readonly wire: Socket } {
   const wire =
@@ -55,7 +55,7 @@ function open(
   }
   const own =
     place.certificate === undefined || place.key === undefined ? {} : { cert: place.certificate, key: place.key }
-  const below = spoiledWireByte === undefined ? wire : spoiling(wire, spoiledWireByte)
+  const below = corruptedWireByte === undefined ? wire : spoiling(wire, corruptedWireByte)
   const socket = connectTls(
     { socket: below, rejectUnauthorized: false, ...own, ...(alpn === '' ? {} : { ALPNProtocols: [alpn] }) },
     onReady,
@@ -64,7 +64,7 @@ function open(
   return { socket, wire }
 }
 
-/** Changes one byte of what passes to the wire. */
+/** Changes one byte of the data that is written to the socket. */
 function spoiling(wire: Socket, at: number): Duplex {
   const [near, far] = duplexPair()
   let seen = 0
@@ -94,7 +94,7 @@ function speak(place: Place, each: Case): Promise<string> {
       wire.destroy()
       resolve(received)
     }
-    const timer = setTimeout(end, PATIENCE_MS)
+    const timer = setTimeout(end, TIMEOUT_MS)
     socket.on('data', (data: Buffer) => {
       if (received.length < SHOWN_BYTES) received += data.toString('latin1')
     })

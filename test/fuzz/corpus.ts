@@ -1,7 +1,4 @@
-/**
- * What is sent to each kind of port, well formed: the encoders are the product's own, so that it never goes out of
- * date.
- */
+/** Valid messages for each kind of port. They are made with the product's encoders, so that they stay up to date. */
 import { AgentFrame, HeartbeatRequest } from '../../proto/gen/dispatcher.ts'
 import { IssueCertificateRequest } from '../../proto/gen/ca.ts'
 import { CreateServiceRequest } from '../../proto/gen/control.ts'
@@ -13,10 +10,10 @@ import { ruledPaths } from '../../src/manager/rpc/authorisation.ts'
 import type { Json } from './mutations.ts'
 
 /**
- * Calls that a manager's certificate rightly changes the cluster itself with. The rest is for everybody: who may not
- * make a call is refused, and whoever may makes no more of it than services and networks with strange names.
+ * Calls with which a manager may change the cluster itself. They are not sent with a manager's certificate. All other
+ * calls are either refused, or only create services and networks with odd names.
  */
-const RIGHTFUL = new Set([
+const MANAGER_ONLY_CALLS = new Set([
   'Control/UpdateCluster',
   'Control/UpdateNode',
   'Control/RemoveNode',
@@ -36,14 +33,14 @@ export type Identity = 'stranger' | 'worker' | 'manager' | 'local'
 export function callsOf(identity: Identity): readonly string[] {
   const mayDoHarm = identity === 'manager' || identity === 'local'
   return [
-    ...ruledPaths().filter((path) => !mayDoHarm || !RIGHTFUL.has(path.replace('/essaim.v1.', ''))),
+    ...ruledPaths().filter((path) => !mayDoHarm || !MANAGER_ONLY_CALLS.has(path.replace('/essaim.v1.', ''))),
     '/essaim.v1.Control/NoSuchCall',
     '/',
     '',
   ]
 }
 
-/** Messages with something in them, for whichever call they are sent to. */
+/** Non-empty messages, which are sent to any call. */
 export const MESSAGES: readonly Buffer[] = [
   IssueCertificateRequest.encode(
     IssueCertificateRequest.fromPartial({
@@ -58,7 +55,7 @@ export const MESSAGES: readonly Buffer[] = [
   ).finish(),
 ].map((bytes) => Buffer.from(bytes))
 
-/** The raft id that the hostile manager says it has: no member of the cluster. */
+/** The Raft id that the hostile manager claims. No member has it. */
 const SELF = 77
 
 function said(type: Message['type'], fields: Parameters<typeof message>[2] = {}): Buffer {
@@ -67,7 +64,7 @@ function said(type: Message['type'], fields: Parameters<typeof message>[2] = {})
   )
 }
 
-/** A hello and what follows it, for member 1 of the cluster. */
+/** Returns sequences of a hello and further messages for member 1 of the cluster. */
 export function raftConversations(nodeId: string): readonly (readonly Buffer[])[] {
   const hello = (purpose: string): Buffer =>
     Buffer.from(framed(encodeHello({ raftId: SELF, nodeId, address: '192.0.2.1:2377', raftPort: 7946 }, 1, purpose, 0)))
@@ -168,7 +165,7 @@ const CONTAINER = {
   NetworkingConfig: { EndpointsConfig: { bridge: { Aliases: ['x'], IPAMConfig: { IPv4Address: '' } } } },
 }
 
-/** Nothing in it ends, starts or removes what the cluster runs; a version in front, as clients send it. */
+/** Requests that do not start, stop or remove anything that the cluster runs. */
 export const API_REQUESTS: readonly ApiRequest[] = [
   { method: 'GET', path: '/v1.50/info' },
   { method: 'GET', path: '/v1.50/containers/json?all=1&filters={"label":["a=b"]}&limit=3' },
@@ -234,7 +231,7 @@ export const API_REQUESTS: readonly ApiRequest[] = [
   { method: 'PUT', path: '/v1.50/containers/none/archive?path=/', body: {} },
 ]
 
-/** `GET`s whose connection becomes a stream, on a container of the host. */
+/** Returns GET requests for a container that turn the connection into a stream. */
 export function hijackedRequests(container: string): readonly string[] {
   const upgrade = 'Host: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n'
   const webSocket =
@@ -249,8 +246,8 @@ export function hijackedRequests(container: string): readonly string[] {
 }
 
 /**
- * Frames of RFC 6455 as a client sends them: text, binary, ping, close, one that claims 2^63 bytes, one without a mask,
- * a part without a beginning.
+ * Client frames of RFC 6455: text, binary, ping, close, a length of 2^63 bytes, no mask, and a continuation without a
+ * start.
  */
 export const WEB_SOCKET_FRAMES: readonly Buffer[] = [
   Buffer.from([0x81, 0x83, 1, 2, 3, 4, 0x60, 0x60, 0x60]),
@@ -262,7 +259,7 @@ export const WEB_SOCKET_FRAMES: readonly Buffer[] = [
   Buffer.from([0x80, 0x81, 0, 0, 0, 0, 1]),
 ]
 
-/** A query for `web`, A; one with a compression pointer to itself; one with many questions. */
+/** An A query for `web`, a query with a compression pointer to itself, and a query with many questions. */
 export const DNS_QUERIES: readonly Buffer[] = [
   Buffer.from('123401000001000000000000037765620000010001', 'hex'),
   Buffer.from('12340100000100000000000003777777076578616d706c6503636f6d00001c0001', 'hex'),
@@ -271,9 +268,7 @@ export const DNS_QUERIES: readonly Buffer[] = [
   Buffer.from('1234010000010000000000010377656200000100010000291000000000000000', 'hex'),
 ]
 
-/**
- * A VXLAN header (RFC 7348) of the first overlay network, an Ethernet frame with an ARP question, and one with IPv4.
- */
+/** VXLAN packets (RFC 7348) for the first overlay network, with an ARP request and with IPv4. */
 export const VXLAN_FRAMES: readonly Buffer[] = [
   Buffer.from(
     '0800000000100100ffffffffffff02420a00000108060001080006040001' + '02420a0000010a0000010000000000000a000002',

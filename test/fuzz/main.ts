@@ -1,7 +1,9 @@
 /**
- * `npm run fuzz -- [--seconds N] [--rounds N] [--port NAME] [--seed N]`: a cluster of a manager and a worker, and
- * hostile speech at each of its ports in turn. A round that finds something prints what, and one line that runs it
- * again; the exit status is then 1. `--all` goes on to the next round.
+ * `npm run fuzz -- [--seconds N] [--rounds N] [--port NAME] [--seed N]` starts a manager and a worker, and sends
+ * hostile input to each of their ports in turn.
+ *
+ * If a round finds a problem, it prints the problem and a command that repeats the round. The exit status is then 1.
+ * With `--all`, the run continues with the next round.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -67,7 +69,7 @@ async function main(only: PortName | undefined): Promise<number> {
     const ports = only === undefined ? session.ports : [only]
     process.stdout.write(`seed ${seed}: ${ports.length} ports\n`)
     let [count, failed] = [0, 0]
-    // Of a round that is run again, the seed is its own.
+    // A single round uses the given seed directly, so that a failure can be repeated.
     for (const each of rounds === 1 && only !== undefined ? [{ port: only, seed }] : roundsOf(ports, seed)) {
       if (count >= rounds || performance.now() > until) break
       count += 1
@@ -127,7 +129,7 @@ async function begin(
   })
 }
 
-/** One certificate for both ends, which signs itself. */
+/** Creates one self-signed certificate for both server and client. */
 function serverCertificate(folder: string): {
   readonly file: string
   readonly keyFile: string

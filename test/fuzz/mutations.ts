@@ -1,4 +1,4 @@
-/** Ways to spoil what was recorded, as fast-check arbitraries: bytes, lists of parts, protobuf fields, JSON. */
+/** fast-check arbitraries that corrupt valid input: bytes, lists of parts, protobuf fields and JSON. */
 import fc from 'fast-check'
 
 const INTERESTING = [0, 1, 0x7f, 0x80, 0xff]
@@ -43,19 +43,19 @@ const byteEdit: fc.Arbitrary<Edit> = fc.oneof(
   ),
 )
 
-/** The recorded bytes with up to four edits; often one, so that what is behind the first check is reached. */
-export function spoiledBytes(recorded: Buffer): fc.Arbitrary<Buffer> {
+/** Applies up to four edits. A single edit is the most likely, so that the input passes the first checks. */
+export function corruptedBytes(recorded: Buffer): fc.Arbitrary<Buffer> {
   return fc
     .array(byteEdit, { minLength: 1, maxLength: 4 })
     .map((edits) => edits.reduce((bytes, edit) => edit(bytes), recorded))
 }
 
-/** Parts (frames, messages) left out, doubled, exchanged or spoiled one by one. */
-export function spoiledParts(recorded: readonly Buffer[]): fc.Arbitrary<readonly Buffer[]> {
+/** Omits, duplicates, swaps or corrupts single frames or messages. */
+export function corruptedParts(recorded: readonly Buffer[]): fc.Arbitrary<readonly Buffer[]> {
   const whole = recorded.map((part) =>
     fc.oneof(
       { weight: 3, arbitrary: fc.constant([part]) },
-      { weight: 2, arbitrary: spoiledBytes(part).map((spoiled) => [spoiled]) },
+      { weight: 2, arbitrary: corruptedBytes(part).map((spoiled) => [spoiled]) },
       { weight: 1, arbitrary: fc.constantFrom([], [part, part]) },
     ),
   )
@@ -83,7 +83,7 @@ function encodeVarint(value: bigint): Buffer {
   return Buffer.from([...bytes, Number(rest)])
 }
 
-/** Fields of any number, type and nesting: whichever message it is taken for, some of it fits. */
+/** Fields of any number, type and nesting, so that some fit any message type. */
 export const anyProtobuf: fc.Arbitrary<Buffer> = fc.letrec<{ message: Buffer; field: Buffer }>((tie) => ({
   message: fc.array(tie('field'), { maxLength: 6 }).map((fields) => Buffer.concat(fields)),
   field: fc
@@ -113,7 +113,7 @@ export const anyProtobuf: fc.Arbitrary<Buffer> = fc.letrec<{ message: Buffer; fi
 export const deepProtobuf: fc.Arbitrary<Buffer> = fc
   .tuple(fc.integer({ min: 1, max: 12 }), fc.constantFrom(50, 1_000, 20_000))
   .map(([number, depth]) => {
-    // From the inside out; three bytes hold every length that this reaches.
+    // Build from the innermost message outwards. Three bytes are enough for each length.
     const heads: Buffer[] = []
     let length = 0
     for (let level = 0; level < depth; level += 1) {
@@ -150,10 +150,8 @@ const STRANGE: readonly Json[] = [
 ]
 const strange = fc.constantFrom(...STRANGE)
 
-/**
- * One value somewhere in the recorded text replaced, a name that should not be there added, or the text itself spoiled.
- */
-export function spoiledJson(recorded: Json): fc.Arbitrary<Buffer> {
+/** Replaces one value, adds an unexpected field, or corrupts the text itself. */
+export function corruptedJson(recorded: Json): fc.Arbitrary<Buffer> {
   const value = fc
     .tuple(fc.nat(), strange)
     .map(([where, instead]) => replaced(recorded, { left: where % countOf(recorded) }, instead))
@@ -169,7 +167,7 @@ export function spoiledJson(recorded: Json): fc.Arbitrary<Buffer> {
   )
   return fc.oneof(
     { weight: 5, arbitrary: text.map((whole) => Buffer.from(whole)) },
-    { weight: 1, arbitrary: spoiledBytes(Buffer.from(JSON.stringify(recorded))) },
+    { weight: 1, arbitrary: corruptedBytes(Buffer.from(JSON.stringify(recorded))) },
   )
 }
 
@@ -180,7 +178,7 @@ function countOf(json: Json): number {
   return 1 + childrenOf(json).reduce<number>((sum, child) => sum + countOf(child), 0)
 }
 
-/** The value that is met after `left` others, in the order of the text. */
+/** Replaces the value that follows `left` other values in the order of the text. */
 function replaced(json: Json, count: { left: number }, instead: Json): Json {
   if (count.left === 0) {
     count.left -= 1

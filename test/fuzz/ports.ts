@@ -1,4 +1,4 @@
-/** Every port of a node, who may speak at it here, and what is said to it. */
+/** Lists each port of a node, with the clients and the input that the fuzzer uses for it. */
 import fc from 'fast-check'
 import {
   FrameType,
@@ -26,27 +26,27 @@ import {
   type ApiRequest,
   type Identity,
 } from './corpus.ts'
-import { anyProtobuf, deepProtobuf, spoiledBytes, spoiledJson, spoiledParts } from './mutations.ts'
+import { anyProtobuf, deepProtobuf, corruptedBytes, corruptedJson, corruptedParts } from './mutations.ts'
 
 /** One connection, or one burst of datagrams. */
 export interface Case {
   readonly parts: readonly Buffer[]
-  /** As which application protocol TLS is spoken; absent: the bytes go onto the wire as they are. */
+  /** The ALPN protocol for TLS. If absent, the bytes are sent without TLS. */
   readonly alpn?: string
-  /** Below TLS: this byte of what the client sends is changed. */
-  readonly spoiledWireByte?: number
+  /** Position of a byte that is changed after encryption. */
+  readonly corruptedWireByte?: number
 }
 
 export interface PortKind {
   readonly transport: 'tcp' | 'tls' | 'udp'
   readonly identity: Identity
-  /** Where the process that speaks runs: beside the hosts, on the manager's host, in the network of a container. */
+  /** Where the attacker runs: outside the hosts, on the manager's host, or in the network of a container. */
   readonly from: 'outside' | 'manager' | 'container'
   cases(facts: PortFacts): fc.Arbitrary<Case>
 }
 
 export interface PortFacts {
-  /** Id of the node whose certificate is shown. */
+  /** Id of the node whose certificate the attacker presents. */
   readonly nodeId: string
   /** A container that runs on the manager's host. */
   readonly container: string
@@ -55,28 +55,28 @@ export interface PortFacts {
 const asPart = (part: fc.Arbitrary<Buffer>): fc.Arbitrary<readonly Buffer[]> => part.map((bytes) => [bytes])
 const noise = asPart(fc.uint8Array({ maxLength: 300 }).map((bytes) => Buffer.from(bytes)))
 
-/** The handshake spoilt: as bytes, and underway. Behind it `speech`, as whatever protocol. */
+/** Returns cases with a corrupted handshake, and cases that send the payload after a valid handshake. */
 function tls(alpn: string | undefined, speech: fc.Arbitrary<readonly Buffer[]>): fc.Arbitrary<Case> {
   const within = alpn === undefined ? {} : { alpn }
   return fc.oneof(
-    { weight: 1, arbitrary: spoiledBytes(CLIENT_HELLO).map((bytes) => ({ parts: [bytes] })) },
+    { weight: 1, arbitrary: corruptedBytes(CLIENT_HELLO).map((bytes) => ({ parts: [bytes] })) },
     {
       weight: 1,
       arbitrary: fc
         .tuple(speech, fc.nat(3_000))
-        .map(([parts, spoiledWireByte]) => ({ parts, alpn: alpn ?? '', spoiledWireByte })),
+        .map(([parts, corruptedWireByte]) => ({ parts, alpn: alpn ?? '', corruptedWireByte })),
     },
     { weight: 1, arbitrary: noise.map((parts) => ({ parts, alpn: alpn ?? '', ...within })) },
     { weight: 8, arbitrary: speech.map((parts) => ({ parts, alpn: alpn ?? '', ...within })) },
   )
 }
 
-// gRPC: headers, messages in frames, and what belongs between them.
+// gRPC: headers, framed messages and control frames.
 
 function grpc(identity: Identity): fc.Arbitrary<readonly Buffer[]> {
   const body = fc.oneof(
     { weight: 4, arbitrary: anyProtobuf },
-    { weight: 3, arbitrary: fc.constantFrom(...MESSAGES).chain(spoiledBytes) },
+    { weight: 3, arbitrary: fc.constantFrom(...MESSAGES).chain(corruptedBytes) },
     { weight: 1, arbitrary: deepProtobuf },
     { weight: 1, arbitrary: fc.constant(Buffer.alloc(0)) },
   )
@@ -109,13 +109,13 @@ function grpc(identity: Identity): fc.Arbitrary<readonly Buffer[]> {
       const whole = fc.constant(frames)
       return fc.oneof(
         { weight: 2, arbitrary: whole },
-        { weight: 2, arbitrary: spoiledParts(frames) },
+        { weight: 2, arbitrary: corruptedParts(frames) },
         { weight: 1, arbitrary: fc.shuffledSubarray([...frames, ...between]) },
       )
     })
   return fc.oneof(
     { weight: 9, arbitrary: call.map((frames) => [PREFACE, settings(), ...frames]) },
-    { weight: 1, arbitrary: call.chain((frames) => spoiledParts([PREFACE, settings(), ...frames])) },
+    { weight: 1, arbitrary: call.chain((frames) => corruptedParts([PREFACE, settings(), ...frames])) },
   )
 }
 
@@ -142,13 +142,10 @@ const HEADERS = [
   'Content-Type: text/plain\r\n',
 ]
 
-/**
- * Requests cannot turn into others that stop something: a method is never changed, and what comes from spoiling one
- * names nothing that exists.
- */
+/** The method is never changed and corrupted paths name no existing object, so no request can stop anything. */
 function http(requests: readonly ApiRequest[]): fc.Arbitrary<readonly Buffer[]> {
   const request = fc.constantFrom(...requests).chain((each) => {
-    const sent = each.body === undefined ? fc.constant(undefined) : spoiledJson(each.body)
+    const sent = each.body === undefined ? fc.constant(undefined) : corruptedJson(each.body)
     const query = fc
       .tuple(
         fc.constantFrom('filters', 'limit', 'since', 'version', 'name', 'x'),
@@ -161,7 +158,7 @@ function http(requests: readonly ApiRequest[]): fc.Arbitrary<readonly Buffer[]> 
   })
   return fc.oneof(
     { weight: 6, arbitrary: asPart(request) },
-    { weight: 2, arbitrary: asPart(request.chain((bytes) => spoiledBytes(bytes))) },
+    { weight: 2, arbitrary: asPart(request.chain((bytes) => corruptedBytes(bytes))) },
     { weight: 1, arbitrary: fc.tuple(request, request).map(([left, right]) => [left, right]) },
     { weight: 1, arbitrary: noise },
   )
@@ -169,7 +166,7 @@ function http(requests: readonly ApiRequest[]): fc.Arbitrary<readonly Buffer[]> 
 
 function hijacked(container: string): fc.Arbitrary<readonly Buffer[]> {
   const speech = fc.oneof(
-    { weight: 2, arbitrary: spoiledParts(WEB_SOCKET_FRAMES) },
+    { weight: 2, arbitrary: corruptedParts(WEB_SOCKET_FRAMES) },
     { weight: 1, arbitrary: noise },
     {
       weight: 1,
@@ -185,7 +182,7 @@ function hijacked(container: string): fc.Arbitrary<readonly Buffer[]> {
       fc.boolean(),
     )
     .chain(([head, rest, isSpoiled]) =>
-      (isSpoiled ? spoiledBytes(head) : fc.constant(head)).map((first) => [first, ...rest]),
+      (isSpoiled ? corruptedBytes(head) : fc.constant(head)).map((first) => [first, ...rest]),
     )
 }
 
@@ -201,7 +198,7 @@ const METRICS: readonly ApiRequest[] = [
   { method: 'POST', path: '/metrics', body: {} },
 ]
 
-/** Its length before each, as DNS over TCP has it. */
+/** Adds the length prefix of DNS over TCP. */
 const withLength = (message: Buffer): Buffer =>
   Buffer.concat([Buffer.from([message.length >> 8, message.length & 255]), message])
 
@@ -215,7 +212,7 @@ const raft = (identity: Identity): PortKind => ({
       fc
         .constantFrom(...raftConversations(nodeId))
         .chain((parts) =>
-          fc.oneof({ weight: 1, arbitrary: fc.constant(parts) }, { weight: 4, arbitrary: spoiledParts(parts) }),
+          fc.oneof({ weight: 1, arbitrary: fc.constant(parts) }, { weight: 4, arbitrary: corruptedParts(parts) }),
         ),
     ),
 })
@@ -256,7 +253,7 @@ export const PORTS = {
     transport: 'udp',
     identity: 'stranger',
     from: 'container',
-    cases: () => plain(asPart(fc.constantFrom(...DNS_QUERIES).chain(spoiledBytes))),
+    cases: () => plain(asPart(fc.constantFrom(...DNS_QUERIES).chain(corruptedBytes))),
   },
   'dns-tcp': {
     transport: 'tcp',
@@ -268,14 +265,14 @@ export const PORTS = {
           asPart(
             fc
               .constantFrom(...DNS_QUERIES)
-              .chain(spoiledBytes)
+              .chain(corruptedBytes)
               .map(withLength),
           ),
-          spoiledParts(DNS_QUERIES.map(withLength)),
+          corruptedParts(DNS_QUERIES.map(withLength)),
         ),
       ),
   },
-  vxlan: { transport: 'udp', identity: 'stranger', from: 'outside', cases: () => plain(spoiledParts(VXLAN_FRAMES)) },
+  vxlan: { transport: 'udp', identity: 'stranger', from: 'outside', cases: () => plain(corruptedParts(VXLAN_FRAMES)) },
 } satisfies Readonly<Record<string, PortKind>>
 
 export type PortName = keyof typeof PORTS

@@ -1,7 +1,6 @@
 /**
- * A cluster under fuzzing: rounds against its ports, and what must hold after each. The manager and essaimd are the
- * processes that they were, writes are served, nothing was an error of ours, and neither log nor memory grew beyond
- * measure.
+ * Runs fuzzing rounds against a cluster. After each round, the same processes must still run and accept writes. There
+ * must be no internal error, and the growth of logs and memory must be within limits.
  */
 import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -13,12 +12,12 @@ import type { Outcome, Place, Round } from './attacker.ts'
 import { PORTS, type PortName } from './ports.ts'
 
 /**
- * Processes at rest keep what they grew to: heaps of V8 and of OpenSSL. A leak of some KiB for each of thousands of
- * cases is far above.
+ * The heaps of V8 and OpenSSL do not shrink when idle. A leak of a few KiB in each of thousands of cases exceeds this
+ * limit.
  */
 const MAX_GROWTH_BYTES = 192 << 20
-/** A kind of refusal has three lines at once, then one in ten seconds; there are some kinds on each port. */
-const MAX_COMPLAINTS_PER_ROUND = 20
+/** Each kind of refusal may log three lines at once, then one in ten seconds. Each port has several kinds. */
+const MAX_WARNINGS_PER_ROUND = 20
 const SHOWN_ERRORS = 4
 
 export interface FuzzParts {
@@ -26,7 +25,7 @@ export interface FuzzParts {
   readonly manager: TestHost
   readonly worker: TestHost
   readonly blobPort: number
-  /** Where the Engine API is on TCP, on the manager's host. */
+  /** The TCP listener of the Engine API on the manager's host. */
   readonly api: { readonly port: number; readonly certificate?: string; readonly key?: string }
   readonly metricsPort: number
   /** A container that runs on the manager's host, and one on the worker's. */
@@ -46,7 +45,7 @@ export class FuzzSession {
   readonly #baseline: Baseline
   readonly #containerPid: string
   #writes = 0
-  /** Lines of each log that were judged already. */
+  /** Number of lines in each log that were already checked. */
   #seen: readonly number[]
   cases = 0
   answered = 0
@@ -75,7 +74,7 @@ export class FuzzSession {
     return (Object.keys(PORTS) as PortName[]).filter((port) => port !== (isTls ? 'api-tcp' : 'api-tls'))
   }
 
-  /** Rejects with what the round found. */
+  /** Rejects if the round finds a problem. */
   async round(port: PortName, seed: number, cases: number): Promise<void> {
     const outcome = await this.#attack({
       port,
@@ -161,12 +160,12 @@ export class FuzzSession {
     for (const line of errors.slice(0, SHOWN_ERRORS))
       found.push(`an error of ours (one of ${errors.length}): ${JSON.stringify(line).slice(0, 1_500)}`)
     const complaints = news.filter(({ level }) => level === 'warn')
-    if (complaints.length > MAX_COMPLAINTS_PER_ROUND)
+    if (complaints.length > MAX_WARNINGS_PER_ROUND)
       found.push(`${complaints.length} warnings, as ${JSON.stringify(complaints.slice(-3)).slice(0, 1_000)}`)
     return found
   }
 
-  /** A change that a majority has to have on its disks. */
+  /** Makes a change that needs a majority of managers. */
   async #write(): Promise<void> {
     this.#writes += 1
     const body = { Name: `fuzz-${process.pid}-${this.#writes}`, Data: 'eA==' }
@@ -185,7 +184,7 @@ export class FuzzSession {
   }
 }
 
-/** The rounds of a run: the ports in turn, each with a seed of its own. */
+/** Yields the ports in turn, each with its own seed. */
 export function* roundsOf(
   ports: readonly PortName[],
   seed: number,
@@ -197,7 +196,7 @@ export function* roundsOf(
 export const replayLine = (port: PortName, seed: number, cases: number): string =>
   `npm run fuzz -- --port ${port} --seed ${seed} --rounds 1 --cases ${cases}`
 
-/** A node's own, from its disk. */
+/** Reads a node's credentials from its disk. */
 function credentialsOf(host: TestHost): {
   readonly certificate: string
   readonly key: string

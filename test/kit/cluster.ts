@@ -26,7 +26,7 @@ export const DOCKER_20_10 = '/usr/bin/docker'
 
 const DAEMON_DEADLINE_MS = 120_000
 /** Many test clusters share two processors in CI. */
-const DEFAULT_PATIENCE_MS = 90_000
+const DEFAULT_TIMEOUT_MS = 90_000
 
 /** Options for tests that use flags which Debian 12's client does not have. */
 export const NEEDS_NEW_DOCKER = { skip: DOCKER === 'docker' && '/usr/local/bin/docker is not there' }
@@ -74,9 +74,9 @@ export function runCommand(
 export async function eventually<T>(
   what: string,
   attempt: () => Promise<T | undefined | false>,
-  patienceMs = DEFAULT_PATIENCE_MS,
+  timeoutMs = DEFAULT_TIMEOUT_MS,
 ): Promise<T> {
-  const deadline = performance.now() + patienceMs
+  const deadline = performance.now() + timeoutMs
   let last: unknown
   for (;;) {
     try {
@@ -88,7 +88,7 @@ export async function eventually<T>(
     }
     if (performance.now() > deadline)
       throw new Error(
-        `waited ${patienceMs} ms in vain for ${what}; last: ${last instanceof Error ? last.message : String(last)}`,
+        `timed out after ${timeoutMs} ms waiting for ${what}; last: ${last instanceof Error ? last.message : String(last)}`,
       )
     await delay(50)
   }
@@ -211,7 +211,7 @@ export class TestHost {
       const text = body === undefined ? undefined : JSON.stringify(body)
       const headers =
         text === undefined ? {} : { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(text) }
-      // A kept connection may be closed by the server at the very moment it is used again.
+      // Use a new connection, because the server may close an idle one at the moment it is reused.
       const call = request({ socketPath: this.socket, method, path, headers, agent: false }, (response) => {
         let answer = ''
         response.on('data', (chunk: Buffer) => (answer += chunk.toString()))

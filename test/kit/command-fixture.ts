@@ -25,7 +25,7 @@ const OVERRIDE = `services:
     command: ["sleep", "1000"]
 `
 
-/** @param name and prefix as for a cluster. */
+/** @param name and `prefix` are the options of `TestCluster.start` */
 export async function startCommandFixture(name: string, prefix: string): Promise<CommandFixture> {
   const folder = mkdtempSync(join(tmpdir(), `${name}-lines-`))
   const cluster = await TestCluster.start({ name, prefix, hosts: ['m1', 'w1'] })

@@ -12,7 +12,7 @@ export interface Answer {
   readonly stderr: string
 }
 
-/** Longer than any command takes on a busy machine; one that hangs fails its own case. */
+/** Time limit for a command on a busy machine, so that a hanging command fails only its own test. */
 const LONGEST_RUN_MS = 60_000
 
 /** Splits a line into words. Single quotes protect spaces. */
@@ -46,7 +46,7 @@ function answer(file: string, args: readonly string[], env: NodeJS.ProcessEnv, i
         else resolve({ status: error === null ? 0 : Number(error.code), stdout, stderr })
       },
     )
-    // A command that reads nothing may be gone already.
+    // The command may exit without reading its input.
     child.stdin?.on('error', () => undefined).end(input)
   })
 }

@@ -10,7 +10,7 @@ import { endStrays, removeCgroups } from './strays.ts'
 
 const run = promisify(execFile)
 /** Time limit for stopping, so that a hanging daemon does not block later tests. */
-const STOP_PATIENCE_MS = 60_000
+const STOP_TIMEOUT_MS = 60_000
 const MAIN = join(import.meta.dirname, '../../src/daemon/main.ts')
 
 /** A network namespace that simulates a machine. Its daemons share its ports and bridges. */
@@ -182,7 +182,7 @@ export class Daemon {
 
   async destroy(): Promise<void> {
     const child = this.#process
-    const patience = setTimeout(() => child?.kill('SIGKILL'), STOP_PATIENCE_MS)
+    const patience = setTimeout(() => child?.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await this.end('SIGTERM')
     clearTimeout(patience)
     // Tests may leave mounts behind.
@@ -221,10 +221,10 @@ export class Daemon {
   }
 
   /**
-   * Gives it an image with busybox under these names.
+   * Imports an image with busybox under these names.
    *
-   * @param plant adds to its files, which lie in the folder given
-   * @param changes instructions of a Dockerfile: `VOLUME /data`
+   * @param plant adds files to the image's folder
+   * @param changes Dockerfile instructions, such as `VOLUME /data`
    */
   async importImage(
     image: string,

@@ -11,22 +11,22 @@ export interface HostileRequest {
   readonly port?: number
   readonly path?: string
   readonly transport: 'tcp' | 'tls' | 'udp'
-  /** PEM texts; absent: no certificate. */
+  /** PEM texts. Absent for a client without a certificate. */
   readonly certificate?: string
   readonly key?: string
   readonly alpn?: string
-  /** What is sent, base64, then `fillBytes` times `fillWith` (a zero when absent). */
+  /** The data in base64. It is followed by `fillBytes` copies of `fillWith`, which defaults to zero. */
   readonly payload: string
   readonly fillBytes?: number
   readonly fillWith?: string
   /** After this time, the connection is reported as `open`. */
-  readonly patienceMs?: number
+  readonly timeoutMs?: number
   /** Connections, one after another. */
   readonly times?: number
 }
 
 /** A connection that is not closed by then was not refused. On a busy machine, an answer can take many seconds. */
-const DEFAULT_PATIENCE_MS = 90_000
+const DEFAULT_TIMEOUT_MS = 90_000
 const SHOWN_BYTES = 400
 
 function open({ host, port = 0, path, transport, certificate, key, alpn }: HostileRequest): Socket {
@@ -48,7 +48,7 @@ function attack(request: HostileRequest): Promise<string> {
     const timer = setTimeout(() => {
       resolve(`open ${received.slice(0, SHOWN_BYTES)}`)
       socket.destroy()
-    }, request.patienceMs ?? DEFAULT_PATIENCE_MS)
+    }, request.timeoutMs ?? DEFAULT_TIMEOUT_MS)
     socket.on(request.transport === 'tls' ? 'secureConnect' : 'connect', () => {
       socket.write(Buffer.from(request.payload, 'base64'))
       if (request.fillBytes !== undefined) socket.write(Buffer.alloc(request.fillBytes, request.fillWith ?? '\0'))

@@ -33,7 +33,7 @@ export interface Loss {
 
 const TICK_MS = 10
 const TIMEOUT_MS = 15_000
-/** Beyond this the machine is too busy for the rate, and more would only time out. */
+/** Above this number, the machine is too busy for the rate, and more requests would only time out. */
 const MAX_OUTSTANDING = 300
 const MAX_LOSSES = 20
 

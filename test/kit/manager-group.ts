@@ -1,6 +1,6 @@
 /**
- * Managers in one process: a real store, a real control server with mutual TLS and a real dispatcher each, on one log
- * in memory. Only Raft is missing: the test says who leads.
+ * Managers in one process. Each has a real store, control server with mutual TLS and dispatcher. They share one log in
+ * memory instead of Raft, and the test chooses the leader.
  */
 import { ticketIssuer } from '../../src/manager/ca/tickets.ts'
 import { Cluster, Node, Task, TaskState, type NodeRole } from '../../proto/gen/objects.ts'

@@ -1,7 +1,7 @@
-/** The commands of a page of docs/, so that the page and its test cannot drift apart. */
+/** Reads the commands of a page in docs/, so that the page and its test cannot differ. */
 import { readFileSync } from 'node:fs'
 
-/** Heading → the lines that are indented as code below it, in order. */
+/** Returns the indented code lines below each heading, in order. */
 export function commandsOf(file: string): ReadonlyMap<string, readonly string[]> {
   const sections = new Map<string, string[]>()
   let current: string[] = []

@@ -10,7 +10,7 @@ export const RACE_VOLUMES = ['racing-data', 'racing-more'] as const
 /** Few names, so that clients collide. */
 const NAMES = ['race-a', 'race-b', 'race-c'] as const
 /** Long enough for every call on a machine with a load of 20. */
-const ANSWER_PATIENCE_MS = 90_000
+const ANSWER_TIMEOUT_MS = 90_000
 
 export interface RaceCall {
   readonly what: string
@@ -272,11 +272,11 @@ export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
       else
         reject(
           new Error(
-            `no end of the answer to ${call.what} (${call.method} ${call.path}) came within ${ANSWER_PATIENCE_MS} ms`,
+            `no end of the answer to ${call.what} (${call.method} ${call.path}) came within ${ANSWER_TIMEOUT_MS} ms`,
           ),
         )
       sent.destroy()
-    }, call.leavesAfterMs ?? ANSWER_PATIENCE_MS)
+    }, call.leavesAfterMs ?? ANSWER_TIMEOUT_MS)
     sent.on('error', (error) => {
       clearTimeout(timer)
       reject(error)

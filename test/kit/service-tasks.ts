@@ -37,7 +37,7 @@ export function settledTasks(
   manager: TestHost,
   service: string,
   count: number,
-  patienceMs?: number,
+  timeoutMs?: number,
 ): Promise<readonly ListedTask[]> {
   return eventually(
     `${count} running tasks of ${service}`,
@@ -56,7 +56,7 @@ export function settledTasks(
         )
       return running
     },
-    patienceMs,
+    timeoutMs,
   )
 }
 

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestEvent } from 'node:test/reporters'
 
-/** Name of a test, or the reason that it gives → why it may be skipped. */
+/** Maps the name of a test, or its skip message, to the reason why it may be skipped. */
 const ALLOWED = JSON.parse(readFileSync(join(import.meta.dirname, '../skips.json'), 'utf8')) as Readonly<
   Record<string, string>
 >

@@ -18,8 +18,8 @@ export function endStrays(folder: string): void {
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
 /** A cgroup becomes empty shortly after its last process is killed, without a notification. */
-const CGROUP_PATIENCE_MS = 5_000
-const CGROUP_LOOK_MS = 20
+const CGROUP_TIMEOUT_MS = 5_000
+const CGROUP_POLL_MS = 20
 
 /** Removes a test's own cgroup from every hierarchy, and ends what is still in it. */
 export async function removeCgroups(name: string): Promise<void> {
@@ -27,9 +27,9 @@ export async function removeCgroups(name: string): Promise<void> {
     ? [CGROUP_ROOT]
     : readdirSync(CGROUP_ROOT).map((entry) => join(CGROUP_ROOT, entry))
   const roots = hierarchies.map((hierarchy) => join(hierarchy, name)).filter((root) => existsSync(root))
-  for (let waited = 0; !roots.map(removed).every(Boolean); waited += CGROUP_LOOK_MS) {
-    if (waited > CGROUP_PATIENCE_MS) throw new Error(`the cgroup ${name} cannot be removed`)
-    await delay(CGROUP_LOOK_MS)
+  for (let waited = 0; !roots.map(removed).every(Boolean); waited += CGROUP_POLL_MS) {
+    if (waited > CGROUP_TIMEOUT_MS) throw new Error(`the cgroup ${name} cannot be removed`)
+    await delay(CGROUP_POLL_MS)
   }
 }
 

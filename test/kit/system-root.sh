@@ -26,7 +26,7 @@ esac
 # An older debootstrap does not know new releases. All releases of a distribution use the same script.
 script=/usr/share/debootstrap/scripts/$([ "$suite" = noble ] && echo gutsy || echo sid)
 debootstrap "${options[@]}" "$suite" "$work/root" "$mirror" "$script" >"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
-# debootstrap takes the first of several alternatives, and of some packages that is the wrong one.
+# debootstrap installs the first of several alternatives, which is the wrong one for some packages.
 cp /etc/resolv.conf "$work/root/etc/resolv.conf"
 chroot "$work/root" sh -ec 'apt-get update -qq
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends crun conmon haproxy nftables iproute2 ca-certificates curl busybox-static xz-utils procps

@@ -16,7 +16,7 @@ const F_SETFD = 2
 const FD_CLOEXEC = 1
 
 /** Longer than anything takes on a busy machine. */
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 
 /** `struct winsize`. */
 function sizeOf(rows: number, columns: number): Buffer {
@@ -95,7 +95,7 @@ export class Terminal implements Disposable {
     const { promise, resolve, reject } = Promise.withResolvers<string>()
     const timer = setTimeout(
       () => reject(new Error(`${String(pattern)} was not shown: ${JSON.stringify(this.shown)}`)),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     this.#look = () => {
       const text = this.shown.slice(from)

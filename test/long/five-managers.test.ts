@@ -1,4 +1,4 @@
-/** Five managers: who leads, who votes and who is let in, through every change that a user can make of them. */
+/** Leadership, votes and admission of five managers, through every change that a user can make. */
 import assert from 'node:assert/strict'
 import { cpSync, existsSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { nodeIdOf, settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'five:1'
 const ROUNDS = Number(process.env['ESSAIM_TEST_ROUNDS'] ?? 20)
-/** For what takes elections, joins and daemons that start, on a machine with much else to do. */
+/** Time limit for elections, joins and starting daemons on a busy machine. */
 const LONG = 120_000
 
 let cluster: TestCluster
@@ -37,7 +37,7 @@ function first<T>(all: readonly T[]): T {
   return found
 }
 
-/** Those of `hosts` whose manager serves. */
+/** Returns the hosts whose manager is serving. */
 async function managers(among: readonly TestHost[] = hosts): Promise<readonly TestHost[]> {
   const serving = await Promise.all(
     among.map(async (host) => (await managerState(host).catch(() => undefined))?.leaderNodeId),
@@ -68,7 +68,7 @@ const isWorker = (host: TestHost): Promise<boolean> =>
     LONG,
   )
 
-/** The role manager may write the node between the client's look at it and its update. */
+/** Retries, because the role manager may change the node between the client's read and its update. */
 function promote(by: TestHost, host: TestHost): Promise<unknown> {
   return eventually(`${host.name} to be promoted`, async () => {
     const { status, stderr } = await by.tryDocker('node', 'promote', idOf(host))
@@ -77,7 +77,7 @@ function promote(by: TestHost, host: TestHost): Promise<unknown> {
   })
 }
 
-/** Writes through those that stay, which have to go on whoever leads. */
+/** Writes through the managers that stay. The writes must succeed under any leader. */
 class Writers {
   readonly #writers: readonly ConfigWriter[]
 
@@ -106,7 +106,7 @@ class Writers {
   }
 }
 
-/** A task, its container and the container's process: a restart changes one of them. */
+/** Returns each task with its container and process id. A restart changes one of them. */
 async function tasks(): Promise<readonly string[]> {
   const running = await settledTasks(first(await managers()), 'web', 5, LONG)
   return running.map(({ ID, NodeID, Status }) => `${ID} on ${NodeID}: ${String(Status.ContainerStatus?.PID)}`)
@@ -125,7 +125,7 @@ test(`${ROUNDS} rounds of demotion and promotion, the leader in every other one:
     await writers.goOn()
     assert.match(await by.docker('node', 'demote', idOf(demoted)), /demoted in the swarm/)
     await writers.goOn()
-    // In one round of four it is promoted before it could follow.
+    // In every fourth round, the node is promoted again before it has followed the demotion.
     if (round % 4 !== 3) {
       await isWorker(demoted)
       await votersAre(4, staying)
@@ -160,7 +160,7 @@ test("operations that would lose the quorum are refused with Docker's messages",
         .split('\n')
         .filter((status) => status === 'Unreachable').length === 2,
   )
-  // Three of five serve: four with two gone would not have three.
+  // Three of five managers run. After a demotion, two of four would be no majority.
   const refused = await by.tryDocker('node', 'demote', idOf(by === m1 ? m2 : m1))
   assert.notEqual(refused.status, 0)
   assert.match(refused.stderr, /can't remove member from the raft: this would result in a loss of quorum/)
@@ -168,7 +168,7 @@ test("operations that would lose the quorum are refused with Docker's messages",
     (await by.tryDocker('swarm', 'leave')).stderr,
     /participating as a manager\. Removing this node leaves 2 managers out of 5\. Without a Raft quorum your swarm will be inaccessible/,
   )
-  // One that is dead may go.
+  // A dead manager can be demoted.
   await by.docker('node', 'demote', idOf(m5))
   await eventually('four voters', async () => (await managerState(by)).managerCount === 4)
   await m4.startDaemon()
@@ -215,8 +215,8 @@ test('a dead manager is removed by force, and its old certificate opens nothing 
 })
 
 /**
- * With the certificate that the node once had: the connection is made, as the root is the same, and ends without an
- * answer.
+ * Uses the node's old certificate. The handshake succeeds because the root is the same, and the connection then closes
+ * without an answer.
  */
 async function assertRefused(host: TestHost, port: number, certificates: string): Promise<void> {
   const at = (name: string): string => join(certificates, name)
@@ -268,7 +268,7 @@ test('a leader that leaves transfers the leadership first, and writes continue',
   await votersAre(4, others)
   const next = await leaderAmong(others)
   t.diagnostic(`term ${raftTerm} before, ${(await managerState(next)).raftTerm} after`)
-  // Handed over, not fought for: one election.
+  // The leadership was transferred, so there was only one election.
   assert.equal((await managerState(next)).raftTerm, raftTerm + 1)
   await writers.assertKept(next)
   await next.docker('node', 'rm', '--force', idOf(leader))

@@ -1,4 +1,4 @@
-/** A worker whose disk holds two images, and is to run a third: what services left behind makes room. */
+/** A worker's disk holds two images. To run a third, the worker removes what earlier services left. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { randomBytes } from 'node:crypto'
@@ -8,10 +8,10 @@ import { test } from 'node:test'
 import { TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
 
 const IMAGE_MB = 60
-/** An image is there as it came, for other nodes, and unpacked: three of them do not fit. */
+/** Each image is stored both compressed and unpacked, so three do not fit. */
 const DISK_MB = 300
-/** An image is a minute old before it may go. */
-const PATIENCE_MS = 180_000
+/** An image must be a minute old before it can be removed. */
+const TIMEOUT_MS = 180_000
 
 test('old images of services are removed to make space for a new one', async () => {
   await using cluster = await TestCluster.start({ name: 'longdisk', prefix: '198.18.67', hosts: ['m1', 'w1'] })
@@ -36,10 +36,10 @@ test('old images of services are removed to make space for a new one', async () 
     'large:1',
   )
   for (const version of [2, 3]) {
-    await eventually('the task to run', () => runs(manager, version - 1), PATIENCE_MS)
+    await eventually('the task to run', () => runs(manager, version - 1), TIMEOUT_MS)
     await manager.docker('service', 'update', '--detach', '--image', `large:${version}`, 'web')
   }
-  await eventually('the third image to find room', () => runs(manager, 3), PATIENCE_MS)
+  await eventually('the third image to find room', () => runs(manager, 3), TIMEOUT_MS)
   const ids = async (host: TestHost, ...names: readonly string[]): Promise<readonly string[]> =>
     (await host.docker('image', 'ls', '--quiet', '--no-trunc', ...names)).split('\n').sort()
   assert.deepEqual(await ids(worker), [...(await ids(manager, 'large:2')), ...(await ids(manager, 'large:3'))].sort())
@@ -49,7 +49,7 @@ test('old images of services are removed to make space for a new one', async () 
   )
 })
 
-/** Bytes that do not compress, in a layer of their own. */
+/** Builds an image with an incompressible layer. */
 async function build(host: TestHost, tag: string): Promise<void> {
   const folder = mkdtempSync(join(tmpdir(), 'essaim-large-'))
   try {

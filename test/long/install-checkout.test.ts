@@ -1,6 +1,6 @@
 /**
- * "From a checkout" of docs/install.md, command by command: deploy/install.sh makes the package on each machine,
- * installs it, and takes it away again.
+ * Runs each command of "From a checkout" in docs/install.md: deploy/install.sh builds, installs and removes the package
+ * on each machine.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'

@@ -1,7 +1,8 @@
 /**
- * Several clients do to a few containers whatever they please, at once: every answer is one that Docker documents, and
- * in the end the API and the kernel agree, and nothing is left over. `ESSAIM_TEST_SEED` runs another course of it,
- * `ESSAIM_RACE_CALLS` a longer one.
+ * Several clients make random concurrent calls on a few containers. Every status must be one that Docker documents. At
+ * the end, the API and the kernel must agree, and nothing may be left.
+ *
+ * `ESSAIM_TEST_SEED` chooses other calls, and `ESSAIM_RACE_CALLS` their number.
  */
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -18,7 +19,7 @@ const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 2_611)
 const CLIENTS = 5
 const CALLS_EACH = Number(process.env['ESSAIM_RACE_CALLS'] ?? 60)
 const KILLS = Number(process.env['ESSAIM_RACE_KILLS'] ?? 4)
-/** Long enough for some containers to be there. */
+/** Long enough that some containers exist. */
 const LEAST_LIFE_MS = 300
 const MORE_LIFE_MS = 1_500
 const AGAIN = `run it again with ESSAIM_TEST_SEED=${SEED}`
@@ -33,7 +34,7 @@ before(async () => {
 })
 after(() => machine.remove())
 
-/** One client's calls, one after another. @returns what went wrong */
+/** Makes one client's calls in sequence. @returns the failures */
 async function client(
   number: number,
   calls: number,
@@ -66,14 +67,14 @@ async function clients(calls: number, seed: number, mayBreak = (): boolean => fa
 
 function isThere(pid: number): boolean {
   try {
-    // A zombie is nobody's container.
+    // A zombie process does not count as a running container.
     return !/^State:\s+[ZX]/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'))
   } catch {
     return false
   }
 }
 
-/** What `ps`, `inspect` and the kernel say of each container. */
+/** Returns the differences between `ps`, `inspect` and the kernel. */
 async function disagreements(): Promise<readonly string[]> {
   const listed = (await daemon.call('GET', '/v1.50/containers/json?all=1')).json<ContainerSummary[]>()
   const found: string[] = []
@@ -99,7 +100,7 @@ function cgroupsOf(id: string): readonly string[] {
     .filter((path) => existsSync(path))
 }
 
-/** What containers leave behind when they are not taken down: empty on an idle node. */
+/** Returns the resources of containers that still exist. An idle node has none. */
 function remains(): readonly string[] {
   const mounts = readFileSync('/proc/self/mountinfo', 'utf8')
     .split('\n')
@@ -146,7 +147,7 @@ function commandOf(pid: string): string {
   }
 }
 
-/** All goes, and all that it stood on is free again. */
+/** Removes all containers, and asserts that their resources are free. */
 async function leaveNothing(): Promise<void> {
   await eventually('the API and the kernel to agree', async () => {
     const found = await disagreements()

@@ -1,6 +1,6 @@
 /**
- * A cluster goes on without most of its managers, and they come back: a majority of what the group was, with the logs
- * and certificates of then.
+ * A cluster is recovered without most of its managers. They then return with their old logs and certificates, as a
+ * majority of the old group.
  */
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
@@ -56,7 +56,7 @@ test('after a recovery, the old majority become workers and can be promoted', LI
   await two.stopDaemon()
   await three.stopDaemon()
   await one.init({ forceNewCluster: true })
-  // It knows that it was recovered when it starts again.
+  // The manager remembers the recovery after a restart.
   await one.stopDaemon()
   await Promise.all([two.start(), three.start(), one.start()])
   for (const node of [two, three]) await becomesWorker(node)

@@ -1,6 +1,6 @@
 /**
- * Disks that are really slow: a loop device under the log of each of three nodes on their own threads, held to a few
- * writes a second by the kernel.
+ * Three Raft nodes on their own threads, each with its log on a loop device that the kernel limits to a few writes per
+ * second.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -18,7 +18,7 @@ import {
 } from '../../src/manager/raft/index.ts'
 import { ListMachine } from '../sim/cluster.ts'
 
-/** Writes a second for each device: a synced write of a file that has its blocks is one or two. */
+/** Limit for each device. A synced write to a preallocated file counts as one or two writes. */
 const WRITES_PER_SECOND = 1
 const THROTTLE = '/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device'
 const DISK_MIB = 24
@@ -138,7 +138,7 @@ test(
       )
       slowestMs = Math.max(slowestMs, performance.now() - began)
     }
-    // Otherwise nothing was shown.
+    // Otherwise the disk was not slow enough for the test to prove anything.
     assert.ok(slowestMs > ELECTION_MS, `the slowest write took ${Math.round(slowestMs)} ms`)
     assert.deepEqual([one.node.status().role, one.node.status().term], ['leader', term])
     await one.node.readIndex()

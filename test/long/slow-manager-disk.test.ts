@@ -1,6 +1,5 @@
 /**
- * Three whole managers, the disk under the log of one of them slower than an election: it costs writes some time, and
- * nobody the lead.
+ * One of three managers has a disk that is slower than an election. Writes take longer, but the leader does not change.
  */
 import assert from 'node:assert/strict'
 import fs from 'node:fs'
@@ -57,7 +56,7 @@ for (const [who, isLeader, writes] of [
       await eventually(`${String(writes)} writes`, async () => writer.acknowledged.length >= writes)
       const writeMs = (performance.now() - began) / writes
       const acknowledged = await writer.stop()
-      // Otherwise nothing was shown: with the leader every write waits for that disk.
+      // Every write waits for the leader's disk. Otherwise the disk was not slow enough for the test to prove anything.
       if (isLeader) assert.ok(writeMs > ELECTION_MS, `a write took ${String(Math.round(writeMs))} ms`)
       const after = await managerState(leader)
       assert.deepEqual([after.leader, after.raftTerm, after.pid], [true, raftTerm, pid])

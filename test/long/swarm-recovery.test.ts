@@ -1,6 +1,6 @@
 /**
- * What is left when managers are: a locked one, a lost quorum, a removed manager that comes back, and a cluster that is
- * gone but for its backup.
+ * Recovery after a locked manager, a lost quorum, the return of a removed manager, and the loss of everything except a
+ * backup.
  */
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
@@ -12,7 +12,7 @@ import { killManager, leaderAmong, managerState } from '../kit/manager-state.ts'
 import { nodeIdOf, settledTasks } from '../kit/service-tasks.ts'
 
 const IMAGE = 'recovery:1'
-/** What m2 comes back with. */
+/** The address of m2 after it returns. */
 const MOVED_TO = '198.18.72.212'
 const WRONG_KEY = 'SWMKEY-1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA'
 
@@ -20,7 +20,7 @@ let cluster: TestCluster
 let m1: TestHost
 let m2: TestHost
 let m3: TestHost
-/** Not of the swarm at first. */
+/** Not a member of the swarm at first. */
 let spare: TestHost
 
 before(async () => {
@@ -28,7 +28,7 @@ before(async () => {
   ;[m1, m2, m3, spare] = cluster.hosts as [TestHost, TestHost, TestHost, TestHost]
   await m1.docker('swarm', 'init', '--advertise-addr', m1.address)
   const token = await m1.docker('swarm', 'join-token', '-q', 'manager')
-  // By its interface: it may come back with another address.
+  // Advertise an interface, because the node may return with another address.
   await m2.docker('swarm', 'join', '--advertise-addr', 'eth0', '--token', token, `${m1.address}:2377`)
   await cluster.join(m3, m1, token)
   await cluster.importDemoImage(IMAGE, [m1])
@@ -70,7 +70,7 @@ function unlock(host: TestHost, key: string): Promise<CommandResult> {
   })
 }
 
-/** As a machine that loses its power; its containers end with it, as far as the cluster can see. */
+/** Simulates a power failure. For the cluster, the host's containers end too. */
 async function die(host: TestHost): Promise<void> {
   const pid = await host.daemonPid()
   process.kill(pid, 'SIGKILL')
@@ -93,7 +93,10 @@ function bytesOf(file: string): Buffer {
   }
 }
 
-/** What the node's own certificate says; a manager that only starts is none for the API either. */
+/**
+ * Returns the role in the node's certificate. The API cannot be asked, because it reports a starting manager as a
+ * worker.
+ */
 function certifiedRole(host: TestHost): string | undefined {
   return /^OU=(.*)$/m.exec(
     new X509Certificate(readFileSync(`${host.dataRoot}/swarm/certificates/swarm-node.crt`)).subject,
@@ -113,7 +116,7 @@ test('an autolocked manager that starts again answers as docker does until it ha
   )
   assert.match(readFileSync(keyFile, 'utf8'), /BEGIN ENCRYPTED PRIVATE KEY/)
   for (const file of filesIn(`${m2.dataRoot}/swarm`)) {
-    // Segments come and go while the manager writes.
+    // Segments are created and deleted while the manager writes.
     if (!existsSync(file)) continue
     assert.equal((statSync(file, { throwIfNoEntry: false })?.mode ?? 0) & 0o077, 0, `${file} is for root alone`)
     assert.equal(bytesOf(file).includes('hunter2'), false, `${file} holds a secret in the clear`)
@@ -158,7 +161,7 @@ test('an autolocked manager that starts again answers as docker does until it ha
 test('a backup is taken while the cluster serves, sealed, and holds what was acknowledged before', async () => {
   writeFileSync(fileOf('before'), 'x')
   await m2.docker('config', 'create', 'before', fileOf('before'))
-  // From a manager that need not lead.
+  // Any manager can take a backup, not only the leader.
   const taken = await essaim(m3, 'swarm', 'snapshot', '--output', fileOf('backup'))
   assert.equal(taken.status, 0, taken.stderr)
   const key = /SWMBAK-1-\S+/.exec(taken.stderr)?.[0] ?? ''
@@ -216,7 +219,7 @@ test('a lost quorum is recovered from a survivor, and a manager that was removed
   assert.equal((await managerState(m1)).managerCount, 1)
 })
 
-test('a cluster that is gone comes back from its backup on another machine', async () => {
+test('a lost cluster is restored from its backup on another machine', async () => {
   for (const host of [m2, m3]) await host.killDaemon('SIGKILL')
   await die(m1)
   const damaged = readFileSync(fileOf('backup'))
@@ -255,7 +258,7 @@ test('a cluster that is gone comes back from its backup on another machine', asy
   )
   assert.equal(await spare.docker('info', '--format', '{{.Swarm.LocalNodeState}}'), 'inactive')
 
-  // At the address of the manager that is gone, so that its nodes find it.
+  // Use the address of the lost manager, so that its nodes find the new one.
   await m1.host.run(['ip', 'address', 'del', `${m1.address}/24`, 'dev', 'eth0'])
   await spare.host.run(['ip', 'address', 'add', `${m1.address}/24`, 'dev', 'eth0'])
   const restored = await essaim(
@@ -281,8 +284,8 @@ test('a cluster that is gone comes back from its backup on another machine', asy
   assert.deepEqual(ready, ['spare'], 'nodes that are gone are never shown as ready')
   assert.equal(await spare.docker('service', 'ls', '--format', '{{.Replicas}}'), '0/2')
 
-  // The tasks of nodes that are gone move here. An image that no registry has is in no backup: the tasks say so until
-  // somebody brings it.
+  // The tasks of lost nodes move here. A backup has no images, so the tasks report the missing image until it is
+  // imported.
   await eventually(
     'the tasks to miss their image',
     async () =>
@@ -299,7 +302,7 @@ test('a cluster that is gone comes back from its backup on another machine', asy
     'hunter2',
   )
 
-  // As a machine that was off: it has forgotten which machine had the address.
+  // A machine that was off has no ARP entry for the address.
   await m2.host.run(['ip', 'neigh', 'flush', 'dev', 'eth0'])
   await m2.startDaemon()
   const id2 = await nodeIdOf(m2)

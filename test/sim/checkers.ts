@@ -1,7 +1,7 @@
-/** The safety properties of Raft (paper, figure 3), watched from outside while the simulation runs. */
+/** Checks the safety properties of Raft (paper, figure 3) while the simulation runs. */
 import { isRunning, type SimCluster, type SimNode } from './cluster.ts'
 
-/** How far back logs are compared at each look. */
+/** Number of recent entries that each check compares. */
 const WINDOW = 256
 
 export class SafetyCheckers {
@@ -9,12 +9,12 @@ export class SafetyCheckers {
   readonly #leaders = new Map<number, number>()
   readonly #committedAtElection = new Map<number, number>()
   #latestTerm = 0
-  /** What was applied at each index by whoever applied it first: term and value. */
+  /** Term and value of the first entry that was applied at each index. */
   readonly #applied = new Map<number, string>()
   #maxApplied = 0
   elections = 0
 
-  /** Looks at every live node; call it after each step. */
+  /** Checks every live node. Call it after each step. */
   look(cluster: SimCluster): void {
     for (const node of cluster.nodes.values()) {
       if (!isRunning(node)) continue
@@ -29,7 +29,7 @@ export class SafetyCheckers {
       seen,
       machine: { applied },
     } = node
-    // A restored snapshot is a list of its own, and looked at from its beginning.
+    // A restored snapshot is a new list, which is checked from its start.
     if (seen.list !== applied) node.seen = { list: applied, count: 0 }
     else if (seen.count === applied.length) return
     for (let at = node.seen.count; at < applied.length; at += 1) {
@@ -65,7 +65,10 @@ export class SafetyCheckers {
     }
   }
 
-  /** What a leader commits by counting is of its own term (paper, 5.4.2), and takes what is before along. */
+  /**
+   * A leader commits only entries of its own term by counting replicas (paper, 5.4.2). Earlier entries follow with
+   * them.
+   */
   #ownTermOnly(node: SimNode): void {
     const { core } = node.driver
     const { committed } = core.log

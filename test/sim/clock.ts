@@ -1,4 +1,4 @@
-/** Time that moves only when it is told to: events in order of their time, then of their making. */
+/** A simulated clock. Events run in the order of their time, and then of their creation. */
 import type { Clock, Timer } from '../../src/base/clock.ts'
 
 interface Event {
@@ -15,7 +15,7 @@ export class SimClock implements Clock {
   /** A binary heap, the earliest event first. */
   readonly #heap: Event[] = []
 
-  /** `quick`: nothing that runs here waits for anything outside this thread's promises (a signature, a file). */
+  /** Set `quick` if the simulated code waits only for promises, and never for I/O or cryptography. */
   constructor(options: { readonly quick?: boolean } = {}) {
     this.#settle = options.quick === true ? settlePromises : turn
   }
@@ -49,7 +49,7 @@ export class SimClock implements Clock {
     return { clear: () => current.clear() }
   }
 
-  /** This clock as a machine sees it that runs `rate` times as fast, in a life that `isAlive` ends. */
+  /** Returns a view of this clock that runs `rate` times as fast. Its timers stop when `isAlive` returns false. */
   skewed(rate: number, isAlive: () => boolean): Clock {
     const guarded = (action: () => void) => (): void => {
       if (isAlive()) action()
@@ -81,7 +81,7 @@ export class SimClock implements Clock {
     return true
   }
 
-  /** Calls `look` after every event, once all that follows from it at that instant has happened. */
+  /** Calls the function after every event, when all its immediate consequences have run. */
   watch(look: () => void): void {
     this.#watcher = look
   }
@@ -97,7 +97,7 @@ export class SimClock implements Clock {
     this.#nowMs = untilMs
   }
 
-  /** Runs until `holds`, at most `limitMs`; false when it never did. */
+  /** Runs until `holds` returns true. Returns false after `limitMs`. */
   async runUntil(holds: () => boolean, limitMs: number): Promise<boolean> {
     const untilMs = this.#nowMs + limitMs
     await this.#settle()
@@ -147,12 +147,12 @@ function isBefore(a: Event, b: Event): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order)
 }
 
-/** Lets every promise that can settle do so, and what the event loop has besides. */
+/** Runs one turn of the event loop, including all pending promises. */
 function turn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
 
-/** Lets every promise that can settle do so: Node empties the queue of microtasks before it looks at that of ticks. */
+/** Runs all pending promises. Node empties the microtask queue before it runs the next tick. */
 function settlePromises(): Promise<void> {
   return new Promise((resolve) => process.nextTick(resolve))
 }

@@ -1,4 +1,4 @@
-/** What must hold of managers and agents together, watched from outside. */
+/** Checks the invariants of managers and agents together. */
 import { sameValue } from './same-value.ts'
 import { NodeState, TaskState, type Node, type Task } from '../../proto/gen/objects.ts'
 import type { Commit, ObjectKind, ReadView } from '../../src/manager/store/index.ts'
@@ -9,7 +9,7 @@ import type { SimWorker } from './cluster-worker.ts'
 
 const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'secret', 'config']
 
-/** A task as the newest commit that any manager has applied has it. */
+/** A task in the newest commit that any manager has applied. */
 interface KnownTask {
   index: number
   desired: TaskState
@@ -20,10 +20,10 @@ interface KnownTask {
 export class ClusterCheckers {
   readonly violations: string[] = []
   readonly counts: Record<string, number> = { elections: 0, tasksStarted: 0, setsTaken: 0, looks: 0 }
-  /** Nodes whose agent announced a restart, which some manager has heard, and is not back yet. */
+  /** Nodes that have announced a restart to a manager and have not returned yet. */
   readonly away = new Set<string>()
   readonly #leaders = new Map<number, string>()
-  /** What was committed at each index, by whoever applied it first. */
+  /** The first commit that was applied at each index. */
   readonly #commits = new Map<number, Commit['changes']>()
   readonly #tasks = new Map<string, KnownTask>()
   readonly #startedOn = new Map<string, string>()
@@ -35,21 +35,21 @@ export class ClusterCheckers {
   }
 
   /**
-   * The cluster goes on from one manager or from a backup: what came to be elsewhere since counts no more, but for what
+   * Call this when the cluster is recovered from one manager or a backup. Discards all later history, except what
    * agents have seen.
    */
-  beginAnew(): void {
+  resetHistory(): void {
     for (const known of [this.#leaders, this.#commits, this.#tasks, this.#startedOn, this.#raftIds]) known.clear()
   }
 
   // ------------------------------------------------------------------------------------------------ managers
 
-  /** Follows every commit of one life of a manager. */
+  /** Follows every commit of a manager until its process ends. */
   follow(manager: SimManager): void {
     const store = manager.manager?.store
     let last = 0
     store?.onCommit((commit) => {
-      // Behind a restored snapshot the changes are a difference, not an entry.
+      // After a restored snapshot, the changes are a difference between states and not an entry.
       const isEntry = commit.index === last + 1
       last = commit.index
       if (isEntry) this.#sameEntry(manager, commit)
@@ -76,7 +76,7 @@ export class ClusterCheckers {
   #noteTask(index: number, task: Task, gone: boolean): void {
     const known = this.#tasks.get(task.id)
     if (known !== undefined && known.index >= index) return
-    // What a snapshot takes away is told as this manager last had it.
+    // An object that a snapshot removes is reported in this manager's last version.
     if (!gone && known !== undefined && known.nodeId !== '' && task.nodeId !== known.nodeId) {
       this.found(`task ${task.id} moved from ${known.nodeId} to ${task.nodeId}`)
     }
@@ -88,7 +88,7 @@ export class ClusterCheckers {
     })
   }
 
-  /** One leader a term; ids of members are used once. */
+  /** Checks that each term has one leader, and that member ids are not reused. */
   leadership(manager: SimManager): void {
     const core = manager.driver?.core
     if (core === undefined) return
@@ -129,7 +129,7 @@ export class ClusterCheckers {
     this.counts['looks'] = (this.counts['looks'] ?? 0) + 1
   }
 
-  /** No address, port or network number twice. */
+  /** Checks that no address, port or VNI is allocated twice. */
   unique(view: ReadView): void {
     const held = new Map<string, string>()
     const take = (what: string, owner: string): void => {
@@ -171,11 +171,13 @@ export class ClusterCheckers {
       this.found(`task ${taskId} of ${known.nodeId} is started on ${worker.nodeId}`)
   }
 
-  /** Nobody has wanted the end of a task that is stopped: the agent obeyed a set older than the task. */
+  /**
+   * Reports a stopped task that should run. This happens if the agent follows assignments that are older than the task.
+   */
   stopped(worker: SimWorker, taskId: string): void {
     const known = this.#tasks.get(taskId)
     if (known === undefined || known.gone || known.desired > TaskState.RUNNING) return
-    // The backup was older than its placement: it is placed anew.
+    // The backup is older than the task's placement, so the task was placed again.
     if (known.nodeId !== worker.nodeId) return
     this.found(`${worker.nodeId} stops task ${taskId}, which nobody wants stopped: an older assignment set was obeyed`)
   }
@@ -187,7 +189,7 @@ export class ClusterCheckers {
     this.#seen.set(worker.nodeId, storeIndex)
   }
 
-  /** Why the cluster is not yet as its services want it; undefined when it is. */
+  /** Returns why the cluster does not yet match its services, or undefined if it does. */
   whyUnsettled(view: ReadView, workers: readonly SimWorker[]): string | undefined {
     const wanted = new Map<string, string>()
     for (const service of view.list('service')) {

@@ -1,11 +1,11 @@
-/** What is done to a cluster, one thing at a time. Each fault gives its name when it came to something. */
+/** The faults of the cluster simulation, applied one at a time. Each returns its name if it had an effect. */
 import { NodeAvailability, NodeRole } from '../../proto/gen/objects.ts'
 import type { SimManager } from './cluster-manager.ts'
 import { takeBackup } from './cluster-recovery.ts'
 import type { ClusterScene } from './cluster-scene.ts'
 
 const GRACE_MS = 30_000
-/** Clocks run apart by a tenth at most. */
+/** Below the grace period of a restart, even though clocks drift by up to a tenth. */
 const LONGEST_RESTART_MS = 25_000
 const MOST_MANAGERS = 5
 const FURTHEST_CLOCK_MS = 1_800_000
@@ -17,7 +17,7 @@ export class ClusterFaults {
     this.#scene = scene
   }
 
-  /** One, drawn; its name when it came to something. */
+  /** Applies a random fault. Returns its name if it had an effect. */
   async next(): Promise<string | undefined> {
     const faults: readonly (() => Promise<string | undefined>)[] = [
       () => this.#crashManager(false),
@@ -66,7 +66,7 @@ export class ClusterFaults {
     return 'managerPaused'
   }
 
-  /** A clock that is further off gets no certificate. */
+  /** The offset is limited, because a node with a larger one gets no certificate. */
   async #setClock(): Promise<string | undefined> {
     const anyone = this.#scene.pick([...this.#scene.managers.values(), ...this.#scene.workers])
     const machine = (this.#scene.random.below(2) === 0 ? this.#scene.leader() : anyone)?.place.machine
@@ -98,7 +98,7 @@ export class ClusterFaults {
     return 'workerIsolated'
   }
 
-  /** A manager lags behind, cut off from the others, and agents lose those that do not. */
+  /** Isolates a manager so that it lags, and disconnects agents from the other managers. */
   async #followAnotherManager(): Promise<string | undefined> {
     const leader = this.#scene.leader()
     const lagging = this.#scene.pick(this.#scene.up().filter((manager) => manager !== leader))
@@ -122,7 +122,7 @@ export class ClusterFaults {
     return worker && (power ? 'workerLostPower' : 'agentKilled')
   }
 
-  /** As for an upgrade: the agent announces a restart, and the next one comes within the grace that it asked for. */
+  /** Simulates an upgrade: the agent announces a restart, and returns within the grace period. */
   async #restartAgent(): Promise<string | undefined> {
     const worker = this.#scene.pick(this.#scene.workers.filter(({ place }) => place.isUp))
     if (worker?.worker === undefined) return undefined

@@ -1,6 +1,4 @@
-/**
- * A whole manager as the binary composes it, on a machine that can be killed, paused, cut off and left without power.
- */
+/** A complete manager on a simulated machine, which can be killed, paused, disconnected and powered off. */
 import { silentLogger } from '../../src/base/logger.ts'
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import { unavailable, type EssaimError } from '../../src/base/errors.ts'
@@ -24,9 +22,9 @@ import { Place, type SimChannel, type Wires } from './wires.ts'
 export type Method = ServiceDefinitionOf[string]
 
 export const KEY = new Uint8Array(32).fill(9)
-/** As the channel between managers waits for an answer. */
+/** The same time limit as for forwarded calls between real managers. */
 const FORWARD_MS = 10_000
-/** A removed manager's process is gone after so long. */
+/** Time until the process of a removed manager ends. */
 const REMOVED_MS = 300
 
 export interface ManagerOverrides {
@@ -54,9 +52,9 @@ export class SimManager {
   driver: RaftDriver | undefined
   removed = false
   isStarted = false
-  /** Of the group that it is in; 0 for the first. */
+  /** When this manager's group was recovered; 0 for the original group. */
   recoveredAtMs = 0
-  /** The configuration that the checkers have looked at. */
+  /** The configuration that the checkers last saw. */
   seenMembers: RaftConfiguration | undefined
   readonly #around: ManagerOverrides
 
@@ -90,7 +88,7 @@ export class SimManager {
         relay: this.#relay(),
         events: {
           onFatal: (error) => this.#around.onFatal(this, error),
-          // The daemon ends a manager that is one no longer.
+          // The daemon stops a manager that was removed.
           onRemoved: () => {
             this.removed = true
             clock.after(REMOVED_MS, () => this.crash(false))
@@ -139,12 +137,12 @@ export class SimManager {
     else this.disk.kill()
   }
 
-  /** A call of this machine's own user, over the unix socket. */
+  /** Makes a call as a local user, over the unix socket. */
   ask(method: Method, request: unknown): Promise<unknown> {
     return this.#serve(method, request, { kind: 'local' }, undefined)
   }
 
-  /** A call of a node, as its certificate names it. */
+  /** Makes a call as the node with this certificate. */
   askAs(caller: Caller, method: Method, request: unknown): Promise<unknown> {
     return this.#serve(method, request, caller, undefined)
   }

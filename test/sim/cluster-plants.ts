@@ -1,9 +1,9 @@
-/** What goes between agents and managers, as it is or with a planted mistake. */
+/** Passes frames between agents and managers, optionally with a planted bug. */
 import type { AgentFrame, DispatcherFrame } from '../../proto/gen/dispatcher.ts'
 import type { WorkerContext } from './cluster-worker.ts'
 import type { Plant } from './plants.ts'
 
-/** With `stale-assignments` no manager learns what the agent has seen, and no set looks older than one before it. */
+/** With `stale-assignments`, managers do not learn what the agent has seen, and no assignment set appears outdated. */
 export function assignmentsTamper(plant: Plant | undefined): WorkerContext['tamper'] {
   if (plant !== 'stale-assignments') return { hello: (frame) => frame, assignments: (_nodeId, frame) => frame }
   const newest = new Map<string, number>()

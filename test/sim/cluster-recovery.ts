@@ -1,4 +1,4 @@
-/** A cluster that has lost its managers, and goes on from the data of one of them or from a backup. */
+/** Recovers a cluster that has lost its managers, from the data of one manager or from a backup. */
 import { NodeAvailability } from '../../proto/gen/objects.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import type { Random } from '../../src/base/random.ts'
@@ -8,11 +8,11 @@ import { KEY, SimManager, type ManagerOverrides } from './cluster-manager.ts'
 
 export interface SimBackup {
   readonly parts: readonly Uint8Array[]
-  /** As the cluster in it has it: ids of members are never used twice. */
+  /** The value in the backup. Member ids are never reused. */
   readonly nextRaftId: number
 }
 
-/** As `essaim swarm snapshot`: all that was acknowledged before the call. */
+/** Simulates `essaim swarm snapshot`. The backup has all writes that were acknowledged before the call. */
 export async function takeBackup({ manager, driver }: SimManager, random: Random): Promise<SimBackup> {
   if (manager === undefined || driver === undefined) throw new Error('this manager never ran')
   await driver.readIndex()
@@ -29,7 +29,7 @@ export async function takeBackup({ manager, driver }: SimManager, random: Random
   return { parts, nextRaftId }
 }
 
-/** As `essaim swarm restore` on a new machine that has the address of `lost`. */
+/** Simulates `essaim swarm restore` on a new machine with the address of `lost`. */
 export async function restoreFrom(
   backup: SimBackup,
   around: ManagerOverrides,
@@ -58,7 +58,7 @@ export async function restoreFrom(
   return manager
 }
 
-/** As `swarm init --force-new-cluster` on a manager that is down. */
+/** Simulates `swarm init --force-new-cluster` on a stopped manager. */
 export async function recoverFrom(survivor: SimManager, nowMs: number): Promise<void> {
   survivor.recoveredAtMs = nowMs
   await survivor.start({ mode: 'force-new-cluster' })

@@ -1,7 +1,4 @@
-/**
- * One simulated life of a whole cluster under faults: managers with their store and loops, agents with their tasks,
- * users.
- */
+/** One run of a whole cluster under faults: managers with their store and loops, agents with their tasks, and users. */
 import { NodeAvailability } from '../../proto/gen/objects.ts'
 import { seededRandom } from '../../src/base/random.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
@@ -88,7 +85,7 @@ class ClusterRun {
     if (leader?.manager !== undefined) this.checkers.unique(this.#scene.viewOf(leader))
   }
 
-  /** With all faults gone the cluster serves again, agrees, and runs what its services want. */
+  /** Ends all faults. The cluster must then serve again, agree on its state, and run the tasks of its services. */
   async #heal(): Promise<void> {
     await this.#scene.healNetwork()
     for (const manager of this.#scene.managers.values()) await this.#scene.restartManager(manager)
@@ -127,15 +124,15 @@ class ClusterRun {
   }
 
   /**
-   * All managers lose their power at once. From one of them, to which the others come back, nothing is lost; from a
-   * backup all that is younger.
+   * Cuts the power of all managers. A recovery from one manager must lose nothing. A restore loses only what is newer
+   * than the backup.
    */
   async #recover(): Promise<void> {
     const survivor = this.#scene.pick(this.#scene.up())
     if (survivor === undefined) return
     for (const manager of this.#scene.managers.values()) manager.crash(true)
     await this.#scene.clock.run(this.#scene.random.below(20_000))
-    this.checkers.beginAnew()
+    this.checkers.resetHistory()
     this.#scene.recoveredAtMs = this.#scene.clock.wallMs()
     const backup = this.#scene.random.below(3) > 0 ? this.#scene.backup : undefined
     if (backup === undefined) {
@@ -152,7 +149,7 @@ class ClusterRun {
     }
     this.#covered[backup ? 'restored' : 'recovered'] = 1
     await this.#scene.clock.run(30_000)
-    // As they were when the backup was taken.
+    // The backup may have the workers' earlier availability.
     await this.#activateWorkers()
     await this.#settle(backup ? 'the cluster was restored from a backup' : 'the cluster was recovered from one manager')
     const leader = this.#scene.leader()

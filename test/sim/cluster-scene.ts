@@ -1,4 +1,4 @@
-/** The machines of a simulated cluster, what lies between them, and how managers and workers come into it. */
+/** The machines and the network of a simulated cluster, and how managers and workers join it. */
 import { ControlService } from '../../proto/gen/control.ts'
 import { MembershipService } from '../../proto/gen/membership.ts'
 import { Node, NodeAvailability, NodeRole, IssuanceState, type NodeSpec } from '../../proto/gen/objects.ts'
@@ -27,15 +27,15 @@ export class ClusterScene {
   readonly managers = new Map<string, SimManager>()
   readonly workers: readonly SimWorker[]
   readonly around: ManagerOverrides & WorkerContext
-  /** Pairs `from>to` that let nothing through. */
+  /** Blocked links, as `from>to`. */
   readonly cut = new Set<string>()
   readonly slowDisks = new Set<number>()
   readonly raftNames = new Map([[1, 'm1']])
   lossPercent = 0
   nextManager = 4
-  /** Of the group that counts; see `SimManager`. */
+  /** When the current group was recovered. See `SimManager`. */
   recoveredAtMs = 0
-  /** The newest. */
+  /** The newest backup. */
   backup: SimBackup | undefined
   readonly #wires: Wires
 
@@ -171,7 +171,7 @@ export class ClusterScene {
     await this.drive(manager.ask(ControlService.createNetwork, { spec: network }))
   }
 
-  /** As the CA does when a node asks for its first certificate. */
+  /** Creates a node as the CA does for a first certificate. */
   createNode(nodeId: string, role: NodeRole): Promise<boolean> {
     const store = this.leader()?.manager?.store
     if (store === undefined) return Promise.resolve(false)
@@ -204,7 +204,7 @@ export class ClusterScene {
     return this.drive(manager.start({ mode: 'join', peers: [leader.member] }))
   }
 
-  /** True when it succeeded within its time. */
+  /** Advances the time until the promise settles. Returns true if it resolved within the time limit. */
   async drive(promise: Promise<unknown>): Promise<boolean> {
     let outcome: boolean | undefined
     promise.then(
@@ -232,7 +232,7 @@ export class ClusterScene {
     )
   }
 
-  /** One that was removed while it was down learns so from the others; one that never got its log joins anew. */
+  /** A manager that was removed while it was down learns this from the others. A manager without a log joins again. */
   async restartManager(manager: SimManager): Promise<void> {
     if (manager.place.isUp || manager.removed) return
     try {

@@ -1,6 +1,6 @@
 /**
- * A user of the cluster: creates, scales, updates, removes and reads services through any manager, and knows what it
- * was promised.
+ * A user who creates, scales, updates, removes and reads services through any manager, and checks the acknowledged
+ * results.
  */
 import { ControlService, type ServiceReply } from '../../proto/gen/control.ts'
 import { ServiceSpec, FailureAction, type Service } from '../../proto/gen/objects.ts'
@@ -11,7 +11,7 @@ import type { ReadView } from '../../src/manager/store/index.ts'
 import type { Method, SimManager } from './cluster-manager.ts'
 
 const VERB_LIMIT_MS = 20_000
-/** No manager still works on a verb after so long: a call waits for its leader, and is passed on once. */
+/** After this time, no manager still works on a call. A call waits for a leader, and is forwarded at most once. */
 const SETTLED_MS = 60_000
 const MOST_REPLICAS = 6
 
@@ -20,13 +20,13 @@ type Outcome =
   | { readonly kind: 'error'; readonly error: unknown }
   | { readonly kind: 'late' }
 
-/** One name, which only this user uses, one verb at a time. */
+/** A service name that only this user uses, with one call at a time. */
 interface Owned {
   readonly name: string
   id: string
-  /** `doubtful`: a verb's outcome is unknown, until a read tells. */
+  /** `doubtful` means that a call's outcome is unknown until the next read. */
   state: 'absent' | 'present' | 'doubtful'
-  /** Until then a verb of unknown outcome may still be carried out. */
+  /** Until this time, a call with an unknown outcome may still take effect. */
   settledMs: number
   /** At least this version was acknowledged or seen. */
   floor: number
@@ -140,7 +140,7 @@ export class ClusterUser {
     await this.#get(owned)
   }
 
-  /** A linearizable read, checked against what was promised before it began. */
+  /** Makes a linearizable read, and checks it against the writes that were acknowledged before it. */
   async #get(owned: Owned): Promise<Service | undefined> {
     const outcome = await this.#ask(ControlService.getService, { reference: owned.name })
     this.reads += 1
@@ -159,13 +159,13 @@ export class ClusterUser {
     }
     if (outcome.kind === 'error' && hasCode(outcome.error, 'service-not-found')) {
       if (owned.state === 'present') this.#found(`a read did not find ${owned.name}, whose creation was acknowledged`)
-      // A creation whose outcome is unknown may still come about: its name stays doubtful until it is tried again.
+      // A creation with an unknown outcome may still take effect, so the name stays doubtful until the next attempt.
       else owned.state = 'absent'
     }
     return undefined
   }
 
-  /** Asks some manager that runs; one that is dead never answers. */
+  /** Calls a running manager. A manager that dies never answers. */
   #ask(method: Method, request: unknown): Promise<Outcome> {
     const managers = this.#managers()
     const manager = managers[this.#random.below(Math.max(1, managers.length))]
@@ -192,7 +192,7 @@ export class ClusterUser {
     })
   }
 
-  /** What was acknowledged is there. */
+  /** Checks that all acknowledged writes are in the store. */
   checkKept(view: ReadView): void {
     for (const { name, id, state, floor, replicas } of this.#owned) {
       const service = view.get('service', id)
@@ -212,7 +212,7 @@ function scaled(spec: ServiceSpec, replicas: number): ServiceSpec {
   return { ...spec, mode: { mode: { $case: 'replicated', value: { replicas } } } }
 }
 
-/** Refusals of the verb itself: nothing was written. */
+/** Returns true for errors that guarantee that nothing was written. */
 function isRefusal(outcome: Outcome): boolean {
   return (
     outcome.kind === 'error' &&

@@ -1,6 +1,6 @@
 /**
- * A whole worker (agent, assignments, task machines) on a machine of its own; only containers, kernel and database are
- * in memory.
+ * A complete worker with agent, assignments and task runners on a simulated machine. Containers, kernel and database
+ * are fakes in memory.
  */
 import { EventEmitter } from 'node:events'
 import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts'
@@ -31,17 +31,17 @@ export interface WorkerContext {
   readonly clockRate: (name: string) => number
   managerAt(address: string): SimManager | undefined
   managers(): readonly { readonly nodeId: string; readonly address: string }[]
-  /** What goes over a session, as the planted mistake changes it. */
+  /** Changes the frames of a session, for a planted bug. */
   readonly tamper: { hello<T>(frame: T): T; assignments<T>(nodeId: string, frame: T): T }
   onStart(worker: SimWorker, taskId: string): void
-  /** The agent ends a task that still runs. */
+  /** Called when the agent stops a running task. */
   onStop(worker: SimWorker, taskId: string): void
   onSeen(worker: SimWorker, storeIndex: number): void
 }
 
 export class SimWorker {
   readonly place: Place
-  /** The machine's containers: they outlive the process, and lie there after a loss of power. */
+  /** The machine's containers. They survive the process, and remain as stopped containers after a power failure. */
   readonly containers = new FakeExecutor()
   worker: NodeWorker | undefined
   readonly #around: WorkerContext
@@ -61,7 +61,7 @@ export class SimWorker {
     await this.worker.start()
   }
 
-  /** Begins a new life of the process, and returns what its worker runs on. */
+  /** Starts a new process, and returns the components for its worker. */
   boot(): WorkerComponents {
     const { place } = this
     place.life += 1
@@ -107,7 +107,7 @@ export class SimWorker {
     return this.containers.containers.filter((taskId) => this.containers.isRunning(taskId))
   }
 
-  /** What a dead process still asks for never answers. */
+  /** Calls of a dead process never return. */
   #executor(life: number, clock: Clock): Executor {
     const guard = async <T>(action: () => Promise<T>): Promise<T> => {
       const result = this.place.lives(life) ? await action() : await forever<T>()
@@ -158,7 +158,7 @@ export class SimWorker {
     }
   }
 
-  /** A batch is there once its time is over, unless the process ended before. */
+  /** A batch is stored after its latency, unless the process ends before that. */
   #database(life: number): AgentDatabase {
     const kept = this.#kept
     const { clock, onSeen } = this.#around
@@ -215,7 +215,7 @@ export class SimWorker {
   }
 }
 
-/** As much of a grpc-js stream as the agent uses. */
+/** The part of a grpc-js stream that the agent uses. */
 class AgentStream extends EventEmitter {
   readonly #channel: SimChannel<unknown, unknown> | undefined
   readonly #up: (frame: unknown) => unknown
@@ -250,7 +250,7 @@ class AgentStream extends EventEmitter {
   }
 }
 
-/** The production loop, beside the agent; its main loop never stalls but when the whole machine does. */
+/** Runs the production heartbeat loop. It only stalls when the whole machine does. */
 function heartbeatsOf(clock: Clock, connect: ConnectDispatcher): Heartbeats {
   let programmed = 0
   let listener: (report: HeartbeatReport) => void = () => undefined

@@ -1,4 +1,7 @@
-/** Whole raft nodes (production core, driver and log) on one fake clock, network and disk each. */
+/**
+ * Complete Raft nodes with the production core, driver and log. They share a fake clock and network, and each has a
+ * fake disk.
+ */
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import type {
@@ -23,10 +26,10 @@ export interface AppliedValue {
   readonly value: string
 }
 
-/** A list of the values applied: the plainest state that shows every loss, doubling and reordering. */
+/** A list of the applied values. It is the simplest state that shows every loss, duplicate and reordering. */
 export class ListMachine implements StateMachine {
   applied: AppliedValue[] = []
-  /** The same, values alone; it only grows until a snapshot takes its place. */
+  /** Only the values. The list grows until a snapshot replaces it. */
   values: string[] = []
   lastIndex = 0
   restores = 0
@@ -61,10 +64,10 @@ export class ListMachine implements StateMachine {
   }
 }
 
-/** Small, so that a snapshot is many chunks, and can be interrupted between them. */
+/** Small, so that a snapshot has many chunks and can be interrupted between them. */
 const SNAPSHOT_CHUNK_BYTES = 4096
 
-/** Index, term and length in front of each value. */
+/** Writes index, term and length before each value. */
 function encodeList(list: readonly AppliedValue[]): Buffer {
   const bytes = Buffer.allocUnsafe(list.reduce((sum, item) => sum + 9 + item.value.length, 0))
   let at = 0
@@ -97,19 +100,19 @@ export interface SimNode {
   readonly machineState: Stoppable
   machine: ListMachine
   driver: RaftDriver
-  /** Not crashed. */
+  /** False after a crash. */
   alive: boolean
   started: boolean
   life: number
-  /** Of the group that it is in; 0 for the first. */
+  /** When this node's group was recovered; 0 for the original group. */
   recoveredAtMs: number
   fatal: Error | undefined
   removed: boolean
-  /** What the checkers have looked at: so many of that list. */
+  /** The list that the checkers last saw, and how much of it they checked. */
   seen: { list: readonly AppliedValue[]; count: number }
 }
 
-/** Not crashed, and started. */
+/** Returns true if the node has started and has not crashed. */
 export function isRunning(node: SimNode): boolean {
   return node.alive && node.started && node.fatal === undefined
 }
@@ -147,7 +150,7 @@ export class SimCluster {
     this.network = new MemoryNetwork(this.clock, options.conditions)
   }
 
-  /** A node whose disk is new, or what `disk` holds. */
+  /** Starts a node with a new disk, or with `disk`. */
   async start(
     raftId: number,
     start: RaftStart,
@@ -234,10 +237,7 @@ export class SimCluster {
     return node
   }
 
-  /**
-   * Ends a node at this instant: the process alone, or with it the machine's power; `unheard`: what it said last is
-   * lost, too.
-   */
+  /** Kills a node's process, or cuts its power. With `unheard`, its messages in flight are lost too. */
   crash(raftId: number, power: boolean, unheard = false): void {
     const node = this.nodes.get(raftId)
     if (node?.alive !== true) return
@@ -258,7 +258,7 @@ export class SimCluster {
     )
   }
 
-  /** As `swarm init --force-new-cluster` does it on a node that is down. */
+  /** Simulates `swarm init --force-new-cluster` on a stopped node. */
   async recover(raftId: number): Promise<SimNode> {
     return this.start(raftId, { mode: 'force-new-cluster' }, this.nodes.get(raftId)?.disk, this.clock.wallMs())
   }

@@ -1,7 +1,6 @@
 /**
- * A disk that forgets. Writes live in a cache until they are synced; a crash keeps an arbitrary part of what was not,
- * torn at 512-byte sectors. Durable writes and syncs take the time that `latencyMs` says. Bytes can be flipped and room
- * can end.
+ * A simulated disk. Writes stay in a cache until they are synced. A crash keeps a random part of the unsynced writes,
+ * torn at 512-byte sectors. Durable writes and syncs take `latencyMs`. Tests can flip bits and fill the disk.
  */
 import type { Clock } from '../../src/base/clock.ts'
 import type { Random } from '../../src/base/random.ts'
@@ -17,7 +16,7 @@ interface PendingWrite {
 class SimFile {
   /** What a reader sees. */
   content = new Uint8Array(0)
-  /** What survives. */
+  /** The content that survives a power failure. */
   durable = new Uint8Array(0)
   pending: PendingWrite[] = []
 }
@@ -30,7 +29,7 @@ export interface SimDiskOptions {
 
 export class SimDisk {
   readonly #options: SimDiskOptions
-  /** Names as running code sees them, and as a crash would leave them. */
+  /** The files that running code sees, and those that survive a power failure. */
   #files = new Map<string, SimFile>()
   #durableNames = new Map<string, SimFile>()
   #life = 0
@@ -41,7 +40,7 @@ export class SimDisk {
     this.#options = options
   }
 
-  /** The disk for one life of a node: after a crash, what a former life still asks for never answers. */
+  /** Returns the disk for one process. After a crash, the calls of the old process never return. */
   mount(): Disk {
     const life = this.#life
     const wait = async (withLatency: boolean): Promise<void> => {
@@ -116,10 +115,7 @@ export class SimDisk {
     }
   }
 
-  /**
-   * Power is cut. Of what was not synced each sector survives or not; names not synced may be as they were or as they
-   * are.
-   */
+  /** Cuts the power. Each unsynced sector and each unsynced name randomly survives or not. */
   crash(): void {
     this.#life += 1
     const names = this.#options.random.below(2) === 0 ? this.#durableNames : this.#files
@@ -148,7 +144,7 @@ export class SimDisk {
     file.content = file.durable.slice()
   }
 
-  /** Ends a process without cutting power: what was written stays, in time. */
+  /** Ends the process without cutting the power, so that unsynced writes are kept. */
   kill(): void {
     this.#life += 1
     for (const file of this.#files.values()) {
@@ -190,7 +186,7 @@ function noSpace(): Error {
   return Object.assign(new Error('ENOSPC: no space left on device'), { code: 'ENOSPC' })
 }
 
-/** In place where it fits. */
+/** Writes in place if the data fits. */
 function overlay(target: Uint8Array<ArrayBuffer>, offset: number, data: Uint8Array): Uint8Array<ArrayBuffer> {
   let result = target
   if (offset + data.length > target.length) {

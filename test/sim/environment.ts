@@ -1,15 +1,15 @@
-/** What lies between and under the members: links that are cut, slow or lossy, and slow disks. */
+/** The network and disks of the members: cut, slow or lossy links, and slow disks. */
 import type { Random } from '../../src/base/random.ts'
 
 export class Environment {
-  /** Pairs `from>to` that let nothing through. */
+  /** Blocked links, as `from>to`. */
   readonly cut = new Set<string>()
-  /** Milliseconds more, by `from>to`. */
+  /** Extra delay in milliseconds, by `from>to`. */
   readonly slowLinks = new Map<string, number>()
   readonly slowDisks = new Set<number>()
   lossPercent = 0
 
-  /** How long each copy of a message takes; none when it is lost. */
+  /** Returns the delay of each copy of a message. The list is empty if the message is lost. */
   conditions(random: Random, from: number, to: number): readonly number[] {
     if (this.cut.size > 0 && this.cut.has(`${from}>${to}`)) return []
     if (random.below(100) < this.lossPercent) return []
@@ -22,7 +22,7 @@ export class Environment {
     return 0.5 + random.below(20) / 10 + (this.slowDisks.has(raftId) ? random.below(300) : 0)
   }
 
-  /** Nothing passes between the members of `side` and the others. */
+  /** Blocks all links between the members of `side` and the others. */
   part(ids: Iterable<number>, side: ReadonlySet<number>): void {
     const all = [...ids]
     for (const from of all) for (const to of all) if (side.has(from) !== side.has(to)) this.cut.add(`${from}>${to}`)

@@ -1,6 +1,6 @@
 /**
- * What clients saw, and whether one order of it all explains it (linearizability of a list to which unique values are
- * appended). The list itself fixes the order, so that the check is exact and needs no search.
+ * Records what clients saw, and checks that it is linearizable. Clients append unique values to a list. The list
+ * determines the order, so the check is exact without a search.
  */
 
 interface Append {
@@ -13,7 +13,7 @@ interface Append {
 interface Read {
   readonly startMs: number
   readonly endMs: number
-  /** The list that was read, of which only the first `length` were there then: it grows at its end alone. */
+  /** The list that was read. It only grows, and had `length` values at the time of the read. */
   readonly list: readonly string[]
   readonly length: number
 }
@@ -40,7 +40,7 @@ export class History {
     return this.#reads.length
   }
 
-  /** The violations, given the list as all members finally have it. */
+  /** Returns the violations, given the final list of all members. */
   check(final: readonly string[]): readonly string[] {
     const position = new Map(final.map((value, at) => [value, at]))
     const found: string[] = []
@@ -54,7 +54,7 @@ export class History {
     return [...found, ...this.#checkAppendOrder(position), ...this.#checkReads(final, position)]
   }
 
-  /** One that ended before another began stands before it. */
+  /** An append that ended before another began comes first in the list. */
   #checkAppendOrder(position: ReadonlyMap<string, number>): readonly string[] {
     const placed = this.#appends.filter((item) => position.has(item.value))
     const byStart = [...placed].sort((a, b) => a.startMs - b.startMs)

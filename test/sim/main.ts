@@ -1,11 +1,10 @@
 /**
- * The simulator: `node test/sim/main.ts --seed N`, or `--seeds A..B`, with `--minutes M` of simulated time each
- * (default 10).
+ * The simulator: `node test/sim/main.ts --seed N`, or `--seeds A..B`. A failing seed prints a command that repeats it.
  *
- * `--part raft` runs Raft alone under the hardest faults, `--part cluster` whole managers with their loops and agents,
- * and `--part roles` nodes that change their roles (a short course that ignores `--minutes`); all when absent.
- * `--plant NAME` plants a mistake (plants.ts, ../kit/old-bugs.ts) and stops at the first seed that finds it. A failing
- * seed prints one line that runs it again.
+ * - `--minutes M` is the simulated time for each seed (default 10).
+ * - `--part raft` runs only Raft, under the hardest faults. `--part cluster` runs managers with their loops and agents.
+ * `--part roles` runs nodes that change their roles, and ignores `--minutes`. The default is all parts.
+ * - `--plant NAME` plants a bug (plants.ts, ../kit/old-bugs.ts), and stops at the first seed that finds it.
  */
 import { parseArgs } from 'node:util'
 import { importEdited } from '../kit/edited-source.ts'
@@ -14,7 +13,7 @@ import type { Plant } from './plants.ts'
 import type { RunResult } from './raft-run.ts'
 import { startWatchdog } from './watchdog.ts'
 
-/** A fault is what the run did to the cluster; the rest of what it counts is what came of it. */
+/** These counters are results of a run. All others count faults. */
 const NO_FAULTS = new Set([
   'elections',
   'writes',
@@ -65,7 +64,7 @@ const planted =
     : [(CLUSTER_PLANTS as readonly string[]).includes(plant) ? 'cluster' : 'raft']
 const chosen = values.part ?? (oldBug && 'roles')
 const parts = chosen === undefined ? planted : [chosen]
-/** Some hundred times what a run takes. */
+/** Several hundred times the duration of a run. */
 const begins = startWatchdog(300_000)
 const totals: Record<string, number> = {}
 let failed = 0
@@ -96,14 +95,14 @@ async function run(seed: number, part: string): Promise<void> {
   process.stdout.write(`run again: node test/sim/main.ts ${again}\n`)
 }
 
-/** Interrupted, it ends with the seed that it is at, and tells what was covered until then. */
+/** After an interrupt, finish the current seed and print the summary. */
 let isInterrupted = false
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => (isInterrupted = true))
 
 for (let seed = first; seed <= last && !isInterrupted && !(values.plant !== undefined && failed > 0); seed += 1) {
   for (const part of parts) await run(seed, part)
   ran += 1
-  // A run never lets go of the thread: signals are taken here.
+  // A run never yields to the event loop, so signals are handled here.
   await new Promise((resolve) => setImmediate(resolve))
   if (values.progress) process.stderr.write(`${ran} seeds, ${failed} failed\n`)
 }

@@ -1,7 +1,4 @@
-/**
- * A machine that stands still, as under SIGSTOP: what would happen on it waits, and happens all at once when it goes
- * on. Its clock can be set.
- */
+/** Pauses a machine, as SIGSTOP does. Its events wait, and all run when it resumes. Its wall clock can be set. */
 import type { Clock } from '../../src/base/clock.ts'
 import type { Transport } from '../../src/manager/raft/transport/index.ts'
 
@@ -19,7 +16,7 @@ export class Stoppable {
     else action()
   }
 
-  /** As `run`, but ahead of all that waits: sockets are read in no particular order. */
+  /** Like `run`, but before all waiting events, because sockets are read in no particular order. */
   runFirst(action: () => void): void {
     if (this.#isStopped) this.#waiting.unshift(action)
     else action()
@@ -34,12 +31,12 @@ export class Stoppable {
     for (const action of this.#waiting.splice(0)) action()
   }
 
-  /** Of the time of day; timers go on as they were. */
+  /** Sets the wall clock. Timers are not affected. */
   setClock(aheadMs: number): void {
     this.#clockAheadMs = aheadMs
   }
 
-  /** What waits is forgotten: the machine died. */
+  /** Discards the waiting events, because the machine has died. */
   reset(): void {
     this.#isStopped = false
     this.#waiting = []
@@ -51,7 +48,7 @@ export class Stoppable {
       monotonicMs: () => clock.monotonicMs(),
       after: (delayMs, action) => clock.after(delayMs, () => this.run(action)),
       every: (periodMs, action) => {
-        // As an interval does: the ticks that were missed are one.
+        // As with a real interval, missed ticks are merged into one.
         let isWaiting = false
         return clock.every(periodMs, () => {
           if (isWaiting) return

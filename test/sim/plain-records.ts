@@ -1,13 +1,13 @@
 /**
- * Records of the log and of snapshots that are framed as ever and not encrypted. AES is a third of what a seed costs
- * and decides nothing: torn and rotten records are found by the CRC that lies beside it. One seed in four keeps it.
+ * Log and snapshot records with the usual framing but without encryption. AES takes a third of a seed's time, and the
+ * CRC alone detects torn and damaged records. One seed in four still uses encryption.
  */
 import { crc32 } from 'node:zlib'
 import { RecordCipher, readSafe, writeSafe, type OpenedRecord } from '../../src/manager/raft/log/records.ts'
 
 /**
- * Length and CRC in front, as records.ts has them; what is the tag there holds the offset here, so that a record is
- * valid in its place alone.
+ * Length and CRC, as in records.ts. The offset replaces the authentication tag, so that a record is only valid at its
+ * own position.
  */
 const HEAD_BYTES = 8
 const TAG_BYTES = 16

@@ -1,6 +1,6 @@
 /**
- * Mistakes that are planted to see whether they are found. They live here alone: each is put around a component, or
- * over one method of one instance, of a production build that knows nothing of them.
+ * Planted bugs, which show that the simulator finds them. Each wraps a component or replaces a method of one instance.
+ * Production code knows nothing of them.
  */
 import type { RaftDriver } from '../../src/manager/raft/driver/index.ts'
 import type { RaftCore } from '../../src/manager/raft/core/index.ts'
@@ -8,23 +8,23 @@ import { committedIndex } from '../../src/manager/raft/core/quorum.ts'
 import type { Disk, DiskFile } from '../../src/manager/raft/log/index.ts'
 
 export const RAFT_PLANTS = [
-  /** A vote is answered while it lies in a cache only. */
+  /** A vote is sent before it is synced. */
   'unsynced-vote',
-  /** Entries are acknowledged while they lie in a cache only. */
+  /** Entries are acknowledged before they are synced. */
   'early-acknowledgement',
   /** An entry of an earlier term counts as committed once a majority has it (paper, figure 8). */
   'commit-by-counting',
   /** A leader answers a read without asking whether it still leads. */
   'read-without-quorum',
-  /** Snapshots do not say who the members are. */
+  /** Snapshots do not contain the members. */
   'snapshot-without-membership',
   /** A second membership change is appended while the first is under way. */
   'overlapping-membership-change',
 ] as const
 
-/** Those that only whole managers with agents show. */
+/** Bugs that only the cluster simulation can find. */
 export const CLUSTER_PLANTS = [
-  /** A manager does not wait until it has what the agent has seen, and the agent takes the older set. */
+  /** A manager does not wait until it has what the agent has seen, and the agent accepts the older assignments. */
   'stale-assignments',
 ] as const
 
@@ -37,7 +37,7 @@ export function plantNamed(name: string): Plant {
   return plant
 }
 
-/** What one node's disk and driver share of the mistake. */
+/** Applies a planted bug to one node's disk and driver. */
 export class Planted {
   readonly #plant: Plant | undefined
   #isVoteOnly = false
@@ -60,12 +60,12 @@ export class Planted {
     return { ...file, write: (offset, data, durable) => file.write(offset, data, durable && !skipsSync()) }
   }
 
-  /** Before the start. */
+  /** Call this before the driver starts. */
   driver(driver: RaftDriver): void {
     if (this.#plant === 'snapshot-without-membership') driver.configurationAt = () => []
   }
 
-  /** Once the core stands. */
+  /** Call this when the driver's core exists. */
   started(driver: RaftDriver): void {
     switch (this.#plant) {
       case 'unsynced-vote':
@@ -88,9 +88,7 @@ export class Planted {
     }
   }
 
-  /**
-   * Knows those writes that hold nothing but term and vote, and meet an idle log, which then writes within the call.
-   */
+  /** Marks writes that contain only term and vote. It relies on an idle log, which writes during the call. */
   #markVotes({ store }: RaftDriver): void {
     const append = store.append.bind(store)
     let underWay = 0

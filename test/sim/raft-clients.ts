@@ -1,4 +1,4 @@
-/** Clients that append to one list and read it, through members that may end at any time, and what they saw. */
+/** Clients that append to one list and read it, through members that may crash at any time. They record a history. */
 import { sleep } from '../../src/base/clock.ts'
 import { hasCode } from '../../src/base/errors.ts'
 import { seededRandom } from '../../src/base/random.ts'
@@ -6,7 +6,7 @@ import type { SimCluster, SimNode } from './cluster.ts'
 import { History } from './history.ts'
 
 const CLIENTS = 3
-/** Refusals that promise that nothing was written. */
+/** Errors that guarantee that nothing was written. */
 const DEFINITE = ['not-leader', 'proposal-dropped', 'disk-full', 'proposal-too-large']
 
 export class RaftClients {
@@ -92,7 +92,7 @@ export class RaftClients {
   }
 }
 
-/** A call reaches a machine that stands still only when it goes on. */
+/** A call to a paused machine waits until the machine resumes. */
 function onMachine<T>(node: SimNode, call: () => Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => node.machineState.runFirst(() => void call().then(resolve, reject)))
 }

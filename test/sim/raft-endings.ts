@@ -1,16 +1,16 @@
-/** Two stories of members that end at a bad moment, told over a simulated cluster. */
+/** Two scenarios in which members crash at a critical moment. */
 import type { Random } from '../../src/base/random.ts'
 import { snapshotIndexes } from '../../src/manager/raft/log/index.ts'
 import type { SimCluster } from './cluster.ts'
 
-/** As long as clients need to fill what the leader keeps for slow followers. */
+/** Long enough for clients to write more entries than the leader keeps for slow followers. */
 const LEFT_BEHIND_MS = 60_000
 const SNAPSHOT_MS = 10_000
 const RECOVERY_MS = 30_000
 
 /**
- * A follower that was left behind ends when a snapshot lies whole on its disk and its log does not know of it; then
- * once more, after it has written on from there. False when it never came to that.
+ * Crashes a lagging follower after it has stored a snapshot, but before its log knows of it. Crashes it again after
+ * further writes. Returns false if that moment never came.
  */
 export async function endInSnapshot(
   cluster: SimCluster,
@@ -39,8 +39,8 @@ export async function endInSnapshot(
 }
 
 /**
- * The power goes everywhere, one member goes on as a group of its own, and the others, a majority of what the group
- * was, come back to it. All agreed before, and no client writes any more. Returns what was wrong.
+ * Cuts the power of all members and recovers one as a new group. The others then return as a majority of the old group.
+ * All members must agree before the call, and clients must have stopped. Returns the violations.
  */
 export async function recoverFromOne(cluster: SimCluster, random: Random): Promise<readonly string[]> {
   const { clock } = cluster

@@ -1,4 +1,4 @@
-/** What is done to a Raft cluster, one thing at a time. Each fault gives its name when it came to something. */
+/** The faults of the Raft simulation, applied one at a time. Each returns its name if it had an effect. */
 import type { Random } from '../../src/base/random.ts'
 import { memberNumber, type SimCluster, type SimNode } from './cluster.ts'
 import type { RaftClients } from './raft-clients.ts'
@@ -30,7 +30,7 @@ export class RaftFaults {
     this.#members = membership.members
   }
 
-  /** One, drawn; its name when it came to something. */
+  /** Applies a random fault. Returns its name if it had an effect. */
   async next(): Promise<string | undefined> {
     const faults: readonly (() => Promise<string | undefined>)[] = [
       () => this.#crash(false),
@@ -72,8 +72,8 @@ export class RaftFaults {
   }
 
   /**
-   * The power goes everywhere, at best in the very moment in which a write was acknowledged, and only some come back at
-   * first: what was promised must be on enough disks.
+   * Cuts the power of all members, if possible just when a write is acknowledged. Only some return at first, so
+   * acknowledged writes must be on enough disks.
    */
   async #powerCut(): Promise<string> {
     const { clock } = this.#cluster
@@ -92,8 +92,8 @@ export class RaftFaults {
   }
 
   /**
-   * All come back at once over slow links, so that elections collide, and whoever votes for another loses its power in
-   * that moment.
+   * Restarts all members at once with slow links, so that elections collide. A member loses its power when it votes for
+   * another.
    */
   async #voteCut(): Promise<string> {
     const { clock } = this.#cluster
@@ -118,15 +118,13 @@ export class RaftFaults {
     return 'voterLosesPower'
   }
 
-  /**
-   * Leaders that die within moments of their election, with entries of earlier terms spread unevenly (paper, figure 8).
-   */
+  /** Kills leaders right after their election, while entries of earlier terms are spread unevenly (paper, figure 8). */
   async #youngLeaders(): Promise<string | undefined> {
     const { clock } = this.#cluster
     for (let round = 0; round < 5; round += 1) {
       const old = this.#cluster.leader()
       if (old !== undefined) {
-        // What it takes in now reaches nobody.
+        // The entries that the leader accepts now reach no other member.
         for (const to of this.#members)
           if (to !== old.member.raftId && this.#random.below(3) > 0)
             this.#environment.cut.add(`${old.member.raftId}>${to}`)
@@ -146,9 +144,9 @@ export class RaftFaults {
   }
 
   /**
-   * Two members are made voters in one breath, and the network parts when only the leader goes by the new majority. Of
-   * three that become five, the two that are left behind are a majority by the old count, and the leader with the new
-   * ones by the new: so nothing else is wrong at that time.
+   * Promotes two learners at once, and splits the network while only the leader knows the new configuration. When three
+   * voters become five, the two isolated ones are a majority of the old configuration. The leader and the new voters
+   * are a majority of the new one. No other fault may be active.
    */
   async #growAndSplit(): Promise<string | undefined> {
     const { clock } = this.#cluster
@@ -182,7 +180,7 @@ export class RaftFaults {
         .alive()
         .some(({ member, driver: { core } }) => others.includes(member.raftId) && core.log.lastIndex >= lastIndex)
     await clock.runUntil(isStored, 300)
-    // The answers, which are on their way, still arrive, and the news of what they commit does not.
+    // Answers in flight still arrive, but the new commit index does not.
     for (const to of others) this.#environment.cut.add(`${leader.member.raftId}>${to}`)
     await clock.run(120)
     for (const from of others) this.#environment.slowLinks.delete(`${from}>${leader.member.raftId}`)
@@ -220,7 +218,7 @@ export class RaftFaults {
     return 'restarted'
   }
 
-  /** A member stands still for longer than an election; when it goes on, it does not know that time has passed. */
+  /** Pauses a member for longer than an election. When it resumes, it does not know that time has passed. */
   async #pause(): Promise<string | undefined> {
     const node = this.#random.below(4) > 0 ? this.#cluster.leader() : this.#membership.pick(this.#cluster.alive())
     if (node === undefined) return undefined

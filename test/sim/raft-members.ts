@@ -1,20 +1,20 @@
-/** The members as the run means them to be: who was added, removed, damaged, and who has to be replaced. */
+/** Tracks the intended members of a run: which were added, removed or damaged, and which must be replaced. */
 import { hasCode, systemErrorCode } from '../../src/base/errors.ts'
 import type { Random } from '../../src/base/random.ts'
 import { memberNumber, type SimCluster } from './cluster.ts'
 
 export class Membership {
   readonly members = new Set<number>()
-  /** Members that were removed, with whole disks. */
+  /** Removed members whose disks are intact. */
   readonly removed = new Set<number>()
   readonly violations: string[] = []
   readonly #cluster: SimCluster
   readonly #random: Random
   readonly #count: (what: string) => void
   #nextId = 1
-  /** At most one at a time, as damage on a majority is loss. */
+  /** At most one member is damaged at a time, because damage on a majority would lose data. */
   #damaged = 0
-  /** The damaged member, when it was refused at its start. */
+  /** The damaged member, if it refused to start. */
   #refused = 0
 
   constructor(cluster: SimCluster, random: Random, count: (what: string) => void) {
@@ -27,7 +27,7 @@ export class Membership {
     return this.#refused
   }
 
-  /** As many founders, whom the cluster has already. */
+  /** Registers the initial members of the cluster. */
   found(size: number): void {
     for (let founder = 0; founder < size; founder += 1) this.members.add(this.newId())
   }
@@ -43,7 +43,7 @@ export class Membership {
       const node = await this.#cluster.restart(raftId)
       if (node.driver.status().catchingUp) this.#count('tailCut')
     } catch (error) {
-      // Without room for a segment it cannot start; it is tried again.
+      // The member cannot start without space for a segment. It is tried again later.
       if (systemErrorCode(error) === 'ENOSPC') return
       if (!hasCode(error, 'raft-log-corrupt') || raftId !== this.#damaged) {
         this.violations.push(`member ${raftId} does not start: ${String(error)}`)
@@ -58,7 +58,7 @@ export class Membership {
     for (const raftId of [...this.members]) await this.restart(raftId)
   }
 
-  /** What the refusal tells the operator to do, as soon as there is a leader to do it with. */
+  /** Replaces the member that refused to start, as its error message advises. This needs a leader. */
   async replaceRefused(): Promise<void> {
     const raftId = this.#refused
     const leader = this.#cluster.leader()
@@ -71,7 +71,7 @@ export class Membership {
     await this.addOne()
   }
 
-  /** True when it succeeded within its time. */
+  /** Advances the time until the promise settles. Returns true if it resolved within the time limit. */
   async drive(promise: Promise<unknown>): Promise<boolean> {
     let outcome: boolean | undefined
     promise.then(
@@ -109,8 +109,8 @@ export class Membership {
   }
 
   /**
-   * Two members become three, or four do, and the leader is lost for good, with its disk and all that it was saying, in
-   * the instant in which that is answered: one of three may be lost, whatever the others had heard.
+   * Changes a group of two or four members to three. When the change is acknowledged, the leader is lost permanently,
+   * with its disk and its messages in flight. The other two must continue, whatever they had received.
    */
   async loseLeaderAfterChange(): Promise<string | undefined> {
     if (this.members.size > 4 || this.#damaged !== 0 || ![...this.members].every((raftId) => this.isWhole(raftId)))
@@ -127,7 +127,7 @@ export class Membership {
     return 'leaderLostForGood'
   }
 
-  /** One that was removed comes back with the log that it had: it may have been away when that happened. */
+  /** Restarts a removed member with its old log. It may have been down when it was removed. */
   async returnRemoved(): Promise<string | undefined> {
     const raftId = this.pick([...this.removed])
     if (raftId === undefined) return undefined
@@ -136,12 +136,12 @@ export class Membership {
     return 'removedCameBack'
   }
 
-  /** A bit rots on a disk while its node is down; all others are up and whole. */
+  /** Flips a bit on the disk of a stopped node, while all other nodes are running and intact. */
   async corrupt(): Promise<string | undefined> {
     const whole = [...this.members].every((id) => this.isWhole(id))
     const alive = this.#cluster.alive().filter((item) => this.members.has(item.member.raftId))
-    // Learners do not count: of two voters neither may be lost for good, and a third one helps only those who have
-    // heard that it votes.
+    // Learners do not count. With two voters, neither may be lost. A third voter only helps members that know of its
+    // promotion.
     const voters = Math.min(...alive.map(({ driver }) => driver.core.voters.length))
     if (!whole || this.#damaged !== 0 || voters < 3) return undefined
     const node = this.pick(alive)

@@ -1,4 +1,4 @@
-/** One simulated life of a Raft cluster under faults, from a seed. */
+/** One run of a Raft cluster under faults, from a seed. */
 import { seededRandom, type Random } from '../../src/base/random.ts'
 import { SafetyCheckers } from './checkers.ts'
 import { SimCluster } from './cluster.ts'
@@ -19,13 +19,13 @@ export interface RunResult {
 
 const LONGEST_QUIET_MS = 10_000
 /**
- * One seed in four runs at the pace that managers have by default. At a slower one the same minutes hold as many faults
- * and elections that matter, and fewer heartbeats, which are most of what a seed costs.
+ * Three seeds in four use these slower timings. They see as many faults and elections, but fewer heartbeats, which take
+ * most of a seed's time.
  */
 const SLOWER = { tickMs: 125, heartbeatMs: 250, electionMs: 1500 }
 const HEALING_LIMIT_MS = 60_000
 
-/** `plant`: a mistake to be found. */
+/** @param plant a bug that the run should find */
 export async function runRaftSeed(seed: number, minutes: number, plant?: Plant): Promise<RunResult> {
   encryptRecords(seed % 4 === 0)
   const run = new RaftRun(seed, plant)
@@ -70,7 +70,7 @@ class RaftRun {
       tuning: { snapshotEntries: 20 + this.#random.below(200), keptEntries: this.#random.below(30) },
       segmentBytes: 4096 << this.#random.below(4),
       ...(seed % 4 === 0 ? {} : { timings: SLOWER }),
-      // Small ones spread what a follower lacks over many messages, as a large backlog would.
+      // Small messages split a follower's backlog into many parts, as a large backlog would.
       maxMessageBytes: (raftId) => ((seed + raftId) % 3 === 0 ? 16 : undefined),
       ...(plant === undefined ? {} : { plant }),
     })
@@ -122,7 +122,7 @@ class RaftRun {
     }
     if (this.result().violations.length === 0) await this.#heal()
     if (this.result().violations.length > 0) return
-    // From here on there are two groups, each with terms and logs of its own.
+    // From here on, there are two groups with separate terms and logs.
     comparing.clear()
     clock.watch(() => undefined)
     this.#violations.push(...(await recoverFromOne(this.#cluster, this.#random)))
@@ -135,9 +135,7 @@ class RaftRun {
     }
   }
 
-  // The end.
-
-  /** With all faults gone the cluster must serve again, and agree. */
+  /** Ends all faults. The cluster must then serve again and agree on its state. */
   async #heal(): Promise<void> {
     await this.#faults.healNetwork()
     await this.#membership.restartAll()
@@ -179,8 +177,8 @@ class RaftRun {
     for (const raftId of this.#membership.removed) {
       const node = this.#cluster.nodes.get(raftId)
       if (node?.alive !== true || node.removed) continue
-      // Away while all that it knew were replaced or lost, it has nobody to ask here: a manager's process asks at the
-      // addresses that its node knows.
+      // A member cannot find the group if all members that it knew were replaced while it was down. A real manager
+      // would then use the addresses that its node knows.
       const isThere = (raftId: number): boolean =>
         this.#cluster.nodes.get(raftId)?.alive === true &&
         leader.driver.status().members.some((member) => member.raftId === raftId)

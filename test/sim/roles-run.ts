@@ -1,6 +1,6 @@
 /**
- * One short life of a cluster whose nodes are promoted and demoted while they crash, lose their network and fill their
- * disks. In the end, every node must have the role that the user gave it last, and every manager must have a vote.
+ * One short run of a cluster whose nodes are promoted and demoted while they crash, lose their network and fill their
+ * disks. At the end, every node must have the role that the user gave it last, and every manager must have a vote.
  */
 import { ControlService } from '../../proto/gen/control.ts'
 import { ManagerPhase } from '../../proto/gen/local.ts'
@@ -131,7 +131,7 @@ class RolesRun {
       if (node.process.member) node.crash(true)
       this.#wanted.set(node, NodeRole.WORKER)
     }
-    scene.checkers.beginAnew()
+    scene.checkers.resetHistory()
     scene.recoveredAtMs = survivor.process.member.recoveredAtMs = scene.clock.wallMs()
     survivor.process.kill(false, { mode: 'force-new-cluster' })
     await scene.clock.runUntil(() => survivor.process.state?.phase === ManagerPhase.RUNNING, 10_000)

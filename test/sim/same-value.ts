@@ -1,7 +1,4 @@
-/**
- * Whether two values made of plain objects, arrays, bytes and dates say the same. Fields that are undefined count as
- * absent.
- */
+/** Compares values made of plain objects, arrays, bytes and dates. Undefined fields count as absent. */
 export function sameValue(a: unknown, b: unknown): boolean {
   if (a === b) return true
   if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null)

@@ -1,18 +1,18 @@
 /**
- * Ends a simulation that hangs: code that goes round and round within one instant of simulated time would never come
- * back. The dog is a thread of its own, as nothing else on the hanging one runs any more.
+ * Ends a simulation that loops forever within one instant of simulated time. The watchdog has its own thread, because
+ * nothing else runs on the hanging one.
  */
 import fs from 'node:fs'
 import { Worker, isMainThread, workerData } from 'node:worker_threads'
 
 interface Watch {
-  /** Grows with each run that begins. */
+  /** Incremented at the start of each run. */
   readonly runs: Int32Array
   readonly seed: Int32Array
   readonly limitMs: number
 }
 
-/** Tells the dog that the run of `seed` begins. */
+/** Returns a function that tells the watchdog that the run of a seed begins. */
 export function startWatchdog(limitMs: number): (seed: number) => void {
   const watch: Watch = {
     runs: new Int32Array(new SharedArrayBuffer(4)),

@@ -1,17 +1,17 @@
 /**
- * What carries agents' sessions, relays and calls between machines: in order and without loss until it breaks, as TCP
- * with keepalive does. Raft has a network of its own, which loses and reorders (transport/memory.ts).
+ * Simulated connections for sessions, relays and calls. Like TCP with keepalive, they deliver in order and without loss
+ * until they break. Raft has its own network, which loses and reorders messages (transport/memory.ts).
  */
 import type { Clock } from '../../src/base/clock.ts'
 import type { EssaimError } from '../../src/base/errors.ts'
 import type { Channel } from '../../src/manager/dispatcher/index.ts'
 import { Stoppable } from './pause.ts'
 
-/** A machine with one process of ours on it. */
+/** A machine that runs one process. */
 export class Place {
   readonly name: string
   readonly machine = new Stoppable()
-  /** Grows with each start of the process. */
+  /** Incremented at each start of the process. */
   life = 0
   isUp = false
   hasPower = true
@@ -20,16 +20,16 @@ export class Place {
     this.name = name
   }
 
-  /** The clock of the present life: it is silent after the process has ended. */
+  /** Returns true while the process with this number runs. */
   lives(life: number): boolean {
     return this.isUp && this.life === life
   }
 }
 
-/** Milliseconds to get from one machine to the other; undefined while the way is cut. */
+/** Returns the latency between two machines in milliseconds, or undefined while the link is cut. */
 export type Passage = (from: string, to: string) => number | undefined
 
-/** Without an answer a segment is sent again after so long, and after the second the connection is given up. */
+/** Time until an unanswered segment is sent again, and time until the connection is abandoned. */
 const RETRANSMIT_MS = 150
 const BREAKS_AFTER_MS = 5_000
 
@@ -46,7 +46,7 @@ export class Wires {
     })
   }
 
-  /** `accept` gets the other end when the connection comes about there; else the near end is closed as reset. */
+  /** Opens a connection. `accept` gets the remote end. If the connection fails, the local end is reset. */
   open<In, Out>(from: Place, to: Place, accept: (far: SimChannel<Out, In>) => void): SimChannel<In, Out> {
     const wire: Wire = new Wire(this, from, to, () => this.#wires.delete(wire))
     this.#wires.add(wire)
@@ -57,7 +57,7 @@ export class Wires {
     return wire.near as unknown as SimChannel<In, Out>
   }
 
-  /** The process at `place` ended: a kernel that still runs resets its connections, one without power says nothing. */
+  /** Call this when a process ends. A running kernel resets its connections; a machine without power sends nothing. */
   ended(place: Place): void {
     for (const wire of [...this.#wires]) wire.ended(place)
   }
@@ -111,14 +111,14 @@ class Wire {
   }
 }
 
-/** One end. What it sends goes over in batches that keep their order. */
+/** One end of a connection. It sends ordered batches. */
 export class SimChannel<In, Out> implements Channel<In, Out> {
   readonly place: Place
   readonly peerAddress: string
   life: number
   other!: SimChannel<Out, In>
   isClosed = false
-  /** With which the other side closed. */
+  /** The error with which the other side closed. */
   error: EssaimError | undefined
   readonly #wire: Wire
   #queue: (() => void)[] = []
@@ -149,7 +149,7 @@ export class SimChannel<In, Out> implements Channel<In, Out> {
   }
 
   onDrain(): void {
-    // Nothing is ever full.
+    // The buffer is never full.
   }
 
   onClosed(listener: (reason: 'ended' | 'reset') => void): void {
@@ -181,7 +181,7 @@ export class SimChannel<In, Out> implements Channel<In, Out> {
     this.#onClosed?.(reason)
   }
 
-  /** Runs `arrive` on the other machine, when it gets there. */
+  /** Runs `arrive` on the other machine after the link's latency. */
   transmit(arrive: () => void): void {
     this.#queue.push(arrive)
     if (!this.#underWay) this.#go()

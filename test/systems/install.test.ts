@@ -1,6 +1,6 @@
 /**
- * The package on the system whose root ESSAIM_TEST_SYSTEM names, or on this machine's: installed, in service, upgraded
- * under a running container, purged.
+ * Installs the package, runs a service, upgrades it under a running container, and purges it. ESSAIM_TEST_SYSTEM names
+ * the root of the system; the default is this machine's.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

@@ -1,6 +1,6 @@
 /**
- * docs/vagrant.md, command by command, on machines with kernels of their own, systemd and control groups of version 2;
- * and what such machines meet.
+ * Runs each command of docs/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2. Also
+ * tests failures of such machines.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { ROOT, eventually, runCommand } from '../kit/cluster.ts'
-import { Machines, PATIENCE_MS } from './machines.ts'
+import { Machines, TIMEOUT_MS } from './machines.ts'
 import { commandsOf } from '../kit/page.ts'
 
 const PAGE = commandsOf(join(ROOT, 'docs/vagrant.md'))
@@ -20,17 +20,17 @@ const machines = new Machines(folder, {
 })
 const WORKERS = ['worker1', 'worker2']
 const ALL = ['manager1', ...WORKERS]
-/** What a service's task brought has no tag on the workers, as in swarm mode. */
+/** As in swarm mode, an image that was pulled for a task has no tag on the workers. */
 const FETCHED = '$(essaim images --quiet | head -n 1)'
 const READY = /^(?=[^]*manager1 +Ready +Active +Leader)(?=[^]*worker1 +Ready +Active)(?=[^]*worker2 +Ready +Active)/
 
 /**
- * Commands that only look are run until they show what is expected: the page says how soon that is on machines that are
- * not emulated.
+ * Read-only commands are repeated until they show the expected output, because emulated machines are slower than the
+ * page says.
  */
 const LOOKS = /essaim (node ls|stack ps)|^curl/
 
-/** Runs a section of the page. `expected`: for each command what it has to print, where it prints anything of note. */
+/** Runs a section of the page. `expected` has the output of each command that prints something important. */
 async function section(heading: string, expected: readonly (RegExp | undefined)[]): Promise<void> {
   const commands = PAGE.get(heading) ?? []
   assert.equal(commands.length, expected.length, `commands below "${heading}"`)
@@ -42,7 +42,7 @@ async function section(heading: string, expected: readonly (RegExp | undefined)[
       assert.match(output, wanted, command)
       return output
     }
-    await (LOOKS.test(command) ? eventually(command, run, PATIENCE_MS) : run())
+    await (LOOKS.test(command) ? eventually(command, run, TIMEOUT_MS) : run())
   }
 }
 
@@ -61,7 +61,7 @@ test('every section of the page is run', () => {
 test('one command makes a cluster', async () => {
   await section('Start the machines', [undefined, READY])
   await machines.connect()
-  // An emulated manager may take a second for an answer, which would pass for silence.
+  // An emulated manager may need a second to answer, which would count as a missed heartbeat.
   await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 5s')
   assert.equal(await machines.run('worker1', 'stat --file-system --format %T /sys/fs/cgroup'), 'cgroup2fs')
 })
@@ -144,7 +144,7 @@ test('everything comes back by itself when machines restart', async () => {
       `${machine} to restart`,
       async () =>
         ![boot, ''].includes((await machines.try(machine, 'cat /proc/sys/kernel/random/boot_id')).stdout.trim()),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
     await machines.until('manager1', 'essaim node ls', READY)
     await machines.until('manager1', 'essaim service ls', /demo_web.* 3\/3 /)
@@ -157,7 +157,7 @@ test('everything comes back by itself when machines restart', async () => {
         /answers client 192\.168\.56\.1\b/.test(
           (await runCommand('curl', ['--silent', '--max-time', '20', `http://192.168.56.${address}:8080/`])).stdout,
         ),
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
   }
 })

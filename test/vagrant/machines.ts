@@ -1,11 +1,11 @@
-/** Vagrant, and the virtual machines that it made, for tests that need kernels of their own. */
+/** Controls Vagrant and its virtual machines, for tests that need separate kernels. */
 import { execFile, spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT, eventually, runCommand, type CommandResult } from '../kit/cluster.ts'
 
-/** Emulated machines are some twenty times slower than real ones. */
-export const PATIENCE_MS = 600_000
+/** Emulated machines are about 20 times slower than real ones. */
+export const TIMEOUT_MS = 600_000
 const COMMAND_TIMEOUT_MS = 1_800_000
 
 export class Machines {
@@ -18,7 +18,7 @@ export class Machines {
     this.#env = { ...settings, VAGRANT_DOTFILE_PATH: join(folder, 'vagrant') }
   }
 
-  /** Runs a line as a user would, in deploy/, and gives what it printed. Fails with all of it. */
+  /** Runs a command line in deploy/ and returns its output. On failure, the error contains all output. */
   async shell(line: string): Promise<string> {
     process.stdout.write(`$ ${line}\n`)
     const result = await runCommand('bash', ['-c', `cd ${join(ROOT, 'deploy')} && ${line}`], {
@@ -30,8 +30,7 @@ export class Machines {
   }
 
   /**
-   * Has to be called again when machines were made anew, or restarted: their keys and addresses are others, their
-   * connections gone.
+   * Call this again after machines were recreated or restarted, because their keys, addresses and connections change.
    */
   async connect(): Promise<void> {
     writeFileSync(this.#configuration, await this.shell('vagrant ssh-config 2>/dev/null || true'))
@@ -41,9 +40,9 @@ export class Machines {
     }
   }
 
-  /** Runs a script as root in a machine, whatever its status, without Vagrant's own start. */
+  /** Runs a script as root in a machine, without the slow start of Vagrant. Does not reject for a non-zero status. */
   try(machine: string, script: string): Promise<CommandResult> {
-    return runCommand('ssh', [...this.#options, machine, 'sudo bash -s'], { input: script, timeoutMs: PATIENCE_MS })
+    return runCommand('ssh', [...this.#options, machine, 'sudo bash -s'], { input: script, timeoutMs: TIMEOUT_MS })
   }
 
   async run(machine: string, script: string): Promise<string> {
@@ -62,11 +61,11 @@ export class Machines {
         if (!expected.test(stdout)) throw new Error(stdout + stderr)
         return stdout
       },
-      PATIENCE_MS,
+      TIMEOUT_MS,
     )
   }
 
-  /** Switches a machine off, or on again, as its mains would. */
+  /** Cuts or restores the power of a machine. */
   power(machine: string, action: 'destroy' | 'start' | 'reset'): Promise<void> {
     return new Promise((resolve, reject) => {
       execFile('virsh', ['--connect', 'qemu:///system', action, `deploy_${machine}`], (cause) =>
@@ -75,7 +74,7 @@ export class Machines {
     })
   }
 
-  /** A connection to a machine that was switched off is given up. */
+  /** Options for ssh. A connection to a machine that was switched off times out. */
   get #options(): readonly string[] {
     return [
       '-F',

@@ -1,10 +1,11 @@
 /**
- * Runs test files on a kernel of Debian's, in a virtual machine: `npm run test:vm -- FILES`, or `-- --shell COMMAND`.
+ * Runs test files in a virtual machine with Debian's kernel: `npm run test:vm -- FILES`, or `-- --shell COMMAND`. That
+ * kernel has WireGuard, IPVS, ipvlan and pure cgroup version 2, which the host's kernel may lack.
  *
- * That kernel has WireGuard, IPVS, ipvlan and cgroup v2 alone, which the machine's own may lack. The machine inside has
- * the root file system of the one outside, read-only with memory over it, so that it has the same programs and this
- * checkout; what it writes is gone with it. Without KVM, or with ESSAIM_VM=emulated where that runs no foreign kernel,
- * the processor is emulated, some 10 to 30 times slower.
+ * The virtual machine uses the host's root file system, read-only with an overlay in memory. So it has the same
+ * programs and this checkout, and its writes are discarded.
+ *
+ * Without KVM, or with ESSAIM_VM=emulated, the processor is emulated. This is 10 to 30 times slower.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -28,10 +29,10 @@ const CHECKOUT = resolve(import.meta.dirname, '../..')
 const CACHE = join(CHECKOUT, 'node_modules/.cache/vm')
 /** Metapackage of the kernel. */
 const KERNEL = 'linux-image-cloud-amd64'
-/** What is needed until the root file system is there. */
+/** Modules that are needed to mount the root file system. */
 const FIRST_MODULES = ['virtio_pci', 'virtiofs', 'overlay']
 const MEMORY_MIB = 3072
-/** Where Debian 12 and 13 have it. */
+/** The paths of virtiofsd in Debian 12 and 13. */
 const FILE_SERVERS = ['/usr/lib/qemu/virtiofsd', '/usr/libexec/virtiofsd']
 const PACKAGES: Readonly<Record<string, string>> = {
   'qemu-system-x86_64': 'qemu-system-x86',
@@ -53,7 +54,7 @@ function installPackages(): void {
     execFileSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...missing], { stdio: 'inherit' })
 }
 
-/** Fetches and unpacks the kernel, once. Answers its version. */
+/** Downloads and unpacks the kernel, once. Returns its version. */
 function kernel(): string {
   const modules = join(CACHE, 'lib/modules')
   if (!existsSync(modules)) {
@@ -69,7 +70,7 @@ function kernel(): string {
   return readdirSync(modules)[0] ?? ''
 }
 
-/** Modules with what they depend on, in the order in which they have to be loaded. */
+/** Returns the modules and their dependencies, in the order of loading. */
 function inOrder(names: readonly string[], dependencies: string): readonly string[] {
   const needs = new Map(
     dependencies
@@ -83,7 +84,7 @@ function inOrder(names: readonly string[], dependencies: string): readonly strin
   return [...new Set(found)]
 }
 
-/** The first file system: busybox, the modules that lead to the real one, and init.sh. */
+/** Builds the initial RAM disk: busybox, the modules for the root file system, and init.sh. */
 function initrd(version: string, folder: string): string {
   const root = join(folder, 'initrd')
   const modules = join(CACHE, 'lib/modules', version)
@@ -108,7 +109,7 @@ function hasKvm(): boolean {
   }
 }
 
-/** Boots the machine, which runs the command and ends. Answers the command's status. */
+/** Boots the machine, runs the command, and returns its status. */
 async function boot(version: string, folder: string): Promise<number> {
   const socket = join(folder, 'files.sock')
   const server = FILE_SERVERS.find((path) => existsSync(path))
@@ -136,7 +137,7 @@ async function boot(version: string, folder: string): Promise<number> {
       ...['-chardev', `socket,id=files,path=${socket}`, '-device', 'vhost-user-fs-pci,chardev=files,tag=outside'],
       ...['-serial', 'stdio', '-serial', `file:${join(folder, 'status')}`, '-device', 'virtio-rng-pci'],
       ...['-kernel', join(CACHE, 'boot', `vmlinuz-${version}`), '-initrd', initrd(version, folder)],
-      // On a busy machine the kernel would find its timer too slow to be one.
+      // On a busy host, the kernel's check of its timer would fail.
       ...['-append', `console=ttyS0 quiet panic=-1 no_timer_check mitigations=off checkout=${CHECKOUT}`],
     ],
     { stdio: ['ignore', 'inherit', 'inherit'], env: { ...process.env, PATH } },

@@ -1,6 +1,6 @@
 /**
- * The compliance suite on the real executor: engine, images, data plane, conmon and crun. Run in network and mount
- * namespaces of its own.
+ * Runs the compliance suite on the real executor: engine, images, data plane, conmon and crun. It needs its own network
+ * and mount namespaces.
  */
 import { createReadStream, existsSync, rmdirSync } from 'node:fs'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
@@ -15,13 +15,13 @@ import { Volumes } from '../../../src/runtime/volume/index.ts'
 import { DependencyStore } from '../../../src/worker/dependencies/index.ts'
 import { containerExecutor } from '../../../src/worker/executor/container-executor.ts'
 import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
-import { busyboxArchive, createWorkplace } from '../../integration/runtime/images-fixture.ts'
+import { busyboxArchive, createScratchArea } from '../../integration/runtime/images-fixture.ts'
 import { executorCompliance, type ExecutorUnderTest } from './suite.ts'
 
 const CGROUP_PARENT = '/essaim-executor-compliance'
 
 executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
-  const place = createWorkplace()
+  const place = createScratchArea()
   const clock = systemClock()
   const logger = silentLogger
   const dataRoot = await mkdtemp(join(place.folder, 'data-'))
@@ -81,7 +81,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
   }
 })
 
-/** Empty by now; one in each hierarchy. */
+/** Removes the test's cgroup in each hierarchy. The cgroups must be empty. */
 async function removeCgroups(): Promise<void> {
   for (const line of (await readFile('/proc/self/mounts', 'utf8')).split('\n')) {
     const [, path = '', type = ''] = line.split(' ')

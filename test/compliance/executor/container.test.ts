@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 
 test('the container executor passes the executor suite', { timeout: 120_000 }, async () => {
-  // node:test gives its children a protocol of its own; this one speaks for itself.
+  // With this variable, node:test would make the child report in an internal format instead of text.
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
   const child = spawn(
     'unshare',

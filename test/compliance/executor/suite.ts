@@ -1,4 +1,4 @@
-/** What every executor promises. Run on the fake one that other tests stand on, and on the real one. */
+/** The guarantees of every executor. The suite runs on the real executor, and on the fake one that other tests use. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { Task, TaskState } from '../../../proto/gen/objects.ts'
@@ -8,7 +8,7 @@ export interface ExecutorUnderTest {
   readonly executor: Executor
   /** An image with a shell. */
   readonly image: string
-  /** False: it knows no health checks. */
+  /** False if the executor does not support health checks. */
   readonly healthChecks: boolean
   close(): Promise<void>
 }

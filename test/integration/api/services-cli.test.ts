@@ -1,7 +1,4 @@
-/**
- * Docker's own client against the routes, the gRPC service and the verbs of one manager, with its scheduler and
- * allocator.
- */
+/** Runs docker's client against the routes and the control service of one manager, with its scheduler and allocator. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
@@ -87,7 +84,7 @@ for (const client of CLIENTS) {
     assert.equal((await docker(client, 'service', 'scale', '--detach', `web-${tag}=5`)).code, 0)
     const pretty = await docker(client, 'service', 'inspect', '--pretty', `web-${tag}`)
     assert.match(pretty.stdout, /Replicas:\s+5/)
-    // The client orders them by chance.
+    // The client prints them in random order.
     assert.match(pretty.stdout, /Env:\s+(A=b C=d|C=d A=b)/)
     assert.equal((await docker(client, 'service', 'rollback', '--detach', `web-${tag}`)).code, 0)
     assert.match((await docker(client, 'service', 'inspect', '--pretty', `web-${tag}`)).stdout, /Replicas:\s+2/)
@@ -211,7 +208,7 @@ test('a node that is not a manager refuses service requests', async () => {
   }
 })
 
-/** A request that Docker's client would not make. */
+/** Sends a request that docker's client would not make. */
 function post(path: string, body: unknown): Promise<{ readonly status: number; readonly message: string }> {
   const parameters = [
     '-s',

@@ -1,4 +1,4 @@
-/** The client as users have it (bundled, in a folder of its own) beside the stock docker, both run to their end. */
+/** Runs the bundled essaim client and the stock docker client. */
 import { execFile } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
@@ -8,7 +8,7 @@ import { build } from 'esbuild'
 
 export const ROOT = join(import.meta.dirname, '../../..')
 export const DOCKER = '/usr/local/bin/docker'
-/** Longer than any command here takes on a busy machine; one that hangs fails its test instead of the whole run. */
+/** Time limit for a command on a busy machine, so that a hanging command fails only its own test. */
 const LONGEST_RUN_MS = 60_000
 
 export const dockerIsMissing = existsSync(DOCKER) ? false : `${DOCKER} is not there`
@@ -67,7 +67,7 @@ export function run(file: string, args: readonly string[], env: NodeJS.ProcessEn
         else resolve({ status: error === null ? 0 : Number(error.code), stdout, stderr })
       },
     )
-    // A command that reads nothing may be gone already.
+    // The command may exit without reading its input.
     child.stdin?.on('error', () => undefined).end(input)
   })
 }
@@ -78,7 +78,7 @@ export interface Recorded {
   readonly headers: Readonly<Record<string, string | undefined>>
 }
 
-/** An engine that notes what it is asked and refuses everything. */
+/** An engine that records each request and refuses it. */
 export class Recorder {
   readonly recorded: Recorded[] = []
   readonly #server: Server
@@ -118,7 +118,7 @@ export class Recorder {
   }
 }
 
-/** Without what says nothing: null, empty, zero and false, which Go sends and JavaScript leaves out. */
+/** Removes null, empty, zero and false values. Go sends them, and JavaScript omits them. */
 export function pruned(value: unknown): unknown {
   if (Array.isArray(value))
     return value.every((each) => pruned(each) === undefined)

@@ -1,6 +1,4 @@
-/**
- * Every command that docker has is there, by the same names, with the same flags, arguments and help to find them by.
- */
+/** essaim has every command of docker, with the same names, flags, arguments and help. */
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import { loadGroups, type Specs } from '../../../src/cli/groups.ts'
@@ -8,9 +6,9 @@ import { flagOf } from '../../../src/cli/flags/index.ts'
 import { helpOf, locate } from '../../../src/cli/flags/locate.ts'
 import { DOCKER, dockerIsMissing, run } from './command-line.ts'
 
-/** What needs plugins of the client, content trust or a container's checkpoint, none of which the engine has. */
+/** Commands that need client plugins, content trust or checkpoints, which are not supported. */
 const WITHOUT = new Set(['buildx', 'checkpoint', 'compose', 'manifest', 'trust', 'volume update'])
-/** Of volumes that a cluster storage plugin makes. */
+/** Flags for volumes of cluster storage plugins. */
 const CLUSTER_VOLUMES = [
   'availability',
   'cluster',
@@ -24,10 +22,7 @@ const CLUSTER_VOLUMES = [
   'topology-required',
   'type',
 ]
-/**
- * What is for Windows, for checkpoints, for an engine reached from within a container; and --help, which every command
- * has.
- */
+/** Flags for Windows, for checkpoints and for access to the engine from a container, and --help. */
 const FLAGS_WITHOUT = new Set([
   'cpu-count',
   'cpu-percent',
@@ -45,7 +40,7 @@ interface Flag {
   readonly valued: boolean
 }
 
-/** Long name → the rest, of help as docker prints it. */
+/** Parses docker's help into flags by their long names. */
 function flagsOf(help: string): ReadonlyMap<string, Flag> {
   const options = /\n(?:Global )?Options:\n([\s\S]*?)(?:\n\n|$)/.exec(help)?.[1] ?? ''
   return new Map(
@@ -81,7 +76,7 @@ async function dockerHelp(words: readonly string[]): Promise<string> {
   return stdout + stderr
 }
 
-/** All commands below these words, each with docker's help. */
+/** Returns all subcommands of a command, each with docker's help. */
 async function walk(words: readonly string[]): Promise<readonly (readonly [string, string])[]> {
   const help = await dockerHelp(words)
   const names = commandsOf(help)
@@ -100,7 +95,7 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
       assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
       const own = helpOf('essaim', located)
       assert.equal(usageOf(own), usageOf(help))
-      // `service tasks`, as courses of the first years have it, is ours alone.
+      // Only essaim has `service tasks`, which early versions of Docker had.
       assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
       const mine = new Map(
         'commands' in located.spec

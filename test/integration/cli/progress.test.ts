@@ -1,4 +1,4 @@
-/** An engine that tells the same story to docker and to essaim: both draw the same on terminals of any width. */
+/** For the same progress messages, docker and essaim draw the same on terminals of any width. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:http'

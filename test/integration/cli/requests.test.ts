@@ -1,7 +1,4 @@
-/**
- * The same command line makes docker and essaim ask the engine for the same thing: an engine that records what it is
- * asked.
- */
+/** For the same command line, docker and essaim send the same request to an engine that records it. */
 import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -33,7 +30,7 @@ after(async () => {
   clients.remove()
 })
 
-/** The request that matters is the last: before it, both look up what they need. */
+/** Returns the last request. Earlier requests are lookups, which may differ. */
 function essential(recorded: readonly Recorded[]): unknown {
   const last = recorded.at(-1)
   if (last === undefined) return undefined
@@ -46,7 +43,7 @@ function essential(recorded: readonly Recorded[]): unknown {
   return { method, pathname, query: query.map((pair) => pair.join('=')), body: pruned(inOrder(last.body)) ?? null }
 }
 
-/** Filters may be lists or sets of their values: the engine reads both. */
+/** Normalises filters, because the engine accepts their values as lists and as sets. */
 function listed(filters: string): string {
   const entries = Object.entries(JSON.parse(filters) as Record<string, string[] | Record<string, boolean>>)
   return JSON.stringify(
@@ -131,7 +128,7 @@ for (const [what, line] of Object.entries(CASES)) {
   })
 }
 
-/** The order of different variables means nothing, nor that of binds, which docker takes from a map. */
+/** Sorts variables and binds. Their order has no meaning, and docker takes binds from a map. */
 function inOrder(body: unknown): unknown {
   const { Env, HostConfig } = (body ?? {}) as {
     Env?: readonly string[] | null

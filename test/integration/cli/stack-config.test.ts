@@ -1,4 +1,4 @@
-/** `essaim stack config` prints what docker's client prints of the same file. */
+/** `essaim stack config` prints the same as docker's client. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -62,7 +62,7 @@ secrets: { s: { external: true } }
 configs: { c: { file: ./c.txt } }
 `
 
-/** Nothing of them reaches a service of docker's. */
+/** Forms that `docker stack deploy` does not pass on to a service. */
 const MORE_FORMS: Readonly<Record<string, string>> = {
   ...FORMS,
   'memory as disks': 'tmpfs: [/run, /tmp]',

@@ -1,4 +1,4 @@
-/** `docker stack deploy` and `essaim stack deploy` make the same of the same file, in whatever way it says it. */
+/** `docker stack deploy` and `essaim stack deploy` create the same services from each form of a Compose file. */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { makeClients, type Clients } from './command-line.ts'
 import { FILES, FORMS, RESOURCES, serviceOf } from './stack-forms.ts'
 
 type Client = 'docker' | 'essaim'
-/** By the name of the form. */
+/** Specs by the name of the form. */
 type Specs = ReadonlyMap<string, unknown>
 
 let api: ManagerApi
@@ -44,7 +44,7 @@ const deploy = (client: Client): Promise<string> =>
 
 const services = (): readonly Service[] => api.cluster.store.view((view) => [...view.list('service')])
 
-/** What the API says of each service, with the names of what is made anew each time in place of its ids. */
+/** Returns the spec of each service. Ids differ between deployments, so they are replaced by names. */
 async function specs(): Promise<Specs> {
   const names = api.cluster.store.view(
     (view) =>
@@ -62,7 +62,7 @@ async function specs(): Promise<Specs> {
   return new Map(said.map(({ Spec }) => [formOf(Spec.Name), inOrder(Spec)]))
 }
 
-/** Of a service of the file. */
+/** Returns the name of the form that a service uses. */
 const formOf = (service: string): string => Object.keys(FORMS)[Number(/\d+$/.exec(service)?.[0])] ?? ''
 
 interface Spec {
@@ -72,7 +72,7 @@ interface Spec {
   }
 }
 
-/** Docker's client has two files of one secret, or config, in an order of chance. */
+/** Sorts secrets and configs. Docker's client orders two files of the same source randomly. */
 function inOrder(spec: Spec): unknown {
   const sorted = (list: readonly unknown[] | undefined): unknown => list?.map((each) => JSON.stringify(each)).sort()
   const { ContainerSpec } = spec.TaskTemplate

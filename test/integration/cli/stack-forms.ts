@@ -1,6 +1,4 @@
-/**
- * Ways of saying things about a service that the reference of compose files documents, each under a name of its own.
- */
+/** The forms of service settings that the Compose reference documents, each with a name. */
 export const FORMS: Readonly<Record<string, string>> = {
   'ports in short':
     'ports: ["3000", "3001-3002", "8000:8000", "9090-9091:8080-8081", "49100:22", "127.0.0.1:8001:8001", "127.0.0.1:5000-5001:5000-5001", "6060:6060/udp", "132:132/sctp"]',
@@ -113,12 +111,12 @@ export const FORMS: Readonly<Record<string, string>> = {
   'the network of the host': 'network_mode: host',
 }
 
-/** The lines of a service that has this form; its image is the form's own, or one for all. */
+/** Returns the YAML of a service with this form. It gets a default image unless the form has one. */
 export function serviceOf(name: string, form: string): string {
   return `  ${name}:\n    ${/^(image|<<):/.test(form) ? '' : 'image: demo:1\n    '}${form}\n`
 }
 
-/** Beside the file. */
+/** Files in the folder of the Compose file. */
 export const FILES: Readonly<Record<string, string>> = {
   'secret.txt': 'hush',
   'config.txt': 'page',

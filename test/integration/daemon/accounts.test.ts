@@ -1,4 +1,4 @@
-/** What the daemon tells about what happened and what there is: each thing once, and right. */
+/** The daemon reports each event and each object once, with the right values. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
@@ -20,7 +20,7 @@ interface Event {
   readonly Actor: { readonly Attributes: Readonly<Record<string, string>> }
 }
 
-/** Gathers events; `until` gives all of them once one of this kind has come. */
+/** Collects events. `until` returns all of them when an event of this kind has arrived. */
 async function listen(): Promise<{ until(type: string, action: string): Promise<readonly Event[]> }> {
   const call = request({ socketPath: daemon.socket, path: '/events', agent: false }).end()
   const [response] = (await once(call, 'response')) as [IncomingMessage]

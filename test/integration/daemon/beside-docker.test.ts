@@ -1,7 +1,4 @@
-/**
- * essaimd on a machine whose dockerd was there first: each has its own bridge, and the rules of the one let the other's
- * containers through.
- */
+/** essaimd beside a running dockerd: each has its own bridge, and its rules let the other's containers through. */
 import assert from 'node:assert/strict'
 import { execFileSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'

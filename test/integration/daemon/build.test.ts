@@ -1,4 +1,4 @@
-/** `docker build` by the stock client, on a real daemon: images, what is known again, and what a failure leaves. */
+/** `docker build` with the stock client on a real daemon: images, the cache, and cleanup after failures. */
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -58,7 +58,7 @@ function contextOf(files: Readonly<Record<string, string>>): string {
   return folder
 }
 
-/** Which steps of a build were known, by their numbers. */
+/** Returns the numbers of the steps that came from the cache. */
 const cachedSteps = (output: string): readonly number[] =>
   [...output.matchAll(/^Step (\d+)\/\d+ : .*\n ---> Using cache$/gm)].map(([, step]) => Number(step))
 const run = (image: string, command: string, ...options: readonly string[]): Promise<string> =>
@@ -188,7 +188,7 @@ test('a step is cached until one of its inputs changes', async () => {
   assert.deepEqual(await built({ b: '2' }), [2, 3, 4])
   assert.deepEqual(await built({}, '--build-arg', 'V=1'), [2, 3])
   assert.deepEqual(await built({}, '--no-cache'), [])
-  // An image that came without its steps has them in its history.
+  // A loaded image can serve as a cache through its history.
   const archive = join(machine.folder, 'known.tar')
   await docker('save', '-o', archive, 'known')
   await docker('rmi', 'known')
@@ -292,7 +292,7 @@ test('symbolic links in an image resolve inside the image', async () => {
   const tree = join(machine.folder, 'tar')
   mkdirSync(join(tree, 'link'), { recursive: true })
   writeFileSync(join(tree, 'link/c'), 'c')
-  // Names alone: nothing says that link is a folder.
+  // The archive has no entry that makes `link` a folder.
   await runCommand('tar', ['-C', tree, '--no-recursion', '-cf', join(context, 't.tar'), 'link/c'])
   symlinkSync('/etc/hostname', join(context, 'out'))
   const { stderr } = await tryDocker('build', '--network', 'none', context)
@@ -400,7 +400,7 @@ test("docker cp of the root copies files and volumes, but not the kernel's files
 })
 
 describe('an interrupted build', () => {
-  /** Starts one, and resolves when its command runs. */
+  /** Starts a build, and resolves when its command runs. */
   async function begun(): Promise<ChildProcess> {
     const context = contextOf({ Dockerfile: 'FROM box:1\nRUN --mount=type=cache,target=/c echo begun; sleep 1000' })
     const client = spawn(DOCKER, ['build', '--no-cache', '--network', 'none', context], {

@@ -1,4 +1,4 @@
-/** `docker build` as buildx does it, on a real daemon: what it prints, what it makes, and what it is refused. */
+/** `docker buildx build` on a real daemon: output, images and refusals. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import {
@@ -48,7 +48,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.equal(status, 0, `docker ${args.join(' ')}: ${stdout}${stderr}`)
     return `${stdout}${stderr}`.trim()
   }
-  /** `docker build` is this where the plugin is installed for everybody; docker 20.10 has to be told. */
+  /** `docker build` runs this if the plugin is installed for all users. docker 20.10 needs the explicit command. */
   const build = (...args: readonly string[]): Promise<string> =>
     docker('buildx', 'build', '--progress', 'plain', '--network', 'none', ...args)
   const refusal = async (...args: readonly string[]): Promise<string> => {
@@ -186,7 +186,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     )
     assert.ok(client.pid)
     await eventually('the command runs', async () => (await docker('ps', '-q')) !== '')
-    // As a terminal does it: docker 20.10 passes nothing on to its plugin.
+    // Signal the process group, as a terminal does. docker 20.10 does not forward signals to its plugin.
     process.kill(-client.pid, 'SIGINT')
     await eventually('its container is gone', async () => (await docker('ps', '-aq')) === '')
   })

@@ -1,4 +1,4 @@
-/** Fields of requests, seen where they have their effect: in the kernel, or in what a container's processes see. */
+/** Checks the effect of request fields in the kernel and inside containers. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -52,7 +52,7 @@ async function sleeper(config: object = {}): Promise<string> {
   return Id
 }
 
-/** Runs a command in a container; its output by stream. */
+/** Runs a command in a container, and returns the output of each stream. */
 async function exec(
   id: string,
   request: object,
@@ -107,7 +107,7 @@ test('networks have the requested settings', async () => {
   assert.match(machine.run('ip', '-o', 'address', 'show', 'essaimfront'), /inet 10\.77\.0\.9\/16/)
   assert.match(machine.run('ip', '-o', 'link', 'show', 'essaimfront'), /mtu 1400/)
   const seen = await exec(id, { Cmd: ['ip', 'addr', 'show', 'eth0'] })
-  // The first of the range that nobody has kept.
+  // The first address of the range that is not reserved.
   assert.match(seen.stdout, /inet 10\.77\.5\.[2-9]\d*\/16/)
   assert.match(seen.stdout, /mtu 1400/)
   assert.doesNotMatch((await exec(id, { Cmd: ['ip', 'route'] })).stdout, /default/)
@@ -170,7 +170,7 @@ test('exec runs with the environment, the user, the folder, the privileges and t
   assert.match(await run({ Cmd: ['grep', 'CapEff', '/proc/self/status'] }), /00000000a80425fb/)
   assert.doesNotMatch(await run({ Cmd: ['grep', 'CapEff', '/proc/self/status'], Privileged: true }), /00000000a80425fb/)
   assert.equal((await exec(id, { Cmd: ['sh', '-c', 'echo no; echo yes >&2'], AttachStdout: false })).stderr, 'yes\n')
-  // crun gives the terminal its size while the command begins.
+  // crun sets the terminal's size while the command starts.
   assert.match(
     await run(
       { Cmd: ['sh', '-c', 'until stty size 2>/dev/null; do sleep 0.01; done'], Tty: true, ConsoleSize: [33, 99] },

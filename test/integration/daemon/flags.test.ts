@@ -1,4 +1,4 @@
-/** Flags, each seen where it has its effect. */
+/** Checks the effect of each flag of essaimd. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -84,7 +84,7 @@ async function create(config: object): Promise<string> {
 const inspect = async (id: string): Promise<ContainerInspect> =>
   (await daemon.call('GET', `/containers/${id}/json`)).json<ContainerInspect>()
 
-/** What a command prints in a container of its own. */
+/** Runs a script in a new container and returns its output. */
 async function printed(script: string, hostConfig: object = {}): Promise<string> {
   const id = await create({ Cmd: ['sh', '-c', script], Tty: true, HostConfig: hostConfig })
   await daemon.call('POST', `/containers/${id}/wait`)
@@ -105,7 +105,7 @@ test('the default bridge is as the flags say', async () => {
     /^172\.30\.9\.(1[3-9]\d|12[89]|2\d\d)$/,
   )
   assert.match(await printed('ip link show eth0'), /mtu 1400/)
-  // Nothing of it leaves under the host's address: the set of bridges that do is empty.
+  // No bridge is masqueraded.
   assert.doesNotMatch(machine.run('nft', 'list', 'set', 'ip', 'essaim', 'e_masq'), /elements/)
   const published = await create({
     ExposedPorts: { '80/tcp': {} },

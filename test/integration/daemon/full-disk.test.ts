@@ -8,7 +8,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
 const DISK_MB = 256
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 const machine = new Machine('full')
 const daemon = machine.daemon()
@@ -49,26 +49,26 @@ test('a node with a full disk reports it and gets no tasks, until the service th
   })
   assert.equal(status, 200, text)
   await makeService('loud', 'yes', 'a line that is printed for ever')
-  await eventually('running task', async () => (await containers()) === 1, PATIENCE_MS)
-  // The service would need a while for the whole disk.
+  await eventually('running task', async () => (await containers()) === 1, TIMEOUT_MS)
+  // Fill most of the disk at once, because the service would need a long time.
   const ballast = join(dataRoot, 'ballast')
   assert.throws(() => {
     for (;;) appendFileSync(ballast, Buffer.alloc(2 ** 20))
   }, /ENOSPC/)
-  await eventually('full disk', async () => freeBytes() === 0, PATIENCE_MS)
+  await eventually('full disk', async () => freeBytes() === 0, TIMEOUT_MS)
 
-  await eventually('warning', async () => (await warnings()).includes('is nearly full'), PATIENCE_MS)
+  await eventually('warning', async () => (await warnings()).includes('is nearly full'), TIMEOUT_MS)
   await makeService('late', 'sleep', '1000')
   const tasks = async (): Promise<string> => (await daemon.call('GET', '/tasks')).text
-  await eventually('reason', async () => (await tasks()).includes('disk nearly full on 1 node'), PATIENCE_MS)
+  await eventually('reason', async () => (await tasks()).includes('disk nearly full on 1 node'), TIMEOUT_MS)
 
-  // Whoever has trouble restarts things.
+  // An operator would probably restart the daemon now.
   await daemon.end('SIGKILL')
   await daemon.start()
-  await eventually('removal', async () => (await daemon.call('DELETE', '/services/loud')).status === 200, PATIENCE_MS)
-  await eventually('no container', async () => (await containers()) === 0, PATIENCE_MS)
-  await eventually('room', async () => freeBytes() > 0, PATIENCE_MS)
+  await eventually('removal', async () => (await daemon.call('DELETE', '/services/loud')).status === 200, TIMEOUT_MS)
+  await eventually('no container', async () => (await containers()) === 0, TIMEOUT_MS)
+  await eventually('room', async () => freeBytes() > 0, TIMEOUT_MS)
   rmSync(ballast)
-  await eventually('task of the other service', async () => (await containers()) === 1, PATIENCE_MS)
+  await eventually('task of the other service', async () => (await containers()) === 1, TIMEOUT_MS)
   assert.doesNotMatch(await warnings(), /nearly full/)
 })

@@ -1,4 +1,4 @@
-/** Clients that are slow, gone, too many, or lie: the daemon goes on serving, and holds no more memory than it says. */
+/** With slow, vanished, numerous or malicious clients, the daemon keeps serving and stays within its memory limits. */
 import assert from 'node:assert/strict'
 import { type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,15 +11,12 @@ import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('h')
-/** Of the API on TCP, in the machine's namespace. */
+/** TCP port of the API in the machine's namespace. */
 const PORT = 2375
 const daemon = machine.daemon(['--host', `tcp://127.0.0.1:${PORT}`, '--host', `unix://${machine.folder}/one.sock`])
-/** Connections at once, as the daemon allows (src/api/server.ts). */
+/** The daemon's limit for concurrent connections (src/api/server.ts). */
 const MOST_CONNECTIONS = API_LIMITS.connections
-/**
- * What a client that does not read may make the daemon hold, beyond what it holds anyway (its heap grows and shrinks by
- * itself).
- */
+/** Extra memory that a client that does not read may cost the daemon. It includes the normal variation of the heap. */
 const ALLOWED_MIB = 96
 
 before(async () => {
@@ -28,7 +25,7 @@ before(async () => {
 })
 after(() => machine.remove())
 
-/** A connection that sends `text` and reads nothing until somebody does. */
+/** Opens a connection that sends `text` and does not read. */
 async function client(text: string): Promise<Socket> {
   const socket = connect(daemon.socket)
   socket.on('error', () => socket.destroy())
@@ -38,13 +35,13 @@ async function client(text: string): Promise<Socket> {
   return socket
 }
 
-/** Sends bytes as they are and gives the whole answer, '' when the connection was cut. */
+/** Sends raw bytes and returns the response, or '' if the connection was closed. */
 async function raw(text: string | Buffer, { end = false } = {}): Promise<string> {
   const socket = connect(daemon.socket)
   let answer = ''
   socket.on('data', (chunk: Buffer) => {
     answer += chunk.toString('latin1')
-    // Only the head is of interest; the connection may stay open for more.
+    // Only the headers matter, and the connection may stay open.
     if (answer.includes('\r\n\r\n')) socket.end()
   })
   socket.on('error', () => socket.destroy())
@@ -54,7 +51,7 @@ async function raw(text: string | Buffer, { end = false } = {}): Promise<string>
   return answer
 }
 
-/** A process with so many connections, once it has them all. */
+/** Starts a process that opens this many connections. Resolves when all are open. */
 async function crowd(target: string | number, count: number): Promise<ChildProcess> {
   const script = `
     const { connect } = require('node:net')
@@ -71,10 +68,7 @@ const openFiles = (): number => readdirSync(`/proc/${daemon.pid}/fd`).length
 
 const serves = async (): Promise<void> => assert.equal((await daemon.call('GET', '/_ping')).text, 'OK')
 
-/**
- * Connections of a crowd count once the kernel has queued them, and while the queue is full others are told to try
- * again (EAGAIN). Whatever else happens to a client is a failure at once.
- */
+/** Retries on EAGAIN, which clients get while the kernel's accept queue is full. Any other error fails at once. */
 async function servesOnceQueued(): Promise<void> {
   const { error } = await eventually('a place in the queue', () =>
     serves().then(
@@ -118,7 +112,7 @@ for (const [place, target] of [
       'the subscription',
       async () => (await daemon.call('GET', '/info')).json<{ NEventsListener: number }>().NEventsListener === 1,
     )
-    // Programs of their own, in the namespace of the daemon: each may have as many open files as this process.
+    // Use separate processes in the daemon's namespace, because each process has a limit on open files.
     const crowds = await Promise.all(Array.from({ length: 4 }, () => crowd(target, 2_500)))
     await servesOnceQueued()
     assert.ok(openFiles() - files < MOST_CONNECTIONS + 100, `${openFiles() - files} files more`)

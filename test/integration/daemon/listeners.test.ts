@@ -12,7 +12,7 @@ after(() => machine.remove())
 
 const modeOf = (file: string): string => (statSync(file).mode & 0o777).toString(8)
 
-/** `curl` in the daemon's namespace: a TCP client where only that namespace has the address. */
+/** Runs `curl` in the daemon's network namespace. */
 function curl(...args: readonly string[]): { readonly status: number; readonly text: string } {
   try {
     return { status: 0, text: machine.run('curl', '--silent', '--show-error', '--max-time', '10', ...args) }
@@ -76,7 +76,7 @@ describe('two daemons', () => {
     )
     const sameSocket = await machine.daemon([], 'two').refused({ flags: ['--host', `unix://${first.socket}`] })
     assert.equal(sameSocket.status, 1)
-    // Whichever it meets first is named: the socket, or the bridge that two daemons in one namespace always share.
+    // The error names the first conflict: the socket, or the bridge that two daemons in one namespace always share.
     assert.match(
       sameSocket.stderr,
       /another daemon is using it|bridge docker0 belongs to another essaimd in this network namespace/,
@@ -124,7 +124,7 @@ describe('TCP', () => {
       assert.equal(status(...headers), '403', `${host} ${origin}`)
       assert.equal(status('--request', 'POST', '--data', '{"Image":"box:1"}', ...headers), '403', `${host} ${origin}`)
     }
-    // What reaches the unix socket is root already; ssh contexts name the remote machine.
+    // Clients of the unix socket already have root's rights. ssh contexts send the remote machine's name.
     const headers = { Host: 'node.example.com', Origin: 'http://example.com' }
     assert.equal((await daemon.call('GET', '/_ping', undefined, { headers })).text, 'OK')
     await daemon.end()
@@ -170,7 +170,7 @@ describe('TCP', () => {
       assert.doesNotMatch(refused.text, /OK/)
     }
     assert.equal(curl('http://127.0.0.1:4004/_ping').text, 'Client sent an HTTP request to an HTTPS server.')
-    // A server certificate of somebody else's CA is noticed by the client.
+    // The client refuses a server certificate from another CA.
     assert.notEqual(curl('--cacert', foreign.ca, '--cert', own.client.cert, '--key', own.client.key, url).status, 0)
     assert.equal(curl('--cacert', own.ca, '--cert', own.client.cert, '--key', own.client.key, url).text, 'OK')
     await daemon.end()
@@ -233,7 +233,7 @@ describe('systemd', () => {
 describe('the configuration', () => {
   const file = join(machine.folder, 'daemon.json')
 
-  test('--validate says that it is fine and starts nothing', () => {
+  test('--validate accepts a valid configuration and starts nothing', () => {
     writeFileSync(file, '{"labels": ["a=b"], "debug": true}')
     const daemon = machine.daemon([], 'validated')
     const child = daemon.spawn({ flags: ['--validate', '--config-file', file] })

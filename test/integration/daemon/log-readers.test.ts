@@ -1,5 +1,5 @@
 /**
- * Readers of long logs, fast, slow and stuck: whatever they ask for, the daemon holds a buffer or two for each of them.
+ * The daemon holds only one or two buffers for each reader of a long log, whether the reader is fast, slow or stuck.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -14,13 +14,10 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 const machine = new Machine('l')
 const daemon = machine.daemon()
 let id: string
-/** A log of this many lines is some 80 MiB. */
+/** A log with this many lines has about 80 MiB. */
 const LINES = 1_000_000
 const TEXT = '0123456789012345678901234567890123456789'
-/**
- * What a client that does not read may make the daemon hold, beyond what it holds anyway (its heap grows and shrinks by
- * itself).
- */
+/** Extra memory that a client that does not read may cost the daemon. It includes the normal variation of the heap. */
 const ALLOWED_MIB = 96
 
 before(async () => {
@@ -29,7 +26,7 @@ before(async () => {
   id = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['true'] })).json<{ Id: string }>().Id
   await daemon.call('POST', `/containers/${id}/start`)
   await daemon.call('POST', `/containers/${id}/wait`)
-  // conmon's form, by hand: what prints decides where conmon cuts lines.
+  // Write conmon's format directly, because conmon would split lines at unpredictable places.
   const thousand = Array.from(
     { length: 1_000 },
     (_none, index) => `2026-01-01T00:00:00.${String(index).padStart(9, '0')}+00:00 stdout F ${TEXT}\n`,
@@ -39,7 +36,7 @@ before(async () => {
 })
 after(() => machine.remove())
 
-/** A connection that sends `text` and reads nothing until somebody does. */
+/** Opens a connection that sends `text` and does not read. */
 async function client(text: string): Promise<Socket> {
   const socket = connect(daemon.socket)
   socket.on('error', () => socket.destroy())
@@ -49,7 +46,7 @@ async function client(text: string): Promise<Socket> {
   return socket
 }
 
-/** What a reader gets, counted by programs of their own: not a byte of it comes through this process. */
+/** Counts the bytes that a reader gets. Other programs do this, so that the data does not pass through this process. */
 function count(query: string, pace = ''): { readonly lines: number; readonly bytes: number } {
   const text = execFileSync(
     'sh',
@@ -63,7 +60,7 @@ function count(query: string, pace = ''): { readonly lines: number; readonly byt
   return { lines, bytes }
 }
 
-/** Of a frame: its head, the text, the newline. */
+/** A frame has a header, the text and a newline. */
 const FRAME_BYTES = 8 + TEXT.length + 1
 
 const openFiles = (): number => readdirSync(`/proc/${daemon.pid}/fd`).length

@@ -8,7 +8,7 @@ const daemon = machine.daemon(['--metrics-addr', '127.0.0.1:9323'])
 before(() => daemon.start())
 after(() => machine.remove())
 
-/** The samples of a scrape: name with labels → value. */
+/** Returns the values of the metrics, by name with labels. */
 function scrape(): ReadonlyMap<string, number> {
   const text = machine.run('curl', '--silent', '--fail', 'http://127.0.0.1:9323/metrics')
   return new Map(

@@ -159,7 +159,7 @@ test('a manager repairs flipped bits in its record, certificates and keys', LIMI
   await serves(two, 3)
 })
 
-/** Changes the first entry: with others behind it, it is no write that a power cut has cut off. */
+/** Damages the first entry. Because other entries follow it, this cannot be mistaken for a torn write. */
 function damageLog(folder: string): void {
   const [first = ''] = readdirSync(folder)
     .filter((name) => name.endsWith('.seg'))

@@ -1,4 +1,7 @@
-/** What other users of the machine, and containers on its network, can read of a node and take from it: nothing. */
+/**
+ * Other users of the machine, and containers on its network, can neither read a node's data nor take over its
+ * resources.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -11,10 +14,10 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('f')
 const daemon = machine.daemon()
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 before(async () => {
-  // The way to the data root is open, as that to /var/lib is. An earlier version made these folders so.
+  // The parents of the data root are readable, like /var/lib. An earlier version created these folders with this mode.
   chmodSync(machine.folder, 0o755)
   mkdirSync(`${daemon.folder}/data/worker`, { recursive: true, mode: 0o755 })
   machine.run('ip', 'addr', 'add', '192.0.2.1/32', 'dev', 'lo')
@@ -31,9 +34,9 @@ async function made(path: string, body: unknown): Promise<string> {
     : ((reply.json<{ ID?: string; Id?: string }>().ID ?? reply.json<{ Id?: string }>().Id) as string)
 }
 
-/** Paths below these folders that the user `nobody` may read or write, by the names that root tells. */
+/** Returns the paths below these folders that the user `nobody` can read or write. */
 function openToOthers(...folders: readonly string[]): readonly string[] {
-  // Files may vanish while `find` looks, which then ends with 1.
+  // `find` exits with 1 if a file is deleted while it runs.
   const find = ['-c', 'find "$@" -xdev -not -type l || true', 'sh', ...folders]
   const paths = execFileSync('sh', find, { maxBuffer: 1 << 28 })
   const tries = 'while IFS= read -r path; do if [ -r "$path" ] || [ -w "$path" ]; then echo "$path"; fi; done'
@@ -43,7 +46,7 @@ function openToOthers(...folders: readonly string[]): readonly string[] {
     .filter((path) => path !== '')
 }
 
-/** Of the running manager; undefined while there is none. */
+/** Returns the pid of the manager, or undefined if none runs. */
 function managerPid(): number | undefined {
   const { pid } = JSON.parse(readFileSync(`${daemon.folder}/exec/manager.pid`, 'utf8')) as { readonly pid: number }
   return existsSync(`/proc/${pid}`) ? pid : undefined
@@ -71,7 +74,7 @@ test('only one manager process can use a folder, and killing it frees the folder
   process.kill(killed, 'SIGKILL')
   const isLeader = async (): Promise<boolean> =>
     managerPid() !== killed && (await daemon.call('GET', '/nodes')).status === 200
-  await eventually('the next manager to lead', isLeader, PATIENCE_MS)
+  await eventually('the next manager to lead', isLeader, TIMEOUT_MS)
 })
 
 test('other users read and write nothing of a node with containers and a service', async () => {
@@ -101,13 +104,13 @@ test('other users read and write nothing of a node with containers and a service
   await eventually(
     'the task to run',
     async () => (await daemon.call('GET', '/containers/json')).json<unknown[]>().length === 2,
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
   const { folder } = daemon
   assert.deepEqual(openToOthers(`${folder}/data`, `${folder}/exec`), [])
-  // Behind the closed door of the data root only a volume's files are as open as the container made them.
+  // Even with an accessible data root, only a volume's files are readable, with the modes that the container gave them.
   chmodSync(`${folder}/data`, 0o711)
   const volume = `${folder}/data/volumes/files/_data`
-  await eventually('the container to write', async () => existsSync(`${volume}/file`), PATIENCE_MS)
+  await eventually('the container to write', async () => existsSync(`${volume}/file`), TIMEOUT_MS)
   assert.deepEqual(openToOthers(`${folder}/data`), [volume, `${volume}/file`])
 })

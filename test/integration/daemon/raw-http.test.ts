@@ -1,6 +1,6 @@
 /**
- * Every route that takes the connection over or streams, asked with and without the headers of an upgrade, by clients
- * that close, reset or stall: the daemon goes on, and keeps nothing of them.
+ * Calls every route that streams or takes over the connection, with and without upgrade headers. The clients close,
+ * reset or stall. The daemon must keep serving and release all resources.
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -13,8 +13,8 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('r')
 const daemon = machine.daemon()
-/** For whatever a busy machine makes slow. */
-const PATIENCE_MS = 120_000
+/** Time limit on a busy machine. */
+const TIMEOUT_MS = 120_000
 /** The daemon opens files of its own now and then. Each route is asked 20 times. */
 const OTHER_FILES = 8
 
@@ -36,7 +36,7 @@ async function newExec(request: object): Promise<string> {
 
 async function newClient(text: string): Promise<Socket> {
   const socket = connect(daemon.socket)
-  // Being cut off is a fair answer here.
+  // The daemon may close the connection.
   socket.on('error', () => undefined)
   await once(socket, 'connect')
   socket.write(text)
@@ -53,9 +53,9 @@ const SOME_TAR = withBody('\0'.repeat(1024), TAR_TYPE)
 
 interface Asked {
   readonly line: string
-  /** Further headers, and what follows the head. */
+  /** Further headers, and the data after them. */
   readonly rest?: readonly [headers: string, body: string]
-  /** Its `{exec}` is a new exec each time. */
+  /** True if each request needs a new exec for `{exec}`. */
   readonly exec?: true
 }
 
@@ -91,7 +91,7 @@ const serves = async (): Promise<void> => assert.equal((await daemon.call('GET',
 /** What a client does once it has sent its request. */
 const ENDINGS: Readonly<Record<string, (socket: Socket) => Promise<void>>> = {
   'closes at once': async (socket) => void socket.destroy(),
-  // Bytes that were not read make the kernel answer with a reset.
+  // Closing with unread bytes makes the kernel send a reset.
   'leaves the answer unread': async (socket) => {
     socket.pause()
     await serves()
@@ -122,7 +122,7 @@ describe('the daemon continues when a client', () => {
       await eventually(
         'the files of the clients to be closed',
         async () => openFiles() <= files + OTHER_FILES,
-        PATIENCE_MS,
+        TIMEOUT_MS,
       )
       await serves()
     })
@@ -130,14 +130,14 @@ describe('the daemon continues when a client', () => {
 })
 
 describe('a client that hijacks the connection', () => {
-  /** Sends standard input right behind the request, as the Ruby client does, and gives all that comes. */
+  /** Sends standard input right after the request, as the Ruby client does. Returns all that it receives. */
   async function typed(head: string, body: string, input: string): Promise<string> {
     const socket = connect({ path: daemon.socket, allowHalfOpen: true })
     const answer = text(socket)
     socket.end(`${head}\r\nHost: e\r\n${JSON_TYPE}Content-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}${input}`)
     return answer
   }
-  /** Not to be taken for a request. */
+  /** The daemon must not read this input as a request. */
   const INPUT = 'GET /_ping HTTP/1.1\r\nHost: e\r\n\r\n'
 
   test('without asking for an upgrade has the streams of a command', async () => {

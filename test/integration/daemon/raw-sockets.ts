@@ -1,7 +1,4 @@
-/**
- * Sockets as systemd makes them: one that listens, to be passed to a service, and one on which it hears from its
- * services.
- */
+/** Creates sockets as systemd does: a listening socket to pass to a service, and a socket for notifications. */
 import { rmSync } from 'node:fs'
 import koffi from 'koffi'
 
@@ -43,7 +40,7 @@ export function listenOnPort(port: number): number {
   return fd
 }
 
-/** A socket that listens and that nobody here accepts from. */
+/** Creates a listening socket, and never accepts from it. */
 export function listenOn(path: string): number {
   const fd = bound(path, SOCK_STREAM)
   if (listen(fd, 16) !== 0) throw new Error(`cannot listen on ${path}`)
@@ -63,7 +60,7 @@ export class NotifySocket {
     this.#fd = bound(path, SOCK_DGRAM)
   }
 
-  /** The next message; waits for it off the main thread. */
+  /** Waits for the next message without blocking the main thread. */
   next(): Promise<string> {
     const data = Buffer.alloc(BUFFER_BYTES)
     return new Promise((resolve, reject) => {

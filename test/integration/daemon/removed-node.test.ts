@@ -1,4 +1,7 @@
-/** `node rm --force` of a node that lives, and a node whose disk was copied: agents against real managers, with a fake executor and data plane. */
+/**
+ * `node rm --force` of a running node, and a node whose disk was copied. Agents and managers are real; the executor and
+ * data plane are fake.
+ */
 import assert from 'node:assert/strict'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -18,7 +21,7 @@ import { until } from '../manager/swarm-nodes.ts'
 
 const LIMIT = { timeout: 120_000 }
 
-/** A node's agent under a swarm whose identity the test tells, and which notes what it is told. */
+/** A node's agent. The test sets its identity, and the node records the notifications that it gets. */
 class TestNode implements AsyncDisposable {
   readonly executor = new FakeExecutor()
   readonly plane = new FakePlane()
@@ -94,7 +97,7 @@ test(
       view.remove('node', 'w1')
     })
     assert.equal((await node.removal).code, 'node-removed')
-    // Another word of the swarm about the same node starts no agent; it is heard after the tasks have ended.
+    // Repeating the same identity starts no agent. It is handled after the tasks have ended.
     node.become(identity)
     await group.addNode('w2')
     node.become(await identityOf(group, 'w2'))

@@ -1,4 +1,4 @@
-/** Less common options of containers and images, each seen where it has its effect. */
+/** Checks the effect of less common options of containers and images. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,7 +1,4 @@
-/**
- * essaimd is told to end while the machine shuts down, as a `systemctl` of the test's says; then the machine boots,
- * which empties /run.
- */
+/** essaimd is stopped while a fake `systemctl` reports a shutdown. Then the machine boots, which empties /run. */
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,14 +9,14 @@ import { Machine } from '../../kit/daemon-under-test.ts'
 
 const machine = new Machine('s')
 const daemon = machine.daemon()
-/** Where systemd runs it is there; its own `systemctl` is not asked. */
+/** This folder shows that systemd runs. The real `systemctl` is never called. */
 const SYSTEMD = '/run/systemd/system'
 const isOurs = !existsSync(SYSTEMD)
 const programs = join(machine.folder, 'programs')
 const env = { PATH: `${programs}:${process.env['PATH'] ?? ''}` }
 
-/** Says at its end how it ends; the first process of a container gets no signal that it does not handle. */
-const ENDS_WHEN_TOLD = ['sh', '-c', 'trap "sleep 0.3; echo goodbye; exit 0" TERM; while true; do sleep 0.1; done']
+/** Prints a message when it is stopped. The first process of a container only gets signals that it handles. */
+const ENDS_ON_SIGNAL = ['sh', '-c', 'trap "sleep 0.3; echo goodbye; exit 0" TERM; while true; do sleep 0.1; done']
 const DEAF = ['sleep', '1000']
 
 before(async () => {
@@ -60,10 +57,10 @@ const stateOf = async (name: string): Promise<ContainerInspect['State']> =>
   (await daemon.call('GET', `/containers/${name}/json`)).json<ContainerInspect>().State
 
 test('containers end with the machine, and start again with it as their restart policies say', async () => {
-  await run('polite', ENDS_WHEN_TOLD, 'unless-stopped')
+  await run('polite', ENDS_ON_SIGNAL, 'unless-stopped')
   await run('deaf', DEAF, 'always', { StopTimeout: 1 })
   await run('paused', DEAF, 'on-failure', { StopTimeout: 0 })
-  await run('plain', ENDS_WHEN_TOLD, 'no')
+  await run('plain', ENDS_ON_SIGNAL, 'no')
   await run('passing', DEAF, 'no', { StopTimeout: 0 }, { AutoRemove: true })
   await run('stopped', DEAF, 'unless-stopped', { StopTimeout: 0 })
   await daemon.call('POST', '/containers/stopped/stop')

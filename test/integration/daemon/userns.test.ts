@@ -1,4 +1,4 @@
-/** `--userns-remap`: root of a container is nobody on the host, and notices nothing of it. */
+/** With `--userns-remap`, root in a container is unprivileged on the host, and the container works as usual. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
@@ -12,13 +12,13 @@ const FIRST = 300_000
 const ACCOUNT_FILES = ['/etc/subuid', '/etc/subgid']
 const machine = new Machine('u')
 const daemon = machine.daemon(['--userns-remap', 'nobody'])
-/** The same node without it. */
+/** The same node without remapping. */
 const plain = machine.daemon()
 
 before(async () => {
-  // As /var/lib is.
+  // The same mode as /var/lib.
   chmodSync(machine.folder, 0o711)
-  // The machine's own files are covered, in this test's mount namespace.
+  // Bind mounts hide the machine's own files in this test's mount namespace.
   writeFileSync(join(machine.folder, 'subordinate'), `somebody:100000:65536\nnobody:${FIRST}:65536\n`)
   for (const file of ACCOUNT_FILES) execFileSync('mount', ['--bind', join(machine.folder, 'subordinate'), file])
   await daemon.start()
@@ -97,7 +97,7 @@ test("the container's root owns its files and network, and is unprivileged on th
   assert.equal(await printed('nc -l -p 80 -e true & sleep 0.2; nc 127.0.0.1 80 && id -u', { User: '1000' }), '1000\n')
 })
 
-/** Names and owners in an archive of the daemon's. */
+/** Returns the names and owners in an archive from the daemon. */
 const listed = (path: string): string =>
   execFileSync(
     'sh',

@@ -33,7 +33,7 @@ test('secrets are files in memory with their mode and owner, never on the disk, 
       .find((line) => line.includes(`${node.folder}/exec/containers/${id}/memory `))
   const mounted = mountOf() ?? ''
   assert.ok(/ - ramfs /.test(mounted) || (/ - tmpfs /.test(mounted) && /noswap/.test(mounted)), mounted)
-  // -x stays on the disk: what is mounted is not looked at.
+  // -x keeps the search on this file system.
   assert.deepEqual(filesWith(SECRET), [])
   await node.call('POST', `/containers/${id}/stop?t=0`)
   assert.equal(mountOf(), undefined)
@@ -160,7 +160,7 @@ test('a container is connected, renamed and disconnected while it runs', async (
   assert.equal((await node.call('POST', `/networks/${network}/disconnect`, { Container: server })).status, 200)
   assert.doesNotMatch((await node.exec(server, ['busybox', 'ip', '-4', 'addr'])).stdout, /10\.213\.77\./)
   assert.equal(await finds('after'), false)
-  // What was changed while it ran holds over a restart.
+  // Changes to a running container survive a restart.
   await node.call('POST', `/containers/${server}/restart?t=0`)
   assert.match((await node.exec(server, ['busybox', 'ip', '-4', 'addr'])).stdout, /10\.213\.78\.44/)
   for (const id of [server, client]) await node.call('DELETE', `/containers/${id}?force=1`)

@@ -65,7 +65,7 @@ test('capabilities, seccomp and privileges are those requested', async () => {
 
 test('the default seccomp filter applies to every container, regardless of earlier ones', async () => {
   const newUsers = shell('unshare -U true && echo made')
-  // A profile of its own, by the capability that is missing: nobody has made its filter yet.
+  // Dropping a capability gives a new profile, whose filter is not cached yet.
   const own = { ...newUsers, HostConfig: { CapDrop: ['SYS_CHROOT'] } }
   const allowAll = Buffer.from([6, 0, 0, 0, 0, 0, 0xff, 0x7f]).toString('base64')
   const theirs = { ...own, HostConfig: { ...own.HostConfig, Annotations: { 'run.oci.seccomp_bpf_data': allowAll } } }
@@ -220,7 +220,8 @@ test("an exec's terminal may be resized before it is there", async () => {
 })
 
 /**
- * Attaches, writes, starts: with `early` everything is written, and ended, before the start. @returns what was printed
+ * Attaches, starts the container and writes its input. With `early`, the input ends before the start. @returns the
+ * output
  */
 async function typedInto(id: string, bytes: Buffer, early: boolean): Promise<string> {
   const answer = await new Promise<Buffer>((resolve, reject) => {
@@ -286,7 +287,7 @@ async function* follow(id: string): AsyncGenerator<string> {
   socket.write(`GET /v1.50/containers/${id}/logs?stdout=1&follow=1 HTTP/1.1\r\nHost: x\r\n\r\n`)
   let head = true
   for await (const chunk of socket as AsyncIterable<Buffer>) {
-    // Head and first entry may come together.
+    // The headers and the first entry may arrive together.
     if (head && !chunk.toString('latin1').includes('set')) continue
     head = false
     yield chunk.toString()
@@ -407,7 +408,7 @@ test('when everything is removed nothing is left', async () => {
   await node.removeAll()
   assert.deepEqual(node.remains(), [])
   assert.deepEqual(readdirSync(join(node.folder, 'exec/containers')), [])
-  await eventually('the monitors to be buried', async () => node.corpses().length === 0)
+  await eventually('the monitors to be buried', async () => node.zombies().length === 0)
 })
 
 test('links are inspected in the form from which programs recreate containers', async () => {

@@ -1,4 +1,4 @@
-/** A container gives everything back at its end, whatever goes wrong before and meanwhile. */
+/** All resources of a container are released when it ends, even after errors. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,7 +8,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { NodeUnderTest } from './node-under-test.ts'
 
 const DISK_MB = 64
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 const node = new NodeUnderTest()
 before(async () => {
@@ -20,7 +20,7 @@ before(async () => {
 after(() => node.down())
 
 const shell = (text: string): readonly string[] => ['sh', '-c', text]
-/** Its record finds no room in a block that another has begun. */
+/** The record does not fit into the rest of an allocated block. */
 const LARGE = { Labels: { padding: 'x'.repeat(8192) } }
 const published = {
   ExposedPorts: { '80/tcp': {} },
@@ -47,7 +47,7 @@ function monitorOf(id: string): number {
 const networkNamespaces = (): readonly string[] => readdirSync(join(node.folder, 'exec/net/netns'))
 
 async function untilStatus(id: string, status: string): Promise<void> {
-  await eventually(`${status} container`, async () => (await node.inspect(id)).State.Status === status, PATIENCE_MS)
+  await eventually(`${status} container`, async () => (await node.inspect(id)).State.Status === status, TIMEOUT_MS)
 }
 
 function fillDisk(): () => void {
@@ -104,7 +104,7 @@ test('a container whose record is damaged goes with its process and its network'
   writeFileSync(join(node.folder, 'data/containers', id, 'container.jsonl'), 'damaged')
   await node.start()
   assert.deepEqual(networkNamespaces(), [])
-  await eventually('the process to be gone', async () => !existsSync(`/proc/${Pid}`), PATIENCE_MS)
+  await eventually('the process to be gone', async () => !existsSync(`/proc/${Pid}`), TIMEOUT_MS)
 })
 
 test('a container that ends while the disk is full is cleaned up, and restarted once there is space', async () => {
@@ -147,7 +147,7 @@ test('a health check that takes too long before its process is known runs again'
   await eventually(
     'unhealthy container',
     async () => (await node.inspect(id)).State.Health?.Status === 'unhealthy',
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 })
 

@@ -1,8 +1,6 @@
 /**
- * A node with images, volumes, network plane, engine and the container routes of its API, as a process of its own that
- * a test may kill.
- *
- * Arguments: folder for everything, path of the API socket. Prints `ready` when it serves.
+ * Runs images, volumes, data plane, engine and the container routes in a process that a test can kill.
+ * Arguments: data folder, path of the API socket. Prints `ready` when it serves.
  */
 import { createServer } from 'node:http'
 import { join } from 'node:path'
@@ -87,7 +85,7 @@ interface TaskRequest {
     readonly mode: number
   }[]
 }
-/** As the worker creates a task's container. */
+/** Creates a container as the worker does for a task. */
 const task: ApiRoute = {
   method: 'POST',
   path: '/tasks',

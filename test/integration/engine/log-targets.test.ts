@@ -1,4 +1,4 @@
-/** Output that goes to the journal or a server as well: a real journald, and servers of the test's own. */
+/** Forwards container output to a real journald and to servers that the test runs. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
@@ -35,7 +35,7 @@ const logging = (Type: string, Config: Readonly<Record<string, string>> = {}): {
   HostConfig: { LogConfig: { Type, Config } },
 })
 
-/** What a syslog server has been told, over as many connections as there were. */
+/** Records the messages of all connections. */
 class SyslogServer {
   readonly path: string
   readonly #server: Server
@@ -115,7 +115,7 @@ test('a syslog server gets every line in order, despite SIGKILL of the daemon an
   const first = server.lines
   server.close()
   await node.start()
-  // The server stays away for a while: what is printed meanwhile waits in the file.
+  // While the server is down, the output waits in the log file.
   await eventually('more lines', async () => (await node.output(id)).stdout.includes('line 1500\n'))
   server = new SyslogServer(path)
   await eventually('the last line', async () => server.text.includes(`line ${count - 1}\n`))
@@ -125,7 +125,7 @@ test('a syslog server gets every line in order, despite SIGKILL of the daemon an
     assert.ok(number !== undefined, line)
     return Number(number)
   })
-  // The one line that was sent in the very moment of the kill may come again.
+  // The line that was sent at the moment of the kill may be repeated.
   const repeated = numbers.filter((number, index) => index > 0 && number === numbers[index - 1])
   assert.ok(repeated.length <= 1, repeated.join())
   assert.deepEqual(

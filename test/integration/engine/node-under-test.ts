@@ -1,6 +1,6 @@
 /**
- * A node of its own for a test file: a network namespace, a folder, a cgroup parent, and the engine as a process that
- * may be killed.
+ * A node for one test file: a network namespace, a folder, a cgroup parent, and the engine in a process that can be
+ * killed.
  */
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -47,7 +47,7 @@ export class NodeUnderTest {
 
   async start(): Promise<void> {
     rmSync(this.socket, { force: true })
-    // nsenter, not `ip netns exec`: that one hides the cgroup mounts.
+    // `ip netns exec` would hide the cgroup mounts.
     this.#process = spawn(
       'nsenter',
       [
@@ -72,8 +72,8 @@ export class NodeUnderTest {
     ])
   }
 
-  /** Processes that have ended and whom the engine has not buried. */
-  corpses(): readonly string[] {
+  /** Returns the children that the engine has not reaped. */
+  zombies(): readonly string[] {
     return readdirSync('/proc').filter((entry) => {
       if (!/^\d+$/.test(entry)) return false
       try {
@@ -175,7 +175,7 @@ export class NodeUnderTest {
     return (await this.call('POST', `/containers/${id}/wait`)).json<{ StatusCode: number }>().StatusCode
   }
 
-  /** Runs to the end. @returns exit code and what was printed */
+  /** Runs a container until it ends. @returns its exit code and output */
   async run(
     create: ContainerCreateRequest,
   ): Promise<{ readonly id: string; readonly code: number; readonly stdout: string; readonly stderr: string }> {
@@ -215,7 +215,7 @@ export class NodeUnderTest {
     for (const { Id } of containers) await this.call('DELETE', `/containers/${Id}?force=1&v=1`)
   }
 
-  /** What is left of containers on this node: empty when everything is gone. */
+  /** Returns the resources of containers that still exist on this node. */
   remains(): readonly string[] {
     const mounts = readFileSync('/proc/self/mountinfo', 'utf8')
       .split('\n')
@@ -246,7 +246,7 @@ export class NodeUnderTest {
     return [...mounts, ...folders, ...cgroups]
   }
 
-  /** Takes everything down, also after a failed test. */
+  /** Removes everything, also after a failed test. */
   async down(): Promise<void> {
     try {
       if (!this.#process) await this.start()

@@ -17,7 +17,7 @@ const logging = (Type: string, Config: Readonly<Record<string, string>> = {}): {
   HostConfig: { LogConfig: { Type, Config } },
 })
 
-/** Once it is open; `all` is what comes until it is closed. */
+/** Resolves when the socket is open. `all` resolves with the received data when it closes. */
 async function attachSocket(
   id: string,
   query: string,

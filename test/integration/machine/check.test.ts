@@ -1,7 +1,4 @@
-/**
- * `essaim system check` on this machine, which is fit, or nothing else here would pass; and on one that lacks
- * something.
- */
+/** `essaim system check` on this machine, which must be fit, and on a machine that lacks a requirement. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
@@ -39,7 +36,7 @@ test('missing programs and a used port are reported', () => {
   const folder = mkdtempSync('/tmp/essaim-check-')
   try {
     mkdirSync(join(folder, 'bin'))
-    // Only what the check itself calls.
+    // Provide only the programs that the check itself runs.
     for (const name of [
       'sh',
       'unshare',
@@ -62,7 +59,7 @@ test('missing programs and a used port are reported', () => {
         join(folder, 'bin', name),
       )
     }
-    // The machine's own folders are covered, in a namespace that goes away.
+    // Hide the machine's own folders in a temporary mount namespace.
     const script = `mount --bind ${folder}/bin /usr/sbin; ip link set lo up; ${process.execPath} -e 'require("node:net").createServer().listen(7946, "127.0.0.1", () => console.error("up"))' 2>${folder}/up & while ! [ -s ${folder}/up ]; do sleep 0.05; done; PATH=${folder}/bin "$@"; status=$?; kill $!; exit $status`
     const { status, findings } = check([
       'unshare',

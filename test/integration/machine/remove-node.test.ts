@@ -1,7 +1,4 @@
-/**
- * deploy/remove-node.sh takes a node away and nothing else: what a slip on its command line or a neighbour on the
- * machine must not cost.
- */
+/** deploy/remove-node.sh removes only the node, even with a wrong argument or with another node on the machine. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import {
@@ -23,7 +20,7 @@ const FOREIGN = 'b'.repeat(64)
 
 let folder: string
 beforeEach(() => {
-  // A space and a sign of regular expressions, as folders have them.
+  // The name contains a space and a special character of regular expressions.
   folder = join(mkdtempSync('/tmp/essaim-remove-'), 'a node+')
   for (const path of [`data/containers/${OWN}`, 'data/volumes/bound/_data', 'run/containers', 'host/disk'])
     mkdirSync(join(folder, path), { recursive: true })
@@ -33,8 +30,8 @@ beforeEach(() => {
 afterEach(() => rmSync(join(folder, '..'), { recursive: true }))
 
 /**
- * In namespaces of its own: whatever the script does wrong, this machine's processes, mounts and links are out of its
- * reach; where it shall be refused, files as well.
+ * Runs a script in new namespaces, so that a bug cannot harm this machine's processes, mounts or links. Where a refusal
+ * is expected, files are protected too.
  */
 function inside(script: string, ...args: readonly string[]): { status: number | null; output: string } {
   const shell = `set -e; cd "$0"; remove() { ${SCRIPT} --data-root "$PWD/data" --exec-root "$PWD/run" --cgroup-parent /essaim-remove-none --pidfile "$PWD/pid" "$@"; }; ${script}`

@@ -30,7 +30,7 @@ const TICK_MS = 10
 const NODE_LAG_MS = 300
 
 export class AcmeLeader implements AsyncDisposable {
-  /** Runs by itself. `stall` skips time. */
+  /** Advances with real time. `stall` skips time. */
   readonly clock = new ManualClock(Date.now())
   /** Paths of the calls to the authority. */
   readonly calls: string[] = []

@@ -1,6 +1,6 @@
 /**
- * The table of authorisation on a real control port: every method that there is, called by everybody who could knock.
- * What the table allows reaches the handler, and nothing else does.
+ * Calls every method of a real control port with every kind of caller. Only the calls that the authorisation table
+ * allows reach the handler.
  */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
@@ -26,7 +26,7 @@ import { managerServices } from '../../kit/rpc-services.ts'
 type Method = ServiceDefinitionOf[string]
 
 const CLUSTER_ID = 'cluster1'
-/** What every handler answers with: the caller got through to it. */
+/** Every handler fails with this code, which shows that the call reached it. */
 const REACHED = 'handler-reached'
 const NODES: Readonly<Record<string, NodeRoleName>> = {
   m1: 'manager',
@@ -60,7 +60,7 @@ async function leaf(
   }
 }
 
-/** The code that a call with an empty request ends with. */
+/** Calls a method with an empty request, and returns the error code. */
 function outcome(channel: Client, method: Method, metadata = new Metadata()): Promise<string> {
   return new Promise((resolve) => {
     const end = (error: unknown): void => {
@@ -123,7 +123,7 @@ describe('authorisation of every method for every kind of caller', () => {
   test('covers all methods of the table', () =>
     assert.deepEqual(methods.map((method) => method.path).sort(), [...ruledPaths()].sort()))
 
-  /** `as`: whom the table is asked for; undefined where nothing at all may get through. */
+  /** `as` is the caller's kind in the table, or undefined if every call must be refused. */
   async function walk(credentials: NodeCredentials, as: Caller | undefined, refused: readonly string[]): Promise<void> {
     const channel = openManagerChannel(address, credentials, { clusterId: CLUSTER_ID })
     try {

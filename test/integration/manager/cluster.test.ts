@@ -16,7 +16,7 @@ import { TestSwarm, until, type TestNode } from './swarm-nodes.ts'
 
 const LIMIT = { timeout: 180_000 }
 
-/** `id → leader | reachable | unreachable | worker`. */
+/** Returns each node's state: leader, reachable, unreachable or worker. */
 function summary(nodes: readonly Node[]): Readonly<Record<string, string>> {
   return Object.fromEntries(
     nodes.map((node) => {
@@ -36,7 +36,7 @@ async function threeManagers(swarm: TestSwarm): Promise<readonly [TestNode, Test
   await one.init()
   const { manager } = await one.tokens()
   await two.join(one, manager)
-  // Through a manager that does not lead: it passes the request on.
+  // Join through a follower, which forwards the request.
   await three.join(two, manager)
   await until(
     'all vote',
@@ -69,7 +69,7 @@ test(
     })
     assert.notEqual(written.rootCa?.joinTokens?.worker, cluster.rootCa?.joinTokens?.worker)
 
-    // It is started again, and finds what was written meanwhile.
+    // The manager restarts, and catches up with the writes that it missed.
     const back = await until(
       'the killed manager is back',
       () => one.tokens(),
@@ -152,7 +152,7 @@ test('joins that must not succeed leave no swarm behind', LIMIT, async () => {
   await assert.rejects(joiner.init(), { code: 'swarm-exists' })
 })
 
-test('a rotated token admits nobody', LIMIT, async () => {
+test('a rotated token is refused', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const [one, joiner] = [await swarm.add(), await swarm.add()]
   await one.init()

@@ -1,7 +1,4 @@
-/**
- * What one peer may take of the control port: each flood ends its own connection or waits, and others are served
- * meanwhile.
- */
+/** Limits of the control port for one peer. A flood is disconnected or throttled, and other peers are still served. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
@@ -41,10 +38,10 @@ import {
 
 const HOST = '127.0.0.1'
 const STATUS = '/essaim.v1.CA/GetCertificateStatus'
-/** What `GetRootCACertificate` answers here: as large as replies get. */
+/** The reply of `GetRootCACertificate` in these tests. It has nearly the maximum size. */
 const LARGE_REPLY = 'x'.repeat(3 << 20)
-/** Longer than any of this takes on a machine with much else to do. */
-const PATIENCE_MS = 60_000
+/** Time limit on a busy machine. */
+const TIMEOUT_MS = 60_000
 
 describe('the control port', () => {
   const warnings: string[] = []
@@ -100,7 +97,7 @@ describe('the control port', () => {
     }
   }
 
-  /** TLS without HTTP/2 in it yet. */
+  /** Opens a TLS connection without starting HTTP/2. */
   async function dial(as?: NodeCredentials): Promise<TLSSocket> {
     const own = as === undefined ? {} : { cert: as.certificate, key: as.privateKey }
     const socket = tlsConnect({
@@ -116,17 +113,17 @@ describe('the control port', () => {
     return socket
   }
 
-  /** A call of another node on a connection of its own. */
+  /** Asserts that another node's call succeeds on a new connection. */
   async function isServed(): Promise<void> {
     const channel = openManagerChannel(`${HOST}:${server.port}`, other)
     try {
-      await callUnary(channel, CAService.getCertificateStatus, {}, { timeoutMs: PATIENCE_MS })
+      await callUnary(channel, CAService.getCertificateStatus, {}, { timeoutMs: TIMEOUT_MS })
     } finally {
       channel.close()
     }
   }
 
-  /** `once` would reject with the reset that is waited for. */
+  /** `once` would reject on the expected reset. */
   const drained = (socket: Socket): Promise<void> => new Promise((resolve) => socket.once('drain', resolve))
 
   const cut = async (socket: Socket): Promise<void> => {
@@ -188,7 +185,7 @@ describe('the control port', () => {
       socket.write(Buffer.concat([PREFACE, settings()]))
       const many = Buffer.concat(Array.from({ length: 4_096 }, () => one))
       const closed = new Promise<void>((resolve) => socket.once('close', () => resolve()))
-      // So many answers as no buffer of the kernel holds.
+      // Cause more responses than the kernel can buffer.
       for (let each = 0; each < 400 && !socket.destroyed; each += 1)
         if (!socket.write(many)) await Promise.race([drained(socket), closed])
       socket.resume()
@@ -209,7 +206,7 @@ describe('the control port', () => {
       if (call % 20 === 0) await isServed()
     }
     await isServed()
-    // 200 replies of 3 MiB are 600; what else this process does is in the figure too.
+    // 200 replies of 3 MiB would take 600 MiB. The figure includes the other work of this process.
     assert.ok(process.memoryUsage().rss - before < 400 << 20, `${(process.memoryUsage().rss - before) >> 20} MiB`)
     socket.destroy()
   })
@@ -217,7 +214,7 @@ describe('the control port', () => {
   test('limits the connections per node, and closes the oldest', async () => {
     const first = await dial(worker)
     first.resume()
-    const gone = once(first, 'close', { signal: AbortSignal.timeout(PATIENCE_MS) })
+    const gone = once(first, 'close', { signal: AbortSignal.timeout(TIMEOUT_MS) })
     const rest = []
     for (let each = 0; each < MAX_CONNECTIONS_PER_NODE; each += 1) rest.push(await dial(worker))
     await gone
@@ -253,7 +250,7 @@ describe('the control port', () => {
     try {
       const forbidden = { ...CAService.getCertificateStatus, path: '/essaim.v1.CA/IssueCertificate' }
       for (let each = 0; each < 30; each += 1)
-        await assert.rejects(callUnary(channel, forbidden, {}, { timeoutMs: PATIENCE_MS }))
+        await assert.rejects(callUnary(channel, forbidden, {}, { timeoutMs: TIMEOUT_MS }))
     } finally {
       channel.close()
     }
@@ -265,7 +262,7 @@ describe('the control port', () => {
       const channel = openManagerChannel(`${HOST}:${server.port}`, worker)
       const metadata = new Metadata()
       metadata.set('x-long', 'y'.repeat(bytes))
-      return callUnary(channel, CAService.getCertificateStatus, {}, { timeoutMs: PATIENCE_MS, metadata }).finally(() =>
+      return callUnary(channel, CAService.getCertificateStatus, {}, { timeoutMs: TIMEOUT_MS, metadata }).finally(() =>
         channel.close(),
       )
     }

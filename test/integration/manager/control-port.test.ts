@@ -1,6 +1,6 @@
 /**
- * The control port against those who should not be there: with a real TLS listener, and a CA and verbs over a store
- * without Raft.
+ * The control port refuses unauthorised callers. The TLS listener, CA and control service are real; the store has no
+ * Raft.
  */
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
@@ -186,13 +186,13 @@ describe('the control port', () => {
     await assert.rejects(getCluster(anonymous()), { code: 'certificate-required' })
   })
 
-  test('reads no large request of a stranger or of a removed node', async () => {
+  test('reads no large request of an unknown client or of a removed node', async () => {
     removed.add('outcast')
     for (const as of [anonymous(), await leaf(root, { role: 'worker', nodeId: 'outcast' })])
       await assert.rejects(call(as, ControlService.getCluster, { reference: 'x'.repeat(100_000) }), /larger than max/)
   })
 
-  test('an impostor that adds its own root to the real one gets no join token', async (t) => {
+  test('a false manager that adds its own root to the real one gets no join token', async (t) => {
     const forged = await createRoot({ random: systemRandom }, Date.now())
     const own = await leaf(forged, { role: 'manager' })
     const stolen: string[] = []
@@ -331,7 +331,7 @@ describe('the control port', () => {
     await getCluster(await leaf(root, { role: 'manager' }))
   })
 
-  test('malformed HTTP/2 within TLS harms nobody else', async () => {
+  test('malformed HTTP/2 within TLS does not affect other clients', async () => {
     const socket = tlsConnect({ port: server.port, host: HOST, rejectUnauthorized: false, ALPNProtocols: ['h2'] })
     socket.on('error', () => undefined)
     await once(socket, 'secureConnect')
@@ -419,7 +419,7 @@ describe('the control port', () => {
     )
   })
 
-  // The last one: it uses up what this address may ask.
+  // This test must be last, because it exhausts the rate limit of this address.
   test('limits how often an address may try tokens', async () => {
     const { csrPem } = await createRequest()
     const tries = Array.from({ length: 80 }, () =>

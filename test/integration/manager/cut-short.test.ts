@@ -1,4 +1,4 @@
-/** Verbs of a node that are cut short, or that somebody holds up. */
+/** Commands such as init, join and restore are interrupted or blocked. */
 import assert from 'node:assert/strict'
 import { cpSync, existsSync, readdirSync } from 'node:fs'
 import path from 'node:path'
@@ -45,7 +45,7 @@ test('a manager that is killed in the middle of a restore begins it again', LIMI
   const [backup, tokens] = [await one.backup(KEY), await one.tokens()]
   await one.end()
 
-  // The last step before the log has its first entries.
+  // Interrupt the last step before the log gets its first entries.
   const restored = spare.restore(Readable.from(backup), KEY)
   await until(
     'the manager has its place',

@@ -1,6 +1,6 @@
 /**
- * A CA outside of the swarm, which signs over HTTPS: it makes the first certificate, signs for nodes that join, and the
- * root is rotated to it and away from it.
+ * An external CA signs over HTTPS: the first certificate, certificates of joining nodes, and root rotations in both
+ * directions.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,7 +1,8 @@
 /**
- * Nodes for tests: each a real `SwarmNode` with folders of its own and a real manager process, at a loopback address of
- * its own, so that all have Swarm's ports. They have real agents, which run their tasks in a fake executor, or none:
- * then the test tells the node what its agent would.
+ * Nodes for tests. Each is a real `SwarmNode` with its own folders and a real manager process. Each has its own
+ * loopback address, so that all can use Swarm's ports.
+ *
+ * A node has a real agent with a fake executor, or no agent. Without one, the test makes the agent's calls.
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -27,13 +28,13 @@ import {
 import { FakeExecutor } from '../../kit/fake-executor.ts'
 import { FakePlane } from '../../kit/fake-plane.ts'
 
-/** Starting a process from the sources takes seconds on a machine with many at work. */
-const PATIENCE_MS = 60_000
+/** Starting a process from the sources takes seconds on a busy machine. */
+const TIMEOUT_MS = 60_000
 
 export class TestSwarm implements AsyncDisposable {
   readonly #root = mkdtempSync(path.join(tmpdir(), 'essaim-ms-'))
   readonly #nodes: TestNode[] = []
-  /** Second octet of the nodes' addresses: another for each process, so that test files run beside each other. */
+  /** Second octet of the nodes' addresses. It differs between processes, so that test files can run in parallel. */
   readonly #octet = 1 + (process.pid % 250)
   readonly #withAgents: boolean
 
@@ -41,7 +42,7 @@ export class TestSwarm implements AsyncDisposable {
     this.#withAgents = options.agents
   }
 
-  /** `address`: of a node that is gone. */
+  /** `address` reuses the address of a removed node. */
   async add(address?: string): Promise<TestNode> {
     const number = this.#nodes.length + 1
     const node = new TestNode(
@@ -55,7 +56,7 @@ export class TestSwarm implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    // A manager whose peers are gone has nobody to hand over to.
+    // Stopping may fail, because the last manager cannot hand over its leadership.
     await Promise.allSettled(this.#nodes.map((node) => node.end()))
     rmSync(this.#root, { recursive: true, force: true })
   }
@@ -108,7 +109,7 @@ export class TestNode {
     return this.#swarm.start()
   }
 
-  /** As essaimd that was killed and started again: nothing of it is told to the manager. */
+  /** Simulates a kill and restart of essaimd. The manager is not notified. */
   async restartDaemon(): Promise<void> {
     await this.#agent?.stop({ returning: true })
     await this.#swarm.stop({ keepManager: true })
@@ -149,7 +150,7 @@ export class TestNode {
     return this.#swarm.restore({ ...this.#addresses(), backup, key })
   }
 
-  /** Also when the machine is so slow that the join goes on in the background. */
+  /** Also waits for a join that continues in the background on a slow machine. */
   async join(manager: TestNode, joinToken: string): Promise<void> {
     try {
       await this.joinAt(`${manager.address}:2377`, joinToken)
@@ -196,15 +197,15 @@ export class TestNode {
     })
   }
 
-  /** What the agent's session tells after the role in the store has changed. */
+  /** Reports a changed role, as the agent's session would. */
   noticeRole(role: NodeRole): void {
     this.#swarm.noticeCertificate({ role, renewNow: true, rootCaPem: '' })
   }
 
-  /** A sealed backup of the cluster. */
+  /** Returns an encrypted backup of the cluster. */
   async backup(key: string): Promise<Buffer> {
     const pieces: Uint8Array[] = []
-    for await (const { data } of this.#swarm.snapshot(key, AbortSignal.timeout(PATIENCE_MS))) pieces.push(data)
+    for await (const { data } of this.#swarm.snapshot(key, AbortSignal.timeout(TIMEOUT_MS))) pieces.push(data)
     return Buffer.concat(pieces)
   }
 
@@ -250,9 +251,9 @@ export class TestNode {
   }
 }
 
-/** Asks until the answer fits; fails with the last answer, or the last error. */
+/** Polls until the result fits. Fails with the last result or the last error. */
 export async function until<T>(what: string, ask: () => Promise<T>, fits: (answer: T) => boolean): Promise<T> {
-  const deadlineMs = performance.now() + PATIENCE_MS
+  const deadlineMs = performance.now() + TIMEOUT_MS
   for (;;) {
     let last: unknown
     try {

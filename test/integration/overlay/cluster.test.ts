@@ -11,7 +11,7 @@ import {
   sandboxRequest,
   sh,
   tried,
-  type Companion,
+  type LineProcess,
   type Host,
 } from './hosts.ts'
 import { withoutTraffic } from '../../kit/rules-text.ts'
@@ -19,10 +19,10 @@ import { withoutTraffic } from '../../kit/rules-text.ts'
 type Endpoint = ClusterNetworkState['endpoints'][number]
 type Service = ClusterNetworkState['services'][number]
 
-/** With three backends, one of them has none of so many flows once in 16,000 times. */
+/** With three backends, the chance that one of them gets no flow is 1 in 16,000. */
 const FLOWS = 24
 
-/** So many that chance misses none of three backends (once in 10^13). */
+/** The chance that this many calls miss one of three backends is 1 in 10^13. */
 const MANY = 80
 
 const overlay = (
@@ -61,13 +61,13 @@ interface Task {
   serving: boolean
 }
 
-/** The manager's part: one state for all hosts, from which each gets its own. */
+/** Replaces the manager: holds the cluster's state, and gives each host its part. */
 class Cluster {
   readonly lab: Lab
   readonly tasks = new Map<string, Task>()
   readonly services: Service[] = []
   readonly sandboxes = new Map<string, SandboxState>()
-  readonly servers = new Map<string, Companion>()
+  readonly servers = new Map<string, LineProcess>()
   #sequence = 0
 
   constructor(lab: Lab) {
@@ -140,7 +140,7 @@ class Cluster {
     await this.program()
   }
 
-  /** The task is gone, without a word. */
+  /** Removes a task without draining it. */
   async die(id: string): Promise<void> {
     const task = this.tasks.get(id)!
     this.tasks.delete(id)
@@ -245,7 +245,7 @@ describe('a cluster of three hosts', () => {
     for (const id of ['w1', 'w2']) cluster.tasks.get(id)!.serving = false
     await cluster.program()
     try {
-      // Below those that the kernel chooses by itself, of which some wait for their end.
+      // These ports are below the ephemeral range, in which some ports are still in TIME_WAIT.
       for (let port = 20_001; port <= 20_004; port += 1) {
         const held = await Promise.all(lab.hosts.map((host) => lab.hold(lab.outside, host.address, 8080, port)))
         for (const round of [1, 2]) {
@@ -307,7 +307,7 @@ describe('a cluster of three hosts', () => {
       ['v1', 'tcp', '198.18.0.12', 7006],
       ['v1', 'tcp', '10.255.0.2', 8080],
       ['v1', 'tcp', '10.255.0.1', 8080],
-      // Ingress is no way between tenants, be it by the gateway.
+      // Tenants cannot reach each other through the ingress network, not even through its gateway.
       ['w3', 'tcp', '10.255.2.9', 80],
       ['w2', 'tcp', '10.255.2.9', 80],
     ]
@@ -320,7 +320,7 @@ describe('a cluster of three hosts', () => {
       answers.filter((answer) => !answer.includes(': ERROR')),
       [],
     )
-    // No datagram went one way either.
+    // No datagram arrived in one direction either.
     await lab.ask(lab.hosts[1]!.netns, 'udp', '198.18.0.10', 7005)
     assert.equal(await outside.line(), '198.18.0.12')
     await lab.ask(lab.outside, 'udp', '198.18.0.12', 7006)
@@ -397,7 +397,7 @@ describe('a cluster of three hosts', () => {
 
   it('ends the connections to a dead backend at once, also of a client that only waits', async () => {
     const held = await holdOn(cluster, 'w3')
-    // The host with the task falls silent: no one there closes anything.
+    // Disconnect the task's host, so that it cannot close any connection.
     lab.hosts[2]!.sh('ip link set eth0 down')
     cluster.tasks.delete('w3')
     await cluster.program()
@@ -460,7 +460,7 @@ describe('a cluster of three hosts', () => {
     await cluster.program()
     for (const flows of all)
       await eventually('datagrams to leave the dead task', () => Promise.resolve(none(flows, 'udp', 'w3')))
-    // Also of the client that only waits, whom nobody but this host can tell.
+    // This includes the idle client, which only its own host can notify.
     for (const flows of all)
       await eventually('connections to the dead task to end', () => Promise.resolve(none(flows, 'tcp', 'w3')))
     for (const { ended } of all.flatMap((flows) => flows.ends))
@@ -597,8 +597,8 @@ describe('a cluster of three hosts', () => {
   })
 })
 
-/** A connection through the VIP that ended up at this task. */
-async function holdOn(cluster: Cluster, id: string): Promise<Companion> {
+/** Opens connections through the VIP until one reaches this task. */
+async function holdOn(cluster: Cluster, id: string): Promise<LineProcess> {
   for (let attempt = 0; attempt < 60; attempt += 1) {
     const held = await cluster.lab.hold(cluster.netns('d1'), VIP, 80)
     held.say('?')

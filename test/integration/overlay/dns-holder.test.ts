@@ -7,7 +7,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { Lab, networkRequest, sandboxRequest, sh, tried, type Host } from './hosts.ts'
 import { withoutTraffic } from '../../kit/rules-text.ts'
 
-/** The datagrams that wait in the namespace's sockets, in bytes. */
+/** Returns the number of bytes that wait in the namespace's UDP sockets. */
 const waiting = (netns: string): number =>
   [...sh(`nsenter --net=${netns} cat /proc/net/udp`).matchAll(/^ *\d+: 0B00007F:\w+ \S+ \w+ \w+:(\w+)/gm)].reduce(
     (sum, match) => sum + Number.parseInt(match[1]!, 16),
@@ -15,7 +15,8 @@ const waiting = (netns: string): number =>
   )
 
 async function untilQueued(netns: string): Promise<void> {
-  // Each look takes milliseconds by itself; a query that never comes is a failure of the test's client.
+  // Each check takes some milliseconds, so no pause is needed. If the query never arrives, the test's client has
+  // failed.
   for (let look = 0; look < 2_000; look += 1) {
     if (waiting(netns) > 0) return
     await new Promise((resolve) => setImmediate(resolve))
@@ -31,7 +32,7 @@ async function started(host: Host): Promise<readonly ReturnType<typeof sandboxRe
   return requests
 }
 
-/** A process that was killed takes a moment to go. */
+/** A killed process needs a moment to exit. */
 const ended = (host: Host): Promise<true> => eventually('no holder', () => Promise.resolve(host.holders().length === 0))
 
 it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async () => {
@@ -57,13 +58,13 @@ it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async ()
     assert.deepEqual(host.holders(), [holder], 'the same holder')
     await connected.end()
 
-    // Twice, since what was adopted has to be held on.
+    // Restart twice, because adopted sockets must be passed on again.
     await host.kill()
     await host.start()
     assert.equal(lab.resolve(at, 'two'), states[1]!.endpoints[0]!.address)
     for (const request of requests) await host.plane.destroySandbox(request.containerId)
     await ended(host)
-    // No socket keeps a namespace: the host ends go with it.
+    // No socket keeps a namespace alive, so the host ends of the links disappear too.
     await host.plane.removeNetwork('front')
     await host.plane.stop()
     assert.doesNotMatch(host.leftovers(), /veth|br-/)
@@ -94,12 +95,12 @@ it('restarts when the holder was killed or has stale sockets', async () => {
       'without a holder new sockets are made',
     )
     await host.kill()
-    // The container went with its namespace while no daemon was there.
+    // The container and its namespace are removed while no daemon runs.
     const gone = states[2]!
     sh(`umount ${gone.netnsPath} && rm ${gone.netnsPath}`)
     await host.start()
     assert.equal((await host.plane.sandboxes()).length, 5)
-    // One that an earlier process started is missed as well.
+    // The loss of a holder that an earlier process started is also detected.
     const [third] = host.holders()
     process.kill(third!, 'SIGKILL')
     await host.plane.createSandbox(sandboxRequest('seven', ['front']))
@@ -123,7 +124,7 @@ it('knows the holder that an earlier process was still starting', async () => {
     const bin = `${host.directory}/bin`
     mkdirSync(bin)
     sh(`mkfifo ${bin}/go`)
-    // The first shell comes as late as it may on a busy machine.
+    // Delay the first shell, as a busy machine would.
     writeFileSync(
       `${bin}/sh`,
       `#!/bin/sh\nif mkdir ${bin}/late 2>/dev/null; then read go <${bin}/go; fi\nexec /bin/sh "$@"\n`,
@@ -201,8 +202,8 @@ it('answers after a crash during a start that created new sockets', async () => 
     await host.plane.createNetwork(networkRequest('front'))
     for (const name of ['one', 'two']) await host.plane.createSandbox(sandboxRequest(name, ['front']))
     const states = await host.plane.sandboxes()
-    // Two sockets, the queues and what is put into them, for each of the two containers: the second one's, and the step
-    // behind it.
+    // Each container needs steps for two sockets, the queues and their contents. Kill at each step of the second
+    // container, and at the next step.
     for (let dieAfter = 5; dieAfter <= 9; dieAfter += 1) {
       await host.kill()
       for (const holder of host.holders()) process.kill(holder, 'SIGKILL')

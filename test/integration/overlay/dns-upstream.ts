@@ -1,6 +1,4 @@
-/**
- * A name server outside: knows three names, says NXDOMAIN to the rest, and reports each question on standard output.
- */
+/** An upstream name server. It knows three names, answers NXDOMAIN for all others, and prints each question. */
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'
 import { decode, encode, type Answer } from 'dns-packet'

@@ -1,6 +1,5 @@
 /**
- * The kernel thread, whose process is killed right after its DIE_AFTER-th step, any instant between two changes, or
- * before the first step that is a DIE_BEFORE.
+ * A kernel thread that kills its process: after step number DIE_AFTER, or before the first step of the kind DIE_BEFORE.
  */
 import { parentPort } from 'node:worker_threads'
 import { runBatch } from '../../../src/overlay/linux/executors.ts'
@@ -11,7 +10,7 @@ import type { Batch, KernelStep } from '../../../src/overlay/kernel/steps.ts'
 let left = Number(process.env['DIE_AFTER'] ?? Infinity)
 const last = process.env['DIE_BEFORE']
 
-/** Steps that only look leave nothing half done. */
+/** Read-only steps are not counted, because they cannot leave an incomplete change. */
 const LOOKING: readonly KernelStep['do'][] = [
   'observe',
   'nft.describe',
@@ -22,8 +21,8 @@ const LOOKING: readonly KernelStep['do'][] = [
   'nft.expect',
 ]
 
-/** Counts as they are run. */
-class MortalSteps extends Array<KernelStep> {
+/** Counts the steps while they are executed. */
+class CountedSteps extends Array<KernelStep> {
   override *[Symbol.iterator](): ArrayIterator<KernelStep> {
     for (let index = 0; index < this.length; index += 1) {
       const step = this[index]
@@ -31,7 +30,7 @@ class MortalSteps extends Array<KernelStep> {
       if (step.do === last) process.kill(process.pid, 'SIGKILL')
       yield step
       if (!LOOKING.includes(step.do)) left -= 1
-      // SIGKILL takes the whole process before this call returns.
+      // SIGKILL ends the whole process before this call returns.
       if (left <= 0) process.kill(process.pid, 'SIGKILL')
     }
     return undefined
@@ -42,7 +41,7 @@ blockSignals()
 const namespaces = new Namespaces()
 parentPort?.on('message', (batch: Batch) => {
   const groups = batch.groups.map((group) => {
-    const steps = new MortalSteps()
+    const steps = new CountedSteps()
     for (const step of group) steps.push(step)
     return steps
   })

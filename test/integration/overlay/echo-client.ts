@@ -1,15 +1,16 @@
 /**
- * Asks an echo server and prints what it says, one line an answer; `ERROR <code>` when it fails. Arguments: tcp|udp,
- * address, port, count, source address. With count `hold`: one connection, one question per line of standard input; the
- * last argument is then the client's own port.
+ * Calls an echo server and prints one line for each answer, or `ERROR <code>`.
+ * Arguments: tcp|udp, address, port, count, source address.
+ * With the count `hold`, it keeps one connection and sends a request for each line of standard input. The last argument
+ * is then the client's own port.
  */
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 
 const [transport = 'tcp', address = '', port = '80', count = '1', source = ''] = process.argv.slice(2)
 
-/** Long enough for a loaded machine; a test that waits for it has failed. */
-const PATIENCE_MS = 5_000
+/** Long enough for a busy machine. A test that reaches this limit has failed. */
+const TIMEOUT_MS = 5_000
 
 const failure = (thrown: unknown): string =>
   `ERROR ${thrown instanceof Error && 'code' in thrown ? String(thrown.code) : 'timeout'}`
@@ -17,7 +18,7 @@ const failure = (thrown: unknown): string =>
 function askTcp(): Promise<string> {
   return new Promise((resolve) => {
     const socket = connect({ host: address, port: Number(port), ...(source === '' ? {} : { localAddress: source }) })
-    socket.setTimeout(PATIENCE_MS, () => socket.destroy(new Error('timeout')))
+    socket.setTimeout(TIMEOUT_MS, () => socket.destroy(new Error('timeout')))
     socket.on('connect', () => socket.write('?'))
     socket.on('data', (data: Buffer) => {
       resolve(data.toString().trim())
@@ -37,7 +38,7 @@ function askUdp(): Promise<string> {
       socket.close()
       resolve(answer)
     }
-    const timer = setTimeout(() => settle('ERROR timeout'), PATIENCE_MS)
+    const timer = setTimeout(() => settle('ERROR timeout'), TIMEOUT_MS)
     socket.once('error', (error) => settle(failure(error)))
     socket.once('message', (data) => settle(data.toString().trim()))
     socket.connect(Number(port), address, () => socket.send('?', (error) => error && settle(failure(error))))
@@ -56,7 +57,7 @@ function hold(): void {
   socket.on('close', () => process.exit(0))
   process.stdin.on('data', () => {
     socket.write('?')
-    socket.setTimeout(PATIENCE_MS)
+    socket.setTimeout(TIMEOUT_MS)
   })
 }
 

@@ -16,5 +16,5 @@ udp.on('message', (_, peer) => {
   process.stdout.write(`${peer.address}\n`)
   udp.send(`${name} ${peer.address}\n`, peer.port, peer.address)
 })
-// Both families, where there are two.
+// Listens on IPv4 and, if available, on IPv6.
 server.listen(Number(port), () => udp.bind(Number(port), '0.0.0.0', () => process.stdout.write('ready\n')))

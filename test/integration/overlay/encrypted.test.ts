@@ -22,7 +22,7 @@ before(async () => {
 
 after(() => lab.close())
 
-/** Every host hears of a task on each. */
+/** Gives every host a state with one task on each host. */
 async function program(): Promise<void> {
   sequence += 1
   const keys = await Promise.all(lab.hosts.map((host) => host.plane.tunnelKey()))
@@ -79,7 +79,7 @@ const task = (host: Host, index: number): Promise<SandboxState> =>
     }),
   )
 
-/** Packets that the second host had by its cable since it was asked to count, by UDP port. */
+/** Returns the number of packets for a UDP port that the second host has received since counting began. */
 const counted = (port: number): number =>
   Number(new RegExp(`udp dport ${port} counter packets (\\d+)`).exec(lab.hosts[1]!.sh('nft list table ip count'))?.[1])
 
@@ -108,7 +108,7 @@ it('carries an encrypted network through WireGuard only, or refuses it where the
   assert.equal(counted(4789), 0)
   assert.ok(counted(4790) > 4)
 
-  // The next process finds the tunnel, with its key, as it was: connections go on.
+  // The next process adopts the tunnel and its key, so connections continue.
   const line = await lab.hold(states[0].netnsPath, ADDRESSES[1]!, 80)
   await one.kill()
   await one.start()
@@ -116,7 +116,7 @@ it('carries an encrypted network through WireGuard only, or refuses it where the
   line.say('x')
   assert.equal(await line.line(), `second ${ADDRESSES[0]!}`)
 
-  // Another program takes the tunnel away: nothing goes out in plain text, and the audit brings it back.
+  // Another program deletes the tunnel. Nothing is sent unencrypted, and the audit restores the tunnel.
   one.sh('ip link del essaim-wg')
   assert.match((await lab.ask(states[0].netnsPath, 'tcp', ADDRESSES[1]!, 80))[0]!, /^ERROR/)
   assert.equal(counted(4789), 0)

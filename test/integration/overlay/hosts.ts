@@ -1,7 +1,6 @@
 /**
- * Hosts as network namespaces, joined by a switch, each with a plane in a process of its own.
- *
- * Everything a test makes hangs on one `Lab`, whose `close` takes it down, also after a failure.
+ * Hosts as network namespaces that are joined by a switch. Each runs a data plane in its own process. A `Lab` owns
+ * everything that a test creates, and its `close` removes it, also after a failure.
  */
 import { spawn, execFileSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -18,7 +17,7 @@ export function sh(command: string): string {
   return execFileSync('sh', ['-c', command], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] })
 }
 
-/** What sh prints, whatever it exits with. */
+/** Returns the output of a shell command, and ignores its exit status. */
 export function tried(command: string): string {
   try {
     return sh(command)
@@ -27,7 +26,7 @@ export function tried(command: string): string {
   }
 }
 
-/** Whether sockets of the protocol can be made on this kernel. */
+/** Returns true if this kernel can create SCTP sockets. */
 export const kernelHasSctp = (): boolean => existsSync('/proc/net/sctp')
 
 type Remote = {
@@ -52,8 +51,8 @@ export class RemoteError extends Error {
   }
 }
 
-/** A line-wise process inside a namespace. */
-export class Companion {
+/** A process in a namespace that reads and writes lines. */
+export class LineProcess {
   readonly process: ChildProcess
   readonly #lines: string[] = []
   readonly #waiting: ((line: string) => void)[] = []
@@ -61,7 +60,7 @@ export class Companion {
   constructor(netns: string, command: readonly string[]) {
     const [file = '', ...args] = command
     this.process = spawn('nsenter', [`--net=${netns}`, file, ...args], { stdio: ['pipe', 'pipe', 'inherit'] })
-    // One that has ended hears nothing; its last lines say why.
+    // The process may have ended. Its last lines then show why.
     this.process.stdin!.on('error', () => undefined)
     createInterface({ input: this.process.stdout! }).on('line', (line) => {
       const next = this.#waiting.shift()
@@ -117,10 +116,7 @@ export class Host {
         this.call(String(method), args),
   })
 
-  /**
-   * `dieAfter`: the process is killed after this many changes of the kernel; `dieBefore`: when it comes to a step of
-   * this kind.
-   */
+  /** Kills the process after `dieAfter` changes of the kernel, or before a step of the kind `dieBefore`. */
   async start(extra: { readonly dieAfter?: number; readonly dieBefore?: string } = {}): Promise<void> {
     const args = [
       `--net=${this.netns}`,
@@ -147,7 +143,7 @@ export class Host {
     this.#next += 1
     const answer = await new Promise<Answer>((resolve) => {
       this.#waiting.set(id, resolve)
-      // A process that was killed meanwhile hears nothing, and says nothing.
+      // The process may have been killed meanwhile.
       if (this.#process?.connected !== true) resolve({ id, error: 'the plane process ended', code: 'ended' })
       else
         this.#process.send(
@@ -172,7 +168,7 @@ export class Host {
     return sh(`nsenter --net=${this.netns} sh -c '${command.replaceAll("'", "'\\''")}'`)
   }
 
-  /** Everything in the kernel that a plane could leave here. */
+  /** Returns all kernel objects that a plane could leave on this host. */
   leftovers(): string {
     const links = this.sh("ip -o link | awk -F': ' '{print $2}' | sed 's/@.*//' | sort")
     const rules = tried(`nsenter --net=${this.netns} nft list tables`)
@@ -192,15 +188,14 @@ export class Host {
   }
 }
 
-/** What the kernel holds, without the counters and handles that no two looks share. */
+/** Returns the kernel's state without counters and handles, which change all the time. */
 export function kernelOf(host: Host, sandboxes: readonly SandboxState[]): string {
   const look =
     'ip -4 -o addr; ip -o link | sed "s/^[0-9]*: //"; bridge fdb; ip neigh show nud permanent; ip -4 route show table all; ip rule; nft list ruleset'
   const views = [host.netns, ...sandboxes.map((sandbox) => sandbox.netnsPath)].map((netns) =>
     tried(`nsenter --net=${netns} sh -c '${look}'`),
   )
-  // Whether a link has a carrier, and the multicast groups that follow from it, the kernel settles some time after a
-  // change.
+  // The kernel updates a link's carrier and multicast groups some time after a change.
   const settling =
     /expires \d+sec|(valid|preferred)_lft \w+|NO-CARRIER,|,LOWER_UP|(?<=qdisc \w+.*) state \w+| linkdown|^(33:33|01:00:5e):.*\n/gm
   return withoutTraffic(views.join('\n----\n')).replace(settling, '')
@@ -212,10 +207,10 @@ export class Lab {
   readonly prefix: string
   readonly directory: string
   readonly hosts: Host[] = []
-  readonly #companions: Companion[] = []
+  readonly #companions: LineProcess[] = []
   readonly #namespaces: string[] = []
 
-  /** `hosts` hosts at 198.18.0.11 and up, and a client `out` at 198.18.0.10. */
+  /** Creates hosts at 198.18.0.11 and up, and a client `out` at 198.18.0.10. */
   constructor(hosts: number, options: object = {}) {
     serial += 1
     this.prefix = `ovt${process.pid}x${serial}`
@@ -252,27 +247,27 @@ export class Lab {
     )
   }
 
-  companion(netns: string, command: readonly string[]): Companion {
-    const companion = new Companion(netns, command)
+  companion(netns: string, command: readonly string[]): LineProcess {
+    const companion = new LineProcess(netns, command)
     this.#companions.push(companion)
     return companion
   }
 
-  /** An echo server in a sandbox, listening when it resolves. */
-  async server(netns: string, name: string, port = 80): Promise<Companion> {
+  /** Starts an echo server in a sandbox. Resolves when it listens. */
+  async server(netns: string, name: string, port = 80): Promise<LineProcess> {
     const companion = this.companion(netns, [process.execPath, here('./echo-server.ts'), name, String(port)])
     if ((await companion.line()) !== 'ready') throw new Error(`the server ${name} did not start`)
     return companion
   }
 
-  /** The name server that every host's resolv.conf names. */
-  async upstream(): Promise<Companion> {
+  /** Starts the name server that is in every host's resolv.conf. */
+  async upstream(): Promise<LineProcess> {
     const companion = this.companion(this.outside, [process.execPath, here('./dns-upstream.ts')])
     if ((await companion.line()) !== 'ready') throw new Error('the name server did not start')
     return companion
   }
 
-  /** The answers of an echo server, asked from `source` when it is given. */
+  /** Calls an echo server, optionally from the address `source`, and returns its answers. */
   async ask(
     netns: string,
     transport: 'tcp' | 'udp',
@@ -299,7 +294,7 @@ export class Lab {
   sendFromPortZero(netns: string, address: string, port: number, data: string | Buffer): void {
     const table = `${address.includes(':') ? 'ip6' : 'ip'} forger`
     const inside = `nsenter --net=${netns}`
-    // After the translation of addresses.
+    // The rule runs after NAT.
     sh(`${inside} nft 'add table ${table}; add chain ${table} out { type filter hook output priority 200; }'`)
     sh(`${inside} nft add rule ${table} out meta l4proto udp udp sport set 0`)
     try {
@@ -310,8 +305,8 @@ export class Lab {
     }
   }
 
-  /** A TCP connection that stays, from `localPort` when it is given. */
-  async hold(netns: string, address: string, port: number, localPort = 0): Promise<Companion> {
+  /** Opens a TCP connection that stays open, optionally from `localPort`. */
+  async hold(netns: string, address: string, port: number, localPort = 0): Promise<LineProcess> {
     const own = localPort === 0 ? '' : String(localPort)
     const companion = this.companion(netns, [
       process.execPath,
@@ -327,7 +322,7 @@ export class Lab {
     return companion
   }
 
-  /** The addresses that a name has inside a sandbox, sorted; the tool's words when it has none. */
+  /** Resolves a name inside a sandbox. Returns the sorted addresses, or the tool's error message. */
   resolve(netns: string, name: string, kind = 'a'): string {
     const text = tried(`nsenter --net=${netns} timeout 8 busybox nslookup -type=${kind} ${name} 127.0.0.11`)
     const found = [...text.matchAll(/^(?:Address: (\d+\.\d+\.\d+\.\d+|[0-9a-f:]+)|.*name = (\S+))$/gm)].map(
@@ -339,7 +334,7 @@ export class Lab {
   async close(): Promise<void> {
     await Promise.all(this.#companions.map((companion) => companion.end()))
     await Promise.all(this.hosts.map((host) => host.kill()))
-    // One may be ending by itself just now.
+    // A holder may be exiting right now.
     for (const pid of this.hosts.flatMap((host) => host.holders())) tried(`kill -KILL ${pid}`)
     for (const host of this.hosts)
       tried(`for m in $(grep -o '${host.directory}[^ ]*' /proc/self/mounts); do umount -l $m; done`)

@@ -87,10 +87,10 @@ describe('a bridge network with IPv6', () => {
       const entry = (address: string): string => sh(`nsenter --net=${client.netnsPath} ip -6 neigh show ${address}`)
       assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', six(web), 80), ['web fd00:18::beef:1'])
       assert.match(entry(six(web)), new RegExp(macOf(web)))
-      // The kernel tells everybody of its addresses when that of the link is set.
+      // Setting the link's MAC address makes the kernel announce its IPv6 addresses.
       const attacker = `nsenter --net=${third.netnsPath}`
       sh(`${attacker} sysctl -qw net.ipv6.conf.eth0.ndisc_notify=1`)
-      // It announces the address from its own one, which it may use as source.
+      // The attacker announces the victim's address, with its own allowed address as the source.
       sh(`${attacker} nft 'add table ip6 forger; add chain ip6 forger out { type filter hook output priority 0; }'`)
       sh(
         `${attacker} nft add rule ip6 forger out icmpv6 type nd-neighbor-advert ip6 saddr ${six(web)} ip6 saddr set ${six(third)}`,
@@ -212,7 +212,7 @@ describe('an overlay network with IPv6', () => {
     assert.deepEqual(await lab.ask(one.netnsPath, 'tcp', 'fd00:78::c', 80), ['second fd00:78::b'])
     assert.deepEqual(await lab.ask(one.netnsPath, 'tcp', 'fd00:78::c8', 80), ['second fd00:78::b'])
     assert.deepEqual(await lab.ask(one.netnsPath, 'tcp', '10.78.0.200', 80), ['second 10.78.0.11'])
-    // Nobody sends as another.
+    // A container cannot send with another container's address.
     sh(`nsenter --net=${one.netnsPath} ip -6 addr add fd00:78::99/64 dev eth0 nodad`)
     assert.match((await lab.ask(one.netnsPath, 'tcp', 'fd00:78::c', 80, 1, 'fd00:78::99'))[0]!, /^ERROR/)
   })

@@ -11,7 +11,7 @@ import {
   sandboxRequest,
   sh,
   tried,
-  type Companion,
+  type LineProcess,
 } from './hosts.ts'
 
 const publish = (hostPort: number, hostAddress = '', containerPort = 80): HostPortBinding => ({
@@ -21,7 +21,7 @@ const publish = (hostPort: number, hostAddress = '', containerPort = 80): HostPo
   hostPort,
 })
 
-/** Why the refusal of ipvlan cannot be seen here; false where it can. */
+/** Returns the reason to skip the test if this kernel has ipvlan, and false otherwise. */
 function ipvlanThere(): string | false {
   const said = tried('ip link add ovtipv0 link lo type ipvlan 2>&1; ip link del ovtipv0 2>&1')
   return said.includes('Unknown device type') ? false : 'this kernel has ipvlan'
@@ -87,7 +87,7 @@ describe('local networks of one host', () => {
       assert.deepEqual(await lab.ask(lab.outside, protocol, 'fd00:198::11', 8080), ['web 172.17.0.1'])
     lab.sendFromPortZero(lab.outside, 'fd00:198::11', 8080, '!')
     assert.deepEqual(await lab.ask(lab.outside, 'udp', 'fd00:198::11', 8080), ['web 172.17.0.1'])
-    // One that is for addresses of IPv4 alone is for no other.
+    // A port that is published for IPv4 only does not answer over IPv6.
     for (const port of [8081, 8083])
       assert.deepEqual(await lab.ask(host.netns, 'tcp', '::1', port), ['ERROR ECONNREFUSED'])
   })
@@ -128,14 +128,14 @@ describe('local networks of one host', () => {
     const third = await host.plane.createSandbox(sandboxRequest('third', ['bridge']))
     const router = await host.plane.createSandbox(sandboxRequest('router', ['bridge'], { routes: true }))
     const attackers = [client, router]
-    // Whoever may change its network can be a router, or hold a virtual address.
+    // A container that may configure its network can be a router, or hold a virtual address.
     const foreign = ['203.0.113.9', '172.17.0.200']
     const send = (target: string, port: number, sources: readonly string[]): Promise<unknown> =>
       Promise.all(
         attackers.map(async ({ netnsPath }) => {
           const at = `nsenter --net=${netnsPath} ip addr`
           for (const source of sources) sh(`${at} add ${source}/32 dev eth0`)
-          // ARP asks with a datagram's own sender, so a forged one would take the allowed ones with it.
+          // ARP requests use the datagram's source address. A forged source would block the allowed datagrams too.
           for (const some of [foreign, sources.filter((source) => !foreign.includes(source))]) {
             sh(`nsenter --net=${netnsPath} ip neigh flush dev eth0`)
             await Promise.all(some.map((source) => lab.ask(netnsPath, 'udp', target, port, 1, source)))
@@ -144,7 +144,7 @@ describe('local networks of one host', () => {
           await lab.ask(netnsPath, 'udp', target, port)
         }),
       )
-    const heard = async (companion: Companion): Promise<readonly string[]> => {
+    const heard = async (companion: LineProcess): Promise<readonly string[]> => {
       const lines: string[] = []
       while (!attackers.every((state) => lines.includes(addressOf(state)))) lines.push(await companion.line())
       return lines.toSorted()
@@ -225,7 +225,7 @@ describe('local networks of one host', () => {
       sysctls: { 'net.ipv4.no_such_key': '1' },
     })
     await assert.rejects(host.plane.createSandbox(request), { code: 'sysctl-refused' })
-    // Links of sandboxes that went before may still vanish.
+    // Links of earlier sandboxes may still be disappearing.
     assert.deepEqual(
       names().filter((name) => !links.includes(name)),
       [],
@@ -260,7 +260,7 @@ describe('local networks of one host', () => {
 describe('user-defined networks', () => {
   let lab: Lab
   let host: Host
-  let upstream: Companion
+  let upstream: LineProcess
 
   before(async () => {
     lab = new Lab(1)
@@ -521,7 +521,7 @@ describe('user-defined networks', () => {
 })
 
 describe('a plane that was killed', () => {
-  it('finds its sandboxes, connections, ports and names again, and drops what was half made', async () => {
+  it('finds its sandboxes, connections, ports and names again, and removes incomplete ones', async () => {
     const lab = new Lab(1)
     try {
       const host = lab.hosts[0]!
@@ -539,7 +539,7 @@ describe('a plane that was killed', () => {
         ['web 198.18.0.10'],
         'and new ones are made',
       )
-      // Remains of a sandbox that was being made, of one whose host end is lost, and a namespace of nobody.
+      // Create leftovers: an incomplete sandbox, a sandbox without its host end, and an unknown namespace.
       sh(`nsenter --net=${host.netns} ip link add veth0000000 type veth peer name veth0000001`)
       host.sh(
         `ip link set veth0000000 alias "$(ip -o link show docker0 | sed "s/.*alias essaim \\([0-9a-f]*\\) .*/essaim \\1 leftover/")"`,
@@ -646,7 +646,7 @@ describe('the daemon beside others', () => {
         await passes()
         assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8081), ['ERROR ECONNREFUSED'])
         assert.deepEqual(await host.plane.notices(), [])
-        // As when the firewall is loaded anew.
+        // Simulate a reload of the firewall.
         host.sh(`${program} -F; ${program} -X`)
         await host.call('audit', [])
         await passes()

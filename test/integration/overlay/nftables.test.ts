@@ -1,6 +1,6 @@
 /**
- * What we tell the kernel of rules is what nft(8) tells it of the same words; what it refuses is told; what others do
- * is noticed.
+ * Our netlink messages create the same rules as nft(8) does from the same text. Errors of the kernel are reported, and
+ * changes by other programs are detected.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -28,7 +28,7 @@ import { changeText } from '../../../src/overlay/kernel/ruleset-text.ts'
 class Pair implements Disposable {
   readonly spaces = new Namespaces()
   readonly #folder = mkdtempSync(join(tmpdir(), 'ess-nft-'))
-  /** Told by us, and by nft. */
+  /** One namespace for our messages, and one for nft. */
   readonly ours = join(this.#folder, 'ours')
   readonly nfts = join(this.#folder, 'nfts')
 
@@ -44,14 +44,14 @@ class Pair implements Disposable {
     })
   }
 
-  /** The kernel's rules as nft shows them, and the instructions of each; without what tells who wrote first. */
+  /** Returns the rules as nft shows them, with their instructions. Omits details that depend on the order of writes. */
   look(path: string): readonly string[] {
     const text = this.within(path, ['nft', '-nn', 'list', 'ruleset'])
       .split(/^(?:table .*\{|\t?\})\n/m)
       .map(lastingElements)
     const code = this.within(path, ['nft', '--debug=netlink', 'list', 'ruleset'])
     const rules = code.split(/\n(?=\S)|\n\n/).filter((part) => /^(ip6?|bridge) .*\n  \[/.test(part))
-    // Behind the chain stand handles; the numbers of nameless sets are the kernel's own.
+    // Handles follow the chain's name. The kernel chooses the numbers of anonymous sets.
     return [
       ...text,
       ...rules.map((rule) => rule.replace(/^(\S+ \S+ \S+).*/, '$1').replaceAll(/__(set|map)\d+/g, '__$1')),
@@ -60,7 +60,7 @@ class Pair implements Disposable {
       .toSorted()
   }
 
-  /** Tells both the same. */
+  /** Applies the changes in both namespaces. */
   apply(changes: readonly TableChange[], whole: boolean): void {
     this.spaces.changeRules(this.ours, changes, whole)
     this.within(this.nfts, ['nft', '-f', '-'], changes.map(changeText).join(''))
@@ -73,7 +73,7 @@ class Pair implements Disposable {
   }
 }
 
-/** Elements in the order of their text: that of the kernel's table depends on a number that it draws for each. */
+/** Sorts the elements of sets, because the kernel's order depends on a random seed. */
 function lastingElements(text: string): string {
   return text.replaceAll(
     /elements = \{ ([^}]*) \}/g,
@@ -227,7 +227,7 @@ function container(parts: Partial<ContainerRulesInput> = {}): Ruleset {
   return rules
 }
 
-/** Each after the one before it, in namespaces where the first is written whole. */
+/** Sequences of states. The first is written completely, and each later one as a change. */
 const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
   'the tables of a host': [
     hostRuleset(HOST),
@@ -277,7 +277,7 @@ for (const [name, states] of Object.entries(SEQUENCES)) {
       assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
       before = after
     }
-    // What was changed step by step is what the last state is when it is written at once.
+    // Incremental changes give the same result as writing the last state at once.
     assert.ok(before)
     const changed = pair.spaces.describeRules(pair.ours, before.family, TABLE)
     assert.match(changed, /^chain .*^element .*^rule .*^set /ms)
@@ -316,7 +316,7 @@ it('applies nothing if the kernel refuses part of a transaction, and names that 
   )
   assert.deepEqual(pair.look(pair.ours), before)
   assert.equal(pair.spaces.checkRules(pair.ours), 'same')
-  // A loop is seen by the kernel only when all is to be put in force.
+  // The kernel detects a loop only at the commit.
   const loop: TableChange = {
     family: 'ip',
     table: TABLE,
@@ -338,7 +338,7 @@ it('distinguishes its own transactions from others', () => {
   assert.equal(spaces.checkRules(ours), 'same')
   pair.within(ours, ['nft', 'add', 'table', 'ip', 'stranger'])
   assert.equal(spaces.checkRules(ours), 'changed')
-  // Another change of ours does not hide the stranger's.
+  // Another change of ours does not hide the other program's change.
   const back = planChange(container({ dead: ['10.0.1.77'] }), container())
   assert.ok(back)
   spaces.changeRules(ours, [back], false)

@@ -1,4 +1,4 @@
-/** A plane in a process of its own, whose network namespace is its host's. Commands come by IPC; see hosts.ts. */
+/** Runs a data plane in its own process, in the network namespace of its host. hosts.ts sends it commands over IPC. */
 import { systemClock, type Clock } from '../../../src/base/clock.ts'
 import { EssaimError, messageOf } from '../../../src/base/errors.ts'
 import { createLogger } from '../../../src/base/logger.ts'
@@ -18,7 +18,7 @@ const { dieAfter, dieBefore, ...options } = JSON.parse(extra) as {
 if (dieAfter !== undefined) process.env['DIE_AFTER'] = String(dieAfter)
 if (dieBefore !== undefined) process.env['DIE_BEFORE'] = dieBefore
 
-/** Audits by command instead of by time, and what is tried again after this long. */
+/** The test triggers audits and retries, so their timers are recorded here. */
 const periodic: (() => void)[] = []
 const retries: (() => void)[] = []
 const RETRY_MS = 500
@@ -47,7 +47,7 @@ const plane: NetworkPlane = createNetworkPlane({
   ...options,
 })
 
-/** Answers when the kernel has the state. */
+/** Resolves when the kernel has the state. */
 function programmed(state: ClusterNetworkState): Promise<void> {
   return new Promise((resolve) => {
     plane.onProgrammed((sequence) => {
@@ -65,7 +65,7 @@ async function run(command: Command): Promise<unknown> {
   }
   if (command.method === 'audit') {
     for (const action of periodic) action()
-    // Each turn of an audit waits for the one before it, and so does this.
+    // This call waits in the same queue as the audit.
     return plane
       .localSubnets()
       .then(() => plane.localSubnets())

@@ -64,7 +64,7 @@ const CLUSTER: ClusterNetworkState = {
   ],
 }
 
-/** Done inside the container's namespace, or on the host. */
+/** Each command runs in the container's namespace or on the host. */
 const DAMAGE: readonly [string, 'inside' | 'host', string][] = [
   ['the table of a container deleted', 'inside', 'nft delete table ip essaim'],
   ['its DNS redirect flushed', 'inside', 'nft flush chain ip essaim e_out'],
@@ -84,7 +84,7 @@ const DAMAGE: readonly [string, 'inside' | 'host', string][] = [
 ]
 
 it('reverts external changes at the next audit and at the next start', async () => {
-  // Or nobody could touch the tables of the host.
+  // Otherwise no other program could change the host's tables.
   const lab = new Lab(1, { ownsRules: false })
   try {
     const host = lab.hosts[0]!
@@ -95,7 +95,7 @@ it('reverts external changes at the next audit and at the next start', async () 
       { networkId: 'ingress', address: '10.0.0.5/24', aliases: [], driverOptions: {} },
     ]
     const sandbox = await host.plane.createSandbox(sandboxRequest('web', [], { endpoints }))
-    // Interface numbers, addresses that the kernel chose and the order of lines differ for links that were made anew.
+    // Recreated links differ in their indexes, in addresses that the kernel chose, and in the order of lines.
     const look = (): string[] =>
       kernelOf(host, [sandbox])
         .replace(/^\d+: |@if\d+|link-netns\S* \S+|if\d+|\b(?!02:42)([0-9a-f]{2}:){5}[0-9a-f]{2}/gm, '')
@@ -119,7 +119,7 @@ it('reverts external changes at the next audit and at the next start', async () 
         what,
       )
     }
-    // A route of the container's own making stands: a VPN client may have put it there.
+    // A route that the container added is kept, because a VPN client may need it.
     sh(
       `nsenter --net=${sandbox.netnsPath} sh -c 'ip link add own0 type bridge && ip link set own0 up && ip route replace default dev own0'`,
     )
@@ -150,7 +150,7 @@ it('keeps its rules, and the connections that need them, while another program f
     assert.equal(withoutTraffic(host.sh('nft list table ip essaim')), rules)
     await speaks()
     assert.throws(() => host.sh('nft delete table ip essaim'), /not permitted/)
-    // They stay without their owner, and the next one takes them over.
+    // The tables survive their owner, and the next process takes them over.
     await host.kill()
     await speaks()
     await host.start()
@@ -173,7 +173,7 @@ it('restores flushed rules without rewriting intact ones, if other programs can 
     const web = await host.plane.createSandbox(sandboxRequest('web', ['bridge'], { ports: [publish] }))
     await lab.server(web.netnsPath, 'web')
     const held = await lab.hold(lab.outside, host.address, 8080)
-    // Handles are new for what is written anew.
+    // Rewritten chains get new handles.
     const chains = (): readonly string[] =>
       withoutTraffic(host.sh('nft -a list table ip essaim')).split(/(?=^\tchain)/m)
     const written = chains()
@@ -234,7 +234,7 @@ it('reports a state as programmed only when all containers have it, and names th
     await answer
     assert.match(rules(), /10\.0\.1\.10/)
     assert.equal(await told(), '')
-    // One that stays as it is does not hold up the others for ever.
+    // An entry that never changes does not block the others.
     const stayer = await taken()
     const last = host.call('program', [withBackend(3, '10.0.1.11')])
     await eventually('the failure to be told', async () => /container web/.test(await told()))

@@ -1,8 +1,6 @@
 /**
- * SIGKILL between any two changes of the kernel, in the middle of making and taking down sandboxes, networks and the
- * cluster's state. After each one the next start must hold exactly what the plane says that there is.
- *
- * `SEED=n` runs one seed.
+ * Kills the plane between any two changes of the kernel, while it creates and removes sandboxes, networks and the
+ * cluster's state. After each restart, the kernel must match the plane's state exactly. `SEED=n` runs one seed.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -14,9 +12,9 @@ import { kernelOf, Lab, networkRequest, RemoteError, sandboxRequest, sh, type Ho
 
 const SEEDS = process.env['SEED'] === undefined ? [1, 2] : [Number(process.env['SEED'])]
 const DEATHS = 5
-/** A round in which nothing is left to kill it ends by itself. */
+/** A round ends after this many operations if the process was not killed. */
 const OPERATIONS = 12
-/** Makings of a sandbox take some 30 steps: deaths fall into the first few operations. */
+/** Creating a sandbox takes about 30 steps, so the kill happens in the first few operations. */
 const STEPS = 90
 
 const overlay = (
@@ -150,7 +148,7 @@ class Churn {
   }
 }
 
-/** Runs until the process dies, or for some operations. Refusals of one operation are none of this test's business. */
+/** Runs operations until the process dies or the limit is reached. Errors of single operations are ignored. */
 async function runUntilDeath(churn: Churn): Promise<boolean> {
   for (let turn = 0; turn < OPERATIONS; turn += 1) {
     try {
@@ -168,7 +166,7 @@ const links = (netns: string, kind: string): string[] =>
     .flatMap((link) => link.ifname ?? [])
     .toSorted()
 
-/** The kernel against what the plane says, by other means than its own. */
+/** Compares the kernel with the plane's state, without using the plane's own code to read the kernel. */
 async function verify(host: Host): Promise<void> {
   const sandboxes = await host.plane.sandboxes()
   const networks = await host.plane.networks()
@@ -225,7 +223,7 @@ for (const seed of SEEDS) {
       let deaths = 0
       for (let death = 0; death < DEATHS; death += 1) {
         await host.kill()
-        // Also in the middle of a start, whose repairs are changes too.
+        // Also kill during a start, because its repairs change the kernel too.
         await host.start({ dieAfter: 1 + random.below(STEPS) }).then(
           async () => {
             if (await runUntilDeath(churn)) deaths += 1
@@ -245,7 +243,7 @@ for (const seed of SEEDS) {
         if (network.name.startsWith('net')) await host.plane.removeNetwork(network.id)
       await host.plane.applyCluster(undefined)
       await host.plane.stop()
-      // A holder that was killed takes a moment to go.
+      // A killed holder needs a moment to exit.
       await eventually('no holder', () => Promise.resolve(host.holders().length === 0))
       assert.equal(
         host.leftovers(),
@@ -297,7 +295,7 @@ it('deletes flows to dead endpoints, even if it was killed before it could do so
     const client = await host.plane.createSandbox(sandboxRequest('client', [], { endpoints: endpoints('10.0.1.5/24') }))
     await lab.server(web.netnsPath, 'web')
     const held = await lab.hold(client.netnsPath, '10.0.1.250', 80)
-    // Nobody there closes anything.
+    // The server's side must not close any connection.
     sh(`nsenter --net=${web.netnsPath} ip link set eth0 down`)
     await host.kill()
     await host.start({ dieBefore: 'flows.reset' })

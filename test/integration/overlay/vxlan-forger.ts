@@ -1,6 +1,7 @@
 /**
- * Sends one forged VXLAN packet as any program can: a datagram within an Ethernet frame. Arguments: address and port of
- * the node, VNI, source and destination address of the inner datagram, its destination port. Ends when it is sent.
+ * Sends one forged VXLAN packet with a UDP datagram in it, as any program can.
+ * Arguments: address and port of the node, VNI, and the inner datagram's source address, destination address and
+ * destination port.
  */
 import { createSocket } from 'node:dgram'
 import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
@@ -19,7 +20,7 @@ const vxlan = Buffer.from([8, 0, 0, 0, Number(vni) >> 16, (Number(vni) >> 8) & 2
 
 const socket = createSocket('udp4')
 socket.send(Buffer.concat([vxlan, frame]), Number(port), node, (error) => {
-  // Its own host may refuse to let it out.
+  // The sender's own host may block the packet.
   process.stdout.write(error === null ? 'sent\n' : `${error.message}\n`)
   socket.close()
 })

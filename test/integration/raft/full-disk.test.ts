@@ -1,4 +1,4 @@
-/** A disk that is really full: a small tmpfs under the log of a real node on its own thread. */
+/** A real Raft node on its own thread, with its log on a small tmpfs that fills up. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
@@ -81,7 +81,7 @@ function until(node: RaftNode, holds: (status: RaftStatus) => boolean): Promise<
 
 const ballast = (): string => path.join(folder, 'node1', 'ballast')
 
-/** Takes all the room that there is. */
+/** Fills the disk completely. */
 function fillDisk(): void {
   const file = fs.openSync(ballast(), 'w')
   try {

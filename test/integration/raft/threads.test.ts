@@ -1,4 +1,4 @@
-/** Real threads, disk and sockets: what the simulator cannot show. */
+/** Tests with real threads, disk and sockets, which the simulator does not cover. */
 import assert from 'node:assert/strict'
 import fs from 'node:fs/promises'
 import os from 'node:os'

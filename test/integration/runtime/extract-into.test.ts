@@ -45,7 +45,7 @@ async function unpack(
   }
 }
 
-/** Everything of a tree that an archive keeps. */
+/** Describes all attributes of a tree that an archive preserves. */
 const describeTree = (folder: string): string =>
   shell(
     `find . -mindepth 1 -printf '%p %y %m %U:%G %s %T@ %l\\n' |

@@ -1,6 +1,5 @@
 /**
- * Layers and archives of images by somebody who means harm: nothing outside is touched, nothing half unpacked stays,
- * and the error says why.
+ * Hostile layers and image archives change nothing outside the target, leave no partial files, and give a clear error.
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -22,12 +21,12 @@ import { after, before, describe, test } from 'node:test'
 import { EssaimError } from '../../../src/base/errors.ts'
 import { seededRandom } from '../../../src/base/random.ts'
 import { unpackLayer } from '../../../src/runtime/snapshot/unpack.ts'
-import { createWorkplace, openStore } from './images-fixture.ts'
+import { createScratchArea, openStore } from './images-fixture.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { mutated, paxRecords, rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 5)
-/** Each takes a process. */
+/** Each mutation needs a process, so their number is small. */
 const MUTATIONS = Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 60)
 
 const root = mkdtempSync('/tmp/essaim-hostile-')
@@ -163,7 +162,7 @@ test('a layer larger than the disk fails as soon as the disk is full', async () 
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'small', small])
   let given = 0
   async function* bomb(): AsyncGenerator<Buffer> {
-    // Eight gibibytes, which never end.
+    // The header claims 8 GiB, and the content never ends.
     yield rawTar({ name: 'bomb', size: '77777777777\0' }).subarray(0, 512)
     const chunk = Buffer.alloc(1 << 20)
     for (; given < 8 * 2 ** 30; given += chunk.length) yield chunk
@@ -176,7 +175,7 @@ test('a layer larger than the disk fails as soon as the disk is full', async () 
 })
 
 describe('a forged image archive', () => {
-  const place = createWorkplace()
+  const place = createScratchArea()
   after(() => place.leave())
   const sha256 = (data: Buffer): string => createHash('sha256').update(data).digest('hex')
   const layer = rawTar(file('f'))
@@ -258,7 +257,7 @@ describe('a forged image archive', () => {
       assert.deepEqual(store.images.list({ filters: new Map() }), [])
     })
   }
-  test('leaves nothing of large files that were unpacked in vain', async () => {
+  test('leaves nothing of large files after a failed extraction', async () => {
     const store = await openStore(place, 'in-vain')
     const data = rawTar({ name: 'large', data: Buffer.alloc(2 << 20) })
     const archive = rawTar(

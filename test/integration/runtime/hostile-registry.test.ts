@@ -1,4 +1,7 @@
-/** Registries that lie, never end, or lead to where they must not: the pull fails with a reason, and nothing stays. */
+/**
+ * Registries that send wrong content, endless responses or forbidden redirects. The pull fails with a reason and leaves
+ * nothing.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -17,13 +20,13 @@ import { RegistryConnections } from '../../../src/runtime/registry/connections.t
 import { DEFAULT_REGISTRY_OPTIONS } from '../../../src/runtime/registry/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
-import { createWorkplace, openStore } from './images-fixture.ts'
+import { createScratchArea, openStore } from './images-fixture.ts'
 
 type Answer = (response: ServerResponse, request: IncomingMessage) => void
 
-/** Where clouds give a machine its credentials. */
+/** The address at which clouds serve a machine's credentials. */
 const METADATA = '169.254.169.254'
-const place = createWorkplace()
+const place = createScratchArea()
 /** Answers of the registry by path; others are not found. */
 let answers: Readonly<Record<string, Answer>> = {}
 let registry = ''
@@ -44,7 +47,7 @@ async function serve(address: string, port: number, answer: (path: string) => An
 }
 
 before(async () => {
-  // A name leads there, too. Network and mounts are of this test's own machine.
+  // A host name also resolves to this address. The test has its own network and mount namespaces.
   execFileSync('ip', ['address', 'add', `${METADATA}/32`, 'dev', 'lo'])
   const hosts = join(place.folder, 'hosts')
   writeFileSync(hosts, `${METADATA} metadata.example\n`)
@@ -95,7 +98,7 @@ const CONFIG = `/v2/x/blobs/${digestOf(config)}`
 const LAYER = `/v2/x/blobs/${digestOf(layer)}`
 const honest = { [MANIFEST]: send(JSON.stringify(manifest)), [CONFIG]: send(config), [LAYER]: send(layer) }
 
-/** Sends without end, as long as somebody reads. */
+/** Sends data for as long as the client reads. */
 const endless =
   (begin = ''): Answer =>
   (response) => {

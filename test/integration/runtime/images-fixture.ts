@@ -1,6 +1,5 @@
 /**
- * Trees, archives, registries and image services for the tests of this folder. Everything lies under one temporary
- * folder.
+ * Trees, archives, registries and image services for the tests in this folder. All files are in one temporary folder.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -24,14 +23,14 @@ import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../../src/run
 import type { SnapshotService } from '../../../src/runtime/snapshot/contract.ts'
 import { unmountOverlay, mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
 
-export interface Workplace {
+export interface ScratchArea {
   readonly folder: string
-  /** Runs when the workplace is left, last added first. */
+  /** Adds a cleanup action. Actions run in reverse order. */
   onLeave(action: () => Promise<void> | void): void
   leave(): Promise<void>
 }
 
-export function createWorkplace(): Workplace {
+export function createScratchArea(): ScratchArea {
   const folder = mkdtempSync('/tmp/essaim-images-')
   const actions: (() => Promise<void> | void)[] = []
   return {
@@ -53,7 +52,7 @@ export interface Store {
 }
 
 export async function openStore(
-  place: Workplace,
+  place: ScratchArea,
   name: string,
   registry: Partial<RegistryOptions> = {},
   clock = systemClock({ keepAlive: false }),
@@ -72,8 +71,8 @@ export async function openStore(
   return { images, snapshots, users, dataRoot }
 }
 
-/** A root filesystem of busybox, with `marker` in /etc/marker, as a tar archive. @returns its path */
-export function busyboxArchive(place: Workplace, marker: string, padBytes = 0): string {
+/** Creates a tar archive with busybox and with `marker` in /etc/marker. @returns its path */
+export function busyboxArchive(place: ScratchArea, marker: string, padBytes = 0): string {
   const tree = mkdtempSync(join(place.folder, 'tree-'))
   mkdirSync(join(tree, 'bin'))
   mkdirSync(join(tree, 'etc'))
@@ -90,7 +89,12 @@ export function busyboxArchive(place: Workplace, marker: string, padBytes = 0): 
   return archive
 }
 
-export async function importBusybox(place: Workplace, store: Store, reference: string, padBytes = 0): Promise<string> {
+export async function importBusybox(
+  place: ScratchArea,
+  store: Store,
+  reference: string,
+  padBytes = 0,
+): Promise<string> {
   return await store.images.import(createReadStream(busyboxArchive(place, reference, padBytes)), {
     reference,
     changes: ['CMD ["sleep", "1000"]', 'LABEL made=here'],
@@ -132,17 +136,17 @@ export interface RegistrySettings {
   readonly tls?: { readonly certificate: string; readonly key: string }
 }
 
-/** bcrypt of `secret`: the registry reads no other kind. */
+/** The password `secret`. The registry only supports bcrypt. */
 const HTPASSWD = 'tester:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n'
 
-export function htpasswd(place: Workplace): string {
+export function htpasswd(place: ScratchArea): string {
   const path = join(place.folder, 'htpasswd')
   writeFileSync(path, HTPASSWD)
   return `  htpasswd:\n    realm: essaim-test\n    path: ${path}\n`
 }
 
 /** Debian's docker-registry on loopback. */
-export async function startRegistry(place: Workplace, settings: RegistrySettings = {}): Promise<Registry> {
+export async function startRegistry(place: ScratchArea, settings: RegistrySettings = {}): Promise<Registry> {
   const port = await freePort()
   const storage = mkdtempSync(join(place.folder, 'registry-'))
   const tls =
@@ -166,7 +170,7 @@ export async function startRegistry(place: Workplace, settings: RegistrySettings
     await exited
   })
   const scheme = settings.tls === undefined ? 'http' : 'https'
-  // curl itself waits for the port, with a bound.
+  // curl retries until the port is open, with a time limit.
   try {
     execFileSync('curl', [
       '-ks',
@@ -188,7 +192,7 @@ export async function startRegistry(place: Workplace, settings: RegistrySettings
 }
 
 /** A self-signed certificate for 127.0.0.1 that is its own authority. */
-export function selfSigned(place: Workplace, name: string): { readonly certificate: string; readonly key: string } {
+export function selfSigned(place: ScratchArea, name: string): { readonly certificate: string; readonly key: string } {
   const certificate = join(place.folder, `${name}.crt`)
   const key = join(place.folder, `${name}.key`)
   execFileSync(

@@ -14,16 +14,16 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { httpPeer, serveBlobs, type BlobSource } from '../../../src/runtime/registry/index.ts'
 import {
-  createWorkplace,
+  createScratchArea,
   importBusybox,
   openStore,
   startRegistry,
   type Store,
-  type Workplace,
+  type ScratchArea,
 } from './images-fixture.ts'
 
 describe('images from another node', () => {
-  let place: Workplace
+  let place: ScratchArea
   let giver: Store
   let imageId: string
   let target: string
@@ -34,7 +34,7 @@ describe('images from another node', () => {
     httpPeer({ name: 'node-a', origin: from, ticket, dispatcher: async () => dispatcher })
 
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     giver = await openStore(place, 'giver')
     imageId = await importBusybox(place, giver, 'demo/web:1', 200_000)
     target = giver.images.resolve('demo/web:1').targetDigest
@@ -44,7 +44,7 @@ describe('images from another node', () => {
   })
   after(() => place.leave())
 
-  /** Gives the origin at which the images of the store are served. */
+  /** Serves the store's images, and returns the server's origin. */
   async function serve({ images }: Store): Promise<string> {
     const listener = serveBlobs({
       images,

@@ -1,4 +1,4 @@
-/** Pull, push and the questions to registries, against Debian's docker-registry. */
+/** Pull, push and registry queries, against Debian's docker-registry. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createSign, randomUUID } from 'node:crypto'
@@ -20,20 +20,20 @@ import {
   pemBody,
   selfSigned,
   startRegistry,
-  createWorkplace,
+  createScratchArea,
   type Registry,
   type Store,
-  type Workplace,
+  type ScratchArea,
 } from './images-fixture.ts'
 
 describe('a plain registry on loopback', () => {
-  let place: Workplace
+  let place: ScratchArea
   let registry: Registry
   let pusher: Store
   let pushed: string
 
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     registry = await startRegistry(place)
     pusher = await openStore(place, 'pusher')
     pushed = await importBusybox(place, pusher, `${registry.host}/demo/web:1`, 300_000)
@@ -260,9 +260,9 @@ describe('a plain registry on loopback', () => {
   })
 })
 
-/** Cuts every blob's first answer after `bytes`, and notes the ranges that are asked for. */
+/** Starts a proxy that cuts the first response for each blob after `bytes`, and records the requested ranges. */
 async function startCuttingProxy(
-  place: Workplace,
+  place: ScratchArea,
   upstream: string,
   bytes: number,
 ): Promise<{ readonly host: string; readonly ranges: string[] }> {
@@ -302,12 +302,12 @@ async function startCuttingProxy(
 }
 
 describe('a registry with a password over TLS', () => {
-  let place: Workplace
+  let place: ScratchArea
   let registry: Registry
   const auth = { username: 'tester', password: 'secret' }
 
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     registry = await startRegistry(place, { auth: htpasswd(place), tls: selfSigned(place, 'registry') })
   })
   after(() => place.leave())
@@ -334,7 +334,7 @@ describe('a registry with a password over TLS', () => {
 
 describe('certificates', () => {
   test('a registry that is not insecure is trusted by the certificates of certs.d only', async () => {
-    const place = createWorkplace()
+    const place = createScratchArea()
     try {
       const pair = selfSigned(place, 'named')
       const registry = await startRegistry(place, { tls: pair })
@@ -371,7 +371,7 @@ describe('certificates', () => {
 
 describe('a registry with tokens', () => {
   test('the token server is asked with the scope and the account, and its token is used', async () => {
-    const place = createWorkplace()
+    const place = createScratchArea()
     try {
       const pair = selfSigned(place, 'tokens')
       const asked: URL[] = []
@@ -405,7 +405,7 @@ describe('a registry with tokens', () => {
 })
 
 async function startTokenServer(
-  place: Workplace,
+  place: ScratchArea,
   pair: { readonly certificate: string; readonly key: string },
   asked: URL[],
 ): Promise<string> {

@@ -23,12 +23,12 @@ import { hasCode } from '../../../src/base/errors.ts'
 import { mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
 import {
   busyboxArchive,
-  createWorkplace,
+  createScratchArea,
   importBusybox,
   lines,
   openStore,
   type Store,
-  type Workplace,
+  type ScratchArea,
 } from './images-fixture.ts'
 
 const EXT4_MAGIC = 0xef53
@@ -40,7 +40,7 @@ async function toFile(stream: Readable, path: string): Promise<string> {
 }
 
 /** A layer archive with these files (content, or null for a folder). */
-function layerArchive(place: Workplace, name: string, files: Readonly<Record<string, string | null>>): string {
+function layerArchive(place: ScratchArea, name: string, files: Readonly<Record<string, string | null>>): string {
   const tree = join(place.folder, name)
   mkdirSync(tree)
   for (const [path, content] of Object.entries(files)) {
@@ -52,7 +52,7 @@ function layerArchive(place: Workplace, name: string, files: Readonly<Record<str
 }
 
 /** A Docker archive (as `docker save` of version 20 writes it) of uncompressed layers. */
-function dockerArchive(place: Workplace, name: string, layers: readonly string[], tags: readonly string[]): string {
+function dockerArchive(place: ScratchArea, name: string, layers: readonly string[], tags: readonly string[]): string {
   const tree = join(place.folder, `${name}-archive`)
   mkdirSync(tree)
   const digests = layers.map((layer) => execFileSync('sha256sum', [layer], { encoding: 'utf8' }).slice(0, 64))
@@ -88,12 +88,12 @@ function dockerArchive(place: Workplace, name: string, layers: readonly string[]
 }
 
 describe('archives', () => {
-  let place: Workplace
+  let place: ScratchArea
   let store: Store
   let id: string
 
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     store = await openStore(place, 'data')
     id = await importBusybox(place, store, 'demo/web:1')
   })
@@ -221,10 +221,10 @@ describe('archives', () => {
 })
 
 describe('names and removal', () => {
-  let place: Workplace
+  let place: ScratchArea
   let store: Store
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     store = await openStore(place, 'data')
   })
   after(() => place.leave())
@@ -270,7 +270,7 @@ describe('names and removal', () => {
     store.users.set(id, [{ containerId: 'b'.repeat(64), running: false }])
     const rootfs = await store.snapshots.prepareRootfs('b'.repeat(64), id)
     assert.deepEqual((await store.images.remove(id, { force: true, prune: true })).at(-1), { Deleted: id })
-    // Its layers stay for the container, and go when it goes.
+    // The image's layers stay until the container is removed.
     store.snapshots.mountRootfs(rootfs)
     assert.ok(existsSync(join(rootfs.merged, 'bin/busybox')))
     await store.snapshots.remove('b'.repeat(64))
@@ -299,11 +299,11 @@ describe('names and removal', () => {
 })
 
 describe('root filesystems', () => {
-  let place: Workplace
+  let place: ScratchArea
   let store: Store
   let id: string
   before(async () => {
-    place = createWorkplace()
+    place = createScratchArea()
     store = await openStore(place, 'data')
     id = await importBusybox(place, store, 'root:1')
   })
@@ -435,7 +435,7 @@ describe('root filesystems', () => {
 
 describe('SIGKILL', () => {
   test('in the middle of a load, at many instants, leaves whole images or none', async () => {
-    const place = createWorkplace()
+    const place = createScratchArea()
     try {
       const source = await openStore(place, 'source')
       await importBusybox(place, source, 'kill:1', 2_000_000)
@@ -463,9 +463,7 @@ describe('SIGKILL', () => {
   })
 })
 
-/**
- * Loads in a process of its own, which gets a part of the archive and is killed then, or right after the whole of it.
- */
+/** Loads an archive in another process, and kills it after a part of the archive or right after its end. */
 async function loadUntilKilled(dataRoot: string, archive: Buffer, share: number): Promise<void> {
   const program = `
     import { createImages } from '${join(import.meta.dirname, '../../../src/runtime/image/index.ts')}'

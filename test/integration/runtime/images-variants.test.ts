@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import type { ImageService } from '../../../src/runtime/image/index.ts'
 import { OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
-import { createWorkplace, openStore, startRegistry } from './images-fixture.ts'
+import { createScratchArea, openStore, startRegistry } from './images-fixture.ts'
 
-const place = createWorkplace()
+const place = createScratchArea()
 const archive = writeMultiPlatformImage(join(place.folder, 'layout'), 'multi:1')
 const ALL = { types: [], withStatements: true }
 after(() => place.leave())

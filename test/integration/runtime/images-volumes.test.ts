@@ -129,7 +129,7 @@ test('removing a mounted bind volume leaves the folder behind it alone', async (
   assert.equal(readFileSync(join(folder, 'precious/file'), 'utf8'), 'alive')
 })
 
-test('what the host has mounted in a shared folder outlives the bind volume of it', async () => {
+test('what the host has mounted in a shared folder outlives the bind volume', async () => {
   const host = join(folder, 'outside')
   execFileSync('sh', [
     '-ec',
@@ -191,7 +191,7 @@ test('a process in the volume that replaces a folder by a link gets nothing writ
     // The attack may make the copy fail.
     await volumes.copyUp({ volume: 'shared', rootfs, destination: '/data' }).catch(() => undefined)
   } finally {
-    // It ends by itself, so that no program of it goes on.
+    // The attacker exits by itself, so that none of its child processes remain.
     writeFileSync(join(folder, 'stop'), '')
     await attacked
   }

@@ -1,4 +1,4 @@
-/** A machine on which somebody has taken every inotify instance. */
+/** A machine on which all inotify instances are in use. */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -8,9 +8,9 @@ import { test } from 'node:test'
 import { promisify } from 'node:util'
 
 const SOURCES = join(import.meta.dirname, '../../../src')
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
-/** Prints what it is told of: the exit code of a container, and a line of its log that comes late. */
+/** Prints the exit code of a container and a late line of its log, when it is notified of them. */
 const PROGRAM = `
   import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
   import { ExitWatch } from '${SOURCES}/runtime/container/exit-watch.ts'
@@ -28,7 +28,7 @@ const PROGRAM = `
     if (batch.length === 0) continue
     console.log(batch[0].line.toString().trim())
     if (batch[0].line.toString().includes('late')) break
-    // Again and again: the first may come before the first look at the files.
+    // Write repeatedly, because the first line may arrive before the files are first read.
     setInterval(() => appendFileSync('log', line('late')), 1_000).unref()
   }
   const later = setInterval(() => {
@@ -49,7 +49,7 @@ test('the end of a container and new lines of its log are noticed when inotify i
     const { stdout } = await promisify(execFile)(
       'unshare',
       ['--user', '--map-root-user', 'sh', '-ec', script, 'sh', ...command],
-      { cwd: folder, timeout: PATIENCE_MS },
+      { cwd: folder, timeout: TIMEOUT_MS },
     )
     assert.equal(stdout, 'first\nlate\n7\n')
   } finally {

@@ -1,4 +1,4 @@
-/** Access to trees that somebody hostile writes: what is copied is whole, and nothing outside is read or written. */
+/** Access to trees that an attacker can write. Copies are complete, and nothing outside is read or written. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -122,7 +122,8 @@ test('chosen paths are copied only, with the folders that lead to them', async (
 
 test('a process that swaps folders and links during a copy gets nothing written outside', async () => {
   shell('for i in $(seq 40); do mkdir -p from/$i/sub; echo x >from/$i/sub/file; done')
-  // Whatever folder appears becomes a link to the outside. It ends by itself, so that no program of it goes on.
+  // The attacker replaces each new folder with a link to the outside. It exits by itself, so that no child process
+  // remains.
   const attacker = spawn(
     'sh',
     [

@@ -1,4 +1,4 @@
-/** A worker whose disk is really full: a small tmpfs under the agent's database. */
+/** A worker whose database is on a small tmpfs that fills up. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { appendFileSync, mkdtempSync, rmSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { eventually } from '../../kit/cluster.ts'
 import { assignedTask, ManagerGroup } from '../../kit/manager-group.ts'
 import { TestAgent } from '../../kit/test-agent.ts'
 
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 
 test('tasks that are removed end although the disk is full, and are forgotten once there is space', async (context) => {
   const dataRoot = mkdtempSync(join(tmpdir(), 'essaim-full-worker-'))
@@ -33,11 +33,11 @@ test('tasks that are removed end although the disk is full, and are forgotten on
     }, /ENOSPC/)
     await group.write((view) => {
       view.remove('task', 't1')
-      // More than there is room for in the last block of the database.
+      // Larger than the free space in the database's last block.
       const labels = { padding: 'x'.repeat(16_384) }
       view.create('task', assignedTask({ id: 't2', nodeId: 'w1', serviceAnnotations: { name: 'web', labels } }))
     })
-    await eventually('the new task alone', async () => agent.executor.containers.join() === 't2', PATIENCE_MS)
+    await eventually('the new task alone', async () => agent.executor.containers.join() === 't2', TIMEOUT_MS)
 
     rmSync(ballast)
     await agent.worker.stop()

@@ -132,7 +132,7 @@ test('only a node that announces its restart stays ready during it, under any le
     address: '127.0.0.1',
     restartGraceMs: 30_000,
   })
-  // Each is silent for longer than the first leader, and then the second, waits for one that only vanished.
+  // Both nodes are silent for longer than either leader waits for a node that vanished without notice.
   await second[Symbol.asyncDispose]()
   await group.node('w2', (node) => node?.status?.state === NodeState.DOWN)
   assert.equal((await group.node('w1', () => true))?.status?.state, NodeState.UNKNOWN)

@@ -1,4 +1,4 @@
-/** The commands of a transcript: one a line, words and `key=value`. */
+/** The commands of a transcript. Each line has words and `key=value` options. */
 import {
   FailureAction,
   NodeAvailability,
@@ -84,7 +84,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     world.takeEvents()
     return Promise.resolve(world.show(name))
   },
-  /** Moves on without a word. */
+  /** Advances the time without printing events. */
   async quietly(world, [time = '']) {
     await world.advance(Number(time.replace('s', '')) * 1000)
     world.takeEvents()
@@ -174,7 +174,7 @@ function updateOf(options: Options, prefix: string): object | undefined {
   }
 }
 
-/** Runs one line and returns what it says: the events that it caused, or what it shows. */
+/** Runs one line, and returns its output or the events that it caused. */
 export async function run(world: World, line: string): Promise<readonly string[]> {
   const [verb = '', ...rest] = line.split(/\s+/)
   const command = COMMANDS[verb]

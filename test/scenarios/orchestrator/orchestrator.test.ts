@@ -1,6 +1,6 @@
 /**
- * Transcripts: what the orchestration does, line by line, on a clock that is moved. `REWRITE=1` writes the answers
- * anew: read the difference before you keep it.
+ * Runs the transcripts of the orchestrator on a manual clock. `REWRITE=1` writes the expected output again. Review the
+ * difference before you commit it.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'

@@ -1,11 +1,10 @@
 /**
- * The leader's orchestration over a real store, on a clock that moves by command. Allocator, scheduler and agents are
- * played by the plainest code that does what they do: the first suitable node with the fewest tasks, and agents that
- * answer at once.
+ * The leader's orchestrator with a real store and a manual clock. Allocator, scheduler and agents are minimal
+ * substitutes: a task goes to the first suitable node with the fewest tasks, and agents answer at once.
  *
- * The image names how a container behaves: `…crash` fails when it starts, `…crash-3s` after three seconds, `…missing`
- * cannot be pulled, `…done` ends with success, `…slow-stop` takes ten seconds to stop, `…slow-pull` four seconds to
- * prepare.
+ * The image's name selects a container's behaviour: `…crash` fails at the start, `…crash-3s` fails after three seconds,
+ * `…missing` cannot be pulled, `…done` succeeds, `…slow-stop` takes ten seconds to stop, and `…slow-pull` takes four
+ * seconds to prepare.
  */
 import {
   Node,
@@ -87,7 +86,7 @@ export class World {
     for (const listener of this.#programmedListeners) listener()
   }
 
-  /** What happened since it was asked last. */
+  /** Returns the events since the last call. */
   takeEvents(): readonly string[] {
     const events = this.#events
     this.#events = []
@@ -98,7 +97,7 @@ export class World {
     return this.#aliases.get(taskId) ?? taskId
   }
 
-  /** Moves on by small steps, and lets the cluster come to rest after each. */
+  /** Advances the time in small steps, and lets the cluster settle after each. */
   async advance(byMs: number): Promise<void> {
     await this.rest()
     for (let passedMs = 0; passedMs < byMs; passedMs += 100) {
@@ -107,7 +106,7 @@ export class World {
     }
   }
 
-  /** Moves on in one step. */
+  /** Advances the time in one step. */
   async leap(byMs: number): Promise<void> {
     await this.clock.advance(byMs)
     await this.rest()
@@ -149,7 +148,7 @@ export class World {
     })
   }
 
-  /** As the verb does it: the spec before is kept, the update's status is cleared. */
+  /** Updates a service as the control API does: keeps the previous spec and clears the update status. */
   updateService(id: string, change: (spec: ServiceSpec) => ServiceSpec): Promise<void> {
     return this.store.update((view) => {
       const service = view.get('service', id) as Service
@@ -288,7 +287,7 @@ export class World {
     const { object: task, previous, type } = change as Change<'task'>
     if (type === 'create') this.#name(task)
     if (type === 'remove') this.#event(`${this.alias(task.id)} is gone`)
-    else for (const news of taskNews(task, previous)) this.#event(`${this.alias(task.id)} ${news}`)
+    else for (const news of taskEvents(task, previous)) this.#event(`${this.alias(task.id)} ${news}`)
   }
 
   #recordService({ type, object, previous }: Change<'service'>): void {
@@ -315,8 +314,8 @@ export class World {
   }
 }
 
-/** What is worth a line: a new task, an order, a state that others wait for. */
-function* taskNews(task: Task, previous: Task | undefined): Generator<string, void> {
+/** Yields the changes that a transcript shows: new tasks, desired states, and states that other tasks wait for. */
+function* taskEvents(task: Task, previous: Task | undefined): Generator<string, void> {
   const state = task.status?.state ?? 0
   if (previous === undefined) {
     yield `is made, to be ${nameOfState(task.desiredState)}${task.startAfterMs > 0 ? ` from ${String((task.startAfterMs - START_MS) / 1000)}s` : ''}`

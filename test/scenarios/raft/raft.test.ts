@@ -1,6 +1,6 @@
 /**
- * Transcripts: each block of a .txt file is commands, `----`, and the whole of what they must print. `REWRITE=1` writes
- * what they print now; read the difference before it is committed.
+ * Runs the transcripts of Raft. Each block of a .txt file has commands, `----`, and their complete output. `REWRITE=1`
+ * writes the output again. Review the difference before you commit it.
  */
 import assert from 'node:assert/strict'
 import fs from 'node:fs'

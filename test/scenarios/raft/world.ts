@@ -1,6 +1,6 @@
 /**
- * A world of Raft cores that obeys a script, one command a line, and tells what happened. Nothing moves by itself:
- * messages wait until `deliver`, time until `tick`. Disks are synced at once unless `hold` says otherwise.
+ * Raft cores that a script controls, with one command per line. Messages wait for `deliver`, and time waits for `tick`.
+ * Disks sync at once, except after `hold`.
  */
 import { seededRandom } from '../../../src/base/random.ts'
 import {
@@ -32,7 +32,7 @@ interface Place {
 }
 
 const ELECTION_TICKS = 10
-/** Far beyond any honest exchange of a scenario: a loop of messages ends the test. */
+/** Far more than any scenario needs. An endless exchange of messages fails the test. */
 const MOST_DELIVERIES = 500
 
 function member(raftId: number, learner: boolean): CoreMember {
@@ -46,7 +46,7 @@ export class World {
   #out: string[] = []
   #read = 0
 
-  /** Runs one command and returns what it did. */
+  /** Runs one command and returns its output. */
   run(line: string): readonly string[] {
     this.#out = []
     const [command = '', ...words] = line.split(/\s+/)
@@ -74,7 +74,7 @@ export class World {
     read: ([id]) => this.#core(id).readIndex((this.#read += 1)),
     transfer: ([id, to]) => this.#core(id).transferLeadership(Number(to)),
     unreachable: ([id, peer]) => this.#core(id).unreachable(Number(peer)),
-    // As if nothing had been heard of the leader for an election time-out.
+    // Simulates an election timeout without a message from the leader.
     forget: (ids) => ids.forEach((id) => void (this.#core(id).leader = 0)),
     compact: ([id, index]) => this.#compact(this.#place(id), Number(index)),
     status: () => this.#status(),
@@ -166,7 +166,7 @@ export class World {
     place.core.compact(place.snapshot, index)
   }
 
-  /** Takes what the cores have to say until none has more. */
+  /** Processes the output of the cores until none is left. */
   #settle(): void {
     for (const [id, place] of this.#places) {
       if (place.down) continue

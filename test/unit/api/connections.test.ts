@@ -1,4 +1,4 @@
-/** What clients may hold of the API: time, and connections. */
+/** The API's limits on the time and the connections that clients can use. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
@@ -87,7 +87,7 @@ const routes: readonly ApiRoute[] = [
     method: 'POST',
     path: '/unread',
     async handle(ctx) {
-      // Nobody listens for its error.
+      // The error is expected, and is ignored.
       await new Promise<void>((resolve) => ctx.bodyStream.once('close', resolve))
       cutBodies.emit('unread')
     },
@@ -97,7 +97,7 @@ const routes: readonly ApiRoute[] = [
     path: '/late-archive',
     async handle(ctx) {
       const body = ctx.bodyStream
-      // By then what has come waited for us.
+      // The data arrives during the stall.
       await delay(2 * STALL_MS)
       for await (const chunk of body as AsyncIterable<Buffer>) assert.ok(chunk.length > 0)
       ctx.json(200, 'whole')
@@ -131,7 +131,7 @@ async function serve(
   return (server.address() as AddressInfo).port
 }
 
-/** One client; what it gets is gathered. */
+/** A client that collects what it receives. */
 class Client {
   readonly socket: Socket
   text = ''
@@ -183,7 +183,7 @@ test('a stalled archive times out; a slow archive and streams do not', async (t)
   )
   await Promise.all(stalled.map((each) => each.closed))
   await trickle.gets(/\r\n\r\n[^]*30/)
-  // Both were longer than each of the limits.
+  // Both connections have lasted longer than each limit.
   for (const { socket } of long) assert.equal(socket.readyState, 'open')
 })
 
@@ -283,7 +283,7 @@ for (const secure of [false, true]) {
     const fourth = await open(head('GET', '/ping'))
     await fourth.gets(/pong/)
     await silent.closed
-    // It was idle for a shorter time than the silent one, and still serves.
+    // This connection was idle for a shorter time than the silent one, and still works.
     kept.text = ''
     kept.socket.write(head('GET', '/ping'))
     await kept.gets(/pong/)
@@ -308,7 +308,7 @@ test('streams cannot use the connections reserved for short requests', async (t)
   for (const { socket } of held) assert.equal(socket.readyState, 'open')
   held[0]?.socket.destroy()
   short.socket.destroy()
-  // The server hears of the ends a moment after us.
+  // The server notices the closed connections a moment later.
   for (;;) {
     const again = client(follow)
     await again.gets(/begun|503/)
@@ -331,6 +331,6 @@ test('a new client gets an error when all connections are busy', async (t) => {
     await client.closed
     return client.text.includes('pong')
   }
-  // The server hears of the end a moment after us.
+  // The server notices the closed connection a moment later.
   while (!(await answered()));
 })

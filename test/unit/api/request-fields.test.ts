@@ -1,4 +1,4 @@
-/** Walks the tables of request fields: each line has its effect in what comes out, and names a test that is there. */
+/** Each row in the tables of request fields has its effect, and names an existing test. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
@@ -108,7 +108,7 @@ describe('reading', () => {
   })
 })
 
-/** What came out of the routes: the last init, join, update and unlock. */
+/** The last init, join, update and unlock requests that the routes passed on. */
 const seen: Record<string, unknown> = {}
 let server: Server
 
@@ -206,7 +206,7 @@ async function eachFieldTells(
   }
 }
 
-/** The same body with the objects around the field alone. */
+/** Returns the same body without the field, but with its parent objects. */
 function withoutLeaf(field: Field): Record<string, unknown> {
   const text = JSON.stringify(bodyWith(field), (key, value: unknown) =>
     key === field.path.split('.').at(-1)?.replace('[]', '') ? undefined : value,

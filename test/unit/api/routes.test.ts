@@ -1,4 +1,4 @@
-/** Our list of the Engine API's routes, held against the routes as they stand in the sources. */
+/** Compares the list of the Engine API's routes with the routes in the sources. */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'

@@ -141,7 +141,7 @@ describe('bodies', () => {
     })
   }
   for (const [type, message] of [
-    // What a web page may send to a foreign server without being asked.
+    // A web page may send these types to another server without a preflight request.
     ['text/plain', "unsupported Content-Type header (text/plain): must be 'application/json'"],
     [
       'application/x-www-form-urlencoded',

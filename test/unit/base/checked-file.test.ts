@@ -26,7 +26,7 @@ test('no flipped bit changes a field of a checked record unnoticed', () => {
     try {
       read = parseCheckedJson(damaged.toString())
     } catch {
-      // It was noticed.
+      // The damage was detected.
     }
     assert.partialDeepStrictEqual(read, record)
   }

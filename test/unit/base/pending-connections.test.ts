@@ -1,4 +1,4 @@
-/** Who gives way when too many connections have not shown who they are. */
+/** Which connection is closed when too many are not yet authenticated. */
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { test } from 'node:test'

@@ -1,4 +1,4 @@
-/** When a loop looks again. */
+/** When a reconcile loop runs again. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { silentLogger } from '../../../src/base/logger.ts'

@@ -17,6 +17,6 @@ test('a broken stream does not block its writer', async () => {
   const waiting = drained(stuck)
   stuck.destroy(new Error('broken'))
   await waiting
-  // Nor does one that has broken before.
+  // A stream that has already failed does not block either.
   await drained(stuck)
 })

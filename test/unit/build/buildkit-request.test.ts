@@ -1,4 +1,4 @@
-/** What buildx asks for, as a build of ours. */
+/** Converts the requests of buildx to builds. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { askedBuild, cacheSources, exportOf } from '../../../src/build/buildkit/request.ts'

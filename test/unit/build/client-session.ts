@@ -1,4 +1,4 @@
-/** A client's session for tests: it serves one call with what the test wants it to say. */
+/** A client's session for tests. It serves one call with a handler of the test. */
 import { once } from 'node:events'
 import { createServer, type ServerHttp2Stream } from 'node:http2'
 import { connect, type AddressInfo } from 'node:net'

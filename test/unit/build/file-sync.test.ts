@@ -1,4 +1,4 @@
-/** Folders that a client sends: they come whole, and nothing that it says gets out of the destination. */
+/** Folders from a client arrive complete, and cannot write outside the destination. */
 import assert from 'node:assert/strict'
 import { lstatSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -43,7 +43,7 @@ function announced({ path, mode = 0o644, linkName = '', content = '' }: Entry): 
   })
 }
 
-/** Announces the entries, sends what is asked for, and leaves when it is told that all is there. */
+/** Announces the entries, sends the requested files, and ends when the receiver has everything. */
 async function send(stream: ServedStream, entries: readonly Entry[]): Promise<void> {
   for (const entry of entries) stream.send(announced(entry))
   stream.send(packet({ type: Packet_Type.STAT }))
@@ -185,7 +185,7 @@ test('the next transfer of a kept folder brings what has changed, and removes wh
   const second = [
     { path: 'a', content: 'one' },
     { path: 'b', content: 'changed' },
-    // A link takes the place of a folder, whose file is no longer announced: nothing is removed through the link.
+    // A link replaces a folder whose file is no longer announced. Nothing may be removed through the link.
     { path: 'd', mode: LINK + 0o777, linkName: outside },
     { path: 'l', mode: LINK + 0o777, linkName: 'b' },
     { path: 'same', linkName: 'b' },

@@ -1,4 +1,4 @@
-/** Compose files: what may stand in them, and what becomes of it. */
+/** Validation and conversion of Compose files. */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +22,7 @@ function written(text: string): string {
   return file
 }
 
-/** A file of this name in a folder of its own, beside those that it refers to. */
+/** Writes the files into a new folder. */
 function beside(files: Readonly<Record<string, string>>): string {
   const place = mkdtempSync(join(folder, 'set-'))
   for (const [name, text] of Object.entries(files)) {
@@ -44,7 +44,7 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
 const stack = (text: string): Stack =>
   stackOf(loadComposeFiles([written(text)], { environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
 
-/** The one service of a file whose service has these lines. */
+/** Converts a file with one service that has these lines. */
 function service(lines: string, rest = ''): Record<string, unknown> {
   const [found] = stack(
     `services:\n  web:\n    image: demo\n${lines
@@ -55,7 +55,7 @@ function service(lines: string, rest = ''): Record<string, unknown> {
   return found ?? {}
 }
 
-/** What stands at `TaskTemplate.ContainerSpec.Args`. */
+/** Returns the value at a path such as `TaskTemplate.ContainerSpec.Args`. */
 function at(value: unknown, path: string): unknown {
   return path.split('.').reduce<unknown>((inner, key) => (inner as Record<string, unknown> | undefined)?.[key], value)
 }

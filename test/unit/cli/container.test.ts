@@ -1,4 +1,4 @@
-/** The parts of the container commands that decide: keys, ports, copies, statuses. */
+/** The pure parts of the container commands: keys, ports, copies and statuses. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { splitCopyArgument } from '../../../src/cli/container/copy.ts'

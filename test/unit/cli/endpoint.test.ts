@@ -1,4 +1,4 @@
-/** Where an engine is, as its URL says it, and what ssh is run with. */
+/** Parsing of engine URLs, and the arguments for ssh. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,4 @@
-/** Command lines as docker reads them. */
+/** Parsing of command lines, as docker does it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { argumentFault, parseFlags } from '../../../src/cli/flags/index.ts'

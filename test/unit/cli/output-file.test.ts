@@ -44,7 +44,7 @@ test(
   { timeout: 60_000 },
   async (t) => {
     const socket = join(folder, 'engine.sock')
-    // It answers, and reads no more.
+    // The server answers and stops reading.
     const refuse = (request: IncomingMessage, response: ServerResponse): void => {
       if (request.method === 'HEAD') response.setHeader('Api-Version', '1.50').end()
       else request.once('data', () => response.writeHead(400).end('{"message":"no archive"}'))
@@ -60,7 +60,7 @@ test(
     const body = Readable.from(endless())
     const client = createEngineClient({ url: `unix://${socket}`, kind: 'unix', path: socket })
     await assert.rejects(client.raw('POST', '/images/load', { stream: body }), /no archive/)
-    // Or else the process would not end.
+    // Otherwise the process would not exit.
     if (!body.destroyed) await once(body, 'close')
   },
 )

@@ -1,4 +1,4 @@
-/** What the flags of `service update` make of a specification. */
+/** How the flags of `service update` change a spec. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SERVICE_FIELDS } from '../../../src/api/convert/service-spec.ts'

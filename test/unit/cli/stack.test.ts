@@ -1,7 +1,4 @@
-/**
- * In which order the services of a stack start, when what they depend on is ready, and which versions of a file there
- * are.
- */
+/** The start order of a stack's services, the readiness of dependencies, and the versions of files. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Dependency } from '../../../src/cli/compose/stack.ts'

@@ -12,7 +12,9 @@ interface Disk {
   readonly busy?: string
 }
 
-/** A disk on which each container and image takes so many percent. Gives what went in a round, or in `work`. */
+/**
+ * Simulates a disk on which each container and image takes some percent. Returns what one round, or `work`, removed.
+ */
 async function collect(
   disk: Disk,
   work = (collection: DiskCollection): Promise<unknown> => collection.run(),

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { MANAGER_NODE_FLAGS } from '../../../src/daemon/manager/launch.ts'
 
-/** V8 takes what it compiled earlier only while this is the same. */
+/** V8 uses its compile cache only while this tag is the same. */
 const versionTag = (flags: readonly string[]): string =>
   execFileSync(process.execPath, [...flags, '--print', 'require("node:v8").cachedDataVersionTag()'], {
     encoding: 'utf8',

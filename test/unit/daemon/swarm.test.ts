@@ -1,4 +1,4 @@
-/** What a node finds of its swarm when essaimd starts again. */
+/** How a node restores its swarm state when essaimd restarts. */
 import 'reflect-metadata'
 import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'

@@ -101,8 +101,8 @@ describe('containers of tasks on another node', () => {
   after(() => exchange.stop())
 
   /**
-   * What `who` is answered when its task's container is on the node `nodeId`, which says it is where the exchange
-   * listens.
+   * Returns the response that `who` gets for a task's container on the node `nodeId`, whose address is that of the
+   * exchange.
    */
   async function ask(who: string, request: Partial<RemoteRequest>, nodeId = 'worker'): Promise<RemoteAnswer> {
     const task = Task.fromPartial({ id: 'task1', nodeId, status: { container: { containerId: CONTAINER } } })
@@ -189,7 +189,7 @@ describe('containers of tasks on another node', () => {
     }
   })
 
-  /** What `who` gets of an image with a ticket that `issuer` signed. */
+  /** Returns the result when `who` fetches an image with a ticket that `issuer` signed. */
   async function fetched(who: string, issuer: string): Promise<string> {
     const [own, from] = [identities.get(who), identities.get(issuer)]
     assert.ok(own && from)

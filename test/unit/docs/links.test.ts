@@ -1,4 +1,4 @@
-/** Links between the pages lead to files and headings that are there. */
+/** Links between the pages lead to existing files and headings. */
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -11,7 +11,7 @@ const pages = ['README.md', 'ARCHITECTURE.md', 'HACKING.md'].concat(
     .map((name) => `docs/${name}`),
 )
 
-/** As GitHub names them. */
+/** Returns the anchors that GitHub generates for the headings. */
 function anchorsOf(file: string): readonly string[] {
   return [...readFileSync(file, 'utf8').matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
     heading

@@ -5,7 +5,7 @@ import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../../src/
 
 const SOURCE = readFileSync(new URL('../../../src/engine-api/containers.ts', import.meta.url), 'utf8')
 
-/** Names of an interface's own fields, read from its source: types are gone when a test runs. */
+/** Reads the names of an interface's own fields from its source, because types do not exist at run time. */
 function fieldsOf(name: string): readonly string[] {
   const body = new RegExp(`export interface ${name}\\b[^{]*\\{([^]*?)\\n\\}`).exec(SOURCE)?.[1]
   assert.ok(body !== undefined, `${name} is not declared`)

@@ -22,7 +22,7 @@ test('a restart keeps the task if its grace period ends while the exit is being 
 
   const restart = ending.restart(container, { timeoutSeconds: 1 })
   await settle()
-  // As the engine does it: the status first, then the network and the mounts are released, then the end is told.
+  // The engine's order: set the status, release the network and the mounts, then report the end.
   const released = Promise.withResolvers<undefined>()
   const end = container.queue.run(async () => {
     container.progress.status = 'exited'

@@ -1,4 +1,4 @@
-/** A create request made whole with plain defaults, for the tables of this folder. */
+/** A create request with simple defaults, for the tests in this folder. */
 import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
 import type { ImageConfig } from '../../../src/engine-api/images.ts'
 import { completeRequest, type CompleteRequest } from '../../../src/engine/create/create-request.ts'

@@ -1,4 +1,4 @@
-/** The check of client histories finds what it is there for. */
+/** The check of client histories detects each kind of violation. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SetHistory, type Addition } from '../../kit/set-history.ts'

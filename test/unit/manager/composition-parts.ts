@@ -1,11 +1,11 @@
-/** What a manager needs of the network in a test that has none. */
+/** Substitutes for the network components of a manager. */
 import { unavailable } from '../../../src/base/errors.ts'
 import { channelPair, type RelayConnector } from '../../../src/manager/dispatcher/index.ts'
 
 export { RotatingCredentials } from '../../../src/manager/rpc/index.ts'
 export type { Caller, ManagerCaller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/index.ts'
 
-/** A relay that never comes about: there are no agents whose news it would carry. */
+/** The relay never connects, because there are no agents. */
 export const unavailableManager: RelayConnector = {
   open() {
     const { near, far } = channelPair<never, never>()

@@ -1,4 +1,4 @@
-/** Whole managers on one fake clock, network and disk: nothing of them needs a process, a socket or the time of day. */
+/** Complete managers with a fake clock, network and disk. They need no process, socket or wall clock. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { CAService } from '../../../proto/gen/ca.ts'
@@ -37,8 +37,8 @@ import { SimDisk } from '../../sim/disk.ts'
 
 type Method = ServiceDefinitionOf[string]
 
-/** Of the fake clock, which runs far ahead while a signature is really computed. */
-const PATIENCE_MS = 1_200_000
+/** In fake time, which runs far ahead while a real signature is computed. */
+const TIMEOUT_MS = 1_200_000
 
 class Group implements ManagerCaller {
   readonly clock = new SimClock()
@@ -87,7 +87,7 @@ class Group implements ManagerCaller {
     return manager
   }
 
-  /** As the gRPC server of another manager does, without gRPC. */
+  /** Calls another manager's handler directly, as its gRPC server would. */
   call(address: string, method: Method, request: unknown, caller: Caller): Promise<unknown> {
     const manager = this.managers.get(address)
     if (!manager) return Promise.reject(new Error(`no manager at ${address}`))
@@ -112,7 +112,7 @@ class Group implements ManagerCaller {
     return { kind: 'node', nodeId, role: 'manager', address: '10.0.0.2:1' }
   }
 
-  /** The second manager of the group, which votes. */
+  /** Joins a second manager as a voter. */
   async joined(one: Manager, first: Member, joiner: Extract<Caller, { readonly kind: 'node' }>): Promise<Manager> {
     const reply = await this.ask<{ readonly raftId: number }>(one, MembershipService.join, joinRequest, joiner)
     assert.equal(reply.raftId, 2)
@@ -126,7 +126,7 @@ class Group implements ManagerCaller {
     this.managers.clear()
   }
 
-  /** A call to one of the managers, and the clock moved until it is answered. */
+  /** Calls a manager, and advances the clock until it answers. */
   async ask<T>(manager: Manager, method: Method, request: unknown, caller: Caller = { kind: 'local' }): Promise<T> {
     const reply = manager.leaderProxy.serve(method, request, { caller, signal: new AbortController().signal }, () =>
       handle(manager, method, request, caller),
@@ -140,12 +140,12 @@ class Group implements ManagerCaller {
       () => (done = true),
       () => (done = true),
     )
-    await this.clock.runUntil(() => done, PATIENCE_MS)
+    await this.clock.runUntil(() => done, TIMEOUT_MS)
     return promise
   }
 
   until(what: string, fits: () => boolean): Promise<void> {
-    return this.clock.runUntil(fits, PATIENCE_MS).then(() => assert.ok(fits(), what))
+    return this.clock.runUntil(fits, TIMEOUT_MS).then(() => assert.ok(fits(), what))
   }
 }
 
@@ -179,7 +179,7 @@ async function seedOf(self: Member, root: RootMaterial): Promise<{ readonly clus
   const place = { defaultAddressPool: [], subnetSize: 0, dataPathPort: 0 }
   const material = { rootCertificatePem: root.certificatePem, rootKeyPem: root.keyPem }
   return {
-    // As after an upgrade from the release before.
+    // The state after an upgrade from the previous release.
     cluster: {
       ...newCluster({ clusterId: 'c1', spec: completeSpec(undefined), ...material, ...place }, systemRandom),
       featureLevel: FEATURE_LEVEL - 1,
@@ -219,7 +219,7 @@ describe('managers, composed', () => {
     )
     const two = await group.joined(one, first, joiner)
 
-    // Asked of the follower, served by the leader.
+    // The follower forwards the call to the leader.
     const node = await group.ask<Node>(two, ControlService.getNode, { reference: 'm1' })
     assert.equal(node.manager?.leader, true)
     const spec = {
@@ -251,7 +251,7 @@ describe('managers, composed', () => {
     await group.until('the other leads', () => two.leadership.leader()?.here === true)
     await group.settle(two.raft.transferLeadership(1))
     await group.until('the recovered one leads again', () => one.leadership.leader()?.here === true)
-    // A write behind those of the takeover.
+    // This write follows the new leader's own writes.
     await group.ask(one, ControlService.createConfig, {
       spec: ConfigSpec.fromPartial({ annotations: { name: 'after' }, data: Buffer.from('x') }),
     })

@@ -241,7 +241,7 @@ describe('the protocol', () => {
     const queryFor = (name: string): Buffer =>
       encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name }] })
     try {
-      // As many as a socket's buffer takes, then one that is answered once they are under way.
+      // Send as many queries as a socket's buffer holds, then one whose answer shows that they were read.
       for (let sent = 0; sent < 2_000; sent += 50) {
         for (let index = 0; index < 50; index += 1) attacker.send(queryFor(`${sent + index}.slow.example.com`))
         attacker.send(queryFor('bob'))
@@ -296,7 +296,7 @@ describe('the protocol', () => {
       attacker.pause()
       attacker.on('error', () => undefined)
       attacker.write(Buffer.concat(Array.from({ length: asked }, () => queryFor('crowd'))))
-      // Meanwhile the server has its turns.
+      // Let the server run meanwhile.
       for (let turn = 0; turn < 300; turn += 1) {
         other.write(queryFor('bob'))
         await once(other, 'data')

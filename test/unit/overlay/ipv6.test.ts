@@ -1,4 +1,4 @@
-/** IPv6 addresses, and how they go with those of IPv4. */
+/** IPv6 addresses, and their pairing with IPv4 addresses. */
 import assert from 'node:assert/strict'
 import { isIPv6 } from 'node:net'
 import { describe, it } from 'node:test'

@@ -1,8 +1,6 @@
 /**
- * Transcripts of plans: what the host and the containers are told when the wanted state changes.
- *
- * A transcript (test/scenarios/overlay/*.txt) is blocks of commands, each block closed by `----` and followed by the
- * whole plan that it leads to. `REWRITE=1` writes the plans anew.
+ * Transcripts of the plans for the host and the containers when the wanted state changes. Each block of
+ * test/scenarios/overlay/*.txt has commands, `----`, and the complete plan. `REWRITE=1` writes the plans again.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'

@@ -146,7 +146,7 @@ test('leadership is transferred to a live member, although a dead one has an equ
   const cluster = new SimCluster({ seed: 8 })
   await cluster.form(3)
   await cluster.clock.run(1000)
-  // No connection breaks: only its silence tells.
+  // No connection breaks, so only the missing heartbeats show the failure.
   cluster.nodes.get(2)?.machineState.stop()
   await cluster.clock.run(350)
   await cluster.settle(cluster.driver(1).transferLeadership(), 1000)
@@ -206,7 +206,7 @@ test('a voter that knows the one survivor only as a learner learns that the grou
   await cluster.form(3)
   await cluster.start(4, { mode: 'join', peers: [memberNumber(1)] })
   await cluster.settle(cluster.driver(1).addLearner(memberNumber(4)), 5000)
-  // With the next writes lies on the disks that it was committed.
+  // The next writes also store the commit index on the disks.
   for (const value of ['a', 'b', 'c']) await cluster.settle(cluster.driver(1).propose(bytes(value)), 5000)
   await cluster.clock.run(1000)
   for (const raftId of [1, 2, 3, 4]) cluster.crash(raftId, false)
@@ -354,7 +354,7 @@ for (const slow of [[1], [2, 3], [1, 2, 3]]) {
     isSlow = true
     const { term } = cluster.driver(1).status()
     for (let round = 0; round < 30; round += 1) {
-      // The leader's own disk and those of two followers together hold a write up; one slow one does not.
+      // One slow disk does not delay a write. The disks of the leader and two followers together do.
       await cluster.settle(
         Promise.all(Array.from({ length: 20 }, (_, at) => cluster.driver(1).propose(bytes(`${round}.${at}`)))),
         10_000,

@@ -1,6 +1,4 @@
-/**
- * How followers hear of a commit: with the entries of the same round where there are any, else in a message of its own.
- */
+/** Followers learn the commit index with the entries of the same round, or else in a separate message. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { message, RaftCore, type Message } from '../../../src/manager/raft/core/index.ts'
@@ -13,7 +11,7 @@ const LIMITS = {
   maxUncommittedBytes: 100_000,
 }
 
-/** Leader 1 of 1, 2 and 3, whose first entry is committed and known to be. */
+/** Returns member 1 as the leader of 1, 2 and 3. All members know that its first entry is committed. */
 function leader(): RaftCore {
   const members = [1, 2, 3].map((raftId) => ({
     raftId,
@@ -38,7 +36,7 @@ function leader(): RaftCore {
   return core
 }
 
-/** What the core wants sent; its writes are durable at once. */
+/** Returns the messages of the core. Its writes are durable at once. */
 function round(core: RaftCore): readonly Message[] {
   const sent: Message[] = []
   while (core.hasReady()) {
@@ -59,7 +57,7 @@ function answer(core: RaftCore): void {
     core.step(message('append-response', 1, { from, term: core.term, index: core.log.lastIndex }))
 }
 
-/** As the caller of the core does it some milliseconds after a commit. */
+/** Announces the commit index, as the driver does a few milliseconds after a commit. */
 function tell(core: RaftCore): readonly Message[] {
   if (core.hasUnannouncedCommit) core.announceCommit(core.log.committed)
   return round(core)

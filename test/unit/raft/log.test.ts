@@ -181,7 +181,7 @@ test('a cut tail stays known over further restarts until the member has caught u
   assert.equal(second.initial?.hardState.catchingUp, true)
 })
 
-/** A snapshot file is whole, and the process ended before the log heard of it. */
+/** The process ended after it wrote a complete snapshot, but before it updated the log. */
 async function snapshotThatTheLogMissed(bench: Bench, index: number, term: number): Promise<void> {
   const meta = { index, term, members: [] }
   const writer = await bench.run(SnapshotWriter.create(bench.disk.mount(), KEYS.current, bench.random, meta, '1'))

@@ -1,7 +1,4 @@
-/**
- * What a member that is malicious or confused may say to a core: whatever it is, the core does not throw, and keeps
- * what was committed.
- */
+/** Whatever a malicious or faulty member sends, the core does not throw and keeps the committed entries. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import fc from 'fast-check'
@@ -67,7 +64,7 @@ function coreOfThree(seed: number): RaftCore {
   )
 }
 
-/** Carries out what the core asks for on a disk that never fails; what it sends goes nowhere. */
+/** Executes the core's requests with a disk that never fails. Messages are discarded. */
 function settle(core: RaftCore, seen: Entry[]): void {
   for (let round = 0; core.hasReady(); round += 1) {
     assert.ok(round < 100, 'the core is never done')
@@ -263,7 +260,7 @@ describe('impossible messages are refused:', () => {
 })
 
 test('a member accepts the leader that it voted for, even if its configuration lists only itself', () => {
-  // It made the other a voter, and the news that this was committed was not on its disk when it ended.
+  // The node promoted the other member, and crashed before it stored that this was committed.
   const promotion: Entry = { index: 4, term: 2, type: 'membership', data: encodeChange({ kind: 'promote', raftId: 2 }) }
   const core = new RaftCore(coreOfThree(1).options, {
     hardState: { term: 3, vote: 2, commit: 3, catchingUp: false },
@@ -297,7 +294,7 @@ test('the leader of a single-member cluster cannot be deposed', () => {
       /only this member/,
     )
   }
-  // A member that was removed, and never heard of it, is told so.
+  // A removed member that missed its removal is notified.
   assert.equal(implausible(alone(), message('pre-vote', 1, { from: 2, term: 9 })), undefined)
 })
 
@@ -332,7 +329,7 @@ const data = fc.oneof(
     .map(text),
   fc.constant(encodeChange({ kind: 'remove', raftId: 3 })),
 )
-/** Whole runs are likelier to be believed than entries on their own. */
+/** Consecutive entries pass the checks more often than random ones. */
 const entries = fc.oneof(
   fc.array(
     fc.record({ index: number, term: number, type: fc.constantFrom('normal' as const, 'membership' as const), data }),
@@ -365,7 +362,7 @@ const anyMessage = fc
     snapshot,
   })
   .map((said): Message => said)
-/** What happens besides: time passes, or somebody proposes. */
+/** Other events: ticks and proposals. */
 const step = fc.oneof(
   { weight: 8, arbitrary: anyMessage },
   { weight: 1, arbitrary: fc.constant('tick' as const) },

@@ -1,4 +1,4 @@
-/** A slice of the simulation; `npm run sim -- --seeds A..B` runs as much as one has time for. */
+/** A short run of the simulation. `npm run sim -- --seeds A..B` runs more seeds. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runRaftSeed } from '../../sim/raft-run.ts'

@@ -8,7 +8,7 @@ const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' } as con
 const DAY_MS = 86_400_000
 
 export interface TestCa {
-  /** `organization` other than the authority's own: as no honest authority would issue it. */
+  /** Set `organization` to issue a certificate that no correct authority would issue. */
   issue(nodeId: string, role: string, organization?: string): Promise<RaftCredentials>
 }
 

@@ -26,7 +26,7 @@ class Endpoint extends EventEmitter {
   port = 0
   received: Message[] = []
   chunks: Uint8Array[] = []
-  /** Bytes that an earlier attempt is said to have brought. */
+  /** Bytes that the receiver claims to have from an earlier attempt. */
   offset = 0
   finished = false
 
@@ -200,7 +200,7 @@ for (const kind of KINDS) {
   })
 }
 
-/** Resolves with the facts of the first record that says `message`. */
+/** Resolves with the facts of the first log record with this message. */
 function heard(message: string): { readonly logger: Logger; readonly said: Promise<object> } {
   const records = new EventEmitter()
   const note = (facts: object, text: string): void => void records.emit(text, facts)
@@ -208,7 +208,7 @@ function heard(message: string): { readonly logger: Logger; readonly said: Promi
   return { logger, said: once(records, message).then(([facts]) => facts as object) }
 }
 
-/** A listening transport over TCP as member 1, and what it complains about. */
+/** Starts a TCP transport as member 1, and records its warnings. */
 async function listening(): Promise<{
   readonly port: number
   readonly refusal: Promise<object>
@@ -296,7 +296,7 @@ describe('a transport cuts off a member', () => {
 test('a member from before a recovery is notified of its removal, and its messages are dropped', async () => {
   const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
   const [survivor, old] = [heard('a raft connection was refused'), heard('a raft connection was refused')]
-  // The survivor is under the id that the others know it by.
+  // The survivor keeps the id that the others know.
   const a = new Endpoint(
     memberAt(1),
     createTcpTransport({ ...at, self: memberAt(1), logger: survivor.logger, recoveredAtMs: 5 }),
@@ -321,7 +321,7 @@ test('a removed node is notified and its messages are dropped, although its cert
   const cut = once(b, 'removed')
   a.transport.refuseNodes({ removed: ['node2'], demoted: {} })
   await cut
-  // It connects again and again, and speaks as a leader.
+  // It keeps reconnecting, and sends messages as a leader.
   const again = once(b, 'removed')
   b.transport.setPeers([])
   b.transport.setPeers([memberAt(1, a.port)])
@@ -344,7 +344,7 @@ test('a demoted node is heard only with a certificate from after its demotion', 
   await greeted
 })
 
-test('a member is heard from a new address only when it no longer answers at the old one', async () => {
+test('a member is accepted at a new address only when it no longer answers at the old one', async () => {
   const { port, refusal, received } = await listening()
   const at = { listen: { host: '127.0.0.1', port: 0 }, clock: systemClock(), random: systemRandom }
   const start = async (self: Member): Promise<Endpoint> => {
@@ -363,7 +363,7 @@ test('a member is heard from a new address only when it no longer answers at the
   assert.partialDeepStrictEqual(moved, [{ address: '127.0.0.2:2377' }])
 })
 
-test('a node that has claimed a free member id is not heard when another node gets it', async () => {
+test('a node that has claimed a free member id is ignored when another node gets it', async () => {
   const [a, b] = await connected({ name: 'over TLS', make: tlsTransports })
   b.transport.send([message('heartbeat', 1, { from: 2, term: 1 })])
   await a.receive(1)

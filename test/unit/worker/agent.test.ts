@@ -14,7 +14,7 @@ import { ManualClock, settle } from '../../kit/manual-clock.ts'
 
 const PERIOD_MS = 5_000
 
-/** A manager that welcomes every session, and whose heartbeats are the test's. */
+/** A manager that accepts every session. The test answers the heartbeats. */
 class World {
   readonly clock = new ManualClock()
   readonly targets: HeartbeatTarget[] = []
@@ -106,7 +106,7 @@ test('the wait for the first heartbeat grows after each failure', async () => {
   world.hear('lost')
   await world.clock.advance(20_000)
   assert.deepEqual(
-    world.targets.map(({ timeoutMs: patienceMs }) => patienceMs / 1_000),
+    world.targets.map(({ timeoutMs: timeoutMs }) => timeoutMs / 1_000),
     [3, 6, 12, 24, 24, 24, 3],
   )
   await world.agent.stop()

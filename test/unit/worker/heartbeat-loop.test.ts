@@ -1,4 +1,4 @@
-/** When an agent's heartbeats leave. */
+/** When an agent sends its heartbeats. */
 import assert from 'node:assert/strict'
 import { EventEmitter } from 'node:events'
 import { test } from 'node:test'

@@ -22,7 +22,7 @@ class World {
     this.watch.follow(nodeIds.map((nodeId) => ({ nodeId, address: nodeId })))
   }
 
-  /** Whom it asked in these seconds. */
+  /** Advances the time, and returns the addresses that were probed. */
   async during(seconds: number): Promise<readonly string[]> {
     this.asked = []
     await this.clock.advance(seconds * 1_000)

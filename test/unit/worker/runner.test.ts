@@ -158,7 +158,7 @@ test('a container that cannot be removed for minutes is removed when the disk wo
   assert.deepEqual(executor.containers, [])
 })
 
-test('a manager that missed a status hears it again', async () => {
+test('a status that a manager missed is sent again', async () => {
   const { tasks, reported } = setUp()
   const task = assignedTask({ id: 't1', nodeId: 'w1' })
   tasks.put(task)

@@ -1,4 +1,4 @@
-/** Walks the table of fields: each has its effect, is refused by its name, or is left to newer clients. */
+/** Each row in the table of fields has its effect, is refused with its name, or is only for newer clients. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
@@ -8,7 +8,7 @@ import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/conv
 
 const NEWEST = 55
 
-/** Values where not any will do. */
+/** Values for fields that do not accept every value. */
 const VALUES: Readonly<Record<string, unknown>> = {
   'EndpointSpec.Mode': 'dnsrr',
   'EndpointSpec.Ports[].Protocol': 'udp',
@@ -27,7 +27,7 @@ const VALUES: Readonly<Record<string, unknown>> = {
   'TaskTemplate.ContainerSpec.Privileges.Seccomp.Profile': Buffer.from('{}').toString('base64'),
   'TaskTemplate.ContainerSpec.Privileges.AppArmor.Mode': 'disabled',
 }
-/** What a field cannot do without. */
+/** Other fields that a field needs. */
 const COMPANIONS: Readonly<Record<string, readonly (readonly [string, unknown])[]>> = {
   'TaskTemplate.ContainerSpec.Privileges.Seccomp.Profile': [
     ['TaskTemplate.ContainerSpec.Privileges.Seccomp.Mode', 'custom'],

@@ -9,7 +9,7 @@ const slotOf = (task: Parameters<typeof Task.fromPartial>[0]): number | undefine
 
 test('slots of a service begin at 1, those of a replicated job at 0, where docker looks for them', () => {
   assert.equal(slotOf({ slot: 1 }), 1)
-  // Go leaves out a zero, and so reads one.
+  // Go omits a zero, and reads a missing field as zero.
   assert.equal(slotOf({ slot: 1, jobIteration: 0 }), undefined)
   assert.equal(slotOf({ slot: 5, jobIteration: 3 }), 4)
 })

@@ -1,4 +1,4 @@
-/** What becomes of a node's agent. */
+/** When a node's agent starts, stops or reconnects. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { planAgent, type AgentIdentity } from '../../../../src/daemon/node/agent-plan.ts'

@@ -1,4 +1,4 @@
-/** How a node follows what the cluster says of it. */
+/** How a node follows the role and certificates that the cluster assigns. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ManagerPhase } from '../../../../proto/gen/local.ts'

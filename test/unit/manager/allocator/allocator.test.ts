@@ -151,7 +151,7 @@ test('the subnet and VNI of a removed network are not reused until its tasks hav
   const of = await service(cluster, 'web', onNetworks('old'))
   const stopping = await task(cluster, of)
   await cluster.control.removeService({ reference: 'web', force: false }, call)
-  // As the orchestrator says of a service that is gone.
+  // The orchestrator does this for the tasks of a removed service.
   await cluster.store.update((view) =>
     view.update('task', { ...(current(cluster, stopping.id) as Task), desiredState: TaskState.REMOVE }),
   )
@@ -165,7 +165,7 @@ test('the subnet and VNI of a removed network are not reused until its tasks hav
   assert.equal(new Set([removed, second, third].map(({ vni }) => vni)).size, 3)
   const waiting = await network(cluster, 'last')
   assert.equal(waiting.allocationError, 'no free subnet in the default address pools')
-  // As the next leader does.
+  // Simulate a new leader.
   await cluster.allocator.stop()
   await cluster.allocator.start()
   await cluster.settle()
@@ -250,7 +250,7 @@ test('the address of a task on a silent node stays taken, under the next leader 
       assert.deepEqual(addressesOf(held), ['10.99.0.3/29'])
       await setStatus(cluster, held.id, TaskState.RUNNING)
       await setNode(cluster, 'n1', NodeState.DOWN)
-      // As when its slot is scaled away: the reaper takes it out of the store as soon as nothing of it can run.
+      // Simulate scaling down: the reaper deletes the task as soon as it cannot run any more.
       await cluster.store.update((view) =>
         view.update('task', { ...(current(cluster, held.id) as Task), desiredState: TaskState.REMOVE }),
       )
@@ -279,7 +279,7 @@ test('a new leader also reuses freed addresses last', async () => {
   const of = await service(cluster, 'web', onNetworks('a'))
   const tasks = [await task(cluster, of, 1), await task(cluster, of, 2), await task(cluster, of, 3)]
   assert.deepEqual(tasks.flatMap(addressesOf), ['10.99.0.3/29', '10.99.0.4/29', '10.99.0.5/29'])
-  // The last one first: alone it would look as if it had never been given.
+  // Release the last address first. Alone, it would look as if it had never been allocated.
   for (const { id } of [...tasks].reverse()) {
     cluster.clock.advance(1_000)
     await setStatus(cluster, id, TaskState.SHUTDOWN)
@@ -292,7 +292,7 @@ test('a new leader also reuses freed addresses last', async () => {
   await cluster.stop()
 })
 
-/** A leader's allocator and reaper in the place of those before. */
+/** Replaces the allocator and the reaper, as a new leader does. */
 async function lead(cluster: TestCluster): Promise<{ resign(): Promise<void> }> {
   await cluster.allocator.stop()
   const components = { store: cluster.store, clock: cluster.clock, random: seededRandom(3), logger: silentLogger }

@@ -20,7 +20,7 @@ async function bytesOf(source: AsyncIterable<Uint8Array>): Promise<Buffer> {
   return Buffer.concat(all)
 }
 
-/** In pieces of a size that fits nothing. */
+/** Splits the bytes at a size that matches no boundary of the format. */
 async function* streamed(bytes: Buffer, size = 7): AsyncGenerator<Uint8Array, void> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
 }

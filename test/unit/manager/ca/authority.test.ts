@@ -115,11 +115,11 @@ describe('the certificate authority', () => {
   })
 })
 
-/** The key of one request under the signature of another: the signature's bytes are the last of the DER. */
+/** Combines the key of one request with the signature of another. The signature is at the end of the DER. */
 function swapSignature(csrPem: string, otherPem: string): string {
   const der = Buffer.from(csrPem.replaceAll(/-----.*-----|\s/g, ''), 'base64')
   const other = Buffer.from(otherPem.replaceAll(/-----.*-----|\s/g, ''), 'base64')
-  // 32 bytes from the end lie within s of the other's signature, whatever the lengths of r and s.
+  // The last 32 bytes belong to the signature's value s, whatever the lengths of r and s.
   other.subarray(other.length - 32).copy(der, der.length - 32)
   return `-----BEGIN CERTIFICATE REQUEST-----\n${der.toString('base64')}\n-----END CERTIFICATE REQUEST-----\n`
 }

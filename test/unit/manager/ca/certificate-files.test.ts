@@ -57,8 +57,7 @@ describe('certificates on disk', () => {
     await files.write(next)
     await rename(keyFile, `${keyFile}.next`)
     await files.write(before)
-    // The state in the middle of a write: the new key is there, the old one beside it, the certificate still the old
-    // one.
+    // Simulate an interrupted write: the new key and the previous key exist, but the certificate is still the old one.
     await rename(keyFile, `${keyFile}.previous`)
     await rename(`${keyFile}.next`, keyFile)
     assert.equal((await files.read())?.privateKey, kept)

@@ -52,7 +52,7 @@ function clusterOf(root: RootMaterial, change: Partial<ClusterSpec> = {}): Clust
   })
 }
 
-/** What a handshake says of that certificate when only `ca` is trusted; 'trusted' when nothing. */
+/** Returns the handshake's error for the certificate when only `ca` is trusted, or 'trusted'. */
 async function handshake(
   own: { readonly certificate: string; readonly privateKey: string },
   ca: string,
@@ -87,7 +87,7 @@ describe('a cross-signed root', () => {
   })
   after(() => rmSync(folder, { recursive: true }))
 
-  /** As a user makes one by hand. */
+  /** Creates a root with openssl, as a user would. */
   function opensslRoot(name: string, key: readonly string[]): RootMaterial {
     const [keyFile, file] = [path.join(folder, `${name}.key`), path.join(folder, `${name}.crt`)]
     execFileSync(
@@ -300,7 +300,7 @@ describe('the effect of an update on the root', () => {
   })
 })
 
-describe('what a node does with a root that it is told of', () => {
+describe('a node that is offered a root certificate', () => {
   test('keeps its own, adopts the one that its certificate leads to, renews for any other, and never goes back', async () => {
     const [old, next, strange] = [await newRoot(), await newRoot(), await newRoot()]
     const leaf = await leafOf(next)
@@ -414,7 +414,7 @@ describe('the loop of the rotation', () => {
 
   const stateOf = (store: Store, id: string): IssuanceState | undefined =>
     store.view((view) => view.get('node', id)?.certificate?.state)
-  /** As its agent does with the next session. */
+  /** Updates a node as its agent does in the next session. */
   async function report(store: Store, id: string, certificatePem: string): Promise<void> {
     const key = publicKeyOf(new X509Certificate(certificatePem))
     await store.update((view) => {

@@ -27,7 +27,7 @@ const CASES: readonly (readonly [expression: string, matches: boolean])[] = [
   ['node.ip==10.1.0.0/16', true],
   ['node.ip!=10.1.0.0/16', false],
   ['node.ip==10.2.0.0/16', false],
-  // Values without case, label keys with case; a missing label is the empty string.
+  // Values ignore case, but label keys do not. A missing label is the empty string.
   ['node.labels.disk==ssd', true],
   ['node.labels.Disk==ssd', false],
   ['node.labels.Zone==north', true],

@@ -1,5 +1,6 @@
 /**
- * Store, allocator, scheduler and verbs of one manager, in memory: entries are applied as soon as they are proposed.
+ * Store, allocator, scheduler and control API of one manager, in memory. Entries are applied as soon as they are
+ * proposed.
  */
 import { createAllocator } from '../../../../src/manager/allocator/index.ts'
 import { createControlHandlers, type ControlHandlers } from '../../../../src/manager/control/index.ts'
@@ -19,7 +20,7 @@ import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { systemClock, type Clock, type Timer } from '../../../../src/base/clock.ts'
 
-/** A clock that moves only when told to. */
+/** A clock that only the test advances. */
 export class ManualClock implements Clock {
   nowMs = 1_700_000_000_000
   readonly #timers = new Set<{ atMs: number; action: () => void }>()
@@ -110,7 +111,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
     await scheduler.start()
   }
   const settle = async (): Promise<void> => {
-    // Each turn lets every microtask that is due run; the loops are idle when the index stands still.
+    // Each turn runs all pending microtasks. The loops are idle when the index no longer changes.
     for (let before = -1; before !== store.view((view) => view.index);) {
       before = store.view((view) => view.index)
       for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve))

@@ -1,4 +1,4 @@
-/** What the verbs say of jobs. */
+/** How the control API reports jobs. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceList_TaskCounts } from '../../../../proto/gen/control.ts'

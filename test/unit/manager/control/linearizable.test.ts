@@ -8,7 +8,7 @@ import type { MountedService } from '../../../../src/manager/rpc/contract.ts'
 type Plain = (request: unknown, call: unknown) => Promise<unknown>
 const call = { caller: { kind: 'local' }, signal: new AbortController().signal }
 
-/** Every method of the control service, each telling when it was served. */
+/** Returns all methods of the control service. Each records its calls. */
 function traced(events: string[]): MountedService {
   const names = Object.keys(ControlService)
   const handlers = Object.fromEntries(

@@ -1,4 +1,4 @@
-/** What the verbs refuse, in which words, naming which field; and what they keep to themselves. */
+/** The control API's refusals with their messages and fields, and the data that it hides. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NetworkSpec, SecretSpec, type ContainerSpec, type Service } from '../../../../proto/gen/objects.ts'
@@ -294,7 +294,7 @@ test('an update without changes keeps the previous spec', async () => {
   })
   await create(cluster, 'web', withContainer({ image: 'one' }))
   await update(cluster, 'web', withPorts(81, 82))
-  // Clients have sets in an order of chance.
+  // Clients send sets in random order.
   const again = await update(cluster, 'web', withPorts(82, 81))
   assert.equal(
     again.previousSpec?.task?.runtime?.$case === 'container' && again.previousSpec.task.runtime.value.image,
@@ -311,7 +311,7 @@ test('an update of a job runs it again', async () => {
   await cluster.stop()
 })
 
-test('registry credentials are kept over updates and shown to nobody', async () => {
+test('registry credentials survive updates and are never returned', async () => {
   const cluster = await started()
   const shown = await create(cluster, 'web', withContainer({ registryAuth: 'secret-1' }))
   assert.doesNotMatch(JSON.stringify(shown), /secret-1/)

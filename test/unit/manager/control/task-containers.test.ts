@@ -1,4 +1,4 @@
-/** Which task's container a user means. */
+/** Finding a task's container by a name or id. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, Task, TaskState } from '../../../../proto/gen/objects.ts'

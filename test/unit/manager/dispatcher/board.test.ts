@@ -22,7 +22,7 @@ interface Fixture {
   readonly store: Store
   readonly board: AssignmentBoard
   write(change: (view: WriteView) => void): Promise<void>
-  /** What the node is told now, as `+kind id` and `-kind id`. */
+  /** Returns the node's pending changes, as `+kind id` and `-kind id`. */
   news(feed: NodeFeed): readonly string[]
 }
 

@@ -35,7 +35,7 @@ interface Manager {
   readonly dispatcher: Dispatcher
   readonly store: Store
   lead(leader: LeaderView): void
-  /** Its Raft node has stood still for so long. */
+  /** Reports that the manager's Raft node has stalled for this time. */
   stall(stalledMs: number): void
 }
 
@@ -46,7 +46,7 @@ interface Group {
   close(): Promise<void>
 }
 
-/** Managers whose relays are channels in one process; the first leads. */
+/** Creates managers with relays in one process. The first is the leader. */
 async function setUp(count: number): Promise<Group> {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()
@@ -119,7 +119,7 @@ interface TestSession {
   sequence: number
   tasks(): readonly string[]
   beat(): HeartbeatReply | undefined
-  /** The newest answer, asked for or not. */
+  /** Returns the newest heartbeat reply, whether or not a heartbeat caused it. */
   heard(): HeartbeatReply | undefined
 }
 
@@ -176,7 +176,7 @@ function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 
 const nodeState = (group: Group, id: string): NodeState | undefined =>
   group.managers[0]?.store.view((view) => view.get('node', id)?.status?.state)
 
-/** Lets time pass while these sessions beat twice a second. */
+/** Advances the time while these sessions send two heartbeats per second. */
 async function live(group: Group, forMs: number, sessions: readonly TestSession[]): Promise<void> {
   for (let at = 0; at < forMs; at += 500) {
     for (const session of sessions) session.beat()
@@ -400,7 +400,7 @@ test('a new heartbeat period reaches all agents at once and sets the timeout', a
   assert.equal(nodeState(group, 'w1'), NodeState.READY)
   await live(group, 2_000, sessions.slice(1))
   assert.equal(nodeState(group, 'w1'), NodeState.DOWN)
-  // Shorter again: nobody who beat as the long period asked is down for it.
+  // After the period is shortened, a node that still uses the long period is not declared down.
   await group.clock.advance(2_900)
   await setHeartbeat(group, 0.5)
   assert.equal(sessions[1]?.heard()?.periodMs, 500)

@@ -57,7 +57,7 @@ test('a stalled leader neither times out followers nor extends the time of dead 
   const alive = NODES.slice(1)
   await relay(400, alive)
   clock.stall(5_000)
-  // What is due fires before what has come meanwhile is read.
+  // Due timers fire before pending messages are read.
   await clock.advance(0)
   await relay(2_200, alive)
   assert.equal(stateOf('w1'), NodeState.READY)

@@ -4,7 +4,7 @@ import { Liveness } from '../../../../src/manager/dispatcher/leader/liveness.ts'
 
 const TIMINGS = { downAfterMs: 3_000, massDownAfterMs: 15_000, unknownAfterMs: 1_000, tickMs: 100 }
 
-/** Ticks like the hub does; `beating` nodes speak at every tick. */
+/** Ticks as the hub does. The `beating` nodes send a heartbeat at every tick. */
 function run(
   liveness: Liveness,
   fromMs: number,

@@ -1,6 +1,6 @@
 /**
- * Logs of tasks whose nodes answer, are silent, go away, or are gone: what there is comes, what is missing is named,
- * and the answer ends.
+ * Logs of tasks whose nodes answer, stay silent, disconnect or are gone. The response has all available lines, names
+ * the missing tasks, and ends.
  */
 import assert from 'node:assert/strict'
 import { beforeEach, describe, test } from 'node:test'
@@ -61,7 +61,7 @@ describe('logs of several nodes', () => {
     acceptedTaskIds: [],
   })
 
-  /** A session of the node, whose agent answers as soon as it was asked, or never. */
+  /** Adds a session whose agent answers at once or never. */
   function session(number: number, answers: boolean): () => void {
     const node = `node${String(number)}`
     const send = (frame: DispatcherFrame): void => {
@@ -73,7 +73,7 @@ describe('logs of several nodes', () => {
     return () => hub.closed(node, send)
   }
 
-  /** Asks with this manager, and with others that do not answer. */
+  /** Requests logs through this manager, while the other managers do not answer. */
   async function asked(
     work: () => Promise<void>,
     otherManagers = 0,

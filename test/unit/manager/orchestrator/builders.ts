@@ -1,4 +1,4 @@
-/** Short ways to say what a test is about. */
+/** Builders for the objects of these tests. */
 import {
   Node,
   NodeAvailability,

@@ -1,4 +1,4 @@
-/** Whole loops over a real store: what transcripts do not show. */
+/** Complete loops with a real store, for cases that the transcripts do not cover. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Node, Service, TaskState } from '../../../../proto/gen/objects.ts'
@@ -152,7 +152,7 @@ test('services with nothing to do are not written', async () => {
   await stopAll(loops)
 })
 
-test('tasks of a service that was removed while nobody led are removed', async () => {
+test('tasks of a service that was removed while there was no leader are removed', async () => {
   const { store, loops } = await start()
   await store.update((view) => view.create('service', web(3)))
   await rest(store)

@@ -1,4 +1,4 @@
-/** Which task of a service moves when a node has come. */
+/** Which task of a service moves when a node is added. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {

@@ -7,7 +7,7 @@ import { NOW_MS, task } from './builders.ts'
 const { COMPLETE, FAILED } = TaskState
 const { ANY, NONE, ON_FAILURE } = RestartCondition
 
-/** Tasks of one slot, made so many seconds ago, the last of which has just ended. */
+/** Creates the tasks of one slot with these ages in seconds. The last one has just ended. */
 function slot(
   policy: Partial<RestartPolicy>,
   ended: TaskState,

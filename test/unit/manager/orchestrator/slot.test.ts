@@ -32,7 +32,7 @@ interface Case {
   /** Node n1 unless told otherwise. */
   readonly nodes?: readonly Node[]
   readonly startFirst?: boolean
-  /** Ids that the service has outgrown. */
+  /** Ids of tasks with an outdated spec. */
   readonly dirty?: readonly string[]
   readonly steps: readonly string[]
   readonly occupied?: boolean

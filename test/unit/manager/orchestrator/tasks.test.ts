@@ -1,4 +1,4 @@
-/** The small deciders: what is outdated, what is reaped, drained, evicted. */
+/** The small decisions: which tasks are outdated, reaped, drained or evicted. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, TaskState, type DeepPartial, type Task } from '../../../../proto/gen/objects.ts'
@@ -55,7 +55,7 @@ const running = (image: string, more: DeepPartial<Task> = {}): Task =>
     ...more,
   })
 
-/** What one client leaves out and another sends. */
+/** Defaults that one client omits and another sends. */
 const inWords: DeepPartial<Service> = {
   specVersion: 2,
   spec: {

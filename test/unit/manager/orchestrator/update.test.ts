@@ -26,7 +26,7 @@ class Update {
     this.outdated = new Set(Array.from({ length: slots }, (_, at) => at + 1))
   }
 
-  /** Decides and begins what it says; the task of slot n is `t<n>`. */
+  /** Makes a decision and applies it. The task of slot n is `t<n>`. */
   decide(): UpdateDecision {
     const decision = decideUpdate({
       service: this.service,

@@ -23,7 +23,7 @@ describe('the authorisation table', () => {
     assert.deepEqual([...open].sort(), ['/essaim.v1.CA/GetRootCACertificate', '/essaim.v1.CA/IssueCertificate'])
   })
 
-  test('lets a worker speak to the dispatcher and the CA, attach containers of its own, and nothing else', () => {
+  test('lets a worker call the dispatcher and the CA, attach containers of its own, and nothing else', () => {
     const open = ruledPaths().filter((each) => refusal(each, CALLERS.worker) === undefined)
     assert.deepEqual([...new Set(open.map((each) => each.split('/')[1]))].sort(), [
       'essaim.v1.CA',

@@ -1,4 +1,4 @@
-/** Objects for the tests, whole but for what a test says. */
+/** Complete objects with defaults, which a test can override. */
 import { Network, Node, NodeState, Service, Task, TaskState } from '../../../../proto/gen/objects.ts'
 
 export interface NodeOptions {

@@ -1,4 +1,4 @@
-/** The loop between the core and the store: what goes wrong when decisions are written. */
+/** The loop between the scheduler's core and the store, when writing decisions fails. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeState, TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'

@@ -86,7 +86,7 @@ class Model {
   }
 }
 
-/** Who reserves nothing goes to a node, too, that has shrunk below what is reserved there. */
+/** A task without reservations also fits on a node that has less capacity than is reserved. */
 const hasRoom = (free: number, wanted = 0): boolean => wanted === 0 || free >= wanted
 
 const nodeOptions = fc.record({
@@ -203,7 +203,7 @@ function changeNode(core: SchedulerCore, model: Model, id: string, options: Node
   core.setNode(node)
 }
 
-/** So many changes that an index is not followed but built anew, or a pass is made without one. */
+/** Makes so many changes that an index is rebuilt, or a pass runs without it. */
 function churn(core: SchedulerCore, model: Model, pick: number): void {
   const node = model.nodes[pick % Math.max(1, model.nodes.length)]
   for (let time = 0; node !== undefined && time < 40; time += 1) core.setNode(node)

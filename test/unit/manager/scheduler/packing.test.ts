@@ -1,5 +1,6 @@
 /**
- * How many nodes `pack` needs, beside best-fit-decreasing that knows all tasks beforehand, and the bound of the sums.
+ * Compares the nodes that `pack` needs with best-fit-decreasing, which knows all tasks in advance, and with the lower
+ * bound.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,4 +1,4 @@
-/** The store against the plainest thing that could be one: a map that is copied and scanned. */
+/** Compares the store with a simple model: a map that is copied and scanned. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
@@ -30,7 +30,7 @@ const operation = fc.oneof(
 )
 type Operation = typeof operation extends fc.Arbitrary<infer T> ? T : never
 
-/** Does it, or throws as the store does and changes nothing more. */
+/** Applies the change, or throws as the store does. */
 function perform(view: WriteView, change: Operation): void {
   if (change.type === 'drop') view.remove('task', change.id)
   else if (change.type === 'task') put(view, 'task', taskOf(change, view.get('task', change.id)))
@@ -157,7 +157,7 @@ function open(): { readonly leader: Store; readonly follower: Store } {
   return { leader, follower }
 }
 
-/** Snapshots give way between chunks; here the next turn comes at once. */
+/** Snapshots yield between chunks. This clock continues at once. */
 const instantClock = new (class extends ManualClock {
   override after(_delayMs: number, action: () => void): { clear(): void } {
     queueMicrotask(action)

@@ -1,4 +1,4 @@
-/** The other end is a socket as conmon's, made here, that does what conmon does at the worst moment. */
+/** The peer is a socket that behaves like conmon's, with the worst possible timing. */
 import assert from 'node:assert/strict'
 import { closeSync, mkdtempSync, rmSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,7 +19,7 @@ const SHUT_RD = 0
 
 interface Attached extends Disposable {
   readonly attached: AttachSocket
-  /** conmon's end. */
+  /** The descriptor of conmon's end. */
   readonly far: number
   readonly output: () => string
   readonly ended: Promise<undefined>
@@ -78,7 +78,7 @@ test('output is also complete after the reader paused', async () => {
   session.attached.pause()
   const lines = Array.from({ length: 20 }, (_, index) => `line ${String(index)}\n`)
   for (const line of lines) writeSync(session.far, `\x02${line}`)
-  // Past the poll in which the first of them may be read.
+  // Wait beyond the poll in which the first packet may be read.
   for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve))
   closeSync(session.far)
   for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve))

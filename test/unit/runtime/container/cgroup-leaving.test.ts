@@ -33,7 +33,7 @@ test('processes are moved together in every hierarchy, shortly after the last st
   await clock.advance(499)
   assert.deepEqual(ways.map(moved), ['', ''])
   await clock.advance(1)
-  // What is under way is waited for too.
+  // `flush` also waits for work in progress.
   await leaving.flush()
   assert.deepEqual(ways.map(moved), [`${process.pid}${process.pid}`, `${process.pid}${process.pid}`])
   leaving.add(process.pid)

@@ -1,4 +1,4 @@
-/** The language of Dockerfiles: what is read, what is refused, and how. */
+/** Parsing of Dockerfiles, and its errors. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import {

@@ -10,8 +10,8 @@ const SILENT = unavailable('peer-silent', 'node a could not be asked')
 const UNKNOWN = notFound('manifest-unknown', 'manifest unknown')
 
 /**
- * Answers of the nodes one after another, the last for ever; a string is the image. Gives what came of it, and who was
- * asked when.
+ * The nodes give these answers in order, and repeat the last. A string is the image. Returns the result, and which node
+ * was asked when.
  */
 async function fetch(
   answers: readonly (string | Error)[],

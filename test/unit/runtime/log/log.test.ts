@@ -16,7 +16,7 @@ after(() => rmSync(folder, { recursive: true, force: true }))
 const line = (second: number, text: string, stream = 'stdout', kind = 'F'): string =>
   `2026-01-01T00:00:${String(second).padStart(2, '0')}.000000001+00:00 ${stream} ${kind} ${text}\n`
 const parseLogLine = (raw: Buffer): LogLine | undefined => new LogLineParser().parse(raw)
-/** As containers tell of their end. */
+/** Reports the end as a container does. */
 const onEnd =
   (ended: Promise<unknown>) =>
   (listener: () => void): (() => void) => {
@@ -120,7 +120,7 @@ for (const tail of [undefined, 1, 0]) {
       }
     })()
     await new Promise<void>((resolve) => setImmediate(resolve))
-    // The follower measures the file before its first line; what is appended later is its to tell.
+    // The follower measures the file before it yields the first line. It must also yield all that is appended later.
     while (tail !== 0 && seen.length === 0) await new Promise<void>((resolve) => setImmediate(resolve))
     if (tail === 0) await new Promise<void>((resolve) => setTimeout(resolve, 100))
     appendFileSync(path, line(2, 'two'))
@@ -171,7 +171,7 @@ test('no line is lost if the log rotates between opening and following', async (
       renameSync(number === 0 ? path : `${path}.${number}`, `${path}.${number + 1}`)
     writeFileSync(path, line(index + 2, text))
   }
-  // The watch has told of it by now.
+  // When this watcher has fired, the follower's watcher has fired too.
   const watcher = watch(folder)
   appendFileSync(join(folder, 'marker'), 'x')
   await once(watcher, 'change')

@@ -30,7 +30,7 @@ test('a log rotates and reports the error if the previous file cannot be compres
   writeFileSync(path, 'new'.repeat(10))
   writeFileSync(`${path}.1`, 'middle')
   writeFileSync(`${path}.2.gz`, 'oldest')
-  // No room for the compressed file: something stands where it would be written.
+  // A folder blocks the path of the compressed file.
   mkdirSync(`${path}.1.gz.part`)
   await assert.rejects(
     maybeRotate(path, folder, { kept: true, readable: true, maxBytes: 20, maxFiles: 3, compress: true }),

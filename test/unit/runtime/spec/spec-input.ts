@@ -1,4 +1,4 @@
-/** A plain container and a plain machine, for the tables of this folder. */
+/** A simple container and machine, for the tests in this folder. */
 import type { KernelFeatures, SpecInput } from '../../../../src/runtime/spec/index.ts'
 import { ALL_CAPABILITIES } from '../../../../src/runtime/spec/index.ts'
 
