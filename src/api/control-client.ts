@@ -37,7 +37,7 @@ export interface ControlClientOptions {
   readonly timeoutMs: number
 }
 
-export const DEFAULT_CONTROL_TIMEOUT_MS = 20_000
+const DEFAULT_CONTROL_TIMEOUT_MS = 20_000
 
 export function createControlClient(
   components: ControlClientComponents,
@@ -122,7 +122,7 @@ async function* streamed(
   }
 }
 
-export function notAManager(): EssaimError {
+function notAManager(): EssaimError {
   return new EssaimError({
     class: 'unavailable',
     code: 'not-a-manager',
@@ -148,7 +148,7 @@ const PLAIN_CODES = ['no-leader', 'not-a-manager']
 const AMBIGUOUS = /-ambiguous$/
 
 /** Returns the error with dockerd's message and HTTP status. Keeps its code and facts. */
-export function asDaemonError(error: EssaimError): EssaimError {
+function asDaemonError(error: EssaimError): EssaimError {
   if (error.class === 'not-found' || PLAIN_CODES.includes(error.code) || AMBIGUOUS.test(error.code)) return error
   // dockerd's managers return an error without a status here. gRPC reports it as "Unknown".
   const [name, status] =

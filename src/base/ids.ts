@@ -3,7 +3,7 @@ import { randomBytes, randomFillSync } from 'node:crypto'
 import type { Random } from './random.ts'
 
 /** Length of a cluster object's id: 25 base-36 digits hold 128 bits, as in swarm. */
-export const CLUSTER_ID_LENGTH = 25
+const CLUSTER_ID_LENGTH = 25
 
 /**
  * A call to OpenSSL costs more than the rest of creating an id. So random bytes are fetched for about 250 ids at once.

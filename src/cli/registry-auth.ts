@@ -9,7 +9,7 @@ import { configPath, readConfigFile, writeConfigFile, type ConfigFile } from './
 /** Docker Hub's credentials are stored under this name. */
 export const HUB = 'https://index.docker.io/v1/'
 
-export function registryOf(image: string): string {
+function registryOf(image: string): string {
   const [first = '', ...rest] = image.split('/')
   return rest.length > 0 && (/[.:]/.test(first) || first === 'localhost') ? first : HUB
 }

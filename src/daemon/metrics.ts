@@ -67,7 +67,8 @@ export class MetricsServer implements Startable {
     const registry = new prometheus.Registry()
     this.#actions = actionTimes(prometheus, registry)
     registerEngine(prometheus, registry, this.#components)
-    registerCluster(prometheus, registry, this.#components)
+    registerSwarmNode(prometheus, registry, this.#components)
+    registerManager(prometheus, registry, this.#components)
     prometheus.collectDefaultMetrics({ register: registry })
     this.#server = await this.#listen(registry)
     this.#components.logger.info({ address: this.#address }, 'metrics are served')
@@ -227,7 +228,24 @@ function registerEngine(prometheus: Prometheus, registry: Registry, parts: Metri
   })
 }
 
-function registerCluster(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
+function registerSwarmNode(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
+  gauge(prometheus, registry, {
+    name: 'swarm_node_info',
+    help: 'Information related to the swarm',
+    labels: ['swarm_id', 'node_id'],
+    read: (line) => {
+      const { nodeId, clusterId } = parts.swarm()
+      if (nodeId !== '') line.set({ swarm_id: clusterId, node_id: nodeId }, 1)
+    },
+  })
+  gauge(prometheus, registry, {
+    name: 'swarm_node_manager',
+    help: 'Whether this node is a manager or not',
+    read: (line) => line.set(parts.swarm().manager ? 1 : 0),
+  })
+}
+
+function registerManager(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
   // All gauges of one scrape share one answer of the manager. The first gauge asks, and the others wait for it.
   let asked: Promise<ManagerMetrics | undefined> | undefined
   const once = (): Promise<ManagerMetrics | undefined> => {
@@ -262,20 +280,6 @@ function registerCluster(prometheus: Prometheus, registry: Registry, parts: Metr
       },
     })
   }
-  gauge(prometheus, registry, {
-    name: 'swarm_node_info',
-    help: 'Information related to the swarm',
-    labels: ['swarm_id', 'node_id'],
-    read: (line) => {
-      const { nodeId, clusterId } = parts.swarm()
-      if (nodeId !== '') line.set({ swarm_id: clusterId, node_id: nodeId }, 1)
-    },
-  })
-  gauge(prometheus, registry, {
-    name: 'swarm_node_manager',
-    help: 'Whether this node is a manager or not',
-    read: (line) => line.set(parts.swarm().manager ? 1 : 0),
-  })
   number('swarm_manager_leader', 'Indicates if this manager node is a leader', ({ leader }) => (leader ? 1 : 0))
   byState('swarm_manager_nodes', 'The number of nodes', ({ nodesByState }) => nodesByState)
   byState(

@@ -8,7 +8,7 @@ import type { Leadership, LeaderView } from './rpc/index.ts'
 import type { LeaderLoop } from './store/index.ts'
 
 /** `here` is true only when the loops may run: all entries of the previous leader are applied. */
-export function leaderView(status: RaftStatus): LeaderView {
+function leaderView(status: RaftStatus): LeaderView {
   if (status.role === 'leader') return status.leaderReady ? { here: true } : undefined
   const { leader } = status
   return leader && leader.raftId !== status.raftId

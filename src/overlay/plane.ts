@@ -142,16 +142,7 @@ export class Plane implements NetworkPlane {
     const addresses = new AddressBook()
     const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))
     const ports = new PortHolder(kernel, relay)
-    const dns = new DnsServer({
-      clock,
-      logger,
-      source: {
-        sandbox: (id) => state.sandbox(id),
-        names: () => state.names(),
-        upstreams: (sandbox) =>
-          upstreamsFor(sandbox, upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)), state),
-      },
-    })
+    const dns = this.#dnsServer()
     const { bridge = {}, defaultPools: pools = [] } = this.#options
     const mtu = this.#options.mtu ?? DEFAULT_MTU
     const owner = this.#owner
@@ -206,6 +197,21 @@ export class Plane implements NetworkPlane {
       alone: (task) => this.#run(task),
     })
     return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
+  }
+
+  #dnsServer(): DnsServer {
+    const { clock, logger } = this.#options
+    const state = this.#state
+    return new DnsServer({
+      clock,
+      logger,
+      source: {
+        sandbox: (id) => state.sandbox(id),
+        names: () => state.names(),
+        upstreams: (sandbox) =>
+          upstreamsFor(sandbox, upstreamsOf(this.#hostResolver(), this.#dnsOf(sandbox.dns)), state),
+      },
+    })
   }
 
   async stop(): Promise<void> {

@@ -73,7 +73,7 @@ export function clusterNetworks(control: NetworkControl): SwarmNetworks {
 
 const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
 
-export function clusterNetworkToJson(network: Network): NetworkResource {
+function clusterNetworkToJson(network: Network): NetworkResource {
   const { spec } = network
   const ipam = network.ipam ?? spec?.ipam
   const vni: Readonly<Record<string, string>> = network.vni > 0 ? { [VNI_OPTION]: String(network.vni) } : {}
@@ -133,7 +133,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
-export function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
+function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(
       'config-only',

@@ -12,7 +12,7 @@ import { genericsToJson } from './task-spec.ts'
 
 const STATE_NAMES = new Map(Object.entries(TaskState).map(([name, state]) => [state, name.toLowerCase()]))
 
-export function taskStateName(state: TaskState): string {
+function taskStateName(state: TaskState): string {
   return STATE_NAMES.get(state) ?? 'new'
 }
 

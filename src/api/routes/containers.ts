@@ -42,37 +42,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
       handle: (ctx) => stats(ctx, engine, options),
     },
     { method: 'POST', path: '/containers/{id}/resize', handle: (ctx) => resize(ctx, engine) },
-    { method: 'POST', path: '/containers/{id}/start', handle: (ctx) => done(ctx, engine.startContainer(id(ctx))) },
-    {
-      method: 'POST',
-      path: '/containers/{id}/stop',
-      handle: (ctx) => done(ctx, engine.stopContainer(id(ctx), stopOptions(ctx))),
-    },
-    {
-      method: 'POST',
-      path: '/containers/{id}/restart',
-      handle: (ctx) => done(ctx, engine.restartContainer(id(ctx), stopOptions(ctx))),
-    },
-    {
-      method: 'POST',
-      path: '/containers/{id}/kill',
-      handle: (ctx) => done(ctx, engine.kill(id(ctx), ctx.query.text('signal') || 'SIGKILL')),
-    },
-    {
-      method: 'POST',
-      path: '/containers/{id}/update',
-      handle: async (ctx) =>
-        ctx.json(200, {
-          Warnings: (await engine.update(id(ctx), await bodyOf(ctx, 'POST /containers/{id}/update'))).warnings,
-        }),
-    },
-    {
-      method: 'POST',
-      path: '/containers/{id}/rename',
-      handle: (ctx) => done(ctx, engine.rename(id(ctx), ctx.query.text('name') ?? '')),
-    },
-    { method: 'POST', path: '/containers/{id}/pause', handle: (ctx) => done(ctx, engine.pause(id(ctx))) },
-    { method: 'POST', path: '/containers/{id}/unpause', handle: (ctx) => done(ctx, engine.unpause(id(ctx))) },
+    ...stateRoutes(engine),
     {
       method: 'POST',
       path: '/containers/{id}/attach',
@@ -105,6 +75,43 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     { method: 'HEAD', path: '/containers/{id}/archive', handle: (ctx) => statArchive(ctx, engine) },
     { method: 'GET', path: '/containers/{id}/archive', long: true, handle: (ctx) => getArchive(ctx, engine) },
     { method: 'PUT', path: '/containers/{id}/archive', long: true, handle: (ctx) => putArchive(ctx, engine) },
+  ]
+}
+
+/** The routes that change the state, the limits or the name of a container. */
+function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
+  return [
+    { method: 'POST', path: '/containers/{id}/start', handle: (ctx) => done(ctx, engine.startContainer(id(ctx))) },
+    {
+      method: 'POST',
+      path: '/containers/{id}/stop',
+      handle: (ctx) => done(ctx, engine.stopContainer(id(ctx), stopOptions(ctx))),
+    },
+    {
+      method: 'POST',
+      path: '/containers/{id}/restart',
+      handle: (ctx) => done(ctx, engine.restartContainer(id(ctx), stopOptions(ctx))),
+    },
+    {
+      method: 'POST',
+      path: '/containers/{id}/kill',
+      handle: (ctx) => done(ctx, engine.kill(id(ctx), ctx.query.text('signal') || 'SIGKILL')),
+    },
+    {
+      method: 'POST',
+      path: '/containers/{id}/update',
+      handle: async (ctx) =>
+        ctx.json(200, {
+          Warnings: (await engine.update(id(ctx), await bodyOf(ctx, 'POST /containers/{id}/update'))).warnings,
+        }),
+    },
+    {
+      method: 'POST',
+      path: '/containers/{id}/rename',
+      handle: (ctx) => done(ctx, engine.rename(id(ctx), ctx.query.text('name') ?? '')),
+    },
+    { method: 'POST', path: '/containers/{id}/pause', handle: (ctx) => done(ctx, engine.pause(id(ctx))) },
+    { method: 'POST', path: '/containers/{id}/unpause', handle: (ctx) => done(ctx, engine.unpause(id(ctx))) },
   ]
 }
 

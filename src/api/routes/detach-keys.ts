@@ -2,7 +2,7 @@
 import { Transform, type TransformCallback } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 
-export const DEFAULT_DETACH_KEYS: readonly number[] = [0x10, 0x11]
+const DEFAULT_DETACH_KEYS: readonly number[] = [0x10, 0x11]
 
 /**
  * Parses keys such as `ctrl-a,x`. Each key is one character, or `ctrl-` and one of a–z @ [ \ ] ^ _.

@@ -10,8 +10,8 @@ import type { ApiVersion, RouteContext } from '../route.ts'
 import { DetachFilter } from './detach-keys.ts'
 
 /** Clients before API 1.42 only know this media type, and use it for both formats. */
-export const RAW_STREAM = 'application/vnd.docker.raw-stream'
-export const MULTIPLEXED_STREAM = 'application/vnd.docker.multiplexed-stream'
+const RAW_STREAM = 'application/vnd.docker.raw-stream'
+const MULTIPLEXED_STREAM = 'application/vnd.docker.multiplexed-stream'
 
 const FIRST_WITH_MULTIPLEXED_TYPE = 42
 export const HEAD_BYTES = 8
@@ -39,7 +39,7 @@ export function frame(stream: 'stdout' | 'stderr', data: Buffer): Buffer {
 /**
  * Writes a chunk. Resolves with true when the client can receive more, and with false when the connection is closed.
  */
-export async function writeOut(out: Writable, data: Buffer, signal: AbortSignal): Promise<boolean> {
+async function writeOut(out: Writable, data: Buffer, signal: AbortSignal): Promise<boolean> {
   if (out.destroyed || out.writableEnded) return false
   if (out.write(data)) return true
   try {

@@ -258,7 +258,7 @@ const fileObject = object({
   template_driver: text,
 })
 
-export const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
+const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),

@@ -7,7 +7,7 @@ import { checkTty, consoleSize, converse, followWindowSize } from './conversatio
 import { parseDetachKeys } from './detach-keys.ts'
 import { detachKeysOf } from './run.ts'
 
-export function execBodyOf(command: readonly string[], values: OptionValues, env: NodeJS.ProcessEnv): Json {
+function execBodyOf(command: readonly string[], values: OptionValues, env: NodeJS.ProcessEnv): Json {
   const flags = new Flags(values)
   const attached = flags.flag('detach') !== true
   const environment = [

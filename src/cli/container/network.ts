@@ -53,7 +53,7 @@ function attachmentTo(target: string): Attachment {
   return { target, aliases: [], links: [], driverOpts: {}, linkLocal: [] }
 }
 
-export function parseAttachment(text: string): Attachment {
+function parseAttachment(text: string): Attachment {
   const attachment = attachmentTo(text)
   if (!text.includes('=')) return attachment
   attachment.target = ''

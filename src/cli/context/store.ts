@@ -22,7 +22,7 @@ export type TlsMaterial = Readonly<Record<string, Buffer>>
 export const DEFAULT_CONTEXT = 'default'
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.+-]+$/
 
-export const contextId = (name: string): string => createHash('sha256').update(name).digest('hex')
+const contextId = (name: string): string => createHash('sha256').update(name).digest('hex')
 export const metaFolder = (configDir: string, name: string): string => join(configDir, 'contexts/meta', contextId(name))
 export const tlsFolder = (configDir: string, name: string): string => join(configDir, 'contexts/tls', contextId(name))
 

@@ -203,7 +203,7 @@ function valuesOf(
 }
 
 /** Returns how many arguments a notation such as `<image> [command...]` allows. */
-export function argumentRange(notation: string | undefined): { readonly min: number; readonly max: number } {
+function argumentRange(notation: string | undefined): { readonly min: number; readonly max: number } {
   const words = (notation ?? '').split(' ').filter((word) => word !== '')
   return {
     min: words.filter((word) => word.startsWith('<')).length,

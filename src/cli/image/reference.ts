@@ -68,7 +68,7 @@ export function checkReference(reference: string): void {
 }
 
 /** Returns the short form of a reference, without the parts that `canonical` adds. */
-export function familiar(reference: string): string {
+function familiar(reference: string): string {
   return reference.replace(new RegExp(`^(?:index\\.)?${HUB.replace('.', '\\.')}/(?:${OFFICIAL}/(?=[^/]+$))?`), '')
 }
 

@@ -16,8 +16,7 @@ const SHORT_ID = 12
 const MAX_COMMAND = 20
 const MAX_MOUNT = 15
 
-export const CONTAINER_COLUMNS =
-  '{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}'
+const CONTAINER_COLUMNS = '{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Names}}'
 
 export function renderContainers(containers: readonly ContainerSummary[], options: ContainerListOptions): string {
   return renderListing(containers, {
@@ -28,7 +27,7 @@ export function renderContainers(containers: readonly ContainerSummary[], option
   })
 }
 
-export function containerFields({ nowMs, noTrunc }: ContainerListOptions): Fields<ContainerSummary> {
+function containerFields({ nowMs, noTrunc }: ContainerListOptions): Fields<ContainerSummary> {
   return {
     ID: ['CONTAINER ID', ({ Id }) => cutId(Id, noTrunc)],
     Names: ['NAMES', ({ Names }) => namesOf(Names, noTrunc)],

@@ -4,7 +4,7 @@ import type { Cell, Fields } from './listing.ts'
 type Labels = Readonly<Record<string, string>> | null | undefined
 
 /** Formats labels as `a=b,c=d`, sorted by key. */
-export function labelsText(labels: Labels): string {
+function labelsText(labels: Labels): string {
   return Object.entries(labels ?? {})
     .map(([key, value]) => `${key}=${value}`)
     .sort()

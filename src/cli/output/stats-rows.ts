@@ -55,7 +55,7 @@ export function statsFields(noTrunc: boolean): Fields<StatsRow> {
 }
 
 /** Returns the CPU usage as a percentage of one CPU: two busy CPUs are 200 %. */
-export function cpuPercent({ cpu_stats: now, precpu_stats: before }: ContainerStats): number {
+function cpuPercent({ cpu_stats: now, precpu_stats: before }: ContainerStats): number {
   const used = now.cpu_usage.total_usage - before.cpu_usage.total_usage
   const machine = (now.system_cpu_usage ?? 0) - (before.system_cpu_usage ?? 0)
   const cpus = now.online_cpus ?? now.cpu_usage.percpu_usage?.length ?? 0

@@ -68,7 +68,7 @@ function parseShort(text: string, option: string): readonly PortConfigObject[] {
   }))
 }
 
-export function rangeOf(text: string, range: string): readonly number[] {
+function rangeOf(text: string, range: string): readonly number[] {
   const [low = '', high = low] = range.split('-', 2)
   const from = portNumber('publish', text, low)
   const to = portNumber('publish', text, high)

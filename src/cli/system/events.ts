@@ -6,7 +6,7 @@ import { compileTemplate } from '../template/index.ts'
 import { parseFilters, parseInstant } from '../values.ts'
 
 /** Formats an event: `2025-01-02T03:04:05.000000000Z container start ID (image=…, name=…)`. */
-export function eventLine({ timeNano, time, Type, Action, Actor }: EngineEvent): string {
+function eventLine({ timeNano, time, Type, Action, Actor }: EngineEvent): string {
   const attributes = Object.entries((Actor.Attributes as Readonly<Record<string, string>> | null) ?? {}).sort(
     ([a], [b]) => (a < b ? -1 : 1),
   )

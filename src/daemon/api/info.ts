@@ -80,11 +80,10 @@ export function versionReply(
 }
 
 export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
-  const { hostInfo: machine, configuration, version } = parts
+  const { hostInfo, configuration, version } = parts
   const { running, paused, stopped } = parts.containers()
   const tools = await parts.tools()
   const { devices, problems } = await parts.devices()
-  const has = (controller: string): boolean => machine.controllers.has(controller)
   return {
     ID: parts.id,
     Containers: running + paused + stopped,
@@ -93,60 +92,34 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     ContainersStopped: stopped,
     Images: parts.images(),
     Driver: 'overlay2',
-    DriverStatus: [
-      ['Backing Filesystem', backingFilesystem(configuration.dataRoot)],
-      ['Supports d_type', 'true'],
-      ['Native Overlay Diff', 'true'],
-    ],
-    Plugins: {
-      Volume: ['local', ...parts.plugins.directory.names('volumedriver')],
-      Network: [
-        'bridge',
-        'host',
-        'ipvlan',
-        'macvlan',
-        'null',
-        'overlay',
-        ...parts.plugins.directory.names('networkdriver'),
-      ],
-      Authorization: parts.plugins.authorization.names().length > 0 ? parts.plugins.authorization.names() : null,
-      Log: [...LOG_DRIVERS],
-    },
-    MemoryLimit: has('memory'),
-    SwapLimit: has('memory') && machine.swapAccounting,
-    CpuCfsPeriod: has('cpu'),
-    CpuCfsQuota: has('cpu'),
-    CPUShares: has('cpu'),
-    CPUSet: has('cpuset'),
-    PidsLimit: has('pids'),
-    IPv4Forwarding: readOr('/proc/sys/net/ipv4/ip_forward', '0').trim() === '1',
-    BridgeNfIptables: machine.bridgeNfIptables,
-    BridgeNfIp6tables: machine.bridgeNfIp6tables,
+    DriverStatus: driverStatus(configuration.dataRoot),
+    Plugins: pluginInfo(parts),
+    ...kernelSupport(hostInfo),
     Debug: configuration.logLevel === 'debug',
     NFd: readdirSync('/proc/self/fd').length,
-    OomKillDisable: machine.cgroupVersion === '1' && has('memory'),
+    OomKillDisable: hostInfo.cgroupVersion === '1' && hostInfo.controllers.has('memory'),
     NGoroutines: 0,
     SystemTime: new Date(parts.nowMs()).toISOString(),
     LoggingDriver: configuration.logDriver,
     CgroupDriver: 'cgroupfs',
-    CgroupVersion: machine.cgroupVersion,
+    CgroupVersion: hostInfo.cgroupVersion,
     NEventsListener: parts.eventListeners(),
-    KernelVersion: machine.kernelRelease,
-    OperatingSystem: machine.operatingSystem,
-    OSVersion: machine.osVersion,
+    KernelVersion: hostInfo.kernelRelease,
+    OperatingSystem: hostInfo.operatingSystem,
+    OSVersion: hostInfo.osVersion,
     OSType: 'linux',
-    Architecture: machine.architecture,
+    Architecture: hostInfo.architecture,
     IndexServerAddress: 'https://index.docker.io/v1/',
     RegistryConfig: registryConfig(configuration),
-    NCPU: machine.cpus,
-    MemTotal: machine.memoryBytes,
+    NCPU: hostInfo.cpus,
+    MemTotal: hostInfo.memoryBytes,
     GenericResources:
       configuration.genericResources.length === 0 ? null : configuration.genericResources.flatMap(parseGenericResource),
     DockerRootDir: configuration.dataRoot,
     HttpProxy: proxyOf('HTTP_PROXY'),
     HttpsProxy: proxyOf('HTTPS_PROXY'),
     NoProxy: process.env['NO_PROXY'] ?? process.env['no_proxy'] ?? '',
-    Name: machine.hostname,
+    Name: hostInfo.hostname,
     Labels: configuration.labels,
     ExperimentalBuild: configuration.experimental,
     ServerVersion: serverVersion(version),
@@ -166,13 +139,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     ...(devices.length > 0 && {
       DiscoveredDevices: devices.map(({ kind, name }) => ({ Source: 'cdi', ID: `${kind}=${name}` })),
     }),
-    SecurityOptions: [
-      ...(machine.apparmor ? ['name=apparmor'] : []),
-      `name=seccomp,profile=${configuration.seccompProfile}`,
-      ...(machine.cgroupVersion === '2' ? ['name=cgroupns'] : []),
-      ...(configuration.usernsRemap === '' ? [] : ['name=userns']),
-      ...(configuration.noNewPrivileges ? ['name=no-new-privileges'] : []),
-    ],
+    SecurityOptions: securityOptions(parts),
     ...(configuration.addressPools.length > 0 && {
       DefaultAddressPools: configuration.addressPools.map(({ base, size }) => ({ Base: base, Size: size })),
     }),
@@ -180,16 +147,57 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
   }
 }
 
-function warningsOf(
-  { hostInfo: machine, notices }: InfoParts,
-  cdiProblems: readonly string[],
-): readonly string[] | null {
+function driverStatus(dataRoot: string): SystemInfo['DriverStatus'] {
+  return [
+    ['Backing Filesystem', backingFilesystem(dataRoot)],
+    ['Supports d_type', 'true'],
+    ['Native Overlay Diff', 'true'],
+  ]
+}
+
+function pluginInfo({ plugins }: InfoParts): SystemInfo['Plugins'] {
+  return {
+    Volume: ['local', ...plugins.directory.names('volumedriver')],
+    Network: ['bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay', ...plugins.directory.names('networkdriver')],
+    Authorization: plugins.authorization.names().length > 0 ? plugins.authorization.names() : null,
+    Log: [...LOG_DRIVERS],
+  }
+}
+
+/** Returns the fields that say which limits and network features the kernel supports. */
+function kernelSupport(hostInfo: HostInfo) {
+  const has = (controller: string): boolean => hostInfo.controllers.has(controller)
+  return {
+    MemoryLimit: has('memory'),
+    SwapLimit: has('memory') && hostInfo.swapAccounting,
+    CpuCfsPeriod: has('cpu'),
+    CpuCfsQuota: has('cpu'),
+    CPUShares: has('cpu'),
+    CPUSet: has('cpuset'),
+    PidsLimit: has('pids'),
+    IPv4Forwarding: readOr('/proc/sys/net/ipv4/ip_forward', '0').trim() === '1',
+    BridgeNfIptables: hostInfo.bridgeNfIptables,
+    BridgeNfIp6tables: hostInfo.bridgeNfIp6tables,
+  }
+}
+
+function securityOptions({ hostInfo, configuration }: InfoParts): SystemInfo['SecurityOptions'] {
+  return [
+    ...(hostInfo.apparmor ? ['name=apparmor'] : []),
+    `name=seccomp,profile=${configuration.seccompProfile}`,
+    ...(hostInfo.cgroupVersion === '2' ? ['name=cgroupns'] : []),
+    ...(configuration.usernsRemap === '' ? [] : ['name=userns']),
+    ...(configuration.noNewPrivileges ? ['name=no-new-privileges'] : []),
+  ]
+}
+
+function warningsOf({ hostInfo, notices }: InfoParts, cdiProblems: readonly string[]): readonly string[] | null {
   const missing = (['memory', 'pids', 'cpu', 'cpuset'] as const)
-    .filter((name) => !machine.controllers.has(name))
+    .filter((name) => !hostInfo.controllers.has(name))
     .map((name) => `WARNING: No ${name} limit support`)
   const warnings = [
     ...missing,
-    ...(machine.swapAccounting ? [] : ['WARNING: No swap limit support']),
+    ...(hostInfo.swapAccounting ? [] : ['WARNING: No swap limit support']),
     ...notices(),
     ...cdiProblems.map((problem) => `WARNING: CDI: ${problem}`),
   ]

@@ -212,18 +212,9 @@ const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'] as const
 /** Returns the complete configuration. @throws `configuration` with the setting's name and the allowed values */
 export function configurationOf(settings: Settings): Configuration {
   const warnings = checkDispositions(settings)
-  const text = (name: string, fallback = ''): string => String(settings.get(name) ?? fallback)
-  const list = (name: string): readonly string[] => (settings.get(name) as readonly string[] | undefined) ?? []
-  const flag = (name: string, fallback = false): boolean => (settings.get(name) as boolean | undefined) ?? fallback
-  const number = (name: string, fallback: number): number => (settings.get(name) as number | undefined) ?? fallback
-  const dataRoot = text('data-root', '/var/lib/essaim')
-  const execRoot = text('exec-root', '/run/essaim')
-  for (const [name, folder] of [
-    ['data-root', dataRoot],
-    ['exec-root', execRoot],
-  ] as const) {
-    if (!folder.startsWith('/')) throw configurationError(`--${name} must be an absolute path, not "${folder}"`)
-  }
+  const { text, list, flag, number } = readersOf(settings)
+  const dataRoot = checkedFolder('data-root', text('data-root', '/var/lib/essaim'))
+  const execRoot = checkedFolder('exec-root', text('exec-root', '/run/essaim'))
   const level = flag('debug') ? 'debug' : text('log-level', 'info').replace('warning', 'warn')
   if (!isOneOf(level, LOG_LEVELS))
     throw configurationError(`invalid logging level: ${level} (one of ${LOG_LEVELS.join(', ')})`)
@@ -268,13 +259,7 @@ export function configurationOf(settings: Settings): Configuration {
     logDriver: text('log-driver', 'json-file'),
     logOptions: Object.fromEntries(list('log-opt').map((entry) => parsePair('log-opt', entry))),
     dns: { servers: list('dns'), options: list('dns-opt'), search: list('dns-search') },
-    tls: {
-      enabled: settings.get('tls') as boolean | undefined,
-      verify: flag('tlsverify'),
-      caFile: text('tlscacert', '/etc/essaim/ca.pem'),
-      certFile: text('tlscert', '/etc/essaim/cert.pem'),
-      keyFile: text('tlskey', '/etc/essaim/key.pem'),
-    },
+    tls: tlsOf(settings),
     cgroupParent: text('cgroup-parent'),
     cgroupNamespace,
     ipcMode: checkedIpcMode(text('default-ipc-mode', 'private')),
@@ -293,6 +278,31 @@ export function configurationOf(settings: Settings): Configuration {
     },
     warnings,
   }
+}
+
+/** Returns functions that read a setting of each type, or its default. */
+function readersOf(settings: Settings) {
+  const text = (name: string, fallback = ''): string => String(settings.get(name) ?? fallback)
+  const list = (name: string): readonly string[] => (settings.get(name) as readonly string[] | undefined) ?? []
+  const flag = (name: string, fallback = false): boolean => (settings.get(name) as boolean | undefined) ?? fallback
+  const number = (name: string, fallback: number): number => (settings.get(name) as number | undefined) ?? fallback
+  return { text, list, flag, number }
+}
+
+function tlsOf(settings: Settings): TlsSettings {
+  const { text, flag } = readersOf(settings)
+  return {
+    enabled: settings.get('tls') as boolean | undefined,
+    verify: flag('tlsverify'),
+    caFile: text('tlscacert', '/etc/essaim/ca.pem'),
+    certFile: text('tlscert', '/etc/essaim/cert.pem'),
+    keyFile: text('tlskey', '/etc/essaim/key.pem'),
+  }
+}
+
+function checkedFolder(name: string, folder: string): string {
+  if (!folder.startsWith('/')) throw configurationError(`--${name} must be an absolute path, not "${folder}"`)
+  return folder
 }
 
 function isOneOf<const T extends string>(value: string, allowed: readonly T[]): value is T {

@@ -245,17 +245,7 @@ async function build(
             }
           : {}),
       },
-      progress: {
-        status: 'created',
-        paused: false,
-        exitCode: 0,
-        error: '',
-        oomKilled: false,
-        startedNs: '',
-        finishedNs: '',
-        restartCount: 0,
-        stoppedByUser: false,
-      },
+      progress: initialProgress(),
     }
     const container = new Container(record)
     container.memoryFiles = options.memoryFiles ?? []
@@ -270,6 +260,20 @@ async function build(
     await records.remove(id)
     if (error instanceof EssaimError) throw error
     throw invalidArgument('create-failed', messageOf(error), { cause: error })
+  }
+}
+
+function initialProgress(): ContainerRecord['progress'] {
+  return {
+    status: 'created',
+    paused: false,
+    exitCode: 0,
+    error: '',
+    oomKilled: false,
+    startedNs: '',
+    finishedNs: '',
+    restartCount: 0,
+    stoppedByUser: false,
   }
 }
 

@@ -145,41 +145,14 @@ function parseMode(
 
 function parseMount(mount: Mount): MountRequest {
   const destination = cleanDestination(mount.Target ?? '')
-  const refuse = (reason: string): never => {
-    throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
-  }
   const rw = !(mount.ReadOnly ?? false)
   switch (mount.Type) {
-    case 'bind': {
-      const source = mount.Source ?? ''
-      if (source === '') refuse('field Source must not be empty')
-      if (!source.startsWith('/')) refuse(`invalid mount path: '${source}' mount path must be absolute`)
-      const propagation = mount.BindOptions?.Propagation || 'rprivate'
-      if (!PROPAGATIONS.includes(propagation)) refuse(`invalid propagation mode: ${propagation}`)
-      if (mount.BindOptions?.ReadOnlyForceRecursive) {
-        if (rw) refuse('ReadOnlyForceRecursive requires ReadOnly')
-        if (mount.BindOptions.NonRecursive || mount.BindOptions.ReadOnlyNonRecursive)
-          refuse('ReadOnlyForceRecursive conflicts with NonRecursive and ReadOnlyNonRecursive')
-        if (propagation !== 'rprivate') refuse('ReadOnlyForceRecursive requires Propagation "rprivate"')
-      }
-      return {
-        ...{
-          kind: 'bind',
-          source,
-          destination,
-          mode: '',
-          rw,
-          propagation,
-          createSource: mount.BindOptions?.CreateMountpoint ?? false,
-        },
-        ...(mount.BindOptions?.NonRecursive ? { nonRecursive: true } : {}),
-        ...(mount.BindOptions?.ReadOnlyNonRecursive ? { readOnlyNonRecursive: true } : {}),
-      }
-    }
+    case 'bind':
+      return parseBindMount(mount, destination, rw)
     case 'volume': {
       const options = mount.VolumeOptions
       const volumeDriver = options?.DriverConfig?.Name
-      if (leavesRoot(options?.Subpath ?? '')) refuse('must be a relative path within the volume')
+      if (leavesRoot(options?.Subpath ?? '')) refuseMount(mount, 'must be a relative path within the volume')
       return {
         ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },
         ...(mount.Source ? { name: mount.Source } : { anonymous: true }),
@@ -191,9 +164,9 @@ function parseMount(mount: Mount): MountRequest {
       }
     }
     case 'image': {
-      const source = mount.Source || refuse('field Source must not be empty')
+      const source = mount.Source || refuseMount(mount, 'field Source must not be empty')
       const subpath = mount.ImageOptions?.Subpath ?? ''
-      if (leavesRoot(subpath)) refuse('subpath must be a relative path within the image')
+      if (leavesRoot(subpath)) refuseMount(mount, 'subpath must be a relative path within the image')
       return {
         kind: 'image',
         source,
@@ -205,7 +178,7 @@ function parseMount(mount: Mount): MountRequest {
       }
     }
     case 'tmpfs': {
-      if (mount.Source) refuse('field Source must not be specified')
+      if (mount.Source) refuseMount(mount, 'field Source must not be specified')
       const options = mount.TmpfsOptions
       const texts = [
         ...(options?.SizeBytes ? [`size=${options.SizeBytes}`] : []),
@@ -217,6 +190,35 @@ function parseMount(mount: Mount): MountRequest {
     default:
       throw notImplemented('mount-type', `mount type "${mount.Type ?? ''}" is not supported`)
   }
+}
+
+function parseBindMount(mount: Mount, destination: string, rw: boolean): MountRequest {
+  const source = mount.Source ?? ''
+  if (source === '') refuseMount(mount, 'field Source must not be empty')
+  if (!source.startsWith('/')) refuseMount(mount, `invalid mount path: '${source}' mount path must be absolute`)
+  const propagation = mount.BindOptions?.Propagation || 'rprivate'
+  if (!PROPAGATIONS.includes(propagation)) refuseMount(mount, `invalid propagation mode: ${propagation}`)
+  if (mount.BindOptions?.ReadOnlyForceRecursive) {
+    if (rw) refuseMount(mount, 'ReadOnlyForceRecursive requires ReadOnly')
+    if (mount.BindOptions.NonRecursive || mount.BindOptions.ReadOnlyNonRecursive)
+      refuseMount(mount, 'ReadOnlyForceRecursive conflicts with NonRecursive and ReadOnlyNonRecursive')
+    if (propagation !== 'rprivate') refuseMount(mount, 'ReadOnlyForceRecursive requires Propagation "rprivate"')
+  }
+  return {
+    kind: 'bind',
+    source,
+    destination,
+    mode: '',
+    rw,
+    propagation,
+    createSource: mount.BindOptions?.CreateMountpoint ?? false,
+    ...(mount.BindOptions?.NonRecursive ? { nonRecursive: true } : {}),
+    ...(mount.BindOptions?.ReadOnlyNonRecursive ? { readOnlyNonRecursive: true } : {}),
+  }
+}
+
+function refuseMount(mount: Mount, reason: string): never {
+  throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
 }
 
 function leavesRoot(subpath: string): boolean {

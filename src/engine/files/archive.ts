@@ -114,7 +114,7 @@ function statOf(seen: FilesView, path: string, fd: number): PathStat {
 }
 
 /** Returns permission bits and file type as Go's mode bits, which clients expect. */
-export function goMode(facts: Stats): number {
+function goMode(facts: Stats): number {
   const kinds: readonly (readonly [boolean, number])[] = [
     [facts.isDirectory(), 31],
     [facts.isSymbolicLink(), 27],

@@ -28,7 +28,7 @@ export async function listProcesses(pids: readonly number[], psArguments: string
   return parsePs(text, new Set(pids))
 }
 
-export function parsePs(text: string, pids: ReadonlySet<number>): ContainerTop {
+function parsePs(text: string, pids: ReadonlySet<number>): ContainerTop {
   const [header = '', ...lines] = text.split('\n').filter((line) => line.trim() !== '')
   const titles = header.trim().split(/\s+/)
   const pidColumn = titles.indexOf('PID')

@@ -26,8 +26,8 @@ export interface Holding {
 }
 
 /** The range of automatically chosen ports, as in swarm. */
-export const FIRST_DYNAMIC_PORT = 30_000
-export const LAST_DYNAMIC_PORT = 32_767
+const FIRST_DYNAMIC_PORT = 30_000
+const LAST_DYNAMIC_PORT = 32_767
 /** Lower VNIs are left for users to choose. */
 export const FIRST_VNI = 4096
 export const LAST_VNI = 2 ** 24 - 1

@@ -21,7 +21,7 @@ import { FIRST_VNI, LAST_VNI } from './allocations.ts'
 /** Marks networks of the nodes (bridge, host) that services can use. Users cannot set this label. */
 export const PREDEFINED_LABEL = 'com.docker.swarm.predefined'
 /** Marks the ingress network, as dockerd does. */
-export const INTERNAL_LABEL = 'com.docker.swarm.internal'
+const INTERNAL_LABEL = 'com.docker.swarm.internal'
 export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
 
 /**

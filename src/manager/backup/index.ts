@@ -10,4 +10,4 @@
  *   (`readIndex`).
  */
 export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'
-export { writeRestoredLog, writeRestoredSnapshot, RESTORED_INDEX_STEP } from './restored-log.ts'
+export { writeRestoredLog, writeRestoredSnapshot } from './restored-log.ts'

@@ -10,7 +10,7 @@ import type { OpenedBackup } from './format.ts'
  * seen, and the old cluster continued after the backup. The step is larger than the number of entries that any cluster
  * writes, and still allows 8,000 restores.
  */
-export const RESTORED_INDEX_STEP = 2 ** 40
+const RESTORED_INDEX_STEP = 2 ** 40
 
 /** Writes the snapshot to an empty Raft folder `dir`. See `writeRestoredSnapshot`. */
 export async function writeRestoredLog(

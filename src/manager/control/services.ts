@@ -58,21 +58,7 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
         if (view.byName('service', name).length > 0) {
           throw nameTaken('service', `name conflicts with an existing object: service ${name} already exists`)
         }
-        const jobStatus = isJob(accepted) ? { iteration: 0, lastExecutionMs: clock.wallMs() } : undefined
-        const service: Service = {
-          id,
-          meta: undefined,
-          spec: accepted,
-          previousSpec: undefined,
-          specVersion: 0,
-          previousSpecVersion: 0,
-          endpoint: undefined,
-          updateStatus: undefined,
-          jobStatus,
-          scaling: undefined,
-          schedule: undefined,
-          imageUpdate: undefined,
-        }
+        const service = newService(id, accepted, clock.wallMs())
         requireIngress(view, service)
         checkHttpPorts(view, service)
         const warnings = checkLabels(view, service)
@@ -118,6 +104,24 @@ export function serviceVerbs({ store, clock, random }: ControlParts) {
         return { services: services.map(redactService), counts }
       })
     },
+  }
+}
+
+function newService(id: string, spec: ServiceSpec, nowMs: number): Service {
+  const jobStatus = isJob(spec) ? { iteration: 0, lastExecutionMs: nowMs } : undefined
+  return {
+    id,
+    meta: undefined,
+    spec,
+    previousSpec: undefined,
+    specVersion: 0,
+    previousSpecVersion: 0,
+    endpoint: undefined,
+    updateStatus: undefined,
+    jobStatus,
+    scaling: undefined,
+    schedule: undefined,
+    imageUpdate: undefined,
   }
 }
 

@@ -9,9 +9,9 @@ import { DEFAULT_CERTIFICATE_LIFE_MS } from '../ca/issuance.ts'
 import { DEFAULT_HEARTBEAT_MS } from '../dispatcher/timings.ts'
 import { newJoinToken, newUnlockKey } from '../ca/tokens.ts'
 
-export const DEFAULT_DATA_PATH_PORT = 4789
-export const DEFAULT_ADDRESS_POOL = '10.0.0.0/8'
-export const DEFAULT_SUBNET_SIZE = 24
+const DEFAULT_DATA_PATH_PORT = 4789
+const DEFAULT_ADDRESS_POOL = '10.0.0.0/8'
+const DEFAULT_SUBNET_SIZE = 24
 
 /** Adds the defaults to a spec. Zero means the default for every number. */
 export function completeSpec(spec: ClusterSpec | undefined): ClusterSpec {

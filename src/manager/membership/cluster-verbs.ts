@@ -60,7 +60,7 @@ function clusterOf(view: ReadView, reference: string): Cluster {
   return cluster
 }
 
-export function withoutKeys(cluster: Cluster): Cluster {
+function withoutKeys(cluster: Cluster): Cluster {
   return {
     ...cluster,
     unlockKey: '',

@@ -10,15 +10,8 @@
  *
  * The handlers run only on the leader (see rpc/authorisation.ts). `createRoleManager` creates a loop of the leader.
  */
-export { checkSpec, createClusterVerbs, withoutKeys, type ClusterVerbs } from './cluster-verbs.ts'
-export {
-  completeSpec,
-  DEFAULT_DATA_PATH_PORT,
-  newCluster,
-  newFirstNode,
-  type ClusterSeed,
-  type FirstNode,
-} from './cluster-objects.ts'
+export { checkSpec, createClusterVerbs, type ClusterVerbs } from './cluster-verbs.ts'
+export { completeSpec, newCluster, newFirstNode, type ClusterSeed, type FirstNode } from './cluster-objects.ts'
 export { createMembershipHandlers } from './joins.ts'
 export { nodeName } from './node-filters.ts'
 export { createNodeVerbs, withManagerStatus, type NodeVerbs } from './node-verbs.ts'

@@ -9,7 +9,7 @@ import type { LoopComponents } from './service-loop.ts'
 import { isDead, isLost } from './task-life.ts'
 
 /** Limit for the wait, so that a node that does not answer delays nothing further. */
-export const DRAIN_LIMIT_MS = 2_000
+const DRAIN_LIMIT_MS = 2_000
 
 /** Tracks which network changes the nodes have applied. */
 export interface DrainTracker {
@@ -27,7 +27,7 @@ export interface DrainInput {
   readonly nowMs: number
 }
 
-export function isDraining(task: Task): boolean {
+function isDraining(task: Task): boolean {
   return task.draining && task.desiredState <= TaskState.COMPLETE
 }
 

@@ -45,7 +45,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
 }
 
 export { createConstraintEnforcer } from './constraint-enforcer.ts'
-export { createDrainLoop, DRAIN_LIMIT_MS, type DrainTracker } from './drain.ts'
+export { createDrainLoop, type DrainTracker } from './drain.ts'
 export { createGlobalOrchestrator } from './global.ts'
 export { createOrphanMarker, createTaskReaper } from './reaper.ts'
 export { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'

@@ -12,7 +12,7 @@ import { stopStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 import { endedByItself, isDrained, isLost, isWanted, mayRun, stateOf } from './task-life.ts'
 
-export function iterationOf(service: Service): number {
+function iterationOf(service: Service): number {
   return service.jobStatus?.iteration ?? 0
 }
 
@@ -25,7 +25,7 @@ function isBetweenRuns(service: Service): boolean {
  * Decides what to do with the slot. It is occupied if its task is running, has completed, or failed and is not
  * restarted. It is also active while its task has not ended.
  */
-export function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
+function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
   const iteration = iterationOf(service)
   const current = input.tasks.filter((task) => (task.jobIteration ?? 0) === iteration)
   const former = input.tasks.filter((task) => (task.jobIteration ?? 0) !== iteration)

@@ -11,10 +11,10 @@ import type { StoreStep } from './steps.ts'
 import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 /** Docker's default for `--task-history-limit`. */
-export const DEFAULT_HISTORY_LIMIT = 5
+const DEFAULT_HISTORY_LIMIT = 5
 
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
-export const ORPHAN_AFTER_MS = 24 * 3_600_000
+const ORPHAN_AFTER_MS = 24 * 3_600_000
 
 /** Returns the steps for one task, regardless of its slot. */
 export function decideTask(
@@ -40,7 +40,7 @@ export function decideTask(
  * Returns true if the task may still run on an unreachable node and use its addresses. The task then stays in the
  * store, so that neither this leader nor the next assigns the addresses again.
  */
-export function mayStillReport(task: Task, node: Node | undefined): boolean {
+function mayStillReport(task: Task, node: Node | undefined): boolean {
   return node !== undefined && isLost(node) && (mayRun(task) || stateOf(task) === TaskState.ORPHANED)
 }
 

@@ -19,7 +19,7 @@ import { isStuck, isWanted, nsToMs, stateOf, takesTasks } from './task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from './update-status.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
-export const MOVE_PAUSE_MS = 5_000
+const MOVE_PAUSE_MS = 5_000
 /** Time until a service that is still changing is checked again. */
 const RECHECK_MS = 1_000
 

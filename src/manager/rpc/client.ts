@@ -98,7 +98,7 @@ export function localTarget(socketPath: string): string {
   return `unix:${socketPath}`
 }
 
-export function localChannelOptions(): ChannelOptions {
+function localChannelOptions(): ChannelOptions {
   return {
     ...CHANNEL_OPTIONS,
     'grpc.default_authority': 'localhost',

@@ -1,7 +1,7 @@
 /** The identity in a node certificate: CN is the node's id, OU its role, O the cluster's id. */
 import type { PeerCertificate } from 'node:tls'
 
-export const WORKER_UNIT = 'swarm-worker'
+const WORKER_UNIT = 'swarm-worker'
 export const MANAGER_UNIT = 'swarm-manager'
 
 export type NodeRoleName = 'worker' | 'manager'
@@ -16,7 +16,7 @@ export function unitOfRole(role: NodeRoleName): string {
   return role === 'manager' ? MANAGER_UNIT : WORKER_UNIT
 }
 
-export function roleOfUnit(unit: string): NodeRoleName | undefined {
+function roleOfUnit(unit: string): NodeRoleName | undefined {
   if (unit === MANAGER_UNIT) return 'manager'
   return unit === WORKER_UNIT ? 'worker' : undefined
 }

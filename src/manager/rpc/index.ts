@@ -12,7 +12,6 @@
 export {
   callUnary,
   serverStream,
-  localChannelOptions,
   localTarget,
   managerChannelCredentials,
   managerChannelOptions,

@@ -14,7 +14,7 @@ import type { CredentialSource } from './credentials.ts'
 import { FORWARD_TIMEOUT_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
 
-export const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
+const FORWARDED_CALLER_KEY = 'essaim-forwarded-caller'
 
 /** The current leader as this manager knows it; undefined if unknown. */
 export type LeaderView =

@@ -10,7 +10,7 @@ interface Row<T> {
   object: T
 }
 
-export class Table<T extends StoredObject> {
+class Table<T extends StoredObject> {
   readonly ids = new IdSet<Row<T>>()
   readonly #rows = new Map<string, Row<T>>()
   readonly #byName = new IdIndex()

@@ -8,7 +8,7 @@ export interface ResolvConf {
 }
 
 /** Docker's default when the host has no resolver that containers can reach. */
-export const FALLBACK_NAMESERVERS = ['8.8.8.8', '8.8.4.4'] as const
+const FALLBACK_NAMESERVERS = ['8.8.8.8', '8.8.4.4'] as const
 
 export function parseResolvConf(text: string): ResolvConf {
   const nameservers: string[] = []

@@ -182,7 +182,7 @@ export class AddressSpace {
 }
 
 /** Maximum number of released addresses to remember per subnet, the size of a /16. */
-export const FREED_LIMIT = 65_536
+const FREED_LIMIT = 65_536
 
 /** Returns the first host address of a subnet, which Docker uses for the gateway. */
 export function firstHostAddress(subnet: Cidr): string {

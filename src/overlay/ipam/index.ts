@@ -26,9 +26,7 @@ export {
   type Cidr,
 } from './cidr.ts'
 export {
-  canPair,
   cidrTextsOverlap,
-  containsAddress6,
   formatAddress6,
   formatCidr6,
   isIpv6Text,
@@ -44,4 +42,4 @@ export {
 } from './ipv6.ts'
 export { familyOf, Prefix, type Family } from './prefix.ts'
 export { DEFAULT_OVERLAY_POOLS, firstFreeSubnet, freeSubnets, type AddressPoolDefinition } from './subnets.ts'
-export { AddressSpace, FREED_LIMIT, firstHostAddress, type AddressSpaceOptions, type TakeResult } from './addresses.ts'
+export { AddressSpace, firstHostAddress, type AddressSpaceOptions, type TakeResult } from './addresses.ts'

@@ -73,12 +73,12 @@ export function parseCidr6(text: string): Cidr6 | undefined {
 
 export const formatCidr6 = (cidr: Cidr6): string => `${formatAddress6(cidr.base)}/${cidr.prefixLength}`
 
-export function containsAddress6(cidr: Cidr6, address: bigint): boolean {
+function containsAddress6(cidr: Cidr6, address: bigint): boolean {
   const hostBits = BigInt(128 - cidr.prefixLength)
   return address >> hostBits === cidr.base >> hostBits
 }
 
-export function overlaps6(left: Cidr6, right: Cidr6): boolean {
+function overlaps6(left: Cidr6, right: Cidr6): boolean {
   return containsAddress6(left, right.base) || containsAddress6(right, left.base)
 }
 
@@ -93,7 +93,7 @@ export function cidrTextsOverlap(left: string, right: string): boolean {
 export const isIpv6Text = (text: string): boolean => text.includes(':')
 
 /** Returns true when the IPv6 subnet has at least as many addresses as the IPv4 subnet. */
-export function canPair(subnet: Cidr, subnet6: Cidr6): boolean {
+function canPair(subnet: Cidr, subnet6: Cidr6): boolean {
   return 128 - subnet6.prefixLength >= 32 - subnet.prefixLength
 }
 

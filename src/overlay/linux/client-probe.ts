@@ -51,7 +51,7 @@ export function probeClient(fd: number, connection: ProbedConnection): void {
  * Builds the packet, with the address that the client has connected to as its source. The kernel fills in the length
  * and checksum of the IP header.
  */
-export function probePacket({ source, sourcePort, destination, destinationPort }: ProbedConnection): Buffer {
+function probePacket({ source, sourcePort, destination, destinationPort }: ProbedConnection): Buffer {
   const packet = Buffer.alloc(IP_HEADER_BYTES + TCP_HEADER_BYTES)
   packet.writeUInt8(0x45, 0)
   packet.writeUInt16BE(DONT_FRAGMENT, 6)

@@ -36,7 +36,7 @@ export interface ContainerRulesInput {
 
 export const DNS_ADDRESS = '127.0.0.11'
 
-export function vipChainName(address: string): string {
+function vipChainName(address: string): string {
   return `e_v_${address.replaceAll(/[.:]/g, '_')}`
 }
 

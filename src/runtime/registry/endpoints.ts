@@ -99,7 +99,7 @@ export function checkRegistryOptions(options: RegistryOptions): void {
   }
 }
 
-export async function isInsecure(domain: string, options: RegistryOptions): Promise<boolean> {
+async function isInsecure(domain: string, options: RegistryOptions): Promise<boolean> {
   const { host } = splitPort(domain)
   if (options.insecure.includes(domain) || options.insecure.includes(host) || host === 'localhost') return true
   const ranges = new BlockList()

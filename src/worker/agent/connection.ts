@@ -30,7 +30,7 @@ export interface CredentialsProvider {
 }
 
 /** The name in every manager's certificate. It is the role, because managers may change their addresses. */
-export const MANAGER_SERVER_NAME = 'swarm-manager'
+const MANAGER_SERVER_NAME = 'swarm-manager'
 
 /** Assignment frames are about 1 MiB. The size limits of secrets and configs keep them well below this. */
 const MAX_MESSAGE_BYTES = 8 * 1_048_576

@@ -49,7 +49,7 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
 
 /** Returns the task without registry credentials, for storing it. */
-export function withoutRegistryAuth(task: Task): Task {
+function withoutRegistryAuth(task: Task): Task {
   if (task.spec?.runtime?.$case !== 'container' || task.spec.runtime.value.registryAuth === '') return task
   const container = { ...task.spec.runtime.value, registryAuth: '' }
   return { ...task, spec: { ...task.spec, runtime: { $case: 'container', value: container } } }

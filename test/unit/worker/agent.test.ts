@@ -106,7 +106,7 @@ test('the wait for the first heartbeat grows after each failure', async () => {
   world.hear('lost')
   await world.clock.advance(20_000)
   assert.deepEqual(
-    world.targets.map(({ timeoutMs: timeoutMs }) => timeoutMs / 1_000),
+    world.targets.map(({ timeoutMs }) => timeoutMs / 1_000),
     [3, 6, 12, 24, 24, 24, 3],
   )
   await world.agent.stop()

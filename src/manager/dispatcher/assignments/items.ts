@@ -39,7 +39,7 @@ export function isAssigned(task: Task): boolean {
 }
 
 /** Returns true if the task is assigned and has not ended. It then uses its networks and may read its secrets. */
-export function isLive(task: Task): boolean {
+function isLive(task: Task): boolean {
   return isAssigned(task) && stateOf(task) < TaskState.COMPLETE
 }
 

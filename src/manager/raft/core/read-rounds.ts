@@ -16,7 +16,7 @@ interface Round extends ReadRequest {
 }
 
 /** Limit of waiting requests. Further ones are answered with index 0, and the caller retries. */
-export const MAX_WAITING_READS = 4096
+const MAX_WAITING_READS = 4096
 
 export class ReadRounds {
   #number = 0

@@ -13,13 +13,7 @@ import { RaftDriver } from './driver.ts'
 import type { DriverComponents, DriverSettings } from './options.ts'
 export { RaftDriver } from './driver.ts'
 export { localApplier, type Applier } from './applier.ts'
-export {
-  DEFAULT_TIMINGS,
-  DEFAULT_TUNING,
-  MAX_PROPOSAL_BYTES,
-  type DriverComponents,
-  type DriverSettings,
-} from './options.ts'
+export { MAX_PROPOSAL_BYTES, type DriverComponents, type DriverSettings } from './options.ts'
 
 /**
  * Creates a node on the caller's thread from the given components. Used by simulations, by tests and by the Raft

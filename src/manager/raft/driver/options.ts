@@ -30,8 +30,8 @@ export const ALONE_TICK_MS = 500
  * longer than the pause between the proposals of a busy client.
  */
 export const ANNOUNCE_COMMIT_MS = 5
-export const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 100, electionMs: 600 }
-export const DEFAULT_TUNING: RaftTuning = { snapshotEntries: 10_000, snapshotBytes: 64 << 20, keptEntries: 500 }
+const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 100, electionMs: 600 }
+const DEFAULT_TUNING: RaftTuning = { snapshotEntries: 10_000, snapshotBytes: 64 << 20, keptEntries: 500 }
 
 export interface ResolvedSettings extends DriverSettings {
   readonly timings: RaftTimings

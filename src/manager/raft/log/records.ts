@@ -145,7 +145,7 @@ function recordCrc(record: Buffer): number {
 }
 
 /** Returns the length of the ciphertext at `offset`, or undefined if it is not plausible. */
-export function recordLengthAt(file: Uint8Array, offset: number): number | undefined {
+function recordLengthAt(file: Uint8Array, offset: number): number | undefined {
   if (offset + RECORD_HEAD + TAG_BYTES > file.length) return undefined
   const length = new DataView(file.buffer, file.byteOffset, file.byteLength).getUint32(offset, true)
   if (length < TAG_BYTES || length > MAX_CIPHERTEXT || offset + RECORD_HEAD + length > file.length) return undefined

@@ -26,7 +26,7 @@ const NAME = /^snapshot-(\d{16})-(\d{16})\.snap$/
 const CHUNK = 1
 const END = 2
 /** Largest chunk, which limits the memory that sender, receiver and cipher need. */
-export const MAX_CHUNK_BYTES = 1 << 20
+const MAX_CHUNK_BYTES = 1 << 20
 
 export function snapshotName(meta: { readonly index: number; readonly term: number }): string {
   return `snapshot-${String(meta.index).padStart(16, '0')}-${String(meta.term).padStart(16, '0')}.snap`

@@ -34,7 +34,7 @@ const REGISTER32_0 = 8
  * Returns the register that starts at a slot of four bytes. The kernel accepts both names, and uses the same ones when
  * it lists rules.
  */
-export const registerAt = (slot: number): number => (slot % 4 === 0 ? REGISTER_1 + slot / 4 : REGISTER32_0 + slot)
+const registerAt = (slot: number): number => (slot % 4 === 0 ? REGISTER_1 + slot / 4 : REGISTER32_0 + slot)
 
 function expression(name: string, fill: (writer: AttributeWriter, setIds: SetIdPlace[]) => void): Expression {
   return (writer, setIds) => {

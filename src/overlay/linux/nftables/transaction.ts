@@ -17,7 +17,7 @@ import {
   type Declaration,
 } from './types.ts'
 
-export const NFNL_SUBSYS_NFTABLES = 10
+const NFNL_SUBSYS_NFTABLES = 10
 export const messageType = (message: number): number => (NFNL_SUBSYS_NFTABLES << 8) | message
 
 const NFNL_MSG_BATCH_BEGIN = 16
