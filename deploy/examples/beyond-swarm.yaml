@@ -1,4 +1,4 @@
-# Stack features that Docker's swarm mode does not have. docs/stacks.md explains them.
+# Stack features that Docker's swarm mode does not have. docs/compose.md explains them.
 # Deploy with `essaim stack deploy --compose-file beyond-swarm.yaml tour`.
 services:
   migrate:
