@@ -24,32 +24,15 @@ export interface Cidr6 {
 
 const GROUPS = 8
 
-function groupsOf(text: string): readonly string[] | undefined {
-  if (text === '') return []
-  const groups = text.split(':')
-  const last = groups.at(-1) ?? ''
-  if (!last.includes('.')) return groups
-  // ::ffff:192.0.2.1
-  const value = parseAddress(last)
-  return value === undefined
-    ? undefined
-    : [...groups.slice(0, -1), (value >>> 16).toString(16), (value & 0xffff).toString(16)]
-}
-
 /** Parses an IPv6 address without a zone (RFC 4291, 2.2). Returns undefined for anything else. */
 export function parseAddress6(text: string): bigint | undefined {
-  const [head = '', tail, more] = text.split('::')
-  const left = groupsOf(head)
-  const right = tail === undefined ? [] : groupsOf(tail)
-  if (more !== undefined || left === undefined || right === undefined) return undefined
-  const missing = GROUPS - left.length - right.length
-  if (tail === undefined ? missing !== 0 : missing < 1) return undefined
-  let value = 0n
-  for (const group of [...left, ...Array.from({ length: missing }, () => '0'), ...right]) {
-    if (!/^[0-9a-f]{1,4}$/i.test(group)) return undefined
-    value = (value << 16n) | BigInt(`0x${group}`)
-  }
-  return value
+  // ipaddr.js would accept octal numbers in an IPv4 ending, zones, and groups of more than four digits.
+  const hex = text.replace(/(?<=:)[\d.]*\.\d+$/, (ending) => {
+    const value = parseAddress(ending)
+    return value === undefined ? ending : `${(value >>> 16).toString(16)}:${(value & 0xffff).toString(16)}`
+  })
+  if (/[^0-9a-f:]|[^:]{5}/i.test(hex) || !ipaddr.IPv6.isValid(hex)) return undefined
+  return ipaddr.IPv6.parse(hex).parts.reduce((value, group) => (value << 16n) | BigInt(group), 0n)
 }
 
 /** Formats an address in the canonical form of RFC 5952. */

@@ -35,6 +35,9 @@ describe('IPv6 addresses', () => {
     ['fe80::1%eth0', undefined],
     ['::1.2.3', undefined],
     ['12345::', undefined],
+    ['::00001', undefined],
+    ['::01.2.3.4', undefined],
+    ['1.2.3.4::', undefined],
   ]
   for (const [text, expected] of texts) {
     it(`${expected === undefined ? 'refuses' : 'reads'} ${text}`, () => {
