@@ -3,7 +3,7 @@
  * container.
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/create/fields.ts'
-import { DEVICE_LIMITS } from '../../engine/create/update.ts'
+import { DEVICE_LIMITS, CHANGEABLE_LIMITS } from '../../engine/create/update.ts'
 import { fieldsUnder, type Field, type FieldKind } from '../convert/field.ts'
 import { DEVICE_REQUEST } from '../convert/task-spec.ts'
 
@@ -144,21 +144,7 @@ export const CONTAINER_CREATE_FIELDS: readonly Field[] = [
 
 const UPDATE = 'test/integration/engine/containers.test.ts: limits are written to the cgroups, and update changes them'
 /** Limits that an update can change. The engine refuses the others when they are set. */
-const CHANGEABLE: readonly string[] = [
-  'BlkioWeight',
-  'CpuShares',
-  'CpuPeriod',
-  'CpuQuota',
-  'CpusetCpus',
-  'CpusetMems',
-  'Memory',
-  'MemoryReservation',
-  'MemorySwap',
-  'NanoCpus',
-  'PidsLimit',
-  'RestartPolicy',
-  'KernelMemory',
-]
+const CHANGEABLE: readonly string[] = [...CHANGEABLE_LIMITS, 'RestartPolicy', 'KernelMemory']
 const RESOURCES = Object.keys(HOST_CONFIG_FIELDS)
   .slice(0, Object.keys(HOST_CONFIG_FIELDS).indexOf('Binds'))
   .filter((name) => name !== 'Init')

@@ -10,34 +10,42 @@ import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec, updatedSpec }
 import { bodyOf } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 
-/** The node's membership in the swarm. */
+export interface InitParameters {
+  readonly listenAddr: string
+  readonly advertiseAddr: string
+  readonly dataPathAddr: string
+  readonly dataPathPort: number
+  readonly defaultAddressPool: readonly string[]
+  readonly subnetSize: number
+  readonly forceNewCluster: boolean
+  readonly availability: NodeAvailability
+  readonly spec: ClusterSpec
+}
+
+export interface RestoreParameters {
+  readonly listenAddr: string
+  readonly advertiseAddr: string
+  readonly dataPathAddr: string
+  /** `SWMBAK-1-…` */
+  readonly key: string
+  /** The encrypted backup. */
+  readonly backup: Readable
+}
+
+export interface JoinParameters {
+  readonly listenAddr: string
+  readonly advertiseAddr: string
+  readonly dataPathAddr: string
+  readonly remoteAddrs: readonly string[]
+  readonly joinToken: string
+  readonly availability: NodeAvailability
+}
+
+/** The commands by which this node creates, joins and leaves a swarm. */
 export interface SwarmCommands {
-  init(request: {
-    readonly listenAddr: string
-    readonly advertiseAddr: string
-    readonly dataPathAddr: string
-    readonly dataPathPort: number
-    readonly defaultAddressPool: readonly string[]
-    readonly subnetSize: number
-    readonly forceNewCluster: boolean
-    readonly availability: NodeAvailability
-    readonly spec: ClusterSpec
-  }): Promise<string>
-  join(request: {
-    readonly listenAddr: string
-    readonly advertiseAddr: string
-    readonly dataPathAddr: string
-    readonly remoteAddrs: readonly string[]
-    readonly joinToken: string
-    readonly availability: NodeAvailability
-  }): Promise<void>
-  restore(request: {
-    readonly listenAddr: string
-    readonly advertiseAddr: string
-    readonly dataPathAddr: string
-    readonly key: string
-    readonly backup: Readable
-  }): Promise<string>
+  init(request: InitParameters): Promise<string>
+  join(request: JoinParameters): Promise<void>
+  restore(request: RestoreParameters): Promise<string>
   snapshot(key: string, signal: AbortSignal): AsyncIterable<{ readonly data: Uint8Array }>
   leave(options: { readonly force: boolean }): Promise<void>
   unlock(unlockKey: string): Promise<void>

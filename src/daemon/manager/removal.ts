@@ -82,7 +82,7 @@ export class RemovalWatch {
       if (addresses.length === 0) return false
       const status = this.#components.askStatus(addresses, this.#stopping.signal)
       if (await isManagerNoMore(status)) return true
-      // A manager must join anew if it was demoted and promoted again, or if a delayed join has replaced its id.
+      // A manager must join again if it was demoted and promoted again, or if a delayed join has replaced its id.
       const { raftId } = await status
       return raftId !== undefined && raftId !== this.#components.raft.status().raftId
     } catch (error) {

@@ -1,8 +1,9 @@
 /** Creates the configuration of this node's manager process. */
+import { joinHostPort, type NodeAddresses } from '../node/addresses.ts'
+import type { SwarmOptions } from '../node/contract.ts'
+import type { InitParameters } from '../../api/routes/swarm.ts'
 import { encodeSpec, raftPortFor, type BootstrapRequest, type ManagerConfiguration } from './configuration.ts'
 import { ManagerSupervisor } from './supervisor.ts'
-import { joinHostPort, type NodeAddresses } from '../node/addresses.ts'
-import type { InitParameters, SwarmOptions } from '../node/contract.ts'
 
 /** @param stateDir `<data-root>/swarm` */
 export function managerConfigurationOf(

@@ -26,7 +26,7 @@ const RESTART_GRACE_MS = 30_000
  */
 const DESCRIBE_PERIOD_MS = 60_000
 
-/** So many young sessions replaced within a minute mean that another machine has the identity of this node. */
+/** If this many new sessions are replaced within a minute, another machine has the identity of this node. */
 const TAKEN_LIMIT = 5
 const TAKEN_WINDOW_MS = 60_000
 /**

@@ -1,46 +1,13 @@
 /** Types of `SwarmNode` (swarm.ts). */
-import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import type { ManagerState } from '../../../proto/gen/local.ts'
-import type { ClusterSpec, NodeAvailability } from '../../../proto/gen/objects.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import type { KnownManager } from './record.ts'
 import type { TwinQuery } from './twin-search.ts'
-
-export interface InitParameters {
-  readonly listenAddr: string
-  readonly advertiseAddr: string
-  readonly dataPathAddr: string
-  readonly dataPathPort: number
-  readonly defaultAddressPool: readonly string[]
-  readonly subnetSize: number
-  readonly forceNewCluster: boolean
-  readonly availability: NodeAvailability
-  readonly spec: ClusterSpec
-}
-
-export interface SwarmRestoreRequest {
-  readonly listenAddr: string
-  readonly advertiseAddr: string
-  readonly dataPathAddr: string
-  /** `SWMBAK-1-…` */
-  readonly key: string
-  /** The encrypted backup. */
-  readonly backup: Readable
-}
-
-export interface JoinParameters {
-  readonly listenAddr: string
-  readonly advertiseAddr: string
-  readonly dataPathAddr: string
-  readonly remoteAddrs: readonly string[]
-  readonly joinToken: string
-  readonly availability: NodeAvailability
-}
 
 /** The node's identity, as its agent needs it. */
 export interface SwarmIdentity {

@@ -202,7 +202,7 @@ export class MembershipLoop {
   readonly #execute: Readonly<Record<QuickStep, (record: SwarmRecord) => Promise<void>>> = {
     'step-back': async (record) => {
       const { membership, supervisor, logger } = this.#components
-      logger.error({ address: this.#twin }, 'another machine has the identity of this node: this one steps back')
+      logger.error({ address: this.#twin }, 'another machine has the identity of this node: this one stops taking part')
       await supervisor.stop({ transferLeadership: false })
       await membership.save({ ...record, twin: this.#twin })
       membership.emit()

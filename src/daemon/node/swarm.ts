@@ -45,6 +45,7 @@ import {
 } from '../manager/questions.ts'
 import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
+import type { InitParameters, JoinParameters, RestoreParameters } from '../../api/routes/swarm.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
 import { addressesOf, NodeIdentityStore, placesOf } from './identity-store.ts'
@@ -57,15 +58,7 @@ import {
   type AskedAddresses,
   type NodeAddresses,
 } from './addresses.ts'
-import type {
-  SwarmComponents,
-  SwarmIdentity,
-  InitParameters,
-  JoinParameters,
-  SwarmOptions,
-  SwarmRestoreRequest,
-  SwarmStatus,
-} from './contract.ts'
+import type { SwarmComponents, SwarmIdentity, SwarmOptions, SwarmStatus } from './contract.ts'
 import {
   alreadyInSwarm,
   copiedNode,
@@ -247,7 +240,7 @@ export class SwarmNode {
   }
 
   /** Creates a new cluster from a backup, with this node as its only manager. Resolves with the node's id. */
-  async restore(request: SwarmRestoreRequest): Promise<string> {
+  async restore(request: RestoreParameters): Promise<string> {
     const state = this.#state
     if (this.#membership.record) throw alreadyInSwarm()
     backupKeyBytes(request.key)

@@ -15,7 +15,7 @@ import { deviceNumbers } from '../lifecycle/devices.ts'
 import { validateContainer, validateProcessors, validateResources } from './validate.ts'
 
 /** The fields that can be changed. All others in the request must be empty. */
-const CHANGEABLE = [
+export const CHANGEABLE_LIMITS = [
   'BlkioWeight',
   'CpuShares',
   'CpuPeriod',
@@ -47,8 +47,8 @@ export function applyUpdate(
   if (container.removing) throw conflict('container-removing', `container is marked for removal and cannot be "update"`)
   refuseOthers(request)
   const { hostConfig } = container.facts
-  const changed: Partial<Record<(typeof CHANGEABLE)[number], number | string>> = {}
-  for (const key of CHANGEABLE) {
+  const changed: Partial<Record<(typeof CHANGEABLE_LIMITS)[number], number | string>> = {}
+  for (const key of CHANGEABLE_LIMITS) {
     const value = request[key]
     if (value !== undefined && value !== null && value !== 0 && value !== '') changed[key] = value
   }
@@ -97,7 +97,7 @@ function swapOf(before: HostConfig, changed: Readonly<Record<string, number | st
 }
 
 function refuseOthers(request: ContainerUpdateRequest): void {
-  const known: readonly string[] = [...CHANGEABLE, ...DEVICE_LIMITS, 'RestartPolicy', 'KernelMemory']
+  const known: readonly string[] = [...CHANGEABLE_LIMITS, ...DEVICE_LIMITS, 'RestartPolicy', 'KernelMemory']
   for (const [key, value] of Object.entries(request)) {
     const empty =
       value === null ||

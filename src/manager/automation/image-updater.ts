@@ -27,7 +27,7 @@ interface Check {
 
 export class ImageUpdater extends PolicyLoop {
   readonly #registry: Pick<TagQueries, 'digestOf'>
-  /** By service id. Only in memory, so that a check without news writes nothing. A new leader checks at once. */
+  /** By service id. Only in memory, so that a check without a change writes nothing. A new leader checks at once. */
   readonly #checks = new Map<string, Check>()
   #checking = 0
 

@@ -71,18 +71,14 @@ function addresses(socket: NetlinkSocket, family: number): readonly ObservedAddr
   return found
 }
 
+/** Requests all routes or rules of a family. Both headers (rtmsg, fib_rule_hdr) have 12 bytes and start with it. */
+function dumpRequest(type: number, family: number): MessageWriter {
+  return new MessageWriter(type, NLM_F_DUMP).u8(family).u8(0).u16(0).u32(0).u32(0)
+}
+
 function routes(socket: NetlinkSocket, family: number): readonly ObservedRoute[] {
   const found: ObservedRoute[] = []
-  const message = new MessageWriter(RTM_GETROUTE, NLM_F_DUMP)
-    .u8(family)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u32(0)
+  const message = dumpRequest(RTM_GETROUTE, family)
   socket.query(message, 'list routes', (type, payload) => {
     if (type !== RTM_NEWROUTE || payload.readUInt8(7) !== RTN_UNICAST) return
     const attributes = parseAttributes(payload.subarray(12))
@@ -102,16 +98,7 @@ function routes(socket: NetlinkSocket, family: number): readonly ObservedRoute[]
 /** Returns the rules that choose a routing table by mark. Leaves out all other rules. */
 function markRules(socket: NetlinkSocket): readonly ObservedRule[] {
   const found: ObservedRule[] = []
-  const message = new MessageWriter(RTM_GETRULE, NLM_F_DUMP)
-    .u8(AF_INET)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u8(0)
-    .u32(0)
+  const message = dumpRequest(RTM_GETRULE, AF_INET)
   socket.query(message, 'list rules', (type, payload) => {
     if (type !== RTM_NEWRULE) return
     const attributes = parseAttributes(payload.subarray(12))

@@ -266,7 +266,7 @@ class NetworkPlugins {
         if (!this.#postponed.has(claim))
           this.#logger.warn(
             { networkId, containerId, error: messageOf(error) },
-            'a network plugin is told later about a removal',
+            'cannot notify a network plugin of a removal; retrying later',
           )
         this.#postponed.add(claim)
         return false

@@ -6,7 +6,7 @@
  * leave a choice. Implemented: pre-vote, check-quorum, read index, leader transfer, learners, one-at-a-time membership
  * changes, snapshots, flow control, and sending while the disk still writes.
  *
- * Read the files in this order: types, log, quorum, membership, progress, core.
+ * Read the files in this order: types, log, quorum, configuration, progress, core.
  *
  * ## Example: a client's change
  *
