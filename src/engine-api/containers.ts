@@ -3,7 +3,7 @@
  *
  * Requests are `Partial`: a client may omit any field, or send null where Go does. Responses have all fields.
  */
-import type { OciDescriptor } from './images.ts'
+import type { OciDescriptor } from './oci.ts'
 
 /** Go's nil in JSON. */
 type Nullable<T> = T | null | undefined

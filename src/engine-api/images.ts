@@ -1,26 +1,8 @@
 /** Engine API: images, commit, distribution and the lines of progress streams, versions 1.24 to 1.55. */
 import type { HealthConfig, StringSet } from './containers.ts'
+import type { OciDescriptor, OciPlatform } from './oci.ts'
 
-export interface OciPlatform {
-  readonly architecture: string
-  readonly os: string
-  readonly variant?: string
-  readonly 'os.version'?: string
-  readonly 'os.features'?: readonly string[]
-}
-
-export interface OciDescriptor {
-  readonly mediaType: string
-  /** For example `sha256:…`. */
-  readonly digest: string
-  /** In bytes. */
-  readonly size: number
-  readonly urls?: readonly string[]
-  readonly annotations?: Readonly<Record<string, string>>
-  readonly data?: string
-  readonly platform?: OciPlatform
-  readonly artifactType?: string
-}
+export type { OciDescriptor, OciPlatform }
 
 /** Defaults for containers of the image. The image's config blob has the same object in its field `config`. */
 export interface ImageConfig {
