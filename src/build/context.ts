@@ -7,7 +7,7 @@ import { pipeline } from 'node:stream/promises'
 import { invalidArgument, resourceExhausted, systemErrorCode } from '../base/errors.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
 import { extract, resolveWithin } from '../runtime/snapshot/index.ts'
-import { readTextInRoot, walk } from '../runtime/tree/index.ts'
+import { readTextInRoot, removeWhere } from '../runtime/tree/index.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { ContextSource } from './contract.ts'
 import { isArchive } from './copy.ts'
@@ -66,7 +66,7 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
   }
   const { folder, dockerfile } = await fetchInto({ ...options, source })
   const text = readDockerfile(folder, dockerfile)
-  await leaveOut(folder)
+  await leaveOut(folder, signal)
   return { files: async () => folder, close: () => undefined, dockerfile: text }
 }
 
@@ -165,19 +165,12 @@ function checkedDockerfile(text: string, name: string): string {
  * Removes the files that .dockerignore excludes. Clients leave them out, but always send the Dockerfile and
  * .dockerignore, which must not be copied if excluded.
  */
-async function leaveOut(folder: string): Promise<void> {
+async function leaveOut(folder: string, signal: AbortSignal): Promise<void> {
   const text = readTextInRoot(folder, '.dockerignore')
   if (text === '') return
   const rules = new IgnoreRules(text)
-  const gone: string[] = []
-  const kept: string[] = []
-  await walk(folder, (path) => {
-    const name = path.slice(1)
-    if (rules.excludes(name)) gone.push(name)
-    else kept.push(name)
+  await removeWhere(folder, (path) => {
+    signal.throwIfAborted()
+    return rules.excludes(path)
   })
-  const needed = new Set(
-    kept.flatMap((name) => name.split('/').map((_part, index, parts) => parts.slice(0, index + 1).join('/'))),
-  )
-  for (const name of gone) if (!needed.has(name)) await rm(join(folder, name), { recursive: true, force: true })
 }

@@ -2,13 +2,12 @@
  * Sends the files of a built image to the client, as a folder or an archive: `docker build --output DIRECTORY`.
  * file-sync.ts is the opposite direction.
  */
-import { createReadStream, readlinkSync, type Stats } from 'node:fs'
-import { join } from 'node:path'
+import { createReadStream, type Stats } from 'node:fs'
 import protobuf from 'protobufjs/minimal.js'
 import { BytesMessage, Packet, Packet_Type } from '../../../proto/gen/buildkit_session.ts'
-import { failedPrecondition } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { folderTar } from '../../runtime/snapshot/index.ts'
-import { walk } from '../../runtime/tree/index.ts'
+import { openFileInRoot, readLink, walk, withRoot } from '../../runtime/tree/index.ts'
 import { MODE } from './file-sync.ts'
 import type { Session, SessionCall } from './session.ts'
 
@@ -22,12 +21,12 @@ const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fro
 export async function sendFolder(session: Session, folder: string, signal: AbortSignal): Promise<void> {
   const entries = await entriesOf(folder)
   const call = openCall(session, signal)
-  await deliver(call, announcements(folder, entries))
+  await deliver(call, announcements(entries))
   for await (const message of call.messages) {
     const { type, id, data } = Packet.decode(message)
     if (type === Packet_Type.ERROR)
       throw failedPrecondition('client-refused', `the client could not receive the files: ${data.toString()}`)
-    if (type === Packet_Type.REQUEST) await deliver(call, contentOf(join(folder, entries[id]?.path ?? ''), id))
+    if (type === Packet_Type.REQUEST) await deliver(call, contentOf(openEntry(folder, entries[id]), id))
     if (type !== Packet_Type.FINISHED) continue
     call.send(packet({ type: Packet_Type.FINISHED }))
     call.end()
@@ -60,8 +59,11 @@ async function ended({ messages }: SessionCall): Promise<void> {
 }
 
 interface Entry {
+  /** A byte string. */
   readonly path: string
   readonly stats: Stats
+  /** Target of a symbolic link. */
+  readonly link: string | undefined
 }
 
 /**
@@ -70,19 +72,20 @@ interface Entry {
  */
 async function entriesOf(folder: string): Promise<readonly Entry[]> {
   const entries: Entry[] = []
-  await walk(folder, (path, stats) => {
-    if (stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()) entries.push({ path: path.slice(1), stats })
+  await walk(folder, (_text, stats, { path, fd }) => {
+    const link = stats.isSymbolicLink() ? readLink(fd).toString('latin1') : undefined
+    if (stats.isFile() || stats.isDirectory() || link !== undefined) entries.push({ path: path.slice(1), stats, link })
   })
   return entries
 }
 
-async function* announcements(folder: string, entries: readonly Entry[]): AsyncGenerator<Uint8Array> {
-  for (const entry of entries) yield packet({ type: Packet_Type.STAT, stat: Buffer.from(statOf(folder, entry)) })
+async function* announcements(entries: readonly Entry[]): AsyncGenerator<Uint8Array> {
+  for (const entry of entries) yield packet({ type: Packet_Type.STAT, stat: Buffer.from(statOf(entry)) })
   yield packet({ type: Packet_Type.STAT })
 }
 
 /** Encodes fsutil's `Stat`. File types use Go's mode bits. */
-function statOf(folder: string, { path, stats }: Entry): Uint8Array {
+function statOf({ path, stats, link }: Entry): Uint8Array {
   const kind = stats.isDirectory() ? MODE.folder : stats.isSymbolicLink() ? MODE.link : 0
   const special =
     (stats.mode & 0o4000 ? MODE.setUser : 0) +
@@ -90,17 +93,24 @@ function statOf(folder: string, { path, stats }: Entry): Uint8Array {
     (stats.mode & 0o1000 ? MODE.sticky : 0)
   const writer = protobuf.Writer.create()
     .uint32(10)
-    .string(path)
+    .bytes(Buffer.from(path, 'latin1'))
     .uint32(16)
     .uint32(kind + special + (stats.mode & 0o777))
   if (stats.isFile()) writer.uint32(40).int64(stats.size)
   writer.uint32(48).int64(Math.floor(stats.mtimeMs) * 1e6)
-  if (stats.isSymbolicLink()) writer.uint32(58).string(readlinkSync(join(folder, path)))
+  if (link !== undefined) writer.uint32(58).bytes(Buffer.from(link, 'latin1'))
   return writer.finish()
 }
 
-async function* contentOf(path: string, id: number): AsyncGenerator<Uint8Array> {
-  for await (const data of createReadStream(path, { highWaterMark: PART_BYTES }) as AsyncIterable<Buffer>)
+/** Opens a file that the client asks for. @throws invalid-argument `not-a-file` */
+function openEntry(folder: string, entry: Entry | undefined): number {
+  if (entry?.stats.isFile() !== true)
+    throw invalidArgument('not-a-file', 'the client asks for the content of an entry that is not a file')
+  return withRoot(folder, (root) => openFileInRoot(root, Buffer.from(entry.path, 'latin1')))
+}
+
+async function* contentOf(fd: number, id: number): AsyncGenerator<Uint8Array> {
+  for await (const data of createReadStream('', { fd, highWaterMark: PART_BYTES }) as AsyncIterable<Buffer>)
     yield packet({ type: Packet_Type.DATA, id, data })
   yield packet({ type: Packet_Type.DATA, id })
 }

@@ -94,7 +94,9 @@ export async function mountSources(
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
-    if (mount.kind === 'volume' || mount.kind === 'image') refuseSystemFolder(context.rootfs, mount.destination)
+    // The bind mounts of temporary containers are chosen and filled by a Dockerfile.
+    const isForeign = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
+    if (isForeign) refuseSystemFolder(context.rootfs, mount.destination)
     const source = await sourceOf(volumes, container.id, mount, context)
     sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
     planned.push({

@@ -13,7 +13,7 @@ export interface OverlayPaths {
   readonly target: string
 }
 
-/** mount(2) copies one page of options, including the final zero byte. */
+/** mount(2) copies one page of options, including the final zero byte. It drops the rest without an error. */
 const LONGEST_OPTIONS = 4_095
 
 /**
@@ -46,8 +46,8 @@ export function overlayOptions(paths: OverlayPaths, base: string = paths.base): 
 export function mountOverlay(paths: OverlayPaths): void {
   const options = overlayOptions(paths)
   try {
-    if (options.length <= LONGEST_OPTIONS) mount('overlay', paths.target, 'overlay', 0, options)
-    else mountLong(paths)
+    if (arePlain(options)) mount('overlay', paths.target, 'overlay', 0, options)
+    else mountByDescriptors(paths)
   } catch (error) {
     throw refused(paths, error)
   }
@@ -61,8 +61,8 @@ export function mountOverlay(paths: OverlayPaths): void {
 export async function mountOverlayLater(paths: OverlayPaths): Promise<void> {
   const options = overlayOptions(paths)
   try {
-    if (options.length <= LONGEST_OPTIONS) await mountLater('overlay', paths.target, 'overlay', 0, options)
-    else mountLong(paths)
+    if (arePlain(options)) await mountLater('overlay', paths.target, 'overlay', 0, options)
+    else mountByDescriptors(paths)
   } catch (error) {
     throw refused(paths, error)
   }
@@ -76,16 +76,28 @@ function refused(paths: OverlayPaths, error: unknown): Error {
   })
 }
 
+/** Returns whether the options fit, and have no characters that the kernel or a security module could misread. */
+const arePlain = (options: string): boolean => options.length <= LONGEST_OPTIONS && /^[\w/.,:=-]*$/.test(options)
+
 /**
- * Mounts with many layers. The base folder is named by its descriptor, so each lower folder takes only some 25 bytes,
- * whatever the path of the data root.
+ * Mounts with the lower folders named by descriptors. Each then takes only some 25 bytes, whatever its path. A
+ * Dockerfile can choose such a path, and options that are cut off could end in `:/`, the host's root.
  */
-function mountLong(paths: OverlayPaths): void {
-  const fd = openSync(paths.base, 'r')
+function mountByDescriptors(paths: OverlayPaths): void {
+  const opened: number[] = []
+  const named = (path: string): string => {
+    const fd = openSync(path, 'r')
+    opened.push(fd)
+    return `/proc/self/fd/${fd}`
+  }
   try {
-    mount('overlay', paths.target, 'overlay', 0, overlayOptions(paths, `/proc/self/fd/${fd}`))
+    const lower = paths.lower.map((path) => (path.startsWith('/') ? named(path) : path))
+    const options = overlayOptions({ ...paths, lower }, named(paths.base))
+    if (Buffer.byteLength(options) > LONGEST_OPTIONS)
+      throw new Error(`its options have more than ${LONGEST_OPTIONS} bytes`)
+    mount('overlay', paths.target, 'overlay', 0, options)
   } finally {
-    closeSync(fd)
+    for (const fd of opened) closeSync(fd)
   }
 }
 

@@ -2,38 +2,35 @@
  * Resolves paths below a root that no other process changes. Use `openInRoot` for a root that a hostile process may
  * change.
  */
-import { lstatSync, readlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { isUtf8 } from 'node:buffer'
+import { closeSync, readlinkSync } from 'node:fs'
+import { join, relative } from 'node:path'
+import { systemErrorCode } from '../../base/errors.ts'
+import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
 
-/** Maximum number of links to follow, the same as the kernel's limit. */
-const MOST_LINKS = 40
+const LEADS_NOWHERE = ['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG']
 
 /**
- * Resolves `path` as a process with the root folder `root` would. Absolute links and `..` stay inside. Returns
- * undefined when the path does not exist.
+ * Resolves `path` as a process with the root folder `root` would. Absolute links and `..` stay inside.
+ *
+ * @returns a path without links; undefined when the path does not exist. Also undefined when the result is not UTF-8:
+ * as text, it would name another file, which may be a link.
  */
 export function resolveWithin(root: string, path: string): string | undefined {
-  const pending = path.split('/').filter((part) => part !== '' && part !== '.')
-  const done: string[] = []
-  let links = 0
-  while (pending.length > 0) {
-    const part = pending.shift() ?? ''
-    if (part === '..') {
-      done.pop()
-      continue
+  if (path.includes('\0')) return undefined
+  return withRoot(root, (rootFd) => {
+    let fd: number | undefined
+    try {
+      fd = openInRoot(rootFd, path, OPEN_PATH)
+      const found = pathOf(fd)
+      return isUtf8(found) ? join(root, relative(pathOf(rootFd).toString(), found.toString())) : undefined
+    } catch (error) {
+      if (LEADS_NOWHERE.includes(systemErrorCode(error) ?? '')) return undefined
+      throw error
+    } finally {
+      if (fd !== undefined) closeSync(fd)
     }
-    const here = join(root, ...done, part)
-    const stats = lstatSync(here, { throwIfNoEntry: false })
-    if (stats === undefined) return undefined
-    if (!stats.isSymbolicLink()) {
-      done.push(part)
-      continue
-    }
-    links += 1
-    if (links > MOST_LINKS) return undefined
-    const target = readlinkSync(here)
-    if (target.startsWith('/')) done.length = 0
-    pending.unshift(...target.split('/').filter((piece) => piece !== '' && piece !== '.'))
-  }
-  return join(root, ...done)
+  })
 }
+
+const pathOf = (fd: number): Buffer => readlinkSync(`/proc/self/fd/${fd}`, 'buffer')

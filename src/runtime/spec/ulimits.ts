@@ -68,7 +68,17 @@ function checkedName(request: UlimitRequest): string {
   return name
 }
 
-/** Returns the spec as JSON, with the exact value of RLIM_INFINITY. */
+/**
+ * Returns the spec as JSON, with the exact value of RLIM_INFINITY.
+ *
+ * The runtime must read the same paths that were checked here. Half a surrogate pair is U+FFFD in Node's system calls,
+ * but crun reads it as `?`. So it is written as U+FFFD.
+ */
 export function specJson(spec: unknown): string {
-  return JSON.stringify(spec).replaceAll(`:${String(INFINITY)}`, ':18446744073709551615')
+  return JSON.stringify(spec)
+    .replaceAll(EXACT_LIMIT, '$1:18446744073709551615')
+    .replaceAll(/\\\\|\\ud[89a-f][\da-f]{2}/g, (found) => (found === '\\\\' ? found : '\uFFFD'))
 }
+
+/** Never matches within a text, where quotes are escaped. */
+const EXACT_LIMIT = new RegExp(`("soft"|"hard"):${String(INFINITY)}`, 'g')

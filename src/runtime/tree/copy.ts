@@ -203,7 +203,11 @@ function selectionOf(paths: readonly string[]): Selection {
   const chosen = new Set(paths)
   const leading = new Set<string>()
   for (const path of chosen)
-    for (let cut = path.lastIndexOf('/'); cut > 0; cut = path.lastIndexOf('/', cut - 1)) leading.add(path.slice(0, cut))
+    for (let cut = path.lastIndexOf('/'); cut > 0; cut = path.lastIndexOf('/', cut - 1)) {
+      const parent = path.slice(0, cut)
+      if (leading.has(parent)) break
+      leading.add(parent)
+    }
   return { chosen, leading }
 }
 

@@ -1,9 +1,10 @@
-/** Removes an entry of an open folder with its content, even while a container changes the folder. */
+/** Removes entries of an open folder with their content, even while a container changes the folder. */
 import { closeSync, constants, lstatSync, openSync, rmdirSync, unlinkSync } from 'node:fs'
 import { unlink } from 'node:fs/promises'
 import { systemErrorCode } from '../../base/errors.ts'
-import { entriesOf, within } from './names.ts'
-import { OPEN_FOLDER } from './syscalls.ts'
+import { entriesOf, toText, within } from './names.ts'
+import { OPEN_FOLDER, openInRoot } from './syscalls.ts'
+import { entriesBelow } from './walk.ts'
 
 /** Maximum number of attempts when a container keeps creating new entries. */
 const MAX_ATTEMPTS = 8
@@ -41,4 +42,43 @@ async function removeFolder(target: Buffer): Promise<void> {
     closeSync(fd)
   }
   rmdirSync(target)
+}
+
+/**
+ * Removes the unwanted entries below a folder. An unwanted folder stays if it contains a wanted entry.
+ *
+ * @param root a path that only the host can change
+ * @param isUnwanted receives the path below the root, as text
+ * @throws the system's error
+ */
+export async function removeWhere(root: string, isUnwanted: (path: string) => boolean): Promise<void> {
+  const rootFd = openSync(root, OPEN_FOLDER)
+  /** The unwanted folders around the current entry. Each is removed when the walk leaves it. */
+  const around: string[] = []
+  const leaveFor = (path: string): void => {
+    for (let last = around.at(-1); last !== undefined && !path.startsWith(`${last}/`); last = around.at(-1))
+      removeAt(rootFd, around.pop() ?? '', rmdirSync)
+  }
+  try {
+    for await (const { path, stats } of entriesBelow(rootFd)) {
+      leaveFor(path)
+      if (!isUnwanted(toText(path))) around.length = 0
+      else if (stats.isDirectory()) around.push(path)
+      else removeAt(rootFd, path, unlinkSync)
+    }
+    leaveFor('')
+  } finally {
+    closeSync(rootFd)
+  }
+}
+
+/** @param path a byte string */
+function removeAt(rootFd: number, path: string, remove: (entry: Buffer) => void): void {
+  const name = path.lastIndexOf('/') + 1
+  const parent = openInRoot(rootFd, Buffer.from(path.slice(0, name), 'latin1'), OPEN_FOLDER)
+  try {
+    remove(within(parent, path.slice(name)))
+  } finally {
+    closeSync(parent)
+  }
 }

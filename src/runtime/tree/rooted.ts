@@ -4,6 +4,7 @@ import {
   constants,
   fstatSync,
   lchownSync,
+  lstatSync,
   mkdirSync,
   opendirSync,
   openSync,
@@ -12,7 +13,7 @@ import {
 } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Owner } from './attributes.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot } from './syscalls.ts'
+import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX } from './syscalls.ts'
 
 /** Maximum size of a text file. */
 const MAX_TEXT_BYTES = 4 << 20
@@ -39,10 +40,11 @@ export function withRoot<T>(root: string, action: (rootFd: number) => T): T {
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `not-a-file`; the system's error
  */
-export function openFileInRoot(rootFd: number, path: string): number {
+export function openFileInRoot(rootFd: number, path: string | Buffer): number {
   const found = openInRoot(rootFd, path, OPEN_PATH)
   try {
-    if (!fstatSync(found).isFile()) throw invalidArgument('not-a-file', `cannot read ${path}: it is not a regular file`)
+    if (!fstatSync(found).isFile())
+      throw invalidArgument('not-a-file', `cannot read ${path.toString()}: it is not a regular file`)
     return openSync(`/proc/self/fd/${found}`, constants.O_RDONLY | constants.O_NONBLOCK)
   } finally {
     closeSync(found)
@@ -127,19 +129,36 @@ export function makeFolderInRoot(root: string, path: string, owner?: Owner): voi
  */
 export function openNewFolder(rootFd: number, path: string, owner?: Owner): number {
   const parts = path.split('/').filter((part) => part !== '' && part !== '.')
-  let here = ''
-  for (const part of parts) {
-    const parent = openInRoot(rootFd, here, OPEN_FOLDER)
+  if (Buffer.byteLength(path) >= PATH_MAX)
+    throw invalidArgument('tree-too-deep', `cannot create ${path.slice(0, 100)}…: the path is too long`)
+  let folder = openInRoot(rootFd, '', OPEN_FOLDER)
+  for (const [index, part] of parts.entries()) {
+    const parent = folder
     try {
-      here = `${here}/${part}`
-      if (statInRoot(rootFd, here) !== undefined) continue
-      mkdirSync(`/proc/self/fd/${parent}/${part}`, 0o755)
-      if (owner !== undefined) lchownSync(`/proc/self/fd/${parent}/${part}`, owner.uid, owner.gid)
-    } catch (error) {
-      if (systemErrorCode(error) !== 'EEXIST') throw error
+      // Only links and `..` need the whole path. Resolving it for each part would take seconds in a deep tree.
+      const inner = part === '..' ? undefined : openOrMake(`/proc/self/fd/${parent}/${part}`, owner)
+      folder = inner ?? openInRoot(rootFd, parts.slice(0, index + 1).join('/'), OPEN_FOLDER)
     } finally {
       closeSync(parent)
     }
   }
-  return openInRoot(rootFd, path, OPEN_FOLDER)
+  return folder
+}
+
+/** Opens a folder, and creates it if nothing is there. Returns undefined if something else is there. */
+function openOrMake(path: string, owner: Owner | undefined): number | undefined {
+  try {
+    if (lstatSync(path, { throwIfNoEntry: false }) === undefined) {
+      mkdirSync(path, 0o755)
+      if (owner !== undefined) lchownSync(path, owner.uid, owner.gid)
+    }
+  } catch (error) {
+    if (systemErrorCode(error) !== 'EEXIST') throw error
+  }
+  try {
+    return openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
+  } catch (error) {
+    if (systemErrorCode(error) === 'ENOTDIR') return undefined
+    throw error
+  }
 }

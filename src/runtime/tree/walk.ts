@@ -66,6 +66,7 @@ export async function* entriesBelow(
 
 /**
  * Visits everything below a folder, in the order of `entriesBelow`. The paths are text and start with a slash.
+ * Never open them: a name that is not UTF-8 becomes the name of another entry, which may be a link.
  *
  * @param root a path that only the host can change
  */
