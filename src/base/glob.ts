@@ -3,6 +3,7 @@
  * text. With regular expressions, a pattern with ten stars and a long name could block a thread for years. Both can
  * come from an untrusted user.
  */
+import type { Allowance } from './allowance.ts'
 import { invalidArgument } from './errors.ts'
 
 export interface GlobOptions {
@@ -50,14 +51,20 @@ export class Glob {
     return this.ends(text).at(-1) === text.length
   }
 
-  /** Returns the end positions of all matches that start at `from`, in ascending order. */
-  ends(text: string, from = 0): readonly number[] {
+  /**
+   * Returns the end positions of all matches that start at `from`, in ascending order.
+   *
+   * @param work pays one unit for each comparison of a character
+   */
+  ends(text: string, from = 0, work?: Allowance): readonly number[] {
+    work?.spend(this.#literal?.length ?? 1)
     if (this.#literal !== undefined) return text.startsWith(this.#literal, from) ? [from + this.#literal.length] : []
     const ends: number[] = []
     let current = this.#reached[0] ?? []
     for (let at = from; current.length > 0; at += 1) {
       if (current.includes(this.#steps.length)) ends.push(at)
       if (at === text.length) break
+      work?.spend(current.length)
       current = this.#after(current, text[at] ?? '')
     }
     return ends
@@ -83,14 +90,16 @@ export class Glob {
    * Replaces the first match, or all matches, by `replacement`. Of several matches with the same start, the longest is
    * replaced. Only for patterns whose stars match slashes.
    */
-  replace(text: string, replacement: string, all: boolean): string {
+  replace(text: string, replacement: string, all: boolean, work?: Allowance): string {
     const star = this.#steps.findIndex(({ repeats }) => repeats)
+    const head = this.#steps.slice(0, star)
     const reachesStar = (from: number): boolean =>
-      star !== -1 && this.#steps.slice(0, star).every(({ matches }, index) => matches(text[from + index] ?? ''))
+      star !== -1 && head.every(({ matches }, index) => matches(text[from + index] ?? ''))
     let result = ''
     for (let at = 0; at < text.length;) {
-      const end = this.ends(text, at).at(-1) ?? at
+      const end = this.ends(text, at, work).at(-1) ?? at
       if (end > at) {
+        work?.spend(replacement.length)
         result += replacement
         at = end
         if (!all) return result + text.slice(at)
@@ -112,7 +121,7 @@ export class Glob {
   }
 }
 
-const TOKENS = /(\*\*\/)|\*+|\?|\\([\s\S])|\[([!^]?)((?:\\.|[^\]\\])+)\]|[\s\S]/g
+const TOKENS = /(\*\*\/)|\*+|\?|\\([\s\S])|\[([!^]?)((?:\\.|[^\]\\]){1,256})\]|[\s\S]/g
 
 const one = (matches: GlobToken['matches']): GlobToken => ({ matches, repeats: false, free: [] })
 const many = (matches: GlobToken['matches']): GlobToken => ({ matches, repeats: true, free: [1] })

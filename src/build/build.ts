@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
+import { Allowance } from '../base/allowance.ts'
 import { EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
 import { allOrNone } from '../base/lifecycle.ts'
 import type { AuthConfig, ImageConfig, OciPlatform } from '../engine-api/images.ts'
@@ -9,10 +10,10 @@ import {
   BuildArguments,
   contextPaths,
   expandWord,
+  instructionAllowance,
   neededStages,
   parseDockerfile,
-  readInstruction,
-  readLines,
+  parseTriggers,
   stageNamed,
   targetOf,
   type Dockerfile,
@@ -31,6 +32,12 @@ const DEFAULT_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 
 /** Further stages wait. Commands often wait for downloads, so more stages than cores are useful. */
 const MAX_STAGES_AT_ONCE = 8
+
+/**
+ * Limit for the configs that one build adds to the memory. Each step is an image with the whole config and history so
+ * far. Enough for 600 usual steps in a row.
+ */
+const MAX_CONFIG_BYTES = 128 << 20
 
 interface StageResult {
   readonly imageId: string
@@ -64,11 +71,12 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   try {
     const id = await build.make(target)
     services.library.announceBuilt(id)
+    for (const tag of tags) await services.library.tag(id, tag)
+    // A client may remove the image as soon as it reads its id.
+    run.holds.clear()
+    await run.reporter.stageMade(id)
     await run.reporter.built(id)
-    for (const tag of tags) {
-      await services.library.tag(id, tag)
-      await run.reporter.tagged(tag)
-    }
+    for (const tag of tags) await run.reporter.tagged(tag)
     return id
   } finally {
     build.close()
@@ -124,11 +132,16 @@ class Build {
   #namedFiles: string | undefined
   #allFiles: Promise<string> | undefined
   readonly #scratch: string
+  /** Index of the stage whose image is the result. */
+  #target = 0
   /** The stages that have started, by index. */
   readonly #results = new Map<number, Promise<StageResult>>()
   /** Base images by platform and name. Stages with the same base share one pull. */
   readonly #images = new Map<string, Promise<StageResult>>()
   readonly #trees = new Map<string, Promise<ImageTree>>()
+  readonly #configs = new Allowance(MAX_CONFIG_BYTES, () =>
+    invalidArgument('build-too-large', 'the build has too many steps for the size of their configs and histories'),
+  )
 
   constructor(
     services: BuildServices,
@@ -145,14 +158,16 @@ class Build {
   }
 
   async make(target: number): Promise<string> {
+    this.#target = target
     const { reporter } = this.#parts
     for (const text of this.#dockerfile.gaps) await reporter.gap(text)
     const { escape, globals } = this.#dockerfile
+    const work = instructionAllowance()
     for (const { arguments: declared } of globals) {
       for (const { name, value } of declared)
         this.#arguments.declareGlobal(
           name,
-          value === undefined ? undefined : expandWord(value, escape, (other) => this.#arguments.global(other)),
+          value === undefined ? undefined : expandWord(value, escape, (other) => this.#arguments.global(other), work),
         )
     }
     const needed = neededStages(this.#dockerfile, target, (name) => this.#arguments.global(name))
@@ -214,6 +229,7 @@ class Build {
         arguments: this.#arguments.forStage(),
         treeOf: (from, forContainer) => this.#treeOf(from, running, forContainer ?? false),
         scratch: this.#scratch,
+        configs: this.#configs,
       },
       base,
     )
@@ -224,7 +240,8 @@ class Build {
       await run.carryOut(instruction)
       await reporter.done(run.imageId)
     }
-    if (run.imageId !== '') await reporter.stageMade(run.imageId)
+    // `runBuild` reports the target.
+    if (run.imageId !== '' && index !== this.#target) await reporter.stageMade(run.imageId)
     return { imageId: run.imageId, config: run.config, baseId: base.imageId }
   }
 
@@ -233,10 +250,7 @@ class Build {
     const triggers = run.dropTriggers()
     if (triggers.length === 0) return
     await reporter.triggers(triggers.length)
-    const instructions = triggers.flatMap((trigger) => {
-      const { lines, escape } = readLines(trigger)
-      return lines.map((line) => readInstruction(line, escape))
-    })
+    const instructions = parseTriggers(triggers)
     if (contextPaths(instructions)?.length !== 0) await this.#wholeContext()
     for (const instruction of instructions) await run.carryOut(instruction)
   }

@@ -18,24 +18,26 @@ const PART_BYTES = 256 << 10
 const checksums = new Map<string, { readonly stamp: string; readonly checksum: string }>()
 
 /** Returns the SHA-256 of a regular file, in hexadecimal. `stats` must have been read before the call. */
-export async function checksumOf(path: Buffer, stats: Stats): Promise<string> {
+export async function checksumOf(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
   const key = `${stats.dev}:${stats.ino}`
   const stamp = `${stats.size}:${stats.mtimeMs}:${stats.ctimeMs}`
   const known = checksums.get(key)
   if (known?.stamp === stamp) return known.checksum
-  const checksum = await computed(path, stats.size)
+  const checksum = await computed(path, stats.size, signal)
   checksums.delete(key)
   checksums.set(key, { stamp, checksum })
   if (checksums.size > MAX_ENTRIES) checksums.delete(checksums.keys().next().value ?? '')
   return checksum
 }
 
-async function computed(path: Buffer, size: number): Promise<string> {
+async function computed(path: Buffer, size: number, signal: AbortSignal): Promise<string> {
   const hash = createHash('sha256')
   const buffer = Buffer.allocUnsafe(Math.min(size, PART_BYTES))
   const fd = openSync(path, 'r')
   try {
     for (let position = 0, length = 1; position < size && length > 0; position += length) {
+      // A file with holes can have terabytes.
+      signal.throwIfAborted()
       length = await readAt(fd, buffer, position)
       hash.update(buffer.subarray(0, length))
     }

@@ -35,6 +35,8 @@ export interface BuildRequest {
   readonly platform: string
   /** Limits, network and hosts of the containers that execute RUN. */
   readonly container: Partial<HostConfig>
+  /** Whether `RUN --network=host` is allowed. It is always allowed if `container` has the host's network. */
+  readonly allowsHostNetwork: boolean
   /** Returns the credentials for a registry, by its domain: `docker.io`, `localhost:5000`. */
   readonly credentials: (registry: string, signal: AbortSignal) => Promise<AuthConfig>
   /**

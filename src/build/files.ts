@@ -1,13 +1,15 @@
 /** Finds the files that COPY, ADD and mounts read, by name or pattern, and computes a hash of their content. */
 import { createHash, hash } from 'node:crypto'
-import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
+import { closeSync, lstatSync, openSync, readlinkSync, type Stats } from 'node:fs'
+import { readdir } from 'node:fs/promises'
 import { basename, dirname, join, relative } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
+import { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
 import { resolveWithin } from '../runtime/snapshot/index.ts'
-import { ENTRIES_AT_ONCE, toBytes, walk } from '../runtime/tree/index.ts'
+import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, toBytes, walk } from '../runtime/tree/index.ts'
 import { checksumOf } from './checksums.ts'
 
 /** One file or folder that an instruction names. */
@@ -32,12 +34,19 @@ export interface SourceOptions {
   readonly parents: boolean
   /** Include owners in the hash. Needed if the copy keeps them. */
   readonly owners: boolean
+  /** Include extended attributes, such as capabilities, in the hash. Only images have some. */
+  readonly attributes: boolean
   readonly signal: AbortSignal
 }
 
 /** Limits for the sources that stay in memory: the last contexts, and the names in each (some 60 bytes a name). */
 const KEPT_CONTEXTS = 4
 const KEPT_NAMES = 100_000
+
+/** Limit for the memory that the files of one instruction take: enough for 1.4 million files with usual names. */
+const MAX_LIST_BYTES = 512 << 20
+/** Memory for a file, besides its name. */
+const ENTRY_BYTES = 300
 
 const kept = new Map<string, { readonly version: string; readonly sources: Map<string, CopySource>; names: number }>()
 
@@ -58,33 +67,129 @@ export async function findSources(
   patterns: readonly string[],
   options: SourceOptions,
 ): Promise<readonly CopySource[]> {
+  const search = new Search(root, options)
   const sources: CopySource[] = []
   for (const pattern of patterns)
-    for (const path of matching(root, pattern, options.instruction))
-      sources.push(await keptSourceAt(root, path, options))
+    for (const path of await search.matching(pattern)) sources.push(await search.sourceAt(path))
   if (sources.length === 0)
     throw invalidArgument('no-such-source', `${options.instruction} failed: no source files were specified`)
   return sources
 }
 
-/** Returns the matching paths, sorted and without a leading slash. */
-function matching(root: string, pattern: string, instruction: string): readonly string[] {
-  const parts = partsOf(pattern, instruction)
-  if (!/[*?[]/.test(pattern)) return [parts.join('/')]
-  let found = ['']
-  for (const part of parts) {
-    if (!/[*?[\\]/.test(part)) {
-      found = found.map((path) => join(path, part)).filter((path) => resolveWithin(root, path) !== undefined)
-      continue
-    }
-    const glob = new Glob(part)
-    found = found.flatMap((path) =>
-      entriesOf(root, path)
-        .filter((name) => glob.matches(name))
-        .map((name) => join(path, name)),
+/** Finds one file or folder by its name, which is not a pattern. Otherwise like `findSources`. */
+export function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
+  return new Search(root, options).sourceAt(partsOf(path, options.instruction).join('/'))
+}
+
+interface Entry {
+  readonly name: string
+  readonly stats: Stats
+}
+
+/** Looks for the files of one instruction. Links to folders let a small tree have any number of paths. */
+class Search {
+  readonly #root: string
+  readonly #options: SourceOptions
+  readonly #rules: IgnoreRules
+  readonly #memory: Allowance
+  #steps = 0
+
+  constructor(root: string, options: SourceOptions) {
+    this.#root = root
+    this.#options = options
+    this.#rules = new IgnoreRules(options.excluded.join('\n'))
+    this.#memory = new Allowance(MAX_LIST_BYTES, () =>
+      invalidArgument('too-many-files', `${options.instruction} failed: too many files for one instruction`),
     )
   }
-  return found
+
+  /** Returns the matching paths, sorted and without a leading slash. */
+  async matching(pattern: string): Promise<readonly string[]> {
+    const parts = partsOf(pattern, this.#options.instruction)
+    if (!/[*?[]/.test(pattern)) return [parts.join('/')]
+    let found: readonly string[] = ['']
+    for (const part of parts) if (found.length > 0) found = await this.#matchingIn(found, part)
+    return found
+  }
+
+  async #matchingIn(folders: readonly string[], part: string): Promise<readonly string[]> {
+    const glob = /[*?[\\]/.test(part) ? new Glob(part) : undefined
+    const found: string[] = []
+    for (const folder of folders) {
+      for (const name of glob === undefined ? [part] : await namesIn(this.#root, folder)) {
+        await this.#letOthersRun()
+        const path = join(folder, name)
+        if (!(glob?.matches(name) ?? resolveWithin(this.#root, path) !== undefined)) continue
+        this.#memory.spend(ENTRY_BYTES + path.length)
+        found.push(path)
+      }
+    }
+    return found
+  }
+
+  async sourceAt(path: string): Promise<CopySource> {
+    await this.#letOthersRun()
+    const { excluded, parents, owners } = this.#options
+    const context = kept.get(this.#root)
+    const key = hash('sha256', JSON.stringify([path, excluded, parents, owners]))
+    const source = context?.sources.get(key) ?? (await this.#read(path))
+    if (context?.sources.has(key) === false && context.names + source.names.length < KEPT_NAMES) {
+      context.sources.set(key, source)
+      context.names += source.names.length + 1
+    }
+    return source
+  }
+
+  async #read(path: string): Promise<CopySource> {
+    const options = this.#options
+    const real = resolveWithin(this.#root, path)
+    if (real === undefined)
+      throw invalidArgument(
+        'no-such-source',
+        `${options.instruction} failed: file not found in build context or excluded by .dockerignore: stat ${path}: file does not exist`,
+      )
+    const stats = lstatSync(real)
+    const isFolder = stats.isDirectory()
+    if (!isFolder && !stats.isFile())
+      throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
+    this.#memory.spend(ENTRY_BYTES + real.length)
+    if (options.parents) return await this.#withParents(relative(this.#root, real), isFolder)
+    if (isFolder) return await folderSource(real, await this.#entriesIn(real, ''), options)
+    const name = basename(path)
+    const described = await describe(Buffer.from(real), { name, stats }, options)
+    return { folder: dirname(real), names: [basename(real)], isFolder, name, hash: hash('sha256', described) }
+  }
+
+  async #withParents(path: string, isFolder: boolean): Promise<CopySource> {
+    const above: Entry[] = []
+    for (let name = path; name !== '.'; name = dirname(name)) {
+      await this.#letOthersRun()
+      this.#memory.spend(ENTRY_BYTES + name.length)
+      above.unshift({ name: toBytes(name), stats: lstatSync(join(this.#root, name)) })
+    }
+    const below = isFolder ? await this.#entriesIn(this.#root, path) : []
+    // Files also count as a folder here, because their parent folders are copied with them.
+    return await folderSource(this.#root, [...above, ...below], this.#options)
+  }
+
+  async #entriesIn(root: string, path: string): Promise<readonly Entry[]> {
+    const entries: Entry[] = []
+    await walk(join(root, path), (found, stats, entry) => {
+      this.#options.signal.throwIfAborted()
+      const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
+      if (!isCopied || this.#rules.excludes(found.slice(1))) return
+      const name = path === '' ? entry.path.slice(1) : toBytes(path) + entry.path
+      this.#memory.spend(ENTRY_BYTES + name.length)
+      entries.push({ name, stats })
+    })
+    return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
+  }
+
+  async #letOthersRun(): Promise<void> {
+    this.#steps += 1
+    if (this.#steps % ENTRIES_AT_ONCE === 0) await setImmediate()
+    this.#options.signal.throwIfAborted()
+  }
 }
 
 function partsOf(pattern: string, instruction: string): readonly string[] {
@@ -101,69 +206,9 @@ function partsOf(pattern: string, instruction: string): readonly string[] {
   return parts
 }
 
-function entriesOf(root: string, path: string): readonly string[] {
+async function namesIn(root: string, path: string): Promise<readonly string[]> {
   const folder = resolveWithin(root, path)
-  return folder !== undefined && lstatSync(folder).isDirectory() ? readdirSync(folder).sort() : []
-}
-
-async function keptSourceAt(root: string, path: string, options: SourceOptions): Promise<CopySource> {
-  const context = kept.get(root)
-  const key = JSON.stringify([path, options.excluded, options.parents, options.owners])
-  const source = context?.sources.get(key) ?? (await sourceAt(root, path, options))
-  if (context?.sources.has(key) === false && context.names + source.names.length < KEPT_NAMES) {
-    context.sources.set(key, source)
-    context.names += source.names.length + 1
-  }
-  return source
-}
-
-async function sourceAt(root: string, path: string, options: SourceOptions): Promise<CopySource> {
-  const real = resolveWithin(root, path)
-  if (real === undefined)
-    throw invalidArgument(
-      'no-such-source',
-      `${options.instruction} failed: file not found in build context or excluded by .dockerignore: stat ${path}: file does not exist`,
-    )
-  const stats = lstatSync(real)
-  const isFolder = stats.isDirectory()
-  if (!isFolder && !stats.isFile())
-    throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
-  if (options.parents) return await withParents(root, relative(root, real), isFolder, options)
-  if (isFolder) return await folderSource(real, await entriesIn(real, '', options.excluded), options)
-  const described = await describe(Buffer.from(real), { name: '', stats }, options)
-  return {
-    folder: dirname(real),
-    names: [basename(real)],
-    isFolder,
-    name: basename(path),
-    hash: hash('sha256', described),
-  }
-}
-
-interface Entry {
-  readonly name: string
-  readonly stats: Stats
-}
-
-async function withParents(root: string, path: string, isFolder: boolean, options: SourceOptions): Promise<CopySource> {
-  const above = path.split('/').map((_part, index, parts) => {
-    const name = parts.slice(0, index + 1).join('/')
-    return { name: toBytes(name), stats: lstatSync(join(root, name)) }
-  })
-  const below = isFolder ? await entriesIn(root, path, options.excluded) : []
-  // Files also count as a folder here, because their parent folders are copied with them.
-  return await folderSource(root, [...above, ...below], options)
-}
-
-async function entriesIn(root: string, path: string, excluded: readonly string[]): Promise<readonly Entry[]> {
-  const entries: Entry[] = []
-  const rules = excluded.length === 0 ? undefined : new IgnoreRules(excluded.join('\n'))
-  await walk(join(root, path), (found, stats, entry) => {
-    const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
-    if (isCopied && rules?.excludes(found.slice(1)) !== true)
-      entries.push({ name: path === '' ? entry.path.slice(1) : toBytes(path) + entry.path, stats })
-  })
-  return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
+  return folder !== undefined && lstatSync(folder).isDirectory() ? (await readdir(folder)).sort() : []
 }
 
 async function folderSource(folder: string, entries: readonly Entry[], options: SourceOptions): Promise<CopySource> {
@@ -180,14 +225,25 @@ async function folderSource(folder: string, entries: readonly Entry[], options: 
 }
 
 /** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
-async function describe(path: Buffer, { name, stats }: Entry, { owners }: SourceOptions): Promise<string> {
+async function describe(path: Buffer, { name, stats }: Entry, options: SourceOptions): Promise<string> {
+  const isLink = stats.isSymbolicLink()
   return JSON.stringify([
     name,
     stats.mode,
-    owners ? [stats.uid, stats.gid] : [],
-    stats.isSymbolicLink() ? readlinkSync(path) : '',
-    stats.isFile() ? await checksumOf(path, stats) : stats.rdev,
+    options.owners ? [stats.uid, stats.gid] : [],
+    isLink ? readlinkSync(path, 'latin1') : '',
+    stats.isFile() ? await checksumOf(path, stats, options.signal) : stats.rdev,
+    ...(options.attributes && !isLink ? attributesAt(path) : []),
   ])
+}
+
+function attributesAt(path: Buffer): ReturnType<typeof keptAttributes> {
+  const fd = openSync(path, OPEN_PATH)
+  try {
+    return keptAttributes(fd)
+  } finally {
+    closeSync(fd)
+  }
 }
 
 /** Returns Docker's name for the copied files: `file:…`, `dir:…` or `multi:…`. */

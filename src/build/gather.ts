@@ -7,7 +7,7 @@ import type { Readable } from 'node:stream'
 import { invalidArgument } from '../base/errors.ts'
 import type { CopyAction } from '../runtime/dockerfile/index.ts'
 import { saveTo } from './context.ts'
-import { findSources, type CopySource, type SourceOptions } from './files.ts'
+import { findSource, findSources, type CopySource, type SourceOptions } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
 
 export interface Gathered {
@@ -42,20 +42,14 @@ export async function gatherSources(
 async function fetched(url: string, action: CopyAction, options: GatherOptions): Promise<CopySource> {
   const { scratch, signal } = options
   const folder = await mkdtemp(join(scratch, 'remote-'))
-  if (isRepository(url)) {
-    const [source] = await findSources(await cloneRepository(url, folder, signal), ['/'], options)
-    if (source === undefined) throw invalidArgument('no-such-source', `ADD failed: ${url} is empty`)
-    return source
-  }
+  if (isRepository(url)) return await findSource(await cloneRepository(url, folder, signal), '/', options)
   const name = fileNameOf(url)
   if (name === undefined && action.destination.endsWith('/'))
     throw invalidArgument('no-file-name', `cannot determine filename from url: ${url}`)
   const file = join(folder, name ?? 'download')
   await saveTo(await options.openUrl(url, signal), file, signal)
   if (action.checksum !== '') await checkDigest(file, url, action.checksum)
-  const [source] = await findSources(folder, [basename(file)], { ...options, parents: false })
-  if (source === undefined) throw invalidArgument('no-such-source', `ADD failed: ${url} could not be stored`)
-  return source
+  return await findSource(folder, basename(file), { ...options, parents: false })
 }
 
 /** Returns the last part of an address's path, or undefined if it cannot be a file name. */

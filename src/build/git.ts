@@ -17,11 +17,14 @@ const run = promisify(execFile)
 /** Time limit for each call of git. */
 const GIT_TIMEOUT_MS = 10 * 60_000
 
+/** Memory limit for each process of git. A few nested trees can describe billions of files. */
+const GIT_MEMORY_KIB = 2 << 20
+
 /** The user and group `nobody`, who own no files. */
 const NOBODY = 65_534
 
 /** Mounts the folder on /tmp, because `nobody` cannot reach it below the data root. */
-const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git "$@"`
+const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git "$@"`
 
 /** Exit code of a shell and of setpriv if the program does not exist. */
 const NO_SUCH_PROGRAM = 127

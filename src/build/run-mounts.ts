@@ -48,7 +48,7 @@ export async function prepareMounts(requests: readonly RunMount[], parts: MountP
     for (const requested of requests.toSorted((a, b) => (a.id < b.id ? -1 : 1))) {
       if (requested.type === 'secret') memoryFiles.push(...(await secretFile(requested, parts)))
       else if (requested.type === 'ssh') prepared.set(requested, await agentMount(requested, parts, releases))
-      else prepared.set(requested, await prepare(requested, parts, releases))
+      else prepared.set(requested, await prepare(lockedOnce(requested, [...prepared.keys()]), parts, releases))
     }
     const agentSocket = requests.find((each) => each.type === 'ssh' && prepared.get(each) !== undefined)?.target
     return { mounts: requests.flatMap((each) => prepared.get(each) ?? []), memoryFiles, agentSocket, release }
@@ -56,6 +56,12 @@ export async function prepareMounts(requests: readonly RunMount[], parts: MountP
     release()
     throw error
   }
+}
+
+/** Shares a cache that the same step has locked already. The step would otherwise wait for itself. */
+function lockedOnce(requested: RunMount, before: readonly RunMount[]): RunMount {
+  const isHeld = before.some(({ type, sharing, id }) => type === 'cache' && sharing === 'locked' && id === requested.id)
+  return isHeld && requested.sharing === 'locked' ? { ...requested, sharing: 'shared' } : requested
 }
 
 async function secretFile(

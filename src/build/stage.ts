@@ -1,8 +1,10 @@
 /** Executes the instructions of one stage. Each changes the current image. */
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { invalidArgument } from '../base/errors.ts'
-import type { Mount } from '../engine-api/containers.ts'
+import { setImmediate } from 'node:timers/promises'
+import type { Allowance } from '../base/allowance.ts'
+import { invalidArgument, permissionDenied } from '../base/errors.ts'
+import type { HostConfig, Mount } from '../engine-api/containers.ts'
 import type { ImageConfig, OciPlatform } from '../engine-api/images.ts'
 import { signalNumber } from '../runtime/container/index.ts'
 import {
@@ -11,6 +13,7 @@ import {
   configures,
   DEFAULT_SHELL,
   expandWord,
+  instructionAllowance,
   joinedPath,
   readMount,
   type BuildArguments,
@@ -21,10 +24,12 @@ import {
   type RunMount,
 } from '../runtime/dockerfile/index.ts'
 import type { BuildStep } from '../runtime/image/index.ts'
+import type { ChangedFolder } from '../runtime/snapshot/contract.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
+import type { BuildRequest } from './contract.ts'
 import type { BuildParts } from './parts.ts'
 import { copyInto, isArchive, ownerOf, unpackInto } from './copy.ts'
-import { digestOfSources, findSources, type CopySource } from './files.ts'
+import { digestOfSources, findSource, type CopySource } from './files.ts'
 import { gatherSources, type Gathered } from './gather.ts'
 import { prepareMounts, removeMountPoints } from './run-mounts.ts'
 import { runCommand } from './run.ts'
@@ -40,6 +45,8 @@ export interface StageContext extends BuildParts {
   readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
   /** A folder that is removed after the build. */
   readonly scratch: string
+  /** Pays for the memory that the config of each new image takes, in bytes. */
+  readonly configs: Allowance
 }
 
 export class StageRun {
@@ -80,6 +87,8 @@ export class StageRun {
   }
 
   async carryOut(instruction: Instruction): Promise<void> {
+    // Cached steps wait for nothing, so many of them in a row would delay all other work.
+    await setImmediate()
     this.#context.signal.throwIfAborted()
     if (instruction.is === 'RUN') await this.#run(instruction)
     else if (instruction.is === 'COPY' || instruction.is === 'ADD') await this.#copy(instruction)
@@ -88,13 +97,14 @@ export class StageRun {
 
   /** Looks up variables of the image first, then build arguments. */
   get #lookup(): VariableLookup {
-    const values = new Map(this.#context.arguments.visible(this.#config.Env ?? []).shown)
-    for (const entry of this.#config.Env ?? []) values.set(...(entry.split(/=(.*)/s, 2) as [string, string]))
-    return (name) => values.get(name)
+    const env = new Map(this.#config.Env?.map((entry) => entry.split(/=(.*)/s, 2) as [string, string]))
+    return (name) => env.get(name) ?? this.#context.arguments.declared(name)
   }
 
-  #expand(word: string): string {
-    return expandWord(word, this.#context.escape, this.#lookup)
+  /** Returns the function that expands the words of one instruction. */
+  #expander(): (word: string) => string {
+    const [lookup, work] = [this.#lookup, instructionAllowance()]
+    return (word) => expandWord(word, this.#context.escape, lookup, work)
   }
 
   /** @param comment describes a step without a shell command, as in Docker's image history */
@@ -127,10 +137,8 @@ export class StageRun {
   }
 
   async #configure(instruction: ConfigInstruction): Promise<void> {
-    const { escape, images, signal } = this.#context
-    if (instruction.is === 'ARG')
-      for (const { name, value } of instruction.arguments)
-        this.#context.arguments.declare(name, value === undefined ? undefined : this.#expand(value))
+    const { escape } = this.#context
+    if (instruction.is === 'ARG') this.#declare(instruction.arguments)
     if (instruction.is === 'CMD') this.#commandSet = true
     if (instruction.is === 'MAINTAINER') this.#author = instruction.text
     const { config, comment } = configure(this.#config, instruction, {
@@ -145,7 +153,23 @@ export class StageRun {
       await this.#withTree(step, async (tree) => {
         makeFolderInRoot(tree, config.WorkingDir ?? '/')
       })
-    } else this.#become(await images.addStep(step, undefined, signal), step)
+    } else await this.#add(step)
+  }
+
+  /** Declares build arguments. Each may use those before it. */
+  #declare(declared: Extract<Instruction, { readonly is: 'ARG' }>['arguments']): void {
+    const { escape, arguments: known } = this.#context
+    const work = instructionAllowance()
+    const lookup = this.#lookup
+    for (const { name, value } of declared)
+      known.declare(name, value === undefined ? undefined : expandWord(value, escape, lookup, work))
+  }
+
+  /** Makes the next image. */
+  async #add(step: BuildStep, layer?: ChangedFolder): Promise<void> {
+    const { images, configs, signal } = this.#context
+    this.#become(await images.addStep(step, layer, signal), step)
+    configs.spend(images.configBytes(this.#imageId))
   }
 
   /** Changes the image's files, and makes the next image from the result. */
@@ -155,7 +179,7 @@ export class StageRun {
     try {
       await change(tree.folder)
       signal.throwIfAborted()
-      this.#become(await images.addStep(step, tree.changes(), signal), step)
+      await this.#add(step, tree.changes())
     } finally {
       tree.close()
     }
@@ -164,20 +188,22 @@ export class StageRun {
   async #copy(instruction: Copy): Promise<void> {
     const { signal, treeOf, scratch } = this.#context
     const name = instruction.is
+    const expand = this.#expander()
     const options = {
       instruction: name,
-      excluded: instruction.excluded.map((each) => this.#expand(each)),
+      excluded: instruction.excluded.map(expand),
       parents: instruction.parents,
       owners: instruction.from !== '' && instruction.owner === '',
+      attributes: instruction.from !== '',
       signal,
     }
-    const gathered = await gatherSources(instruction, (word) => this.#expand(word), {
+    const gathered = await gatherSources(instruction, expand, {
       ...options,
       treeOf,
       scratch,
       openUrl: this.#context.openUrl,
     })
-    const destination = this.#expand(instruction.destination)
+    const destination = expand(instruction.destination)
     const isFolder = /(?:^|\/)\.?$/.test(destination)
     if (gathered.length > 1 && !isFolder)
       throw invalidArgument(
@@ -186,16 +212,18 @@ export class StageRun {
       )
     const target =
       `${joinedPath(this.#config.WorkingDir ?? '/', destination).replace(/\/$/, '')}${isFolder ? '/' : ''}` || '/'
-    const owner = this.#expand(instruction.owner)
-    const mode = modeOf(this.#expand(instruction.mode))
+    const owner = expand(instruction.owner)
+    const mode = modeOf(expand(instruction.mode))
     const flags = [
       ...(owner === '' ? [] : [`--chown=${owner}`]),
       ...(mode === '' ? [] : [`--chmod=${mode}`]),
       ...(instruction.unpack === undefined ? [] : [`--unpack=${instruction.unpack}`]),
     ]
-    const step = this.#step(
-      [name, ...flags, digestOfSources(gathered.map(({ source }) => source)), 'in', destination, ''].join(' '),
-    )
+    const digest = digestOfSources(gathered.map(({ source }) => source))
+    const step = {
+      ...this.#step([name, ...flags, digest, 'in', destination, ''].join(' ')),
+      inputs: [name, flags, options.owners, gathered.map(({ downloaded }) => downloaded)],
+    }
     if (await this.#isCached(step)) return
     await this.#withTree(step, async (tree) => {
       const copying = { instruction: name, owner: options.owners ? undefined : ownerOf(tree, owner), mode, signal }
@@ -207,9 +235,10 @@ export class StageRun {
   }
 
   async #run(instruction: Run): Promise<void> {
-    const { images, engine, request, reporter, signal } = this.#context
+    const { engine, request, reporter, signal } = this.#context
     const command = commandWords(instruction.command, this.#config)
     if (command.length === 0) throw invalidArgument('no-command', 'RUN requires at least one argument')
+    const container = containerFor(instruction, request)
     const { shown, hidden } = this.#context.arguments.visible(this.#config.Env ?? [])
     const requests = this.#mountsOf(instruction)
     const values = shown.map(([name, value]) => `${name}=${value}`)
@@ -217,9 +246,12 @@ export class StageRun {
       ...(instruction.network === '' ? [] : [`--network=${instruction.network}`]),
       ...(await this.#describe(instruction.mounts, requests)),
     ]
-    const step = this.#bareStep(
-      [...(values.length === 0 ? [] : [`|${values.length}`, ...values]), ...flags, ...command].join(' '),
-    )
+    const step = {
+      ...this.#bareStep(
+        [...(values.length === 0 ? [] : [`|${values.length}`, ...values]), ...flags, ...command].join(' '),
+      ),
+      inputs: ['RUN', shown, flags, command, instruction.script?.name],
+    }
     if (await this.#isCached(step)) return
     if (this.#imageId === '')
       throw invalidArgument('no-base', 'RUN cannot execute anything: the image is still empty after FROM scratch')
@@ -234,34 +266,31 @@ export class StageRun {
           ...hidden.map(([name, value]) => `${name}=${value}`),
           ...this.#agentVariable(prepared.agentSocket),
         ],
-        container: {
-          ...request.container,
-          ...(['', 'default'].includes(instruction.network) ? {} : { NetworkMode: instruction.network }),
-        },
+        container,
         mounts: [...prepared.mounts, ...(script === undefined ? [] : [script])],
         memoryFiles: prepared.memoryFiles,
         remove: request.remove,
         forceRemove: request.forceRemove,
       }
-      const id = await runCommand({ engine, reporter, signal }, ran, async (containerId) => {
+      await runCommand({ engine, reporter, signal }, ran, async (containerId) => {
         const rootfs = this.#context.snapshots.find(containerId)
         if (rootfs !== undefined)
           removeMountPoints(
             rootfs,
             requests.map(({ target }) => target),
           )
-        return await images.addStep(step, this.#context.snapshots.changedFolder(containerId, request.remove), signal)
+        await this.#add(step, this.#context.snapshots.changedFolder(containerId, request.remove))
       })
-      this.#become(id, step)
     } finally {
       prepared.release()
     }
   }
 
   #mountsOf(instruction: Run): readonly RunMount[] {
+    const expand = this.#expander()
     const mounts: RunMount[] = []
     for (const text of instruction.mounts) {
-      const mount = readMount(this.#expand(text), mounts.filter(({ type }) => type === 'ssh').length)
+      const mount = readMount(expand(text), mounts.filter(({ type }) => type === 'ssh').length)
       mounts.push({ ...mount, target: joinedPath(this.#config.WorkingDir ?? '/', mount.target) })
     }
     return mounts
@@ -284,14 +313,15 @@ export class StageRun {
         described.push(text)
         continue
       }
-      const sources = await findSources(await this.#context.treeOf(requested.from), [requested.source], {
+      const source = await findSource(await this.#context.treeOf(requested.from), requested.source, {
         instruction: 'RUN',
         excluded: [],
         parents: false,
         owners: true,
+        attributes: requested.from !== '',
         signal: this.#context.signal,
       })
-      described.push(`${text} (${digestOfSources(sources)})`)
+      described.push(`${text} (${digestOfSources([source])})`)
     }
     return described
   }
@@ -303,6 +333,21 @@ export class StageRun {
     writeFileSync(file, script.content, { mode: 0o755 })
     return { Type: 'bind', Source: file, Target: `/dev/pipes/${script.name}`, ReadOnly: true }
   }
+}
+
+/**
+ * Returns the settings of a command's container. The host's network reaches services that listen only on the host,
+ * perhaps the Engine API. So the user must allow it, as with BuildKit.
+ *
+ * @throws permission-denied `host-network`
+ */
+function containerFor({ network }: Run, { container, allowsHostNetwork }: BuildRequest): Partial<HostConfig> {
+  if (network === 'host' && !allowsHostNetwork && container.NetworkMode !== 'host')
+    throw permissionDenied(
+      'host-network',
+      'network.host is not allowed: RUN --network=host needs a build with --allow network.host or --network host',
+    )
+  return ['', 'default'].includes(network) ? container : { ...container, NetworkMode: network }
 }
 
 const fileOf = ({ folder, names }: CopySource): string => join(folder, names[0] ?? '')

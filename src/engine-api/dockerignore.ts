@@ -4,6 +4,8 @@
  *
  * Source: Docker's build documentation, "dockerignore files".
  */
+import { Allowance } from '../base/allowance.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 
 interface Rule {
@@ -14,26 +16,33 @@ interface Rule {
   readonly root: string
 }
 
+/** Limit for all patterns together. Each character takes some 300 bytes. Long real files have 10,000 characters. */
+const MAX_CHARACTERS = 128 << 10
+/** Limit for the comparisons for one path: some hundredths of a second. 500 patterns with `**` need a tenth of it. */
+const MAX_COMPARISONS = 2_000_000
+
+const tooComplex = (): Error =>
+  invalidArgument('bad-pattern', 'the patterns that exclude files are too many or too complex')
+
 export class IgnoreRules {
   readonly #rules: readonly Rule[]
 
+  /** @throws invalid-argument `bad-pattern` */
   constructor(text: string) {
-    this.#rules = text
-      .replace(/^\uFEFF/, '')
-      .split('\n')
-      .flatMap(patternOf)
-      .map(ruleOf)
+    this.#rules = patternsOf(text).map(ruleOf)
   }
 
   /**
    * Returns whether a path is excluded. The last rule that matches the path, or a folder above it, decides.
    *
    * @param path relative, with slashes
+   * @throws invalid-argument `bad-pattern`
    */
   excludes(path: string): boolean {
+    const work = new Allowance(MAX_COMPARISONS, tooComplex)
     let excluded = false
     for (const { glob, keeps } of this.#rules)
-      if (excluded === keeps && glob.ends(path).some((end) => end === path.length || path[end] === '/'))
+      if (excluded === keeps && glob.ends(path, 0, work).some((end) => end === path.length || path[end] === '/'))
         excluded = !keeps
     return excluded
   }
@@ -49,14 +58,27 @@ export class IgnoreRules {
 
 /** Returns the patterns of a `.dockerignore` file, for another program that applies them. */
 export function ignorePatterns(text: string): readonly string[] {
+  return patternsOf(text).map(({ keeps, pattern }) => `${keeps ? '!' : ''}${pattern}`)
+}
+
+interface Pattern {
+  readonly keeps: boolean
+  readonly pattern: string
+}
+
+function patternsOf(text: string): readonly Pattern[] {
+  const characters = new Allowance(MAX_CHARACTERS, tooComplex)
   return text
     .replace(/^\uFEFF/, '')
     .split('\n')
-    .flatMap(patternOf)
-    .map(({ keeps, pattern }) => `${keeps ? '!' : ''}${pattern}`)
+    .flatMap((line) => {
+      const found = patternOf(line)
+      for (const { pattern } of found) characters.spend(pattern.length + 1)
+      return found
+    })
 }
 
-function patternOf(line: string): readonly { readonly keeps: boolean; readonly pattern: string }[] {
+function patternOf(line: string): readonly Pattern[] {
   if (line.startsWith('#')) return []
   const text = line.trim()
   const keeps = text.startsWith('!')
@@ -64,7 +86,7 @@ function patternOf(line: string): readonly { readonly keeps: boolean; readonly p
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
-function ruleOf({ keeps, pattern }: { readonly keeps: boolean; readonly pattern: string }): Rule {
+function ruleOf({ keeps, pattern }: Pattern): Rule {
   const named = pattern.split('/')
   const wild = named.findIndex((part) => /[*?[\\]/.test(part))
   return {

@@ -47,8 +47,8 @@ export class AttackedHost {
   }
 
   /** Starts essaimd and imports busybox as the image `box:1`. */
-  async start(): Promise<void> {
-    await this.daemon.start()
+  async start(flags: readonly string[] = []): Promise<void> {
+    await this.daemon.start({ flags })
     await this.daemon.importBox(BUSYBOX_NAMES)
   }
 

@@ -1,8 +1,10 @@
 /** Dockerfiles, contexts and images that attack the machine that builds them. */
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
+import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { request, type IncomingMessage } from 'node:http'
+import { join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { eventually, runCommand } from '../kit/cluster.ts'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
@@ -10,15 +12,21 @@ import { AttackedHost } from './attacked-host.ts'
 
 const host = new AttackedHost('b')
 const { machine, daemon } = host
+const API = '127.0.0.1:2375'
 /** A folder of the host that no build may touch. */
 const outside = host.path('outside')
 /** A relative path that leads to this folder from any folder of a build. */
 const climbing = `${'../'.repeat(20)}${outside.slice(1)}`
 
+/** A folder of the host with a file that no build may read or remove. */
+const hidden = host.path('hidden')
+
 before(async () => {
+  mkdirSync(hidden)
+  writeFileSync(join(hidden, 'secret'), 'of the host')
   mkdirSync(outside)
   chmodSync(outside, 0o777)
-  await host.start()
+  await host.start(['--host', `unix://${daemon.socket}`, '--host', `tcp://${API}`])
 })
 after(() => host.remove())
 
@@ -85,6 +93,99 @@ test('a file in an excluded folder is not written through a link that replaces t
   assert.match(text, /^copied/m)
 })
 
+test('.dockerignore removes no host files through a name that is not UTF-8', async () => {
+  const text = await build(
+    'FROM box:1\nCOPY . /got\nRUN find /got -type f -name "s*"',
+    { name: '.dockerignore', data: '*/secret' },
+    { name: Buffer.from('\xFF/secret', 'latin1') },
+    { name: Buffer.from('\xFF/stays', 'latin1') },
+    // This is the first name as text.
+    { name: '\uFFFD', type: '2', link: hidden },
+  )
+  assert.deepEqual(readdirSync(hidden), ['secret'])
+  assert.deepEqual(text.match(/^\/got.*/gm), ['/got/\uFFFD/stays'])
+})
+
+describe('RUN mounts no host folder', () => {
+  /** Mounts a folder of a stage. Beside it is a link to the host, with a name that could be taken for the folder's. */
+  const mounted = (folder: string, link: string, flags: string): Promise<string> =>
+    build(`FROM box:1 AS planted
+      RUN mkdir -p '${folder}' && echo 'of the stage' > '${folder}/secret' && ln -s ${hidden} '${link}'
+      FROM box:1
+      ARG PAIR=\u{1F600}
+      RUN --mount=from=planted,target=/m,${flags} cat /m/secret /m/${relative('/tmp', hidden)}/secret`)
+
+  const assertOwnFiles = (text: string): void => {
+    assert.doesNotMatch(text, /of the host/)
+    assert.match(text, /^of the stage/m)
+  }
+
+  test('with a name that the runtime reads differently', async () => {
+    assertOwnFiles(await mounted('/\uFFFD', '/?', 'source=/${PAIR%?}'))
+    const [rounded, exact] = [`/a:${String(2 ** 64)}`, `/a:${String(2n ** 64n - 1n)}`]
+    assertOwnFiles(await mounted(rounded, exact, `source=${rounded}`))
+  })
+
+  test('with a path so long that the kernel cuts the options of the mount off', async () => {
+    // What remains of the options ends in the start of the next folder's path.
+    const around = `lowerdir=${daemon.folder}/data/overlay2/unfinished/new-XXXXXX/merged:/tmp`
+    const path = `/${'a'.repeat(200)}`.repeat(21).slice(0, 4_094 - around.length) + 'z'
+    assertOwnFiles(await mounted(path, '/unused', `rw,source=${path}`))
+  })
+})
+
+test('RUN cannot replace /dev or /proc with a mount', async () => {
+  for (const mount of ['type=cache,target=/dev', 'type=bind,target=/proc/self'])
+    assert.match(await build(`FROM box:1\nRUN --mount=${mount} true`), /is a system folder/)
+})
+
+test("RUN gets the host's network only if the user allows it", async () => {
+  const url = await served('local', 'only for the host')
+  const dockerfile = `FROM box:1\nRUN --network=host busybox wget -qO- ${url}`
+  const allowed = await daemon.call('POST', '/build?networkmode=host', rawTar({ name: 'Dockerfile', data: dockerfile }))
+  assert.match(printed(allowed.text), /^only for the host/m)
+  assert.match(await build(dockerfile), /network\.host is not allowed/)
+  await host.importImage('trigger:1', () => undefined, ['ONBUILD RUN --network=host true'])
+  assert.match(await build('FROM trigger:1'), /network\.host is not allowed/)
+})
+
+test('ADD cannot read from the Engine API on TCP', async () => {
+  assert.equal(machine.run('curl', '--silent', `http://${API}/_ping`), 'OK')
+  assert.match(await build(`FROM scratch\nADD http://${API}/containers/json /x`), /status code >= 400: 403/)
+})
+
+describe('a step is not taken from the cache of another step', () => {
+  test('whose command has the same text, but other words', async () => {
+    assert.match(await build('FROM box:1\nRUN ["/bin/sh", "-c", "echo", "hardened > /f"]'), /Successfully built/)
+    assert.match(await build('FROM box:1\nRUN echo hardened > /f\nRUN cat /f'), /^hardened/m)
+  })
+
+  test('that copies the same content under another name', async () => {
+    await build('FROM box:1\nCOPY evil /d/', { name: 'evil', data: 'same' })
+    assert.match(await build('FROM box:1\nCOPY good /d/\nRUN ls /d', { name: 'good', data: 'same' }), /^good/m)
+  })
+
+  test('that copies the same file with other extended attributes', async () => {
+    const dockerfile = 'FROM scratch AS first\nADD a.tar /\nFROM scratch\nCOPY --from=first /f /f'
+    const archive = (value: string): RawMember => ({
+      name: 'a.tar',
+      data: rawTar({ name: 'f', pax: { 'SCHILY.xattr.user.a': value } }),
+    })
+    await build(dockerfile, archive('evil'))
+    assert.doesNotMatch(await build(dockerfile, archive('good')), /Using cache/)
+  })
+
+  test('for another platform', async () => {
+    await build('FROM --platform=linux/s390x scratch\nLABEL platform=any')
+    assert.doesNotMatch(await build('FROM scratch\nLABEL platform=any'), /Using cache/)
+  })
+})
+
+test('a step that locks a cache twice does not wait for itself', async () => {
+  const mount = '--mount=type=cache,id=twice,sharing=locked,target='
+  assert.match(await build(`FROM box:1\nRUN ${mount}/a ${mount}/b touch /a/f && ls /b/f`), /Successfully built/)
+})
+
 test('a pipe or a device in a context is not opened', async () => {
   const pipe: RawMember = { name: 'p', type: '6' }
   // One build for each thread of Node's pool for file operations.
@@ -101,6 +202,55 @@ test('a pattern with many stars does not keep essaimd busy', async () => {
 test('a variable that doubles itself does not fill the memory', async () => {
   const text = await build(`FROM scratch\nENV A=0123456789\n${'ENV A=$A$A\n'.repeat(40)}`)
   assert.match(text, /a value has more than 1048576 characters/)
+})
+
+describe('a short input does not block essaimd or fill its memory', () => {
+  const times = <T>(count: number, make: (index: number) => T): T[] =>
+    Array.from({ length: count }, (_, at) => make(at))
+  /** Makes a variable of 512 KiB. */
+  const LARGE = `ARG A=${'a'.repeat(1_024)}\n${'ARG A=$A$A\n'.repeat(9)}FROM scratch\nARG A\n`
+  const TOO_LARGE = /too large after variable substitution/
+
+  for (const [name, dockerfile, refusal] of [
+    ['ranges of ports', `FROM scratch\nEXPOSE ${'1-65535 '.repeat(2_000)}`, TOO_LARGE],
+    ['copies of a variable', `${LARGE}ENV ${times(900, (at) => `A${at}=$A`).join(' ')}`, TOO_LARGE],
+    ['a pattern that trims a variable', `${LARGE}ARG B=\${A##${'*a'.repeat(2_000)}}`, TOO_LARGE],
+    ['a pattern that replaces in a variable', `${LARGE}ARG B=\${A//${'?'.repeat(2_000)}b/}`, TOO_LARGE],
+    ['flags', `FROM scratch\nCOPY ${'--link '.repeat(100_000)}a b`, /more than 256 flags/],
+    ['here-documents', `FROM scratch\n${'COPY <<a b\na\n'.repeat(200_000)}`, /more than 5000 instructions/],
+    ['spaces in a directive', `#a=b${' '.repeat(2 << 20)}c\nFROM scratch`, /No image was generated/],
+    [
+      'steps with a large config',
+      `${LARGE}${times(7, (at) => `LABEL a${at}=$A\n`).join('')}${'USER a\n'.repeat(99)}`,
+      /too many steps/,
+    ],
+  ] as const) {
+    test(`with ${name}`, async () => {
+      assert.match(await build(dockerfile), refusal)
+    })
+  }
+
+  test('with patterns in .dockerignore', async () => {
+    const long: RawMember = { name: 'long', pax: { path: `${'a'.repeat(200)}/`.repeat(10) + 'f' } }
+    for (const data of [`${'?'.repeat(4_000)}\n`.repeat(1_000), `${'**a'.repeat(1_000)}b\n`.repeat(15)])
+      assert.match(await build('FROM scratch', { name: '.dockerignore', data }, long), /too many or too complex/)
+  })
+
+  test('with a search through links or a file with holes, which end when the client leaves', async () => {
+    const links = times(10, (at): RawMember => ({ name: `l${at}`, type: '2', link: '.' }))
+    const sparse = { 'GNU.sparse.major': '1', 'GNU.sparse.minor': '0', 'GNU.sparse.realsize': String(2 ** 40) }
+    const holes: RawMember = { name: 'holes', pax: sparse, data: `1\n${2 ** 40}\n0\n`.padEnd(512, '\0') }
+    for (const source of [`${'*/'.repeat(12)}z`, 'holes']) {
+      const context = rawTar({ name: 'Dockerfile', data: `FROM scratch\nCOPY ${source} /x/` }, holes, ...links)
+      const call = request({ socketPath: daemon.socket, method: 'POST', path: '/build' }).end(context)
+      const [response] = (await once(call, 'response')) as [IncomingMessage]
+      for await (const chunk of response) if (String(chunk).includes('COPY')) break
+      await eventually(
+        'the end of the build',
+        async () => readdirSync(`${daemon.folder}/data/build/running`).length === 0,
+      )
+    }
+  })
 })
 
 describe('a git repository', () => {
@@ -180,4 +330,16 @@ describe('an image from elsewhere', () => {
     assert.match(await post(`cachefrom=${encodeURIComponent('["poison:1"]')}`, context), /^poison/m)
     assert.match(await post('', context), /^honest/m)
   })
+})
+
+test('an image can be removed as soon as its build has sent the id', async () => {
+  const call = request({ socketPath: daemon.socket, method: 'POST', path: '/build?t=a&t=b&t=c&t=d' })
+  call.end(rawTar({ name: 'Dockerfile', data: 'FROM scratch\nLABEL removed=soon' }))
+  const [response] = (await once(call, 'response')) as [IncomingMessage]
+  let removed = 0
+  for await (const chunk of response) {
+    const id = /"ID":"(\S+?)"/.exec(String(chunk))?.[1]
+    if (id !== undefined) removed = (await host.call('DELETE', `/images/${id}?force=1`)).status
+  }
+  assert.equal(removed, 200)
 })

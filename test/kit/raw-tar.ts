@@ -2,7 +2,7 @@
 import type { Random } from '../../src/base/random.ts'
 
 export interface RawMember {
-  readonly name: string
+  readonly name: string | Buffer
   /** Type flag; a plain file when absent. */
   readonly type?: string
   readonly link?: string

@@ -61,6 +61,7 @@ export function buildRequestOf(
     forceRemove,
     platform: textIn(parameters, 'platform').toLowerCase(),
     container: containerOf(parameters),
+    allowsHostNetwork: false,
     credentials: async (registry) => credentialsIn(credentials, registry),
   }
 }

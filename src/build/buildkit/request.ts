@@ -49,6 +49,7 @@ export function askedBuild(
   attributes: FrontendAttributes,
   tags: readonly string[],
   cacheFrom: readonly string[],
+  entitlements: readonly string[] = [],
 ): AskedBuild {
   for (const [name, value] of Object.entries(attributes)) check(name, value)
   return {
@@ -65,6 +66,7 @@ export function askedBuild(
     forceRemove: true,
     platform: attributes['platform'] ?? '',
     container: containerOf(attributes),
+    allowsHostNetwork: entitlements.includes('network.host'),
   }
 }
 

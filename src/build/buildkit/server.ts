@@ -177,7 +177,7 @@ export class BuildkitServer {
     call: AbortSignal,
   ): Promise<Readonly<Record<string, string>>> {
     const { tags, files } = exportOf(request)
-    const asked = askedBuild(attributes, tags, cacheSources(request))
+    const asked = askedBuild(attributes, tags, cacheSources(request), request.entitlements)
     const session = await this.#sessions.get(request.session, call)
     const signal = AbortSignal.any([call, session.signal])
     const id = await this.#make({ asked, attributes, session, trace, signal })

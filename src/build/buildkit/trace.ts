@@ -251,5 +251,9 @@ export class Trace implements BuildReporter {
 
 /** Returns the title of an instruction. FROM is shown without the name of the stage. */
 function titleOf(step: Instruction): string {
-  return (step.is === 'FROM' ? step.shown.replace(/\s+as\s+\S+$/i, '') : step.shown).replaceAll(/\s*\n\s*/g, ' ')
+  const text = step.is === 'FROM' ? step.shown.replace(/\sas\s+\S+$/i, '') : step.shown
+  return text
+    .split('\n')
+    .flatMap((line) => line.trim() || [])
+    .join(' ')
 }

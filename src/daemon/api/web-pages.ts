@@ -10,13 +10,20 @@ import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { permissionDenied } from '../../base/errors.ts'
+import { DOWNLOAD_HEADER } from '../../runtime/registry/index.ts'
 
 /** Domains in which nobody can register a name. Source: RFC 6761, RFC 6762, RFC 8375, and ICANN for `internal`. */
 const LOCAL_DOMAIN = /\.(?:localhost|local|internal|home\.arpa)$/
 
-/** Throws if a web page sent the request. @throws permission-denied `foreign-host` or `foreign-origin` */
+/**
+ * Throws if a web page sent the request, or if a Dockerfile made essaimd send it.
+ *
+ * @throws permission-denied `foreign-host`, `foreign-origin` or `own-download`
+ */
 export function refuseWebPages({ headers }: IncomingMessage): void {
   const { host, origin } = headers
+  if (headers[DOWNLOAD_HEADER] !== undefined)
+    throw permissionDenied('own-download', 'builds and imports cannot download from the Engine API')
   if (host !== undefined && !isOwnName(nameOf(host))) {
     throw permissionDenied('foreign-host', `the Host header "${host}" is not a name of this machine`, {
       hint: 'connect by IP address, add the name to /etc/hosts on this machine, or use --tlsverify',

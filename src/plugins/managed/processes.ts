@@ -15,6 +15,7 @@ import { writeDurablySync } from '../../base/durable-file.ts'
 import { failedPrecondition } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { ContainerHost } from '../../engine/contract.ts'
+import { refuseSystemFolder } from '../../engine/create/system-folders.ts'
 import {
   identify,
   isAlive,
@@ -129,7 +130,10 @@ export class PluginProcesses {
       mkdirSync(folder, { recursive: true, mode: folder === paths.sockets ? 0o700 : 0o755 })
       chownSync(folder, config.User.UID, config.User.GID)
     }
-    if (config.PropagatedMount !== '') share(paths.propagated)
+    if (config.PropagatedMount !== '') {
+      refuseSystemFolder(paths.root, resolve('/', config.PropagatedMount))
+      share(paths.propagated)
+    }
     const { spec } = buildSpec(specInputOf(config, settingsOf(config, choices), paths), features)
     const files = { bundle: this.#bundle(id), exitFolder: this.#bundle(id), logPath: this.#records.path(id, 'log') }
     const { pid } = await runtime.create({

@@ -58,6 +58,11 @@ export class BuildArguments {
     this.#declared.set(name, this.#given.get(name) ?? value ?? this.global(name))
   }
 
+  /** Returns the value of an argument that this stage has declared. */
+  declared(name: string): string | undefined {
+    return this.#declared.get(name)
+  }
+
   /**
    * Returns the arguments that have a value and are not overridden by ENV, sorted by name. `hidden` arguments are not
    * part of the cache key or the history.

@@ -1,8 +1,9 @@
 /** Applies the instructions that only change an image's config. */
+import type { Allowance } from '../../base/allowance.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { StringSet } from '../../engine-api/containers.ts'
 import type { ImageConfig } from '../../engine-api/images.ts'
-import { expandWord, expandWords, type VariableLookup } from './expand.ts'
+import { expandWord, expandWords, instructionAllowance, type VariableLookup } from './expand.ts'
 import type { CommandForm, Instruction, Pair } from './instructions.ts'
 import type { Escape } from './words.ts'
 
@@ -52,7 +53,8 @@ export function configure(
   instruction: ConfigInstruction,
   { escape, lookup, commandSet }: ConfigureContext,
 ): Configured {
-  const expand = (word: string): string => expandWord(word, escape, lookup)
+  const work = instructionAllowance()
+  const expand = (word: string): string => expandWord(word, escape, lookup, work)
   const pairs = (given: readonly Pair[]): readonly Pair[] => given.map(([name, value]) => [expand(name), expand(value)])
   switch (instruction.is) {
     case 'ENV': {
@@ -85,9 +87,12 @@ export function configure(
       }
     }
     case 'EXPOSE': {
-      const words = instruction.words.flatMap((word) => expandWords(word, escape, lookup))
+      const words = instruction.words.flatMap((word) => expandWords(word, escape, lookup, work))
       return {
-        config: { ...config, ExposedPorts: { ...config.ExposedPorts, ...setOf(words.flatMap(portsOf)) } },
+        config: {
+          ...config,
+          ExposedPorts: { ...config.ExposedPorts, ...setOf(words.flatMap((word) => portsOf(word, work))) },
+        },
         comment: `EXPOSE ${words.join(' ')}`,
       }
     }
@@ -141,15 +146,19 @@ const describe = (name: string, pairs: readonly Pair[]): string =>
 const quoted = (words: readonly string[]): string => `[${words.map((word) => JSON.stringify(word)).join(' ')}]`
 const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.map((name) => [name, {}]))
 
+/** Cost of one port in a range. One instruction can still expose all ports of all three protocols. */
+const PORT_WORK = 40
+
 /**
  * Returns the container ports of `80`, `80/udp` or `8000-8010`, each with its protocol.
  *
  * @throws invalid-argument `bad-instruction`
  */
-function portsOf(word: string): readonly string[] {
+function portsOf(word: string, work: Allowance): readonly string[] {
   const [, first = '', last = first, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/i.exec(word) ?? []
   const [from, to] = [Number(first), Number(last)]
   if (first === '' || from < 1 || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)
+  work.spend(PORT_WORK * (to - from + 1))
   return Array.from({ length: to - from + 1 }, (_unused, index) => `${from + index}/${protocol.toLowerCase()}`)
 }
 

@@ -3,6 +3,7 @@
  *
  * Source: Dockerfile reference, "Environment replacement"; POSIX shell, "Parameter Expansion".
  */
+import { Allowance } from '../../base/allowance.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { Glob } from '../../base/glob.ts'
 import { rawWords, type Escape } from './words.ts'
@@ -15,6 +16,16 @@ const MAX_VALUE_LENGTH = 1 << 20
 
 export type VariableLookup = (name: string) => string | undefined
 
+/** Limit for the characters that the expansions of one instruction produce or compare: some tenths of a second. */
+const MAX_WORK = 8 << 20
+/** Preparing a pattern costs this much for each of its characters. */
+const PATTERN_WORK = 64
+
+/** Returns the allowance that all expansions of one instruction share. */
+export function instructionAllowance(): Allowance {
+  return new Allowance(MAX_WORK, () => bad('the instruction is too large after variable substitution'))
+}
+
 /** Limits nested substitutions such as `${a:-${b:-${c…}}}`. No real Dockerfile nests this deeply. */
 const DEEPEST_NESTING = 100
 
@@ -24,14 +35,24 @@ const DEEPEST_NESTING = 100
  *
  * @throws invalid-argument `bad-substitution`
  */
-export function expandWord(text: string, escape: Escape, lookup: VariableLookup): string {
-  return new Expansion(text, escape, lookup, 0).whole()
+export function expandWord(
+  text: string,
+  escape: Escape,
+  lookup: VariableLookup,
+  work = instructionAllowance(),
+): string {
+  return new Expansion(text, escape, lookup, work, 0).whole()
 }
 
 /** Expands words like `expandWord`. Spaces in an unquoted value separate further words, as in `EXPOSE $PORTS`. */
-export function expandWords(text: string, escape: Escape, lookup: VariableLookup): readonly string[] {
+export function expandWords(
+  text: string,
+  escape: Escape,
+  lookup: VariableLookup,
+  work = instructionAllowance(),
+): readonly string[] {
   return rawWords(text, escape).flatMap((word) => {
-    const value = expandWord(word, escape, lookup)
+    const value = expandWord(word, escape, lookup, work)
     return /["']/.test(word) ? [value] : value.split(/\s+/).filter((part) => part !== '')
   })
 }
@@ -47,18 +68,21 @@ class Expansion {
   readonly #text: string
   readonly #escape: Escape
   readonly #lookup: VariableLookup
+  readonly #work: Allowance
   readonly #depth: number
   #at = 0
 
-  constructor(text: string, escape: Escape, lookup: VariableLookup, depth: number) {
+  constructor(text: string, escape: Escape, lookup: VariableLookup, work: Allowance, depth: number) {
     if (depth > DEEPEST_NESTING) throw bad('substitutions are nested too deeply')
     this.#text = text
     this.#escape = escape
     this.#lookup = lookup
+    this.#work = work
     this.#depth = depth
   }
 
   whole(): string {
+    this.#work.spend(this.#text.length)
     let result = ''
     while (this.#at < this.#text.length) {
       const character = this.#text[this.#at] ?? ''
@@ -118,7 +142,13 @@ class Expansion {
     if (this.#text[this.#at + 1] === '{') return this.#braces()
     const [name] = /^(?:[A-Za-z_]\w*|[0-9@*#])/.exec(this.#text.slice(this.#at + 1)) ?? []
     this.#at += 1 + (name?.length ?? 0)
-    return name === undefined ? '$' : (this.#lookup(name) ?? '')
+    return name === undefined ? '$' : (this.#valueOf(name) ?? '')
+  }
+
+  #valueOf(name: string): string | undefined {
+    const value = this.#lookup(name)
+    this.#work.spend(value?.length ?? 0)
+    return value
   }
 
   #braces(): string {
@@ -145,7 +175,7 @@ class Expansion {
   }
 
   #modified(name: string, modifier: string, inner: string): string {
-    const value = this.#lookup(name)
+    const value = this.#valueOf(name)
     const [, colon = '', sign = '', word = ''] = /^(:?)([-+?])([\s\S]*)$/.exec(modifier) ?? []
     const isSet = value !== undefined && !(colon === ':' && value === '')
     if (modifier === '') return value ?? ''
@@ -161,25 +191,31 @@ class Expansion {
   }
 
   #inner(word: string): string {
-    return new Expansion(word, this.#escape, this.#lookup, this.#depth + 1).whole()
+    return new Expansion(word, this.#escape, this.#lookup, this.#work, this.#depth + 1).whole()
   }
 
   #cut(value: string, modifier: string, inner: string): string {
     const [, trim = '', pattern = ''] = /^(##?|%%?)([\s\S]*)$/.exec(modifier) ?? []
-    if (trim !== '') return trimmed(value, trim, this.#inner(pattern))
+    if (trim !== '') return trimmed(value, trim, this.#pattern(pattern), this.#work)
     const [, all = '', from = '', to = ''] = /^\/(\/?)((?:\\.|[^/\\])+)(?:\/([\s\S]*))?$/.exec(modifier) ?? []
     if (from === '') throw bad(`unsupported modifier (${modifier.slice(0, 2)}) in substitution: \${${inner}}`)
     const replacement = this.#inner(to)
-    return new Glob(this.#inner(from), { slashes: true }).replace(value, replacement, all === '/')
+    return new Glob(this.#pattern(from), { slashes: true }).replace(value, replacement, all === '/', this.#work)
+  }
+
+  #pattern(word: string): string {
+    const pattern = this.#inner(word)
+    this.#work.spend(PATTERN_WORK * pattern.length)
+    return pattern
   }
 }
 
 /** Removes the matching start (`#`) or end (`%`) of a value: the shortest match for one sign, the longest for two. */
-function trimmed(value: string, sign: string, pattern: string): string {
+function trimmed(value: string, sign: string, pattern: string, work: Allowance): string {
   const backwards = sign.startsWith('%')
   const text = backwards ? reversed(value) : value
   const rest = text.slice(
-    new Glob(pattern, { slashes: true, backwards }).ends(text).at(sign.length === 1 ? 0 : -1) ?? 0,
+    new Glob(pattern, { slashes: true, backwards }).ends(text, 0, work).at(sign.length === 1 ? 0 : -1) ?? 0,
   )
   return backwards ? reversed(rest) : rest
 }

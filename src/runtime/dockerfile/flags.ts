@@ -12,6 +12,9 @@ export interface InstructionFlags {
   list(name: string): readonly string[]
 }
 
+/** Real instructions have a few mounts, or some dozen excluded patterns. */
+const MAX_FLAGS = 256
+
 const bad = (message: string): Error => invalidArgument('bad-instruction', message)
 
 /** @throws invalid-argument `bad-instruction` for a flag that the instruction does not have */
@@ -23,8 +26,9 @@ export function takeFlags(
 ): { readonly flags: InstructionFlags; readonly rest: string } {
   const given = new Map<string, string[]>()
   let rest = text
-  while (rest.startsWith('--')) {
-    const [word = ''] = rawWords(rest, escape)
+  for (let count = 1; rest.startsWith('--'); count += 1) {
+    if (count > MAX_FLAGS) throw bad(`${instruction} has more than ${MAX_FLAGS} flags`)
+    const [word = ''] = rawWords(rest, escape, 1)
     rest = rest.slice(word.length).trimStart()
     if (word === '--') break
     const [, name = '', , value] = /^--([^=]*)(=([\s\S]*))?$/.exec(word) ?? []

@@ -14,7 +14,7 @@ export {
   type ConfigInstruction,
   type Configured,
 } from './configure.ts'
-export { expandWord, type VariableLookup } from './expand.ts'
+export { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
 export { readInstruction, type CopyAction, type Instruction, type Pair } from './instructions.ts'
 export { readLines, type HereDocument } from './lines.ts'
 export { readMount, type RunMount } from './mount.ts'
@@ -22,6 +22,7 @@ export {
   contextPaths,
   neededStages,
   parseDockerfile,
+  parseTriggers,
   stageNamed,
   targetOf,
   type Dockerfile,

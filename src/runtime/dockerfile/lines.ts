@@ -33,6 +33,10 @@ const TAKE_DOCUMENTS = /^(?:ONBUILD\s+)?(?:RUN|COPY|ADD)\b/i
 /** Start of a here-document in shell syntax. The leading number is a file descriptor. */
 const DOCUMENT_WORD = /^\d*<<(-?)(["']?)([^<"']+)\2$/
 
+/** Limits for a Dockerfile and for one instruction. An image has at most 127 layers, so real files stay far below. */
+export const MAX_INSTRUCTIONS = 5_000
+const MAX_DOCUMENTS = 100
+
 /** Returns an error that names the line. */
 export function faultAt(line: number, message: string): Error {
   return invalidArgument('bad-dockerfile', `dockerfile parse error on line ${line}: ${message}`, { facts: { line } })
@@ -55,6 +59,7 @@ export function readLines(text: string): DockerfileText {
     const source = [joined.text, ...physical.slice(joined.next, documents.next)].join('\n')
     if (joined.text.trim() !== '')
       lines.push({ number: joined.first, text: joined.text, documents: documents.found, source })
+    if (lines.length > MAX_INSTRUCTIONS) throw faultAt(joined.first, `more than ${MAX_INSTRUCTIONS} instructions`)
     if (joined.hasGap) warnings.push(joined.text)
     at = documents.next
   }
@@ -69,7 +74,7 @@ function readDirectives(physical: readonly string[]): Escape {
   const seen = new Set<string>()
   let escape: Escape = '\\'
   for (const [index, line] of physical.entries()) {
-    const [, name = '', value = ''] = /^\s*#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*$/.exec(line) ?? []
+    const [, name = '', value = ''] = /^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(\S.*)$/.exec(line.trim()) ?? []
     const directive = name.toLowerCase()
     if (!DIRECTIVES.includes(directive)) break
     if (seen.has(directive)) throw faultAt(index + 1, `only one ${directive} parser directive can be used`)
@@ -126,8 +131,10 @@ function readDocuments(
     const [whole, dash = '', quote = '', name = ''] = DOCUMENT_WORD.exec(word) ?? []
     if (whole === undefined) continue
     const shown = (text: string): string => (dash === '-' ? text.replace(/^\t+/, '') : text)
-    const end = physical.findIndex((text, index) => index >= at && shown(text) === name)
-    if (end === -1) throw faultAt(line, `unterminated heredoc: missing the closing line ${name}`)
+    if (found.length === MAX_DOCUMENTS) throw faultAt(line, `more than ${MAX_DOCUMENTS} heredocs in one instruction`)
+    let end = at
+    while (end < physical.length && shown(physical[end] ?? '') !== name) end += 1
+    if (end === physical.length) throw faultAt(line, `unterminated heredoc: missing the closing line ${name}`)
     found.push({
       name,
       content: physical

@@ -1,8 +1,8 @@
 /** Parses a whole Dockerfile into stages and finds the stages that a target needs. */
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import { expandWord, type VariableLookup } from './expand.ts'
+import { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
 import { readInstruction, type Action, type Instruction } from './instructions.ts'
-import { faultAt, readLines } from './lines.ts'
+import { faultAt, MAX_INSTRUCTIONS, readLines } from './lines.ts'
 import type { Escape } from './words.ts'
 
 type Of<Name extends Action['is']> = Extract<Instruction, { readonly is: Name }>
@@ -21,6 +21,9 @@ export interface Dockerfile {
   readonly gaps: readonly string[]
 }
 
+/** Stages are searched one by one, and their dependencies by recursion. Large real files have a hundred. */
+const MAX_STAGES = 1_000
+
 /** @throws invalid-argument `bad-dockerfile` with the line number */
 export function parseDockerfile(text: string): Dockerfile {
   const { escape, lines, warnings } = readLines(text)
@@ -29,6 +32,8 @@ export function parseDockerfile(text: string): Dockerfile {
   for (const line of lines) {
     const instruction = located(line.number, () => readInstruction(line, escape))
     const stage = stages.at(-1)
+    if (instruction.is === 'FROM' && stages.length === MAX_STAGES)
+      throw faultAt(line.number, `more than ${MAX_STAGES} stages`)
     if (instruction.is === 'FROM') stages.push({ from: instruction, instructions: [] })
     else if (stage !== undefined) stage.instructions.push(instruction)
     else if (instruction.is === 'ARG') globals.push(instruction)
@@ -36,6 +41,18 @@ export function parseDockerfile(text: string): Dockerfile {
   }
   if (stages.length === 0) throw invalidArgument('bad-dockerfile', 'file with no instructions: there is no FROM')
   return { escape, globals, stages, gaps: warnings }
+}
+
+/** Parses the ONBUILD instructions of an image. @throws invalid-argument `bad-dockerfile`, `bad-instruction` */
+export function parseTriggers(triggers: readonly string[]): readonly Instruction[] {
+  const instructions: Instruction[] = []
+  for (const trigger of triggers) {
+    const { lines, escape } = readLines(trigger)
+    instructions.push(...lines.map((line) => readInstruction(line, escape)))
+    if (instructions.length > MAX_INSTRUCTIONS)
+      throw invalidArgument('bad-dockerfile', `the base image has more than ${MAX_INSTRUCTIONS} ONBUILD instructions`)
+  }
+  return instructions
 }
 
 function located<T>(line: number, read: () => T): T {
@@ -86,12 +103,13 @@ export function neededStages(
   lookup: VariableLookup,
 ): readonly number[] {
   const needed = new Set<number>()
+  const work = instructionAllowance()
   const need = (index: number): void => {
     const stage = stages[index]
     if (stage === undefined || needed.has(index)) return
     needed.add(index)
     const others = [
-      stageNamed(stages, expandWord(stage.from.base, escape, lookup), index, false),
+      stageNamed(stages, expandWord(stage.from.base, escape, lookup, work), index, false),
       ...stage.instructions.flatMap(sourcesOf).map((source) => stageNamed(stages, source, index, true)),
     ]
     for (const other of others) if (other !== undefined) need(other)

@@ -1,19 +1,20 @@
 /**
  * Creates one image for each build step, and finds an existing image that the same step has made before.
  *
- * There is no separate build cache. A step is identified by its parent, the text in its history and the resulting
- * config. The image's record says that it was built on this node. The image's own claims are not trusted.
+ * There is no separate build cache. The record of an image that was built on this node has a hash of all inputs of its
+ * step. The image's own claims are not trusted.
  */
-import { isDeepStrictEqual } from 'node:util'
 import type { ImageConfig, OciPlatform } from '../../engine-api/images.ts'
 import type { BuildCacheRecord } from '../../engine-api/system.ts'
 import type { ImageUser } from './contract.ts'
+import { memoryOf } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'
 import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
 import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
+import { sha256Digest } from '../snapshot/chain.ts'
 import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
@@ -22,8 +23,10 @@ export interface BuildStep {
   /** Id of the parent image; '' for the first step of an image from scratch. */
   readonly parentId: string
   readonly config: ImageConfig
-  /** Text in the image's history. It identifies the step, together with parent and config. */
+  /** Text in the image's history. */
   readonly createdBy: string
+  /** What else decides the result, as a value of JSON. Different instructions can have the same text in the history. */
+  readonly inputs?: unknown
   /** '' keeps the parent's author. */
   readonly author: string
   /** Platform of the image. Only used for a step without a parent. */
@@ -43,6 +46,8 @@ export interface BuildImages {
   findStep(step: BuildStep, sources: readonly string[]): Promise<string | undefined>
   /** See `squashImage`. */
   squash(imageId: string, baseId: string, signal: AbortSignal): Promise<string>
+  /** Estimates the memory that an image's config takes, in bytes. @throws not-found `no-such-image` */
+  configBytes(imageId: string): number
   /** Returns the steps that are kept as build cache. */
   steps(): readonly BuildCacheRecord[]
   pruneSteps(wanted: StepPrune): Promise<{ readonly deleted: readonly string[]; readonly spaceReclaimed: number }>
@@ -87,7 +92,7 @@ export class BuildSteps implements BuildImages {
       ...step,
       layer,
       author: step.author === '' ? this.#authorOf(step.parentId) : step.author,
-      isBuildStep: true,
+      stepKey: keyOf(step),
       signal,
     })
   }
@@ -96,18 +101,17 @@ export class BuildSteps implements BuildImages {
     return squashImage(this.#store, imageId, baseId, signal)
   }
 
+  configBytes(imageId: string): number {
+    return memoryOf(this.#store.need(imageId).document)
+  }
+
   #authorOf(imageId: string): string {
     return imageId === '' ? '' : (this.#store.need(imageId).document.author ?? '')
   }
 
   async findStep(step: BuildStep, sources: readonly string[]): Promise<string | undefined> {
-    const children = [...this.#store.records.images()].filter(
-      (image) =>
-        image.isBuildStep === true &&
-        image.parent === step.parentId &&
-        image.id !== step.parentId &&
-        isMadeBy(image, step),
-    )
+    const key = keyOf(step)
+    const children = [...this.#store.records.images()].filter(({ stepKey }) => stepKey === key)
     const newest = children.sort((a, b) => createdMs(b) - createdMs(a))[0]
     if (newest !== undefined) return newest.id
     const parent = step.parentId === '' ? undefined : this.#store.need(step.parentId)
@@ -155,10 +159,8 @@ export class BuildSteps implements BuildImages {
   }
 }
 
-function isMadeBy({ document }: StoredImage, { createdBy, config, parentId }: BuildStep): boolean {
-  const last = document.history?.at(-1)
-  if (last?.created_by !== createdBy || (parentId === '' && document.history?.length !== 1)) return false
-  return isDeepStrictEqual(JSON.parse(JSON.stringify(document.config ?? {})), JSON.parse(JSON.stringify(config)))
+function keyOf({ parentId, platform, createdBy, inputs, author, config }: BuildStep): string {
+  return sha256Digest(JSON.stringify([parentId || platform, createdBy, inputs, author, config]))
 }
 
 /**

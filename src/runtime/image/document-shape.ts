@@ -80,3 +80,19 @@ export function malformedField(document: Readonly<Record<string, unknown>>): str
   if (field !== 'config' || !isObject(document['config'])) return field
   return `config.${wrongField(document['config'] as Readonly<Record<string, unknown>>, CONFIG) ?? ''}`
 }
+
+/** Memory for one value of a parsed document, besides its text. `{}` has 2 bytes in a file. */
+const VALUE_BYTES = 48
+/** Real configs have 4 levels. Encoding a few thousand levels overflows the stack. */
+const MAX_DEPTH = 32
+
+/** Estimates the memory of a parsed document in bytes. Returns Infinity if it is nested too deeply. */
+export function memoryOf(value: unknown, depth = 0): number {
+  if (depth > MAX_DEPTH) return Infinity
+  if (typeof value === 'string') return VALUE_BYTES + value.length
+  if (typeof value !== 'object' || value === null) return VALUE_BYTES
+  let bytes = VALUE_BYTES
+  if (!Array.isArray(value)) for (const key of Object.keys(value)) bytes += key.length
+  for (const inner of Object.values(value)) bytes += memoryOf(inner, depth + 1)
+  return bytes
+}

@@ -17,6 +17,7 @@ import type {
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
 import type { Snapshots } from '../snapshot/snapshots.ts'
 import { readStatements } from './attestations.ts'
@@ -71,6 +72,8 @@ export interface ImageServiceParts {
 
 const nobody = (_message: ProgressMessage): void => undefined
 
+const HOUR_MS = 3_600_000
+
 /** Docker's default and limit. */
 const SEARCH_RESULTS = 25
 const MOST_SEARCH_RESULTS = 100
@@ -90,6 +93,8 @@ export class Images implements ImageService {
   readonly #listeners = new Set<(event: ImageEvent) => void>()
   readonly #ensuring = new KeyedQueue()
   readonly #repair: BlobRepair
+  /** Runs only if the start could not unpack all missing layers. */
+  readonly #unpacking: ReconcileLoop
   #started = false
 
   constructor(parts: ImageServiceParts) {
@@ -100,6 +105,14 @@ export class Images implements ImageService {
     this.#logger = parts.logger
     this.#usersOf = parts.usersOf
     this.#repair = new BlobRepair(parts)
+    this.#unpacking = new ReconcileLoop(
+      { clock: parts.store.clock, logger: parts.logger },
+      {
+        failed: 'cannot unpack the missing layers of images',
+        periodMs: HOUR_MS,
+        round: (signal) => parts.store.repair(signal),
+      },
+    )
   }
 
   async start(): Promise<void> {
@@ -107,14 +120,14 @@ export class Images implements ImageService {
     this.#started = true
     await this.#store.start()
     this.#snapshots.start()
-    await this.#store.repair()
+    await this.#store.repair().catch(() => this.#unpacking.kick())
     await this.#store.collect()
   }
 
   async stop(): Promise<void> {
     if (!this.#started) return
     this.#started = false
-    await this.#repair.stop()
+    await Promise.all([this.#repair.stop(), this.#unpacking.stop()])
     await this.#transfers.stop()
     await this.#store.layers.stop()
   }

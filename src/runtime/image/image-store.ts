@@ -1,7 +1,7 @@
 /** Combines content, layers and records. Adds an image in one step, finds images, and deletes unused data. */
 import type { OciDescriptor } from '../../engine-api/images.ts'
 import type { Clock } from '../../base/clock.ts'
-import { dataLoss, messageOf, notFound } from '../../base/errors.ts'
+import { dataLoss, EssaimError, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { chainsOf } from '../snapshot/chain.ts'
@@ -39,8 +39,8 @@ export interface NewImage {
   readonly tagged?: boolean
   /** Whether the image was fetched for a task, not by a user. */
   readonly ofTasks?: boolean
-  /** Whether a build on this node has created the image. */
-  readonly isBuildStep?: boolean
+  /** See `ImageRecord.stepKey`. */
+  readonly stepKey?: string
 }
 
 export interface ImageStoreOptions {
@@ -79,22 +79,35 @@ export class ImageStore {
   }
 
   /**
-   * Unpacks missing layers from their blobs again, for example after a power failure. Removes images that cannot be
-   * repaired.
+   * Unpacks missing layers from their blobs again, for example after a power failure. Removes images whose blobs are
+   * missing or damaged.
+   *
+   * @throws the last other error, such as `no-space`. These images stay, and a later call can repair them.
    */
-  async repair(): Promise<void> {
-    for (const image of [...this.records.images()]) {
+  async repair(signal?: AbortSignal): Promise<void> {
+    const harmed = [...this.records.images()].filter(({ chainIds }) => chainIds.some((id) => !this.layers.get(id)))
+    // The old copies of the layers still take their space.
+    if (harmed.length > 0) await this.layers.deletions()
+    const failures: unknown[] = []
+    for (const image of harmed) {
       try {
-        await this.#unpackMissing(image)
+        await this.#unpackMissing(image, signal)
       } catch (error) {
-        this.#logger.warn({ image: image.id, error: messageOf(error) }, 'removing an image with a missing layer')
-        for (const name of this.records.namesOf(image.id)) await this.records.deleteName(name)
-        await this.records.delete(image.id)
+        if (isDamage(error)) await this.changes.run(() => this.#drop(image.id, error))
+        else failures.push(error)
       }
     }
+    if (failures.length > 0) throw failures.at(-1)
   }
 
-  async #unpackMissing(image: StoredImage): Promise<void> {
+  async #drop(id: string, cause: unknown): Promise<void> {
+    if (this.records.image(id) === undefined) return
+    this.#logger.warn({ image: id, error: messageOf(cause) }, 'removing an image with a missing layer')
+    for (const name of this.records.namesOf(id)) await this.records.deleteName(name)
+    await this.records.delete(id)
+  }
+
+  async #unpackMissing(image: StoredImage, signal: AbortSignal | undefined): Promise<void> {
     for (const [index, chainId] of image.chainIds.entries()) {
       if (this.layers.get(chainId) !== undefined) continue
       const diffId = image.document.rootfs.diff_ids[index] ?? ''
@@ -106,6 +119,7 @@ export class ImageStore {
         parent: image.chainIds[index - 1] ?? '',
         diffId,
         open: () => this.content.open(blob.digest),
+        signal,
       })
     }
   }
@@ -160,7 +174,7 @@ export class ImageStore {
         parent: image.parent ?? '',
         lastTagMs,
         ofTasks: image.ofTasks === true,
-        isBuildStep: image.isBuildStep === true,
+        stepKey: image.stepKey ?? '',
       }
       const stored = await this.records.put(record, document)
       for (const name of image.names ?? []) await this.records.setName(name, image.id, image.form.target.digest)
@@ -258,6 +272,12 @@ export class ImageStore {
   sizeOf(image: StoredImage): number {
     return image.chainIds.reduce((sum, chainId) => sum + (this.layers.get(chainId)?.size ?? 0), 0)
   }
+}
+
+/** Returns whether an error of unpacking means that the blob is missing, damaged or unreadable. */
+function isDamage(error: unknown): boolean {
+  if (error instanceof EssaimError) return error.class === 'data-loss' || error.class === 'invalid-argument'
+  return systemErrorCode(error) === 'EIO'
 }
 
 /** Returns the digests of a form's blobs, except the config. */

@@ -1,13 +1,15 @@
 /** Loads images (`docker load`): archives of `docker save`, with or without an OCI layout, and plain OCI layouts. */
 import type { Readable } from 'node:stream'
 import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import { Allowance } from '../../base/allowance.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import { chainsOf } from '../snapshot/chain.ts'
-import { detectCompression } from '../snapshot/compression.ts'
+import { chainOf, chainsOf } from '../snapshot/chain.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'
 import { withAttestations } from './attestations.ts'
 import type { ProgressSink } from './contract.ts'
+import { memoryOf } from './document-shape.ts'
 import { configDescriptor, type ImageStore, type Lease } from './image-store.ts'
+import { checkLayerBlob, describeLayers } from './layer-blobs.ts'
 import {
   MEDIA,
   manifestKind,
@@ -35,7 +37,14 @@ export interface LoadOptions {
 interface Selection {
   readonly hostPlatform: OciPlatform
   readonly platform: OciPlatform | undefined
+  /** Pays for each document that is read, in bytes. */
+  readonly memory: Allowance
 }
+
+/** Limit for the parsed documents of an archive, whose lists can name one document many times. Enough for 2,000 images. */
+const MAX_DOCUMENT_BYTES = 256 << 20
+/** Cost of a name. Each is a file that is synced while other changes of images wait. */
+const NAME_BYTES = 32 << 10
 
 export interface LoadedImage {
   readonly id: string
@@ -82,10 +91,13 @@ async function selectCandidates(
   { hostPlatform: machine, platforms }: LoadOptions,
 ): Promise<readonly Candidate[]> {
   const rank = (platform: OciPlatform): number => platformFit(machine, platform) ?? -1
+  const memory = new Allowance(MAX_DOCUMENT_BYTES, () =>
+    invalidArgument('bad-archive', 'the archive has too many images or names: load them in several archives'),
+  )
   const candidates: Candidate[] = []
   for (const platform of platforms.length === 0 ? [undefined] : platforms.toSorted((a, b) => rank(a) - rank(b))) {
-    const layout = await readLayout(store, archive, { hostPlatform: machine, platform })
-    const docker = await readDockerManifest(store, archive, layout, platform)
+    const layout = await readLayout(store, archive, { hostPlatform: machine, platform, memory })
+    const docker = await readDockerManifest(store, archive, layout, { hostPlatform: machine, platform, memory })
     // Docker lists only one platform of an index in `manifest.json`.
     const found = docker !== undefined && docker.length > 0 ? docker : layout
     if (found.length === 0 && platform !== undefined) throw noPlatform(platform)
@@ -104,33 +116,35 @@ async function loadOne(
   const diffIds = candidate.document.rootfs.diff_ids
   const chains = chainsOf(diffIds)
   for (const [index, blob] of candidate.layers.entries()) {
-    const chainId = chains[index] ?? ''
-    lease.chain(chainId)
-    if (store.layers.get(chainId) !== undefined) continue
-    const diffId = diffIds[index] ?? ''
-    const meter = new ProgressMeter({
-      sink: options.progress,
-      clock: store.clock,
-      id: shortDigest(diffId),
-      status: 'Loading layer',
-      total: blob.size,
-    })
-    const [parent, prepared] = [chains[index - 1] ?? '', blob.digest === diffId ? archive.takeLayer(diffId) : undefined]
-    if (prepared === undefined) {
-      const open = (): Readable => store.content.openMetered(blob.digest, (count) => meter.advance(count))
-      await store.layers.unpack({ parent, diffId, open, signal: options.signal })
-    } else {
-      await store.layers.add(prepared, parent, diffId)
-      meter.advance(blob.size)
-    }
+    lease.chain(chains[index] ?? '')
+    lease.blob(blob.digest)
+    await loadLayer(store, archive, { blob, diffId: diffIds[index] ?? '', parent: chains[index - 1] ?? '' }, options)
   }
-  const form =
-    candidate.form === undefined
-      ? await makeForm(store, candidate, lease)
-      : await withAttestations(store.content, candidate.form, ({ digest }) => lease.blob(digest))
+  const form = await formOf(store, candidate, lease)
   for (const name of candidate.names) sayRenamed(store, name, candidate.config.digest, options.progress)
   await store.add({ id: candidate.config.digest, form, names: candidate.names, tagged: true })
   return { id: candidate.config.digest, names: candidate.names }
+}
+
+async function loadLayer(
+  store: ImageStore,
+  archive: ImageArchive,
+  { blob, diffId, parent }: { readonly blob: ArchivedFile; readonly diffId: string; readonly parent: string },
+  { progress, signal }: LoadOptions,
+): Promise<void> {
+  const id = shortDigest(diffId)
+  const meter = new ProgressMeter({ sink: progress, clock: store.clock, id, status: 'Loading layer', total: blob.size })
+  const isNew = store.layers.get(chainOf(parent, diffId)) === undefined
+  const prepared = isNew && blob.digest === diffId ? archive.takeLayer(diffId) : undefined
+  if (prepared !== undefined) {
+    await store.layers.add(prepared, parent, diffId)
+    meter.advance(blob.size)
+    return
+  }
+  let opened: Readable | undefined
+  const open = (): Readable => (opened = store.content.openMetered(blob.digest, (count) => meter.advance(count)))
+  await store.layers.unpack({ parent, diffId, open, signal })
+  if (opened === undefined) await checkLayerBlob(store, blob.digest, diffId, signal)
 }
 
 function sayRenamed(store: ImageStore, name: ImageReference, id: string, progress: ProgressSink): void {
@@ -141,22 +155,14 @@ function sayRenamed(store: ImageStore, name: ImageReference, id: string, progres
   })
 }
 
-async function makeForm(store: ImageStore, candidate: Candidate, lease: Lease): Promise<ImageForm> {
-  const layers: OciDescriptor[] = []
-  for (const layer of candidate.layers)
-    layers.push({ mediaType: await layerMediaType(store, layer.digest), digest: layer.digest, size: layer.size })
-  const config = await store.content.read(candidate.config.digest)
-  return await store.makeForm(configDescriptor(candidate.config.digest, config), layers, lease)
-}
-
-/** Returns the media type of a layer. The blob's first bytes show its compression. */
-async function layerMediaType(store: ImageStore, digest: string): Promise<string> {
-  const source = store.content.open(digest)
-  for await (const chunk of source as AsyncIterable<Buffer>) {
-    const compression = detectCompression(chunk)
-    return compression === 'none' ? MEDIA.ociLayer : `${MEDIA.ociLayer}+${compression}`
+async function formOf(store: ImageStore, candidate: Candidate, lease: Lease): Promise<ImageForm> {
+  const { form, config } = candidate
+  if (form !== undefined) {
+    const layers = await describeLayers(store, form.layers)
+    return await withAttestations(store.content, { ...form, layers }, ({ digest }) => lease.blob(digest))
   }
-  return MEDIA.ociLayer
+  const descriptor = configDescriptor(config.digest, await store.content.read(config.digest))
+  return await store.makeForm(descriptor, await describeLayers(store, candidate.layers), lease)
 }
 
 interface DockerManifestEntry {
@@ -170,7 +176,7 @@ async function readDockerManifest(
   store: ImageStore,
   archive: ImageArchive,
   layout: readonly Candidate[],
-  platform: OciPlatform | undefined,
+  { platform, memory }: Selection,
 ): Promise<readonly Candidate[] | undefined> {
   const content = archive.document('manifest.json')
   if (content === undefined) {
@@ -181,16 +187,18 @@ async function readDockerManifest(
   const candidates: Candidate[] = []
   for (const entry of dockerEntries(parseJson(content, 'manifest.json'))) {
     const config = fileOf(archive, entry.Config)
-    const document = readImageDocument(await store.content.read(config.digest))
+    memory.spend(NAME_BYTES * (entry.RepoTags?.length ?? 0))
+    const document = await configOf(store, config.digest, memory)
     if (platform !== undefined && platformFit(platform, platformOf(document)) === undefined) continue
+    checkCount(entry.Layers.length, document)
     const layers = entry.Layers.map((path) => fileOf(archive, path))
-    checkCount(layers.length, document)
     const form = layout.find((other) => other.config.digest === config.digest)?.form
     candidates.push({
       config,
       document,
-      layers,
-      names: (entry.RepoTags ?? []).map((tag) => withDefaultTag(parseReference(tag))),
+      // The blobs of the form are kept, so they are the ones to check.
+      layers: form?.layers ?? layers,
+      names: (entry.RepoTags ?? []).map((tag) => nameOf(tag, form)),
       form,
     })
   }
@@ -205,15 +213,17 @@ async function readLayout(store: ImageStore, archive: ImageArchive, options: Sel
   for (const target of readIndex(parseJson(content, 'index.json')).manifests) {
     const manifest = await manifestFor(store, target, options)
     if (manifest === undefined) continue
-    const { config, layers } = readManifest(await documentOf(store, manifest.digest))
+    const { config, layers } = readManifest(await documentOf(store, manifest.digest, options.memory))
     // Artifacts and attestations have a config that is not an image config.
     if (config.mediaType !== MEDIA.ociConfig && config.mediaType !== MEDIA.dockerConfig) continue
-    const document = readImageDocument(await store.content.read(config.digest))
+    const document = await configOf(store, config.digest, options.memory)
     if (options.platform !== undefined && platformFit(options.platform, platformOf(document)) === undefined) continue
     if (layers.some((layer) => !store.content.has(layer.digest)))
       throw invalidArgument('bad-archive', `a layer of ${target.digest} is not in the archive`)
     checkCount(layers.length, document)
-    candidates.push({ config, document, layers, names: namesOf(target), form: { target, manifest, layers } })
+    options.memory.spend(NAME_BYTES)
+    const form = { target, manifest, layers }
+    candidates.push({ config, document, layers, names: namesOf(form), form })
   }
   if (candidates.length === 0 && options.platform !== undefined && archive.document('manifest.json') === undefined)
     throw noPlatform(options.platform)
@@ -227,7 +237,7 @@ async function manifestFor(
 ): Promise<OciDescriptor | undefined> {
   // This platform of a multi-platform image was left out when the image was saved.
   if (!store.content.has(target.digest)) return undefined
-  const document = await documentOf(store, target.digest)
+  const document = await documentOf(store, target.digest, options.memory)
   if (manifestKind(document, target.mediaType) === 'manifest') {
     const wanted = options.platform
     return wanted === undefined || target.platform === undefined || platformFit(wanted, target.platform) !== undefined
@@ -243,11 +253,19 @@ async function manifestFor(
  * Returns the image names in the annotations. containerd writes the full name and skopeo writes name and tag. Some
  * tools write only a tag, which is ignored.
  */
-function namesOf(target: OciDescriptor): readonly ImageReference[] {
+function namesOf(form: ImageForm): readonly ImageReference[] {
+  const { target } = form
   const whole = annotation(target, 'io.containerd.image.name')
   const short = annotation(target, 'org.opencontainers.image.ref.name')
   const text = whole ?? (short !== undefined && /[:/]/.test(short) ? short : undefined)
-  return text === undefined ? [] : [withDefaultTag(parseReference(text))]
+  return text === undefined ? [] : [nameOf(text, form)]
+}
+
+/** Parses a name. Users rely on a digest to identify the content, so it must be true. @throws invalid-argument */
+function nameOf(text: string, form: ImageForm | undefined): ImageReference {
+  const name = withDefaultTag(parseReference(text))
+  if (name.digest === undefined || name.digest === form?.target.digest) return name
+  throw invalidArgument('bad-archive', `invalid archive: the digest in the name ${text} is not that of its image`)
 }
 
 /** Returns the annotation if it is a string. Other values are ignored. */
@@ -292,8 +310,18 @@ function checkCount(count: number, document: ImageDocument): void {
  *
  * @throws invalid-argument `bad-archive`
  */
-async function documentOf(store: ImageStore, digest: string): Promise<unknown> {
-  return parseJson(await store.content.read(digest), digest)
+async function documentOf(store: ImageStore, digest: string, memory: Allowance): Promise<unknown> {
+  const content = await store.content.read(digest)
+  const document = parseJson(content, digest)
+  memory.spend(content.length + memoryOf(document))
+  return document
+}
+
+async function configOf(store: ImageStore, digest: string, memory: Allowance): Promise<ImageDocument> {
+  const content = await store.content.read(digest)
+  const document = readImageDocument(content)
+  memory.spend(content.length + memoryOf(document))
+  return document
 }
 
 function noPlatform(platform: OciPlatform): Error {

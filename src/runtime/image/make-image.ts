@@ -5,6 +5,7 @@ import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/i
 import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
 import { chainOf, chainsOf } from '../snapshot/chain.ts'
 import type { ChangedFolder } from '../snapshot/contract.ts'
+import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
 import type { HistoryEntry, ImageDocument } from './manifest.ts'
@@ -79,8 +80,8 @@ export interface LayerRequest {
   readonly present?: { readonly diffId: string; readonly blob: OciDescriptor | undefined } | undefined
   /** Creation time; now by default. */
   readonly created?: string
-  /** Whether later builds may reuse the image for the same step. */
-  readonly isBuildStep?: boolean
+  /** See `ImageRecord.stepKey`. */
+  readonly stepKey?: string
   readonly platform: OciPlatform
   readonly signal: AbortSignal | undefined
 }
@@ -108,7 +109,7 @@ export async function commitLayer(store: ImageStore, request: LayerRequest): Pro
     const id = await recordImage(store, lease, document, top === undefined ? below : [...below, top.blob], {
       names: request.names ?? [],
       parent: parent?.id ?? '',
-      isBuildStep: request.isBuildStep === true,
+      stepKey: request.stepKey ?? '',
     })
     isWhole = top !== undefined || request.layer === undefined
     return id
@@ -173,10 +174,12 @@ export async function recordImage(
   lease: Lease,
   document: ImageDocument,
   layers: readonly OciDescriptor[],
-  options: Pick<NewImage, 'parent' | 'isBuildStep'> & { readonly names: readonly ImageReference[] },
+  options: Pick<NewImage, 'parent' | 'stepKey'> & { readonly names: readonly ImageReference[] },
 ): Promise<string> {
   for (const chainId of chainsOf(document.rootfs.diff_ids)) lease.chain(chainId)
   const content = encodeDocument(document)
+  if (content.length > LONGEST_DOCUMENT)
+    throw invalidArgument('config-too-large', `the image's config and history have more than ${LONGEST_DOCUMENT} bytes`)
   const id = await store.content.put(content, lease.blob)
   const form = await store.makeForm(configDescriptor(id, content), layers, lease)
   await store.add({ ...options, id, form, tagged: options.names.length > 0 })

@@ -4,9 +4,9 @@
  * Source: OCI image specification 1.1; Docker image manifest version 2, schema 2.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import { isText, listOf, mapOf, shapeOf, type TypeCheck } from '../../base/json-shape.ts'
+import { isText, isObject, listOf, mapOf, type TypeCheck } from '../../base/json-shape.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
-import { malformedField } from './document-shape.ts'
+import { malformedField, memoryOf } from './document-shape.ts'
 import { isDigest } from './reference.ts'
 
 export const MEDIA = {
@@ -69,6 +69,9 @@ export interface ImageDocument {
 /** Docker's limit. overlayfs does not support more layers either. */
 export const MOST_LAYERS = 127
 
+/** Limit for a parsed config, which stays in memory as long as its image exists. Real ones take some 20 KB. */
+const MAX_CONFIG_MEMORY_BYTES = 16 << 20
+
 const malformed = (what: string, why: string): Error => invalidArgument('bad-manifest', `invalid ${what}: ${why}`)
 
 function record(value: unknown, what: string): Readonly<Record<string, unknown>> {
@@ -76,21 +79,30 @@ function record(value: unknown, what: string): Readonly<Record<string, unknown>>
   return value as Readonly<Record<string, unknown>>
 }
 
-const isPlatform = shapeOf({
+const PLATFORM: Readonly<Record<string, TypeCheck>> = {
   os: isText,
   architecture: isText,
   variant: isText,
   'os.version': isText,
   'os.features': listOf(isText),
-})
+}
 
 /** The optional fields of a descriptor that are kept. */
 const OPTIONAL_FIELDS: Readonly<Record<string, TypeCheck>> = {
   urls: listOf(isText),
   annotations: mapOf(isText),
   artifactType: isText,
-  platform: (value) =>
-    isPlatform(value) && isText((value as OciPlatform).os) && isText((value as OciPlatform).architecture),
+}
+
+/**
+ * Returns the known fields that have the right type. Clients receive descriptors in the list of images, and one wrong
+ * type would make the whole list unreadable for them. Go's clients read `OS` as `os`, so unknown fields are dropped, too.
+ */
+function wellTyped(value: unknown, checks: Readonly<Record<string, TypeCheck>>): Readonly<Record<string, unknown>> {
+  const fields = (isObject(value) ? value : {}) as Readonly<Record<string, unknown>>
+  return Object.fromEntries(
+    Object.entries(fields).filter(([key, each]) => Object.hasOwn(checks, key) && checks[key]?.(each)),
+  )
 }
 
 function descriptor(value: unknown, what: string): OciDescriptor {
@@ -99,11 +111,14 @@ function descriptor(value: unknown, what: string): OciDescriptor {
   if (typeof digest !== 'string' || !isDigest(digest)) throw malformed(what, `bad digest ${String(digest)}`)
   if (typeof size !== 'number' || !Number.isSafeInteger(size) || size < 0)
     throw malformed(what, `bad size ${String(size)}`)
-  // Clients receive descriptors in the list of images. One wrong type would make the whole list unreadable for them.
-  const wellTyped = Object.entries(OPTIONAL_FIELDS)
-    .filter(([key, check]) => check(fields[key]))
-    .map(([key]) => [key, fields[key]] as const)
-  return { ...Object.fromEntries(wellTyped), mediaType: typeof mediaType === 'string' ? mediaType : '', digest, size }
+  const platform = wellTyped(fields['platform'], PLATFORM)
+  return {
+    ...wellTyped(fields, OPTIONAL_FIELDS),
+    ...('os' in platform && 'architecture' in platform && { platform: platform as unknown as OciPlatform }),
+    mediaType: typeof mediaType === 'string' ? mediaType : '',
+    digest,
+    size,
+  }
 }
 
 function descriptors(value: unknown, what: string): readonly OciDescriptor[] {
@@ -172,6 +187,7 @@ export function readImageDocument(content: Buffer): ImageDocument {
     throw malformed('image config', 'not JSON')
   }
   const fields = record(parsed, 'image config')
+  checkMemory(fields)
   const wrong = malformedField(fields)
   if (wrong !== undefined) throw malformed('image config', `cannot unmarshal ${wrong}`)
   const rootfs = record(fields['rootfs'], 'image config')
@@ -186,6 +202,12 @@ export function readImageDocument(content: Buffer): ImageDocument {
     os: typeof fields['os'] === 'string' ? fields['os'] : '',
     rootfs: { type: 'layers', diff_ids: diffIds as readonly string[] },
   }
+}
+
+/** @throws invalid-argument `bad-manifest` if a config is too large to be kept in memory */
+function checkMemory(document: unknown): void {
+  if (memoryOf(document) > MAX_CONFIG_MEMORY_BYTES)
+    throw malformed('image config', 'it is too large or nested too deeply')
 }
 
 /** Creates an OCI manifest for layers that are on this node. */

@@ -52,10 +52,10 @@ export interface ImageRecord {
    */
   readonly ofTasks?: boolean
   /**
-   * Whether a build on this node created the image. Only then may a later build reuse it for the same step: an image
-   * from elsewhere can claim any history.
+   * Hash of the build step that created the image on this node, or ''. Only then may a later build reuse it for the same
+   * step: an image from elsewhere can claim any history.
    */
-  readonly isBuildStep?: boolean
+  readonly stepKey?: string
 }
 
 export interface StoredImage extends ImageRecord {
@@ -125,8 +125,8 @@ export class ImageRecords {
   async put(record: ImageRecord, document: ImageDocument): Promise<StoredImage> {
     const known = this.#images.get(record.id)
     const merged = known === undefined ? record : { ...known, ...mergedForms(known, record) }
-    const { id, forms, parent, lastTagMs, ofTasks = false, isBuildStep = false } = merged
-    const written = { id, forms, parent, lastTagMs, ofTasks, isBuildStep }
+    const { id, forms, parent, lastTagMs, ofTasks = false, stepKey = '' } = merged
+    const written = { id, forms, parent, lastTagMs, ofTasks, stepKey }
     await writeDurably(this.#recordPath(id), checkedJson(written))
     const stored = { ...written, document, chainIds: chainsOf(document.rootfs.diff_ids) }
     this.#images.set(id, stored)
@@ -143,8 +143,8 @@ export class ImageRecords {
   async orphan(id: string): Promise<void> {
     const image = this.#images.get(id)
     if (image === undefined) return
-    const { forms, lastTagMs, isBuildStep } = image
-    await writeDurably(this.#recordPath(id), checkedJson({ id, forms, parent: '', lastTagMs, isBuildStep }))
+    const { forms, lastTagMs, stepKey } = image
+    await writeDurably(this.#recordPath(id), checkedJson({ id, forms, parent: '', lastTagMs, stepKey }))
     this.#images.set(id, { ...image, parent: '' })
   }
 
@@ -245,7 +245,7 @@ function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 
     parent: known.parent === '' ? added.parent : known.parent,
     lastTagMs: Math.max(known.lastTagMs, added.lastTagMs),
     ofTasks: known.ofTasks === true && added.ofTasks === true,
-    isBuildStep: known.isBuildStep === true || added.isBuildStep === true,
+    stepKey: added.stepKey || (known.stepKey ?? ''),
   }
 }
 

@@ -80,6 +80,10 @@ export function isDigest(text: string): boolean {
   return /^sha256:[a-f0-9]{64}$/.test(text)
 }
 
+export function isTag(value: unknown): value is string {
+  return typeof value === 'string' && TAG.test(value)
+}
+
 export function isImageId(text: string): boolean {
   return IMAGE_ID.test(text)
 }

@@ -87,7 +87,8 @@ export function inspectImage(store: ImageStore, image: StoredImage): ImageInspec
 }
 
 /** Returns undefined for an image that this node has neither pulled from a registry nor built. */
-export function identityOf({ forms, isBuildStep = false, document }: StoredImage): ImageIdentity | undefined {
+export function identityOf({ forms, stepKey = '', document }: StoredImage): ImageIdentity | undefined {
+  const isBuildStep = stepKey !== ''
   const Pull = [...new Set(forms.flatMap((form) => form.pulledFrom ?? []))].map((Repository) => ({ Repository }))
   if (Pull.length === 0 && !isBuildStep) return undefined
   return { ...(Pull.length > 0 && { Pull }), ...(isBuildStep && { Build: [{ CreatedAt: document.created }] }) }

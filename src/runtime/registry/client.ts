@@ -8,6 +8,7 @@ import { dataLoss, EssaimError, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { sha256Digest } from '../snapshot/chain.ts'
 import { ACCEPTED_MANIFESTS } from '../image/manifest.ts'
+import { isTag } from '../image/reference.ts'
 import { Credentials, readText } from './credentials.ts'
 import type { RegistryEndpoint } from './endpoints.ts'
 import { networkError, registryError } from './registry-error.ts'
@@ -198,11 +199,10 @@ export class RegistryClient {
       const content = await readLimited(answer, LONGEST_MANIFEST, signal)
       room -= content.length
       if (room < 0) throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
-      const body = JSON.parse(content.toString('utf8')) as {
-        readonly tags?: readonly string[] | null
-      }
-      tags.push(...(body.tags ?? []))
-      const next: string | undefined = /<([^>]+)>\s*;\s*rel="?next"?/.exec(headerText(answer.headers['link']))?.[1]
+      const body = JSON.parse(content.toString('utf8')) as { readonly tags?: readonly unknown[] | null }
+      // Tags become parts of addresses and names.
+      for (const tag of body.tags ?? []) if (isTag(tag)) tags.push(tag)
+      const next: string | undefined = /<([^<>]+)>\s*;\s*rel="?next"?/.exec(headerText(answer.headers['link']))?.[1]
       url = next === undefined ? undefined : new URL(next, `${this.endpoint.url}/v2/${path}/tags/`).href
     }
     return tags

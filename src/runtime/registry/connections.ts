@@ -10,7 +10,7 @@ import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { lookupElsewhere, refuseLinkLocal } from './link-local.ts'
+import { lookupElsewhere, refuseLinkLocal, refusePlainHttp } from './link-local.ts'
 import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
@@ -85,7 +85,7 @@ export class RegistryConnections {
     this.#dispatchers.delete(fullKey)
     const dispatcher =
       known ??
-      makeDispatcher(undici, new URL(endpoint.url).hostname, {
+      makeDispatcher(undici, new URL(endpoint.url), {
         verify: endpoint.verify,
         ca,
         cert: pairs.map((pair) => pair.cert),
@@ -102,10 +102,10 @@ export class RegistryConnections {
   }
 }
 
-/** @param home host of the registry */
+/** @param registry address of the registry */
 function makeDispatcher(
   undici: typeof import('./undici.ts'),
-  home: string,
+  registry: URL,
   tls: {
     readonly verify: boolean
     readonly ca: readonly string[]
@@ -113,6 +113,7 @@ function makeDispatcher(
     readonly key: readonly string[]
   },
 ): Dispatcher {
+  const home = registry.hostname
   const secure = {
     rejectUnauthorized: tls.verify,
     ...(tls.ca.length === 0 ? {} : { ca: [...rootCertificates, ...tls.ca] }),
@@ -133,7 +134,10 @@ function makeDispatcher(
   const dispatcher = usesProxy
     ? new undici.EnvHttpProxyAgent({ ...options, requestTls: secure })
     : new undici.Agent(options)
-  return dispatcher.compose(refuseLinkLocal(home))
+  return dispatcher.compose(
+    refuseLinkLocal(home),
+    ...(registry.protocol === 'https:' && tls.verify ? [refusePlainHttp] : []),
+  )
 }
 
 function isUnreachable(error: unknown): boolean {

@@ -183,7 +183,7 @@ const LONGEST_HEADER = 16_384
 export function parseChallenges(header: string): readonly Challenge[] {
   const challenges: { scheme: string; parameters: Record<string, string> }[] = []
   const pattern =
-    /\s*,?\s*(?:([!#$%&'*+.^_`|~\w-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))|([!#$%&'*+.^_`|~\w-]+)(?=\s|$|,))/y
+    /\s*(?:,\s*)?(?:([!#$%&'*+.^_`|~\w-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))|([!#$%&'*+.^_`|~\w-]+)(?=\s|$|,))/y
   const text = header.slice(0, LONGEST_HEADER)
   while (pattern.lastIndex < text.length) {
     const match = pattern.exec(text)

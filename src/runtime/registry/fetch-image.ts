@@ -13,6 +13,7 @@ import { chainOf, chainsOf } from '../snapshot/chain.ts'
 import { withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
+import { checkLayerBlob, checkSize, describeLayers } from '../image/layer-blobs.ts'
 import {
   MEDIA,
   manifestKind,
@@ -83,7 +84,8 @@ export class ImageFetcher {
       if (layers.length !== document.rootfs.diff_ids.length)
         throw invalidArgument('bad-manifest', "layers from manifest don't match image configuration")
       await this.#layers(request, layers, document, lease)
-      const form = await this.#withOrigin(request, { target, manifest: descriptorOf(manifest), layers }, lease)
+      const plain = { target, manifest: descriptorOf(manifest), layers: await describeLayers(this.#store, layers) }
+      const form = await this.#withOrigin(request, plain, lease)
       return await this.#store.add({
         id: config.digest,
         form,
@@ -148,7 +150,7 @@ export class ImageFetcher {
     const fetched = await request.source.manifest(entry.digest)
     if (fetched.digest !== entry.digest)
       throw dataLoss('wrong-digest', `manifest verification failed for digest ${entry.digest}`)
-    checkSize(fetched.content, entry)
+    checkSize(fetched.content.length, entry)
     const manifest = { ...fetched, mediaType: entry.mediaType === '' ? fetched.mediaType : entry.mediaType }
     if (manifestKind(parseJson(manifest.content), manifest.mediaType) !== 'manifest')
       throw invalidArgument('bad-manifest', 'nested image indexes are not supported')
@@ -163,7 +165,7 @@ export class ImageFetcher {
     lease.blob(config.digest)
     if (!this.#store.content.has(config.digest)) {
       const content = await request.source.document(config)
-      checkSize(content, config)
+      checkSize(content.length, config)
       await this.#store.content.put(content)
     }
     return readImageDocument(await this.#store.content.read(config.digest))
@@ -189,6 +191,7 @@ export class ImageFetcher {
     const { content, layers } = this.#store
     const { blob, parent, diffId, signal } = layer
     if (content.has(blob.digest) && layers.get(chainOf(parent, diffId)) !== undefined) {
+      await checkLayerBlob(this.#store, blob.digest, diffId, signal)
       say(layer, 'Already exists')
       return
     }
@@ -216,6 +219,8 @@ export class ImageFetcher {
     } finally {
       await settled
     }
+    // Nothing was read if the layer existed.
+    if (unpackedBytes === 0) await checkLayerBlob(this.#store, blob.digest, diffId, signal)
     say(layer, 'Pull complete')
   }
 
@@ -252,16 +257,6 @@ export class ImageFetcher {
 
 function say({ request, blob }: LayerFetch, status: string): void {
   request.context.progress({ status, progressDetail: {}, id: shortDigest(blob.digest) })
-}
-
-/**
- * Checks a document's size against its descriptor.
- *
- * @throws data-loss `wrong-size`
- */
-function checkSize(content: Buffer, { digest, size }: OciDescriptor): void {
-  if (content.length !== size)
-    throw dataLoss('wrong-size', `${digest} has ${content.length} bytes, but its manifest says ${size}`)
 }
 
 function descriptorOf(manifest: FetchedManifest): OciDescriptor {

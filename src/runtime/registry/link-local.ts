@@ -1,11 +1,15 @@
 /**
  * Prevents requests to link-local addresses. Clouds give a machine its credentials at 169.254.169.254. Registries and
- * Dockerfiles can influence where requests go: through redirects, token servers and host names.
+ * Dockerfiles can influence where requests go: through redirects, token servers and host names. Other rules for such
+ * requests are here, too.
  */
 import { lookup } from 'node:dns'
 import { BlockList, isIP, type LookupFunction } from 'node:net'
 import type { Dispatcher } from 'undici'
 import { permissionDenied } from '../../base/errors.ts'
+
+/** Marks the requests of downloads. The Engine API refuses them, so that `ADD` cannot read from it. */
+export const DOWNLOAD_HEADER = 'essaim-download'
 
 const LINK_LOCAL = new BlockList()
 LINK_LOCAL.addSubnet('169.254.0.0', 16, 'ipv4')
@@ -37,6 +41,15 @@ export function refuseLinkLocal(home?: string): Dispatcher.DispatcherComposeInte
     handler.onResponseError?.(null as never, refusal(host))
     return true
   }
+}
+
+/** Refuses plain HTTP. A registry with a certificate could otherwise name any service of this machine as its token server. */
+export const refusePlainHttp: Dispatcher.DispatcherComposeInterceptor = (dispatch) => (options, handler) => {
+  const { protocol, origin } = new URL(options.origin ?? '')
+  if (protocol === 'https:') return dispatch(options, handler)
+  const refused = permissionDenied('not-encrypted', `the registry refers to ${origin}, which is not encrypted`)
+  handler.onResponseError?.(null as never, refused)
+  return true
 }
 
 /**

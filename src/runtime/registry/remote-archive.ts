@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, unavailable } from '../../base/errors.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { lookupElsewhere, refuseLinkLocal } from './link-local.ts'
+import { DOWNLOAD_HEADER, lookupElsewhere, refuseLinkLocal } from './link-local.ts'
 import { networkError } from './registry-error.ts'
 
 const MOST_REDIRECTS = 5
@@ -19,7 +19,11 @@ export async function openRemoteArchive(text: string, clock: Clock, signal?: Abo
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),
   )
   try {
-    const answer = await request(url, { dispatcher, ...(signal === undefined ? {} : { signal }) })
+    const answer = await request(url, {
+      dispatcher,
+      headers: { [DOWNLOAD_HEADER]: '1' },
+      ...(signal === undefined ? {} : { signal }),
+    })
     if (answer.statusCode === 200) return answer.body.once('close', () => void dispatcher.close())
     await answer.body.dump()
     throw unavailable('download-failed', `Got HTTP status code >= 400: ${answer.statusCode} for ${url.href}`, {

@@ -21,6 +21,9 @@ const MAGIC: readonly (readonly [Exclude<Compression, 'none'>, Buffer])[] = [
 /** Each chunk of output is a call on libuv's pool. With zlib's default of 16 KiB, the calls cost more than the work. */
 const CHUNK_BYTES = 1 << 20
 
+/** An archive can ask xz for 4 GiB. `xz -9` needs 65 MiB. zstd has a limit of 128 MiB by default. */
+const XZ_MEMORY = '--memlimit-decompress=256MiB'
+
 /** Maximum number of bytes that `detectCompression` needs. */
 export const LONGEST_MAGIC = 6
 
@@ -115,7 +118,7 @@ function through(
 }
 
 function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLimit): Readable {
-  const child = spawn(tool, ['-dc'], { stdio: ['pipe', 'pipe', 'pipe'] })
+  const child = spawn(tool, tool === 'xz' ? ['-dc', XZ_MEMORY] : ['-dc'], { stdio: ['pipe', 'pipe', 'pipe'] })
   const { compressed, uncompressed: result } = limitExpansion(limit)
   let errorText = ''
   child.stderr.on('data', (chunk: Buffer) => {

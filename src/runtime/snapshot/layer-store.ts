@@ -108,7 +108,12 @@ export class LayerStore {
   /** Waits for running deletions and syncs. */
   async stop(): Promise<void> {
     this.#syncTimer?.clear()
-    await Promise.all([...this.#background, this.#syncing])
+    await Promise.all([this.deletions(), this.#syncing])
+  }
+
+  /** Waits for the deletions that are running now. */
+  async deletions(): Promise<void> {
+    await Promise.all(this.#background)
   }
 
   get(chainId: string): Layer | undefined {
@@ -119,7 +124,10 @@ export class LayerStore {
   need(chainId: string): Layer {
     const layer = this.#layers.get(chainId)
     if (layer === undefined)
-      throw dataLoss('layer-missing', `layer ${chainId} is not on this node`, { facts: { chainId } })
+      throw dataLoss('layer-missing', `layer ${chainId} is not on this node`, {
+        facts: { chainId },
+        hint: 'if the disk is full, free some space; otherwise pull or load the image again',
+      })
     return layer
   }
 

@@ -89,7 +89,7 @@ class LayerScan {
   }
 }
 
-function wrongDiffId(expected: string, found: string): Error {
+export function wrongDiffId(expected: string, found: string): Error {
   return invalidArgument(
     'wrong-diff-id',
     `failed to register layer: layers from manifest don't match image configuration: expected ${expected}, got ${found}`,

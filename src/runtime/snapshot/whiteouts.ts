@@ -13,8 +13,8 @@ import { makeOpaque, makeWhiteout } from './linux/syscalls.ts'
 export const WHITEOUT_PREFIX = '.wh.'
 export const OPAQUE_MARK = '.wh..wh..opq'
 
-/** After this many whiteouts, other work can run. Each whiteout takes a few system calls for every parent folder. */
-const WHITEOUTS_AT_ONCE = 64
+/** After this many whiteouts or parent folders, other work can run. Each takes a few system calls. */
+const STEPS_AT_ONCE = 64
 /** Length of a path in an error message. */
 const SHOWN_CHARACTERS = 256
 
@@ -57,12 +57,16 @@ export async function applyWhiteouts(
   // No other process writes to the layer, so a resolved folder stays valid. The whiteouts of one folder usually follow
   // each other.
   let last: { readonly path: string; readonly real: string } | undefined
-  for (const [index, whiteout] of whiteouts.entries()) {
-    if (index % WHITEOUTS_AT_ONCE === WHITEOUTS_AT_ONCE - 1) {
-      await setImmediate()
-      signal?.throwIfAborted()
-    }
-    if (last?.path !== whiteout.folder) last = { path: whiteout.folder, real: realFolder(layerFolder, whiteout.folder) }
+  let steps = 0
+  const letOthersRun = async (): Promise<void> => {
+    steps += 1
+    if (steps % STEPS_AT_ONCE === 0) await setImmediate()
+    signal?.throwIfAborted()
+  }
+  for (const whiteout of whiteouts) {
+    await letOthersRun()
+    if (last?.path !== whiteout.folder)
+      last = { path: whiteout.folder, real: await realFolder(layerFolder, whiteout.folder, letOthersRun) }
     try {
       if (whiteout.name === undefined) makeOpaque(last.real)
       else applyOne(join(last.real, whiteout.name))
@@ -93,10 +97,11 @@ function applyOne(path: string): void {
  * Returns a folder in the layer and creates it if it is missing. Refuses symbolic links in the path, because they could
  * lead out of the layer.
  */
-function realFolder(layerFolder: string, path: string): string {
+async function realFolder(layerFolder: string, path: string, letOthersRun: () => Promise<void>): Promise<string> {
   let folder = layerFolder
   for (const part of path.split('/').filter((part) => part !== '' && part !== '.')) {
     if (part === '..') throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} leads out of it`)
+    await letOthersRun()
     folder = join(folder, part)
     makeFolder(folder, path)
   }

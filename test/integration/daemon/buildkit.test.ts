@@ -166,6 +166,21 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.deepEqual(stdout.trim().split('\n'), ['a', 'c', 'd/', 'd/b'])
   })
 
+  test('an exported folder has no host files, although a link is named like a folder that is not UTF-8', async () => {
+    const hidden = contextOf({ secret: 'of the host' })
+    const plant = `d=$(busybox printf '/out/\\377') && busybox mkdir -p $d && echo own >$d/secret && busybox ln -s ${hidden} /out/\uFFFD`
+    const context = contextOf({ Dockerfile: `FROM box:1 AS a\nRUN ${plant}\nFROM scratch\nCOPY --from=a /out /\n` })
+    const output = join(machine.folder, 'bytes')
+    await build('-o', output, context)
+    assert.equal(readFileSync(Buffer.from(`${output}/\xFF/secret`, 'latin1'), 'utf8'), 'own\n')
+  })
+
+  test("RUN --network=host needs the user's permission", async () => {
+    const context = contextOf({ Dockerfile: 'FROM box:1\nRUN --network=host true\n' })
+    assert.match(await refusal(context), /network\.host is not allowed/)
+    await build('--allow', 'network.host', context)
+  })
+
   test('docker without buildx finds the progress in the answer, and its session ends', async () => {
     const context = contextOf({ a: 'one', Dockerfile: 'FROM box:1\nCOPY a /old\nRUN cat /old; false\n' })
     const { status, stderr } = await runCommand(DOCKER_20_10, ['build', '--progress', 'plain', context], {

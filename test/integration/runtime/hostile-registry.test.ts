@@ -6,8 +6,9 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { globSync, readdirSync, writeFileSync } from 'node:fs'
+import { cpSync, globSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { createServer as createSecureServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
@@ -20,7 +21,7 @@ import { RegistryConnections } from '../../../src/runtime/registry/connections.t
 import { DEFAULT_REGISTRY_OPTIONS } from '../../../src/runtime/registry/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { rawTar } from '../../kit/raw-tar.ts'
-import { createScratchArea, openStore } from './images-fixture.ts'
+import { createScratchArea, openStore, selfSigned } from './images-fixture.ts'
 
 type Answer = (response: ServerResponse, request: IncomingMessage) => void
 
@@ -220,6 +221,22 @@ test('CVE-2020-15157: a server to which the registry redirects cannot ask for th
   const login = { username: 'user', password: 'secret' }
   await assert.rejects(connections.withClient(registry, 'pull', login, (client) => client.manifest('x', '1')))
   assert.deepEqual(seen, [undefined])
+})
+
+test('a registry with a certificate cannot name a token server without encryption', async () => {
+  const { certificate, key } = selfSigned(place, 'secure')
+  const server = createSecureServer({ cert: readFileSync(certificate), key: readFileSync(key) }, (request, response) =>
+    challenge(`http://${registry}/token`)(response, request),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  place.onLeave(() => server.close().closeAllConnections())
+  const host = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  cpSync(certificate, join(place.folder, 'trusted', host, 'ca.crt'))
+  const options = { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: join(place.folder, 'trusted') }
+  const trusting = new RegistryConnections({ registry: options, clock: real })
+  const client = await trusting.client({ url: `https://${host}`, host, verify: true, isMirror: false }, {})
+  await assert.rejects(client.manifest('x', '1'), { code: 'not-encrypted' })
+  await trusting.stop()
 })
 
 test('a list of tags without end is refused', async () => {

@@ -21,6 +21,7 @@ import { after, before, describe, test } from 'node:test'
 import { checkedJson, parseCheckedJson } from '../../../src/base/checked-file.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
+import { eventually } from '../../kit/cluster.ts'
 import {
   busyboxArchive,
   createScratchArea,
@@ -431,6 +432,28 @@ describe('root filesystems', () => {
     assert.ok(statSync(join(folder, 'diff/bin/busybox')).size > 0)
     assert.equal(reopened.images.resolve('root:1').id, id)
   })
+})
+
+test('an image whose layer cannot be unpacked again on a full disk stays, and is repaired when there is room', async () => {
+  const place = createScratchArea()
+  try {
+    const disk = join(place.folder, 'small')
+    mkdirSync(disk)
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16m', 'small', disk])
+    const first = await openStore(place, 'small')
+    const id = await importBusybox(place, first, 'kept:1')
+    await first.images.stop()
+    rmSync(join(disk, 'overlay2/layers'), { recursive: true })
+    assert.throws(() => writeFileSync(join(disk, 'filler'), Buffer.alloc(16 << 20)), { code: 'ENOSPC' })
+    const { images, snapshots } = await openStore(place, 'small')
+    assert.equal(images.resolve('kept:1').id, id)
+    await assert.rejects(snapshots.prepareRootfs('c', id), { code: 'layer-missing' })
+    rmSync(join(disk, 'filler'))
+    await eventually('the layer', async () => images.resolve('kept:1').size > 0)
+    await snapshots.prepareRootfs('c', id)
+  } finally {
+    await place.leave()
+  }
 })
 
 describe('SIGKILL', () => {

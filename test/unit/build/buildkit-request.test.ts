@@ -36,6 +36,7 @@ test('frontend attributes become build options', () => {
     remove: true,
     forceRemove: true,
     platform: 'linux/amd64',
+    allowsHostNetwork: false,
     container: {
       ShmSize: 9,
       Memory: 7,

@@ -279,7 +279,8 @@ function typeOf(flag: string, path: string): TarEntryType {
 }
 
 function cleanPath(path: string): string {
-  return path.replace(/^(?:\.?\/)+/, '').replace(/\/+$/, '')
+  // The look-behind keeps the time linear for many slashes in the middle.
+  return path.replace(/^(?:\.?\/)+/, '').replace(/(?<!\/)\/+$/, '')
 }
 
 function detailsOf(block: Buffer, typeFlag: string, records: ReadonlyMap<string, string>): TarDetails {

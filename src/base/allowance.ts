@@ -1,0 +1,21 @@
+/**
+ * Limits the work or the memory that hostile input can cause. Limits on single values are not enough where a short
+ * input can repeat or multiply them. It counts units instead of time, so that the same input always has the same
+ * result. Pure.
+ */
+export class Allowance {
+  #left: number
+  readonly #refusal: () => Error
+
+  /** @param refusal makes the error for input that needs more than `units` */
+  constructor(units: number, refusal: () => Error) {
+    this.#left = units
+    this.#refusal = refusal
+  }
+
+  /** Call this before the work is done. @throws the refusal when the allowance is used up */
+  spend(units: number): void {
+    this.#left -= units
+    if (this.#left < 0) throw this.#refusal()
+  }
+}
