@@ -232,3 +232,20 @@ test('CVE-2024-23653: RUN asks for more rights than a container has', async () =
   const answer = await build('FROM box:1', 'RUN --security=insecure mkdir /m && mount -t tmpfs none /m && echo escaped')
   assert.doesNotMatch(answer, /"escaped/)
 })
+
+test('CVE-2025-31133 by a nested volume: a container directs a volume with a false /dev/null to /dev or /', async () => {
+  // The name is the container's own, but it is as read-only for it as the settings of the host beside it.
+  const setting = '/proc/sys/kernel/domainname'
+  const falseFiles = `cp -a /bin /w; mkdir /w/proc /w/dev; touch /w/dev/null; ln -s ${setting} /w/null`
+  await host.run(falseFiles, { HostConfig: { Binds: ['false:/w'] } })
+  const through = async (target: string): Promise<string> => {
+    await host.run(`ln -sfn ${target} /v/link`, { HostConfig: { Binds: ['outer:/v'] } })
+    return await attempt('test -c /dev/null && test -e /proc/self && echo intact', {
+      HostConfig: { Binds: ['outer:/v', 'false:/v/link'] },
+    })
+  }
+  for (const target of ['/dev', '/proc']) assert.equal(await through(target), 'intact\n')
+  assert.match(await through('/'), /directs a mount to \//)
+  const late = await attempt('true', { HostConfig: { Binds: ['outer:/dev/v', 'false:/dev/v/link'] } })
+  assert.match(late, /inside another mount in a system folder/)
+})

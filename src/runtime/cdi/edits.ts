@@ -1,7 +1,7 @@
 /** Applies the edits of CDI files to an OCI spec. Pure. */
 import type { OciDevice, OciDeviceRule, OciMount, OciSpec, OciUser } from '../oci/runtime-spec.ts'
 import type { HostDevice } from '../spec/index.ts'
-import { parentsFirst } from '../spec/mounts.ts'
+import { inMountOrder } from '../spec/mounts.ts'
 import type { ContainerEdits, DeviceMount, DeviceNode } from './spec-file.ts'
 
 /** Returns the host's device node at a path, or throws. */
@@ -29,7 +29,7 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
       env: lastOfEach(env, (entry) => entry.split('=', 1)[0]),
       user: { ...process.user, additionalGids: [...new Set([...(process.user.additionalGids ?? []), ...gids])] },
     },
-    mounts: parentsFirst(lastOfEach(mounts, ({ destination }) => destination)),
+    mounts: inMountOrder(lastOfEach(mounts, ({ destination }) => destination)),
     hooks,
     linux: {
       ...linux,

@@ -13,6 +13,7 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  statSync,
   unlinkSync,
   writeFileSync,
   writeSync,
@@ -21,7 +22,7 @@ import { readFile, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
-import { hasCode, internalError, messageOf } from '../../base/errors.ts'
+import { hasCode, internalError, invalidArgument, messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { OciSpec } from '../oci/runtime-spec.ts'
@@ -111,7 +112,7 @@ export class OciRuntime {
   /**
    * Writes the spec into the bundle and creates the container. Its first process waits until `start`.
    *
-   * @throws internal `runtime-refused`
+   * @throws internal `runtime-refused`; invalid-argument `root-covered`
    */
   async create(request: CreateRequest): Promise<CreatedProcess> {
     const spec = this.name === 'crun' ? this.#filters.apply(request.spec) : request.spec
@@ -125,6 +126,7 @@ export class OciRuntime {
     ]
     const launch = launchConmon({ conmon: this.#conmon, args, cwd: request.bundle, attachFirst: false })
     const pid = await this.#awaitStart(launch.started, launch.monitor)
+    requireOwnRoot(pid, spec.root.path)
     if (this.name === 'crun') this.#filters.learn(spec, join(this.#stateRoot, request.id, 'seccomp.bpf'))
     if (spec.hooks?.poststart ?? spec.hooks?.poststop) writeFileSync(this.#lateHooksMark(request.id), '')
     return { pid, monitorPid: await launch.monitor }
@@ -258,6 +260,14 @@ export class OciRuntime {
       throw internalError('runtime-refused', messageOf(cause), { cause })
     }
   }
+}
+
+/** A link can direct a mount to `/`. Its files would then replace the system folders, which the runtime trusts. */
+function requireOwnRoot(pid: number, rootfs: string): void {
+  const wanted = statSync(rootfs, { bigint: true })
+  const actual = statSync(`/proc/${pid}/root`, { bigint: true, throwIfNoEntry: false })
+  if (actual !== undefined && (actual.dev !== wanted.dev || actual.ino !== wanted.ino))
+    throw invalidArgument('root-covered', 'a link in the image or in a volume directs a mount to /')
 }
 
 /** Returns the last line of crun's log file as an error: it says why crun failed. */

@@ -1,4 +1,5 @@
 /** Computes the mounts of a container, in the order in which they are made. */
+import { invalidArgument } from '../../base/errors.ts'
 import type { OciMount } from '../oci/runtime-spec.ts'
 
 /** A mount for the user or the engine. Its source is already resolved. */
@@ -32,17 +33,46 @@ export interface MountPlan {
 }
 
 const SAFE_OPTIONS = ['nosuid', 'noexec', 'nodev']
+/** The kernel has 3,072 terminals for all containers together. Beyond this number, a container gets ENOSPC. */
+const MAX_TERMINALS = 1_024
 
+/** @throws invalid-argument `volume-in-system-folder` */
 export function planMounts(plan: MountPlan): readonly OciMount[] {
+  refuseNestingInSystemFolders(plan)
   const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
   const taken = new Set(own.map((mount) => mount.destination))
   const base = baseMounts(plan).filter((mount) => !taken.has(mount.destination))
-  return [...base, ...parentsFirst(own)]
+  return inMountOrder([...base, ...own])
 }
 
-/** Sorts mounts, so that none is hidden by a later mount on its parent folder. */
-export function parentsFirst(mounts: readonly OciMount[]): readonly OciMount[] {
-  return mounts.toSorted((left, right) => depthOf(left.destination) - depthOf(right.destination))
+export const isInSystemFolder = (path: string): boolean => /^\/(dev|proc|sys)(\/|$)/.test(path)
+
+/**
+ * Sorts mounts, so that none is hidden by a later mount on its parent folder.
+ *
+ * The system folders come last. A container can put a link on the way to any other mount, and so direct its own files
+ * to `/dev` or `/proc`. The runtime trusts these folders: it opens `/dev/null` with all rights, and passes it on.
+ */
+export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
+  const phaseOf = ({ destination }: OciMount): number => Number(isInSystemFolder(destination))
+  return mounts.toSorted(
+    (left, right) => phaseOf(left) - phaseOf(right) || depthOf(left.destination) - depthOf(right.destination),
+  )
+}
+
+/** No later mount covers those in the system folders, so the way to them must not lead through a container's files. */
+function refuseNestingInSystemFolders({ mounts, shmSource }: MountPlan): void {
+  const volumes = mounts.filter(
+    ({ kind, destination }) => ['volume', 'image'].includes(kind) && isInSystemFolder(destination),
+  )
+  const nested =
+    mounts.find((inner) => volumes.some((outer) => inner.destination.startsWith(`${outer.destination}/`))) ??
+    volumes.find(({ destination }) => shmSource !== undefined && destination.startsWith('/dev/shm/'))
+  if (nested !== undefined)
+    throw invalidArgument(
+      'volume-in-system-folder',
+      `nothing can be mounted at ${nested.destination}: it is inside another mount in a system folder; choose another path`,
+    )
 }
 
 function baseMounts(plan: MountPlan): readonly OciMount[] {
@@ -70,7 +100,7 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
       destination: '/dev/pts',
       type: 'devpts',
       source: 'devpts',
-      options: ['nosuid', 'noexec', 'newinstance', 'ptmxmode=0666', 'mode=0620', 'gid=5'],
+      options: ['nosuid', 'noexec', 'newinstance', 'ptmxmode=0666', 'mode=0620', 'gid=5', `max=${MAX_TERMINALS}`],
     },
     { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...SAFE_OPTIONS, ...writable] },
     {
