@@ -9,8 +9,8 @@ import { object, parseJson, text, type Shape } from './shape.ts'
 
 const MEDIA_TYPE = 'application/vnd.docker.plugins.v1.2+json'
 const DEFAULT_TIMEOUT_MS = 30_000
-/** A list of 50,000 volumes fits. */
-const MAX_REPLY_BYTES = 16 * 1024 * 1024
+/** A list of 20,000 volumes fits. Parsing 4 MiB of empty objects takes a third of a second. */
+const MAX_REPLY_BYTES = 4 * 1024 * 1024
 const MAX_MESSAGE_CHARACTERS = 2_000
 /** Docker reports every failure of a plugin with this status. */
 const AS_DOCKER = { status: 500 }

@@ -4,6 +4,11 @@
  */
 import { invalidArgument } from '../base/errors.ts'
 
+/** Checking this many items takes a tenth of a second. */
+const MAX_ITEMS = 50_000
+/** `JSON.stringify` fails for values that are nested some thousand levels deep, and so would every reply that has one. */
+const MAX_DEPTH = 32
+
 /** @throws invalid-argument `bad-plugin-json`, which names the `path` of the value */
 export type Shape<T> = (value: unknown, path: string) => T
 
@@ -28,7 +33,23 @@ export const anyObject = checked<Readonly<Record<string, unknown>>>(
   {},
   (value) => typeof value === 'object' && !Array.isArray(value),
 )
-const anyList = checked<readonly unknown[]>('a list', [], Array.isArray)
+const anyList = checked<readonly unknown[]>(
+  `a list of at most ${MAX_ITEMS} items`,
+  [],
+  (value) => Array.isArray(value) && value.length <= MAX_ITEMS,
+)
+
+/** An object whose content is passed on to clients. */
+export const shownObject: typeof anyObject = (value, path) => {
+  if (!isShallow(value, MAX_DEPTH))
+    throw invalidArgument('bad-plugin-json', `${path} must have at most ${MAX_DEPTH} levels`)
+  return anyObject(value, path)
+}
+
+function isShallow(value: unknown, levels: number): boolean {
+  if (typeof value !== 'object' || value === null) return true
+  return levels > 0 && Object.values(value).every((inner) => isShallow(inner, levels - 1))
+}
 
 export function list<T>(item: Shape<T>): Shape<readonly T[]> {
   return (value, path) => anyList(value, path).map((each, at) => item(each, `${path}[${at}]`))

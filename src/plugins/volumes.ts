@@ -3,13 +3,13 @@ import { failedPrecondition, hasCode, messageOf, notFound } from '../base/errors
 import type { ExternalVolume, VolumePlugins } from '../runtime/volume/contract.ts'
 import { callPlugin, type Call } from './call.ts'
 import type { ActivePlugin, PluginDirectory } from './directory.ts'
-import { anyObject, list, nothing, object, text, type Shape } from './shape.ts'
+import { list, nothing, object, shownObject, text, type Shape } from './shape.ts'
 
 /** Attaching a cloud disk takes a while. Docker has the same limit. */
 const CHANGE_TIMEOUT_MS = 120_000
 /** A plugin that hangs delays `docker volume ls`, and each new local volume, by this time. */
 const QUERY_TIMEOUT_MS = 10_000
-const VOLUME = object({ Name: text, Status: anyObject })
+const VOLUME = object({ Name: text, Status: shownObject })
 
 export function volumePlugins(directory: PluginDirectory): VolumePlugins {
   const find = (driver: string): Promise<ActivePlugin> => directory.find('volumedriver', driver)

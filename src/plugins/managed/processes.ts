@@ -23,7 +23,15 @@ import {
   wouldDropSignal,
   type ProcessIdentity,
 } from '../../runtime/container/index.ts'
-import { mount, MS_BIND, MS_REC, MS_SHARED } from '../../runtime/snapshot/linux/syscalls.ts'
+import {
+  mount,
+  MS_BIND,
+  MS_NODEV,
+  MS_NOEXEC,
+  MS_NOSUID,
+  MS_REC,
+  MS_SHARED,
+} from '../../runtime/snapshot/linux/syscalls.ts'
 import { isInMountTable } from '../../runtime/snapshot/overlay-mount.ts'
 import { buildSpec } from '../../runtime/spec/index.ts'
 import { statInRoot, withRoot } from '../../runtime/tree/index.ts'
@@ -38,6 +46,8 @@ const STOP_MS = 10_000
 const POLL_MS = 20
 /** A longer log becomes `log.1`, and replaces the previous one. */
 const MAX_LOG_BYTES = 4 * 1024 * 1024
+/** The exec root is small, and no container starts when it is full. So the sockets have a file system of their own. */
+const SOCKETS_SPACE = 'size=4m,nr_inodes=1024,mode=700'
 
 export interface ProcessOptions {
   readonly execRoot: string
@@ -126,10 +136,11 @@ export class PluginProcesses {
     const { id, name, config, choices } = record
     const { defaultRuntime: runtime, features } = this.#options.host()
     const paths = this.#paths(record)
-    for (const folder of [paths.sockets, paths.propagated]) {
+    const writable = [paths.sockets, paths.propagated]
+    for (const folder of writable)
       mkdirSync(folder, { recursive: true, mode: folder === paths.sockets ? 0o700 : 0o755 })
-      chownSync(folder, config.User.UID, config.User.GID)
-    }
+    mount('tmpfs', paths.sockets, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, SOCKETS_SPACE)
+    for (const folder of writable) chownSync(folder, config.User.UID, config.User.GID)
     if (config.PropagatedMount !== '') {
       refuseSystemFolder(paths.root, resolve('/', config.PropagatedMount))
       share(paths.propagated)

@@ -1,11 +1,12 @@
 /** Describes the container of a managed plugin. It is confined like any container, plus the granted privileges. */
-import { existsSync, mkdirSync, statSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { existsSync, lstatSync, mkdirSync, statSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import { invalidArgument } from '../../base/errors.ts'
 import type { PluginConfig, PluginMount, PluginSettings } from '../../engine-api/plugins.ts'
 import { deviceNumbers, grantedDevices } from '../../engine/lifecycle/devices.ts'
 import type { OciNamespace } from '../../runtime/oci/runtime-spec.ts'
 import type { PlannedMount, SpecInput } from '../../runtime/spec/index.ts'
+import { isInSystemFolder } from '../../runtime/spec/mounts.ts'
 
 const PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 const SHM_BYTES = 64 * 1024 * 1024
@@ -19,10 +20,16 @@ export interface PluginPaths {
   readonly cgroup: string
 }
 
-/** @throws invalid-argument `bad-plugin-setting`, `no-such-device` */
+/** @throws invalid-argument `bad-plugin-setting`, `bad-plugin-mount`, `no-such-device` */
 export function specInputOf(config: PluginConfig, settings: PluginSettings, paths: PluginPaths): SpecInput {
   const { Linux, User } = config
   const devicePaths = settings.Devices.flatMap(({ Path }) => Path || [])
+  const mounts = [...ownMounts(config, paths), ...settings.Mounts.flatMap(grantedMount)].map((mount) => ({
+    ...mount,
+    destination: resolve('/', mount.destination),
+    ...(!canMount(config) && mount.propagation?.endsWith('shared') && { propagation: 'rprivate' }),
+  }))
+  requireSystemFolders(paths.root, mounts)
   return {
     ...NO_OPTIONS,
     rootfs: paths.root,
@@ -34,13 +41,38 @@ export function specInputOf(config: PluginConfig, settings: PluginSettings, path
     // The default profile forbids mounting, which is what plugins need their capabilities for.
     apparmor: Linux.Capabilities.length > 0 ? 'unconfined' : undefined,
     namespaces: namespacesOf(config),
-    mounts: { shmBytes: SHM_BYTES, mounts: [...ownMounts(config, paths), ...settings.Mounts.flatMap(grantedMount)] },
+    mounts: { shmBytes: SHM_BYTES, mounts },
     devices: devicePaths.flatMap((path) =>
       grantedDevices({ PathOnHost: path, PathInContainer: path, CgroupPermissions: 'rwm' }),
     ),
     deviceRules: Linux.AllowAllDevices ? ['a *:* rwm'] : [],
     cgroupsPath: paths.cgroup,
   }
+}
+
+/** The runtime trusts `/dev`, `/proc` and `/sys` while it has all rights. So the plugin must not supply their files. */
+function requireSystemFolders(root: string, mounts: readonly PlannedMount[]): void {
+  const replaced =
+    ['/dev', '/proc', '/sys'].find(
+      (path) => lstatSync(join(root, path), { throwIfNoEntry: false })?.isDirectory() === false,
+    ) ??
+    mounts.find(
+      ({ kind, source, destination }) =>
+        kind !== 'tmpfs' && isInSystemFolder(destination) && !isInSystemFolder(resolve(source)),
+    )?.destination
+  if (replaced !== undefined)
+    throw invalidArgument(
+      'bad-plugin-mount',
+      `the plugin replaces ${replaced}, which belongs to a system folder, with other files`,
+    )
+}
+
+/**
+ * Returns whether the plugin may mount file systems. Only then do its mounts propagate to the host. Otherwise any plugin
+ * could have the runtime add mounts to the host at each start.
+ */
+function canMount({ Linux }: PluginConfig): boolean {
+  return Linux.Capabilities.some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/i.test(name.trim()))
 }
 
 /** What only `docker run` can change. */

@@ -137,7 +137,7 @@ function readOutcome(
             failed = true
             reject(
               internalError('runtime-refused', line.message ?? 'the OCI runtime failed without an error message', {
-                facts: { status: line.data },
+                facts: { reported: line.data },
               }),
             )
           }
