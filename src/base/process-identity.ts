@@ -16,10 +16,10 @@ export function currentBootId(): string {
   return bootId
 }
 
-/** Returns a process's identity, or undefined when the process does not exist or is a zombie. */
+/** Returns a process's identity, or undefined when the process does not exist or has ended. */
 export function identify(pid: number): ProcessIdentity | undefined {
   const stat = readStat(pid)
-  if (stat === undefined || stat.state === 'Z' || stat.state === 'X') return undefined
+  if (stat === undefined || stat.hasEnded) return undefined
   return { pid, startTicks: stat.startTicks, bootId: currentBootId() }
 }
 
@@ -39,7 +39,7 @@ export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals)
   }
 }
 
-function readStat(pid: number): { readonly state: string; readonly startTicks: number } | undefined {
+function readStat(pid: number): { readonly hasEnded: boolean; readonly startTicks: number } | undefined {
   let text: string
   try {
     text = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -48,5 +48,7 @@ function readStat(pid: number): { readonly state: string; readonly startTicks: n
   }
   // The program's name in parentheses may itself contain spaces and parentheses.
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
-  return { state: fields[0] ?? '', startTicks: Number(fields[19]) }
+  // The state is that of the first thread, which may end while others continue.
+  const hasEnded = (fields[0] === 'Z' || fields[0] === 'X') && Number(fields[17]) <= 1
+  return { hasEnded, startTicks: Number(fields[19]) }
 }

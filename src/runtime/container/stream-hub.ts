@@ -8,6 +8,8 @@ import { AttachSocket, type OutputChunk, type OutputStream } from './attach-sock
 
 /** When more than this waits for one subscriber, the hub stops reading from the container. */
 const QUEUE_LIMIT_BYTES = 1 << 20
+/** Memory of a waiting chunk besides its bytes. A container can write one byte at a time. */
+const CHUNK_OVERHEAD_BYTES = 256
 /** Input that is kept for a container that has not started. Writers of more input wait for the start. */
 const EARLY_LIMIT_BYTES = 1 << 20
 
@@ -40,7 +42,7 @@ class Subscriber implements AsyncIterator<OutputChunk> {
       return
     }
     this.#queue.push(chunk)
-    this.queuedBytes += chunk.data.length
+    this.queuedBytes += chunk.data.length + CHUNK_OVERHEAD_BYTES
   }
 
   end(): void {
@@ -52,7 +54,7 @@ class Subscriber implements AsyncIterator<OutputChunk> {
   next(): Promise<IteratorResult<OutputChunk>> {
     const chunk = this.#queue.shift()
     if (chunk) {
-      this.queuedBytes -= chunk.data.length
+      this.queuedBytes -= chunk.data.length + CHUNK_OVERHEAD_BYTES
       if (this.queuedBytes < QUEUE_LIMIT_BYTES / 2) this.#onDrained()
       return Promise.resolve({ done: false, value: chunk })
     }

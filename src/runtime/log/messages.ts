@@ -12,7 +12,7 @@ const LONGEST_BYTES = 16 * 1024
 export class MessageAssembly {
   readonly #begun = new Map<
     OutputStream,
-    { readonly timestampNs: bigint; readonly parts: readonly Buffer[]; readonly bytes: number }
+    { readonly timestampNs: bigint; readonly parts: Buffer[]; readonly bytes: number }
   >()
 
   /** False while a partial line waits for its next part. */
@@ -26,8 +26,9 @@ export class MessageAssembly {
     const text = whole ? line.subarray(0, -1) : line
     const before = this.#begun.get(stream)
     const bytes = (before?.bytes ?? 0) + text.length
+    const parts = before?.parts ?? []
     // The part is copied, because the line is a view of the reader's memory.
-    const parts = [...(before?.parts ?? []), whole ? text : Buffer.from(text)]
+    parts.push(whole ? text : Buffer.from(text))
     if (!whole && bytes < LONGEST_BYTES) {
       this.#begun.set(stream, { timestampNs: before?.timestampNs ?? timestampNs, parts, bytes })
       return undefined

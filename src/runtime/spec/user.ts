@@ -24,11 +24,15 @@ interface PasswdEntry {
 interface GroupEntry {
   readonly name: string
   readonly gid: number
-  readonly members: readonly string[]
+  /** Separated by commas. */
+  readonly members: string
 }
 
 /** Maximum user and group id, the same as Docker's. */
 const MAX_ID = 2 ** 31 - 1
+/** Further lines and fields are ignored. Each health check parses the files, and a million lines would take a second. */
+const MAX_LINES = 32_768
+const MAX_FIELDS = 7
 
 /**
  * Resolves a user and its groups.
@@ -47,8 +51,8 @@ export function resolveUser(user: string, groupAdd: readonly string[], files: Ac
   const gid = groupPart === undefined || groupPart === '' ? (account?.gid ?? 0) : groupId(groupPart, groups)
   // An explicit group replaces the supplementary groups of the account, as in Docker.
   const memberOf =
-    account !== undefined && !groupPart
-      ? groups.filter((group) => group.members.includes(account.name)).map((group) => group.gid)
+    account !== undefined && account.name !== '' && !groupPart
+      ? groups.filter((group) => `,${group.members},`.includes(`,${account.name},`)).map((group) => group.gid)
       : []
   // The primary group is listed here as well. Otherwise a program could change its primary group and so avoid
   // permissions that are denied to that group.
@@ -95,15 +99,15 @@ function parseGroup(text: string): readonly GroupEntry[] {
   return entriesOf(text, 3).map((fields) => ({
     name: fields[0] ?? '',
     gid: Number(fields[2]),
-    members: (fields[3] ?? '').split(',').filter((name) => name !== ''),
+    members: fields[3] ?? '',
   }))
 }
 
 /** Skips lines with invalid ids. The runtimes cut ids to 32 bits, so that 4294967296 would be root. */
 function entriesOf(text: string, fieldCount: number): readonly (readonly string[])[] {
   return text
-    .split('\n')
-    .map((line) => line.trim().split(':'))
+    .split('\n', MAX_LINES)
+    .map((line) => line.trim().split(':', MAX_FIELDS))
     .filter((fields) => fields.length >= fieldCount && fields.slice(2, fieldCount).every(isId))
 }
 
