@@ -93,7 +93,7 @@ const HOSTILE_TREES = {
       },
       {
         selector: 'TemplateLiteral > TemplateElement[value.raw=/^.root(.|$)/]',
-        message: 'The path may contain a symbolic link: use openRunningRoot (src/engine/files/running-root.ts).',
+        message: 'The path may contain a symbolic link: use RunningRoot (src/engine/files/running-root.ts).',
       },
     ],
   },

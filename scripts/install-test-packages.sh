@@ -7,7 +7,7 @@ declare -A packages=(
   [crun]=crun [runc]=runc [conmon]=conmon [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
   [haproxy]=haproxy [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
-  [pebble]=pebble [knotd]=knot [socat]=socat [ssh-add]=openssh-client
+  [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )

@@ -23,6 +23,7 @@ import type { EngineEvent } from '../engine-api/events.ts'
 export type Filters = ReadonlyMap<string, readonly string[]>
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
+import type { PathStat } from '../runtime/file-jobs/index.ts'
 
 export type WaitCondition = 'not-running' | 'next-exit' | 'removed'
 
@@ -190,8 +191,12 @@ export interface ContainerEngine {
     options: { readonly noOverwriteDirNonDir: boolean; readonly copyUidGid: boolean },
     signal?: AbortSignal,
   ): Promise<void>
-  getArchive(reference: string, path: string): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
-  statArchive(reference: string, path: string): Promise<PathStat>
+  getArchive(
+    reference: string,
+    path: string,
+    signal?: AbortSignal,
+  ): Promise<{ readonly stat: PathStat; readonly archive: Readable }>
+  statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
 
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
   disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
@@ -209,13 +214,7 @@ export interface ContainerEngine {
   counts(): { readonly running: number; readonly paused: number; readonly stopped: number }
 }
 
-export interface PathStat {
-  readonly name: string
-  readonly size: number
-  readonly mode: number
-  readonly mtime: string
-  readonly linkTarget: string
-}
+export type { PathStat }
 
 /** Identifies a network. If this node does not know the network, both fields have the user's reference. */
 export interface NetworkName {

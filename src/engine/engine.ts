@@ -414,20 +414,22 @@ export class Engine implements ContainerEngine {
   ): Promise<void> {
     return archives.putArchive(
       this.#context,
-      { container: this.#get(reference), reference },
-      path,
+      { container: this.#get(reference), reference, path, signal },
       archive,
       options,
-      signal,
     )
   }
 
-  getArchive(reference: string, path: string): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
-    return archives.getArchive(this.#context, { container: this.#get(reference), reference }, path)
+  getArchive(
+    reference: string,
+    path: string,
+    signal?: AbortSignal,
+  ): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
+    return archives.getArchive(this.#context, { container: this.#get(reference), reference, path, signal })
   }
 
-  statArchive(reference: string, path: string): Promise<PathStat> {
-    return archives.statArchive(this.#context, { container: this.#get(reference), reference }, path)
+  statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat> {
+    return archives.statArchive(this.#context, { container: this.#get(reference), reference, path, signal })
   }
 
   async connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void> {

@@ -108,6 +108,14 @@ export class AttackedHost {
     return { status, output: stdout + stderr }
   }
 
+  /** Starts a container that runs the Perl script and then sleeps. Resolves after the script. @returns its id */
+  async afterPerl(script: string, binds: readonly string[] = []): Promise<string> {
+    const Cmd = ['perl', '-e', `$| = 1; ${script}; print "ready"; sleep 1000`]
+    const id = await this.launch('', { Cmd, HostConfig: { Binds: [...binds, ...HOST_PROGRAMS] } })
+    await this.printed(id, 'ready')
+    return id
+  }
+
   /** Resolves when the container has printed the text. */
   async printed(id: string, text: string): Promise<void> {
     await eventually(`"${text}" in the log`, async () => (await this.logs(id)).includes(text), TIMEOUT_MS)

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { DEFAULT_LAUNCH_LIMIT } from '../../src/engine/components.ts'
 import { eventually } from '../kit/cluster.ts'
+import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS, TIMEOUT_MS, RUNTIME } from './attacked-host.ts'
 
 const host = new AttackedHost('f')
@@ -190,6 +191,61 @@ test('a container cannot write to any file in the exec root, which is in memory'
     output.split('\n').filter((line) => line.includes(join(host.daemon.folder, 'exec'))),
     [],
   )
+})
+
+test('a container cannot fill a read-only volume by restarting with other files in place of the image’s', async () => {
+  const plant = 'test -e /moved || { mv /above /moved && mkdir -p /above/v && touch /above/v/planted; }'
+  const id = await host.create(plant, { HostConfig: { Binds: ['readable:/above/v:ro'] } })
+  for (let run = 0; run < 2; run += 1) {
+    await host.call('POST', `/containers/${id}/start`)
+    assert.equal((await host.call('POST', `/containers/${id}/wait`)).json<{ StatusCode: number }>().StatusCode, 0)
+  }
+  assert.equal((await host.run('ls /v', { HostConfig: { Binds: ['readable:/v'] } })).output, '')
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('docker cp does not unmount what is mounted in a container', async () => {
+  writeFileSync(host.path('mounted'), 'mounted')
+  const id = await host.launch('exec sleep 1000', { HostConfig: { Binds: [`${host.path('mounted')}:/above/file:ro`] } })
+  for (const name of ['above/file', 'above']) {
+    const { status, text } = await host.daemon.call(
+      'PUT',
+      `/containers/${id}/archive?path=/`,
+      rawTar({ name, data: 'x' }),
+    )
+    assert.equal(status, 409, text)
+  }
+  assert.equal((await host.exec(id, ['cat', '/above/file'])).output, 'mounted')
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('essaimd reads no file of the kernel in place of /etc/passwd', async () => {
+  // The name of the first process is a line of accounts, which /proc/kmsg could replace.
+  const id = await host.afterPerl('$0 = "proc:x:7:7"; symlink "/proc/1/comm", "/etc/passwd" or die')
+  await assert.rejects(host.exec(id, ['id'], { User: 'proc' }), /unable to find user proc/)
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('a container cannot show docker cp and exec false files with chroot', async () => {
+  const write = (path: string, id: number): string => `open F, ">${path}"; print F "app:x:${id}:${id}"; close F`
+  const id = await host.afterPerl(
+    `mkdir "/jail"; mkdir "/jail/etc"; ${write('/etc/passwd', 7)}; ${write('/jail/etc/passwd', 0)}; chroot "/jail" or die`,
+  )
+  assert.equal((await host.exec(id, ['id', '-u'], { User: 'app' })).output, '7\n')
+  assert.match((await host.call('GET', `/containers/${id}/archive?path=/etc/passwd`)).text, /app:x:7:7/)
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('a volume that binds a folder of the same file system leaves no mounts behind', async () => {
+  mkdirSync(host.path('bound'))
+  const DriverOpts = { type: 'none', o: 'bind', device: host.path('bound') }
+  await host.call('POST', '/volumes/create', { Name: 'bound', DriverOpts })
+  const mounts = (): number => readFileSync('/proc/self/mountinfo', 'utf8').split('/volumes/bound/_data ').length - 1
+  const id = await host.launch('exec sleep 1000', { HostConfig: { Binds: ['bound:/v'] } })
+  await host.run('true', { HostConfig: { Binds: ['bound:/v'] } })
+  assert.equal(mounts(), 1)
+  await host.call('DELETE', `/containers/${id}?force=1`)
+  assert.equal(mounts(), 0)
 })
 
 /** Starts a copy from or to a container. The caller aborts it. */

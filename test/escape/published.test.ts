@@ -246,6 +246,8 @@ test('CVE-2025-31133 by a nested volume: a container directs a volume with a fal
   }
   for (const target of ['/dev', '/proc']) assert.equal(await through(target), 'intact\n')
   assert.match(await through('/'), /directs a mount to \//)
-  const late = await attempt('true', { HostConfig: { Binds: ['outer:/dev/v', 'false:/dev/v/link'] } })
-  assert.match(late, /inside another mount in a system folder/)
+  for (const outer of ['outer', victim]) {
+    const late = await attempt('true', { HostConfig: { Binds: [`${outer}:/dev/v`, 'false:/dev/v/link'] } })
+    assert.match(late, /inside another mount in a system folder/)
+  }
 })

@@ -1,9 +1,11 @@
 /** A container exhausts resources that it shares with the engine, or sends it endless data. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { request } from 'node:http'
+import { request, type ClientRequest } from 'node:http'
 import { after, before, test } from 'node:test'
 import { eventually } from '../kit/cluster.ts'
+import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS } from './attacked-host.ts'
 
 const host = new AttackedHost('r')
@@ -17,6 +19,14 @@ async function assertServes(): Promise<void> {
 
 /** Removes a container by force. */
 const remove = (id: string): Promise<unknown> => host.call('DELETE', `/containers/${id}?force=1`)
+
+function startWithoutReading(execId: string): ClientRequest {
+  const headers = { 'Content-Type': 'application/json' }
+  const call = request({ socketPath: host.daemon.socket, method: 'POST', path: `/exec/${execId}/start`, headers })
+  call.on('error', () => undefined)
+  call.on('response', (response) => response.on('error', () => undefined).pause())
+  return call.end('{}')
+}
 
 test('containers without a limit leave process ids to the host', () => {
   const limit = ['pids/', '']
@@ -65,11 +75,7 @@ test('unread output of an exec does not block the daemon', async () => {
   const id = await host.launch('exec sleep 1000')
   const command = { Cmd: ['sh', '-c', 'echo > /began; exec yes'], AttachStdout: true }
   const { Id } = (await host.call('POST', `/containers/${id}/exec`, command)).json<{ Id: string }>()
-  const headers = { 'Content-Type': 'application/json' }
-  const call = request({ socketPath: host.daemon.socket, method: 'POST', path: `/exec/${Id}/start`, headers })
-  call.on('error', () => undefined)
-  call.on('response', (response) => response.on('error', () => undefined).pause())
-  call.end('{}')
+  const call = startWithoutReading(Id)
   await eventually(
     'the command to begin',
     async () => (await host.exec(id, ['test', '-e', '/began'])).status === 0,
@@ -93,4 +99,82 @@ test('leases on files that the engine uses do not block it', async () => {
   await assertServes()
   await remove(id)
   await command
+})
+
+test('a container whose first thread has ended can still be killed', async () => {
+  const [exit, pause] = process.arch === 'x64' ? [60, 34] : [93, 73]
+  const script = `use threads; threads->create(sub { syscall(${pause}, 0, 0, 0, 0) while 1 }); syscall(${exit}, 0)`
+  const id = await host.launch('', { Cmd: ['perl', '-e', script], HostConfig: { Binds: HOST_PROGRAMS } })
+  const { Pid } = (await host.inspect(id)).State
+  await eventually('the thread to end', async () => readFileSync(`/proc/${Pid}/stat`, 'utf8').includes(') Z '), 60_000)
+  await host.call('POST', `/containers/${id}/kill`)
+  assert.equal((await host.inspect(id)).State.ExitCode, 137)
+  await remove(id)
+})
+
+test('a container cannot take all terminals from the others', async () => {
+  const id = await host.afterPerl(
+    'for (1..1100) { open(my $file, "+<", "/dev/ptmx") or last; push @files, $file } print scalar @files',
+  )
+  assert.ok(Number.parseInt(await host.logs(id), 10) <= 1_024)
+  await remove(id)
+})
+
+test('files with very long paths do not fill the memory of docker diff', async () => {
+  const id = await host.afterPerl(
+    'for (1..15) { mkdir "d" x 250; chdir "d" x 250 } open F, ">file"; link "file", $_ or die for 1..10000',
+  )
+  const { status, text } = await host.daemon.call('GET', `/containers/${id}/changes`)
+  assert.match(`${status} ${text.slice(0, 100)}`, /list of changed files is longer than/)
+  await remove(id)
+})
+
+test('docker cp replaces a folder of any depth with few open files', async () => {
+  const id = await host.afterPerl(
+    'mkdir "/deep"; chdir "/deep"; for (1..1000) { mkdir "d"; chdir "d" or die } chdir "/"',
+  )
+  const limit = (files: string): unknown => execFileSync('prlimit', [`--pid=${host.daemon.pid}`, `--nofile=${files}:`])
+  const before = /^Max open files +(\d+)/m.exec(readFileSync(`/proc/${host.daemon.pid}/limits`, 'utf8'))?.[1] ?? ''
+  limit('500')
+  try {
+    await host.call('PUT', `/containers/${id}/archive?path=/`, rawTar({ name: 'deep', data: 'file' }))
+  } finally {
+    limit(before)
+  }
+  assert.equal((await host.exec(id, ['cat', '/deep'])).output, 'file')
+  await remove(id)
+})
+
+test('unread output in single bytes blocks its writer before it fills the memory', async () => {
+  const id = await host.afterPerl('1')
+  // With O_DIRECT and O_NONBLOCK, each write is a packet of its own, and `select` tells when nobody reads any more.
+  const script = `fcntl(STDOUT, 4, 044001); vec($out, 1, 1) = 1;
+    $count += syswrite STDOUT, "x" while $count < 200000 and select undef, $ready = $out, undef, 1;
+    open F, ">/proc/1/fd/1"; print F " $count bytes"`
+  const command = { Cmd: ['perl', '-e', script], AttachStdout: true }
+  const { Id } = (await host.call('POST', `/containers/${id}/exec`, command)).json<{ Id: string }>()
+  const call = startWithoutReading(Id)
+  await host.printed(id, 'bytes')
+  assert.ok(Number(/(\d+) bytes/.exec(await host.logs(id))?.[1]) < 200_000)
+  call.destroy()
+  await remove(id)
+})
+
+test('only the first lines of a gigantic /etc/passwd are parsed', async () => {
+  const id = await host.afterPerl('open F, ">/etc/passwd"; print F "early:x:7:7", "\\n" x 1e6, "late:x:8:8"; close F')
+  assert.equal((await host.exec(id, ['id', '-u'], { User: 'early' })).output, '7\n')
+  await assert.rejects(host.exec(id, ['id'], { User: 'late' }), /unable to find user late/)
+  await remove(id)
+})
+
+test('a folder with more names than essaimd keeps in memory is measured completely', async () => {
+  const id = await host.afterPerl(
+    'chdir "/v"; for (0..134999) { if ($_ % 1000) { link $file, $_ or die } else { open F, ">", $file = $_; print F "x"; close F } }',
+    ['wide:/v'],
+  )
+  const { Volumes } = (await host.call('GET', '/system/df?type=volume')).json<{
+    Volumes: { UsageData: { Size: number } }[]
+  }>()
+  assert.equal(Volumes[0]?.UsageData.Size, 135)
+  await remove(id)
 })

@@ -288,12 +288,12 @@ function archivePath(ctx: RouteContext): string {
 }
 
 async function statArchive(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const stat = await engine.statArchive(id(ctx), archivePath(ctx))
+  const stat = await engine.statArchive(id(ctx), archivePath(ctx), ctx.signal)
   ctx.stream(200, 'application/json', { [STAT_HEADER]: statHeader(stat) }).end()
 }
 
 async function getArchive(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const { stat, archive } = await engine.getArchive(id(ctx), archivePath(ctx))
+  const { stat, archive } = await engine.getArchive(id(ctx), archivePath(ctx), ctx.signal)
   await sendStream(ctx, archive, { contentType: 'application/x-tar', headers: { [STAT_HEADER]: statHeader(stat) } })
 }
 

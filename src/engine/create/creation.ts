@@ -212,7 +212,7 @@ async function build(
   let mounts: readonly MountRecord[] = []
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
-    mounts = await adoptVolumes(services.volumes, id, mountRequests(whole.config, whole.hostConfig, inherited))
+    mounts = await adoptVolumes(services, id, mountRequests(whole.config, whole.hostConfig, inherited))
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))

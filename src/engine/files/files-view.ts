@@ -1,34 +1,29 @@
-/** Opens a container's files for `docker cp`, as the container sees them. This also works while it is stopped. */
-import { closeSync, openSync, readlinkSync, statSync } from 'node:fs'
+/** Finds a container's files for `docker cp`, as the container sees them. This also works while it is stopped. */
+import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, messageOf } from '../../base/errors.ts'
-import { OPEN_FOLDER } from '../../runtime/tree/index.ts'
+import { mayHang, type FilesView } from '../../runtime/file-jobs/index.ts'
+import { OPEN_FOLDER, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import { placeOf, type EngineContext } from '../context.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
-import { openRunningRoot } from './running-root.ts'
-import { openPart } from './volume-parts.ts'
-import { unmountSources } from './volumes.ts'
+import { RunningRoot } from './running-root.ts'
+import { fillsVolume, unmountSources } from './volumes.ts'
 
-export interface FilesView {
-  /** The root file system, volume or bound folder that contains the path. */
-  readonly rootFd: number
-  /** Where this root is mounted in the container. */
-  readonly base: string
-  /** The path below this root. */
-  readonly path: string
+export interface HeldView extends Disposable {
+  readonly view: FilesView
+  readonly mayHang: boolean
   /** False if the container has it mounted read-only. */
   readonly writable: boolean
-  release(): void
 }
 
 /**
- * Opens the part of a container's files that contains the path. Volumes and bound folders are also found if the
- * container is stopped. The caller must release the view.
+ * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound folders
+ * are also found if the container is stopped.
  * @throws conflict `container-removing`
  */
-export function openView(context: EngineContext, container: Container, path: string): Promise<FilesView> {
+export function holdView(context: EngineContext, container: Container, path: string): Promise<HeldView> {
   // Use the queue, because the start and the end of a container also mount and unmount these files.
   return container.queue.run(async () => {
     if (container.removing)
@@ -38,46 +33,42 @@ export function openView(context: EngineContext, container: Container, path: str
       .sort((left, right) => right.destination.length - left.destination.length)
       .find((each) => clean === each.destination || clean.startsWith(`${each.destination}/`))
     const writable = mount ? mount.rw : !container.facts.hostConfig.ReadonlyRootfs
-    if (container.running) {
-      const rootFd = openRunningRoot(container)
-      return { rootFd, base: '/', path: clean, writable, release: () => closeSync(rootFd) }
-    }
-    if (mount === undefined || mount.kind === 'tmpfs') {
-      const opened = await openStopped(context, container, () => openRootfs(context, container))
-      return { ...opened, base: '/', path: clean, writable }
-    }
-    const opened = await openStopped(context, container, () => openSource(context, container, mount))
-    const below = posix.join('/', clean.slice(mount.destination.length))
-    return { ...opened, base: mount.destination, path: below, writable }
+    using acquired = new DisposableStack()
+    const found = container.running
+      ? runningView(acquired.use(new RunningRoot(container)), clean)
+      : await stoppedView(context, container, { mount, path: clean }, acquired)
+    const held = acquired.move()
+    return { ...found, writable, [Symbol.dispose]: () => held.dispose() }
   })
 }
 
-/** Returns the path of an open file in the container, for messages. The file may be moved at any time. */
-export function pathInContainer({ rootFd, base }: FilesView, fd: number): string {
-  const [root, path] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
-  return posix.join(base, posix.relative(root, path))
+type Found = Pick<HeldView, 'view' | 'mayHang'>
+
+function runningView(root: RunningRoot, path: string): Found {
+  return { view: { root: root.path, isOfProcess: true, base: '/', path }, mayHang: root.mayHang() }
 }
 
 /** Mounts what is needed. It stays mounted until the last view of the container is released. */
-async function openStopped(
+async function stoppedView(
   context: EngineContext,
   container: Container,
-  open: () => Promise<number>,
-): Promise<Pick<FilesView, 'rootFd' | 'release'>> {
+  { mount, path }: { readonly mount: MountRecord | undefined; readonly path: string },
+  acquired: DisposableStack,
+): Promise<Found> {
   container.views += 1
-  try {
-    const rootFd = await open()
-    return {
-      rootFd,
-      release: () => {
-        closeSync(rootFd)
-        leave(context, container)
-      },
-    }
-  } catch (error) {
-    leave(context, container)
-    throw error
+  acquired.defer(() => leave(context, container))
+  // The descriptor keeps the files available after an unmount.
+  const keep = (folder: string): string => sharedPathOf(acquired.adopt(openSync(folder, OPEN_FOLDER), closeSync))
+  if (mount === undefined || mount.kind === 'tmpfs')
+    return { view: { root: keep(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
+  const { imageId, subpath, destination: base } = mount
+  const part = { subpath, base, path: posix.join('/', path.slice(base.length)) }
+  if (imageId !== undefined) {
+    const image = { containerId: container.id, imageId, place: placeOf(context, container) }
+    return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }
   }
+  const root = await mountSource(context, container, mount)
+  return { view: { ...part, root }, mayHang: mayHang(root) }
 }
 
 function leave({ options }: EngineContext, container: Container): void {
@@ -85,7 +76,7 @@ function leave({ options }: EngineContext, container: Container): void {
   void container.queue
     .run(async () => {
       if (container.views > 0 || container.running) return
-      options.snapshots.unmountRootfs(container.id)
+      await options.snapshots.unmountRootfs(container.id)
       await unmountSources(options.volumes, container)
     })
     .catch((error: unknown) =>
@@ -96,35 +87,21 @@ function leave({ options }: EngineContext, container: Container): void {
     )
 }
 
-async function openRootfs(context: EngineContext, container: Container): Promise<number> {
+async function mountRootfs(context: EngineContext, container: Container): Promise<string> {
   const { snapshots } = context.options
   const rootfs = await snapshots.prepareRootfs(container.id, container.facts.imageId)
   snapshots.mountRootfs(rootfs, placeOf(context, container))
-  return openSync(rootfs.merged, OPEN_FOLDER)
+  return rootfs.merged
 }
 
-async function openSource(
-  context: EngineContext,
-  container: Container,
-  { name, source, subpath, destination, noCopy, imageId }: MountRecord,
-): Promise<number> {
-  if (imageId !== undefined) {
-    const image = { containerId: container.id, imageId, place: placeOf(context, container) }
-    return await withMountedImage(context.options.snapshots, image, (folder) => openPart(folder, subpath ?? '.'))
-  }
-  if (name === undefined) {
-    if (statSync(source, { throwIfNoEntry: false })?.isFile())
-      throw conflict('file-mount', `${destination} is a file of the host: copy ${source} there, or start the container`)
-    return openSync(source, OPEN_FOLDER)
-  }
-  const { snapshots, volumes } = context.options
+async function mountSource(context: EngineContext, container: Container, mount: MountRecord): Promise<string> {
+  const { name, source, subpath, destination } = mount
+  if (name === undefined) return source
+  const { volumes } = context.options
   const place = placeOf(context, container)
   const volume = place(await volumes.mount(name, container.id))
   // Docker fills a new volume with the image's files when it creates the container. Here that happens at the first use.
-  if (container.progress.startedNs === '' && !noCopy && subpath === undefined) {
-    const rootfs = await snapshots.prepareRootfs(container.id, container.facts.imageId)
-    snapshots.mountRootfs(rootfs, place)
-    await volumes.copyUp({ volume: name, rootfs: rootfs.merged, destination, place })
-  }
-  return subpath === undefined ? openSync(volume, OPEN_FOLDER) : openPart(volume, subpath)
+  if (fillsVolume(container, mount) && subpath === undefined)
+    await volumes.copyUp({ volume: name, rootfs: await mountRootfs(context, container), destination, place })
+  return volume
 }

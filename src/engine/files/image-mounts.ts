@@ -53,14 +53,14 @@ export async function withMountedImage<T>(
     imageId,
     place,
   }: { readonly containerId: string; readonly imageId: string; readonly place: MapFolder },
-  use: (folder: string) => T,
+  use: (folder: string) => T | Promise<T>,
 ): Promise<T> {
   const id = snapshotId(containerId, imageId)
   const rootfs = await snapshots.prepareRootfs(id, imageId)
   snapshots.mountLayers(rootfs, place)
   try {
-    return use(rootfs.merged)
+    return await use(rootfs.merged)
   } finally {
-    snapshots.unmountRootfs(id)
+    await snapshots.unmountRootfs(id)
   }
 }

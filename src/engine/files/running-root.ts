@@ -1,34 +1,67 @@
-/** Opens the root file system of a running container, as its processes see it. */
-import { closeSync, constants, openSync } from 'node:fs'
+/** Opens the root file system of a running container, with all that is mounted in it. */
+import { closeSync, openSync, readlinkSync } from 'node:fs'
 import { conflict } from '../../base/errors.ts'
 import { isAlive } from '../../runtime/container/index.ts'
-import { readAccounts } from '../../runtime/tree/index.ts'
+import { hasRemoteMount, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import type { AccountFiles } from '../../runtime/spec/index.ts'
+import { OPEN_FOLDER, readAccountsOnMount, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
+import type { EngineContext } from '../context.ts'
 
-/** @returns a file descriptor, which the caller must close. @throws conflict `container-not-running` */
-export function openRunningRoot(container: Container): number {
-  const { process } = container.progress
-  const ended = (cause?: unknown): Error =>
-    conflict('container-not-running', `container ${container.id} is not running`, { cause })
-  if (process === undefined) throw ended()
-  let rootFd: number
-  try {
-    rootFd = openSync(`/proc/${process.pid}/root`, constants.O_RDONLY | constants.O_DIRECTORY)
-  } catch (cause) {
-    throw ended(cause)
+/** The root folder of a container's first process. After chroot(2), this is not the root of the container. */
+export class RunningRoot implements Disposable {
+  readonly fd: number
+  readonly #container: Container
+  readonly #pid: number
+
+  /** @throws conflict `container-not-running` */
+  constructor(container: Container) {
+    const { process } = container.progress
+    const ended = (cause?: unknown): Error =>
+      conflict('container-not-running', `container ${container.id} is not running`, { cause })
+    if (process === undefined) throw ended()
+    this.#container = container
+    this.#pid = process.pid
+    try {
+      this.fd = openSync(`/proc/${process.pid}/root`, OPEN_FOLDER)
+    } catch (cause) {
+      throw ended(cause)
+    }
+    // The pid may belong to another process now.
+    if (isAlive(process)) return
+    closeSync(this.fd)
+    throw ended()
   }
-  // The pid may belong to another process now.
-  if (isAlive(process)) return rootFd
-  closeSync(rootFd)
-  throw ended()
+
+  get path(): string {
+    return sharedPathOf(this.fd)
+  }
+
+  get isChrooted(): boolean {
+    return readlinkSync(this.path) !== '/'
+  }
+
+  /** The host's mounts count too, because the table of a process shows nothing outside its root. */
+  mayHang(): boolean {
+    return (
+      hasRemoteMount(this.#pid) ||
+      this.#container.mounts.some(({ source }) => source.startsWith('/') && mayHang(source))
+    )
+  }
+
+  [Symbol.dispose](): void {
+    closeSync(this.fd)
+  }
 }
 
 /** Reads the users and groups of a running container. @throws conflict `container-not-running` */
-export function accountsOf(container: Container): ReturnType<typeof readAccounts> {
-  const rootFd = openRunningRoot(container)
-  try {
-    return readAccounts(rootFd)
-  } finally {
-    closeSync(rootFd)
-  }
+export async function accountsOf(
+  { options: { clock } }: EngineContext,
+  container: Container,
+  signal?: AbortSignal,
+): Promise<AccountFiles> {
+  using root = new RunningRoot(container)
+  // Every health check needs the accounts, and they are rarely in a volume.
+  const own = root.isChrooted ? undefined : readAccountsOnMount(root.fd)
+  return own ?? (await runFileJob('readAccounts', root.path, { mayHang: root.mayHang(), clock, signal }))
 }

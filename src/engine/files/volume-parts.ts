@@ -1,23 +1,11 @@
 /** Mounts folders and files within volumes and images (`subpath`) at a place that only the host can change. */
-import {
-  closeSync,
-  existsSync,
-  fstatSync,
-  lstatSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  rmdirSync,
-  unlinkSync,
-} from 'node:fs'
+import { existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { notFound, systemErrorCode } from '../../base/errors.ts'
-import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, withRoot } from '../../runtime/tree/index.ts'
-
-const MS_BIND = 0x1000
-const MS_REC = 0x4000
-const MS_PRIVATE = 1 << 18
+import type { Clock } from '../../base/clock.ts'
+import { systemErrorCode } from '../../base/errors.ts'
+import { detachMount } from '../../runtime/container/index.ts'
+import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import { MS_PRIVATE } from '../../runtime/snapshot/linux/syscalls.ts'
 
 /**
  * Provides paths of folders within volumes to the OCI runtime. In the volume itself, other containers could replace the
@@ -25,49 +13,27 @@ const MS_PRIVATE = 1 << 18
  */
 export class VolumeParts implements Disposable {
   readonly #folder: string
+  readonly #clock: Clock
   #count = 0
 
-  constructor(execRoot: string, containerId: string) {
+  constructor({ execRoot, clock }: { readonly execRoot: string; readonly clock: Clock }, containerId: string) {
     this.#folder = join(execRoot, 'volume-parts', containerId)
+    this.#clock = clock
   }
 
   /** Mounts a folder or file of a volume. @returns the path of the mount. @throws not-found `no-such-subpath` */
-  mount(volume: string, subpath: string): string {
-    const fd = openPart(volume, subpath, OPEN_PATH)
-    try {
-      const target = join(this.#folder, String(this.#count))
-      this.#count += 1
-      mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
-      if (fstatSync(fd).isDirectory()) mkdirSync(target, { recursive: true, mode: 0o700 })
-      else closeSync(openSync(target, 'wx', 0o600))
-      mountFilesystem(`/proc/self/fd/${fd}`, target, '', MS_BIND | MS_REC, '')
-      // Otherwise, unmounting this would also unmount what the host has mounted inside the volume.
-      mountFilesystem('', target, '', MS_REC | MS_PRIVATE, '')
-      return target
-    } finally {
-      closeSync(fd)
-    }
+  async mount(root: string, path: string): Promise<string> {
+    const target = join(this.#folder, String(this.#count))
+    this.#count += 1
+    mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
+    const options = { mayHang: mayHang(root), clock: this.#clock }
+    await runFileJob('bindPart', { root, path, target, propagation: MS_PRIVATE }, options)
+    return target
   }
 
   [Symbol.dispose](): void {
     if (this.#count > 0) removeParts(this.#folder)
   }
-}
-
-/**
- * Opens a part of a volume, by default a folder. Links cannot lead out of the volume.
- * @returns a file descriptor, which the caller must close. @throws not-found `no-such-subpath`
- */
-export function openPart(volume: string, subpath: string, flags = OPEN_FOLDER): number {
-  return withRoot(volume, (rootFd) => {
-    try {
-      return openInRoot(rootFd, subpath, flags)
-    } catch (cause) {
-      throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: no such file or directory`, {
-        cause,
-      })
-    }
-  })
 }
 
 /** Removes mounts that a killed process left. */

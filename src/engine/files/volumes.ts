@@ -1,8 +1,10 @@
 /** Prepares the sources of a container's mounts: host folders, volumes, and files of a task in memory. */
-import { chmodSync, chownSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, chownSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
+import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
@@ -21,13 +23,16 @@ const MS_NOEXEC = 8
 
 /** Creates missing volumes, and adds a reference to each. `releaseVolumes` removes the references. */
 export async function adoptVolumes(
-  volumes: VolumeService,
+  { volumes, clock }: { readonly volumes: VolumeService; readonly clock: Clock },
   containerId: string,
   requests: readonly MountRequest[],
 ): Promise<readonly MountRecord[]> {
   const records: MountRecord[] = []
   try {
-    for (const requested of requests) records.push(await adoptVolume(volumes, containerId, requested))
+    for (const requested of requests) {
+      if (requested.kind === 'bind' && !requested.createSource) await requireBindSource(requested.source, clock)
+      records.push(await adoptVolume(volumes, containerId, requested))
+    }
     return records
   } catch (error) {
     await abandonVolumes(volumes, containerId, records)
@@ -50,8 +55,7 @@ export async function abandonVolumes(
 }
 
 async function adoptVolume(volumes: VolumeService, containerId: string, requested: MountRequest): Promise<MountRecord> {
-  const { createSource, driverOptions, labels, ...record } = requested
-  if (requested.kind === 'bind') checkBindSource(requested.source, createSource ?? false)
+  const { createSource: _, driverOptions, labels, ...record } = requested
   if (requested.kind !== 'volume') return record
   const request = {
     ...(requested.name === undefined ? {} : { Name: requested.name }),
@@ -63,9 +67,12 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
   return { ...record, name: volume.Name, driver: volume.Driver, source: volume.Mountpoint }
 }
 
-function checkBindSource(source: string, create: boolean): void {
-  if (statSync(source, { throwIfNoEntry: false }) !== undefined) return
-  if (!create)
+function kindOf(path: string, clock: Clock): Promise<'folder' | 'other' | 'missing'> {
+  return runFileJob('kindOf', path, { mayHang: mayHang(path), clock })
+}
+
+async function requireBindSource(source: string, clock: Clock): Promise<void> {
+  if ((await kindOf(source, clock)) === 'missing')
     throw invalidArgument(
       'bad-mount',
       `invalid mount config for type "bind": bind source path does not exist: ${source}`,
@@ -82,6 +89,7 @@ interface MountContext {
   readonly remapping: Remapping | undefined
   readonly parts: VolumeParts
   readonly snapshots: SnapshotService
+  readonly clock: Clock
 }
 
 /** Mounts the volumes, and copies the image's files into empty ones. */
@@ -97,7 +105,7 @@ export async function mountSources(
     // The bind mounts of temporary containers are chosen and filled by a Dockerfile.
     const isForeign = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
     if (isForeign) refuseSystemFolder(context.rootfs, mount.destination)
-    const source = await sourceOf(volumes, container.id, mount, context)
+    const { source, isFolder } = await sourceOf(volumes, container, mount, context)
     sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
     planned.push({
       kind: mount.kind,
@@ -107,7 +115,7 @@ export async function mountSources(
       ...(mount.propagation ? { propagation: mount.propagation } : {}),
       ...(mount.nonRecursive ? { nonRecursive: true } : {}),
       // A file has nothing mounted below it, and crun refuses the recursive option for it.
-      ...(mount.readOnlyNonRecursive || !isFolder(source) ? { readOnlyNonRecursive: true } : {}),
+      ...(mount.readOnlyNonRecursive || !isFolder ? { readOnlyNonRecursive: true } : {}),
       ...(mount.options ? { options: mount.options } : {}),
     })
   }
@@ -115,39 +123,47 @@ export async function mountSources(
   return planned
 }
 
-function isFolder(path: string): boolean {
-  return path !== '' && (statSync(path, { throwIfNoEntry: false })?.isDirectory() ?? false)
+/**
+ * Returns whether an empty volume gets the image's files. After its first start, a container could put other files in
+ * their place, and so write to a volume that it may only read.
+ */
+export function fillsVolume(container: Container, { noCopy }: MountRecord): boolean {
+  return !noCopy && container.progress.startedNs === ''
 }
 
 async function sourceOf(
   volumes: VolumeService,
-  containerId: string,
+  container: Container,
   mount: MountRecord,
-  { rootfs, remapping, parts, snapshots }: MountContext,
-): Promise<string> {
-  if (mount.kind === 'tmpfs') return ''
+  context: MountContext,
+): Promise<{ readonly source: string; readonly isFolder: boolean }> {
+  const { rootfs, remapping, parts, snapshots, clock } = context
+  const { name, imageId, subpath, destination } = mount
   const place = (path: string): string => remapping?.mapped(path) ?? path
-  if (mount.imageId !== undefined) {
-    const image = { containerId, imageId: mount.imageId, place }
-    return await withMountedImage(snapshots, image, (folder) => parts.mount(folder, mount.subpath ?? '.'))
+  const partOf = async (root: string, path: string): ReturnType<typeof sourceOf> => {
+    const source = await parts.mount(root, path)
+    return { source, isFolder: (await kindOf(source, clock)) === 'folder' }
   }
-  if (mount.kind === 'bind' || mount.name === undefined) {
-    if (statSync(mount.source, { throwIfNoEntry: false }) === undefined) {
-      mkdirSync(mount.source, { recursive: true, mode: 0o755 })
-      if (remapping) chownSync(mount.source, remapping.uids.first, remapping.gids.first)
-    }
-    return mount.source
+  if (mount.kind === 'tmpfs') return { source: '', isFolder: false }
+  if (imageId !== undefined) {
+    const image = { containerId: container.id, imageId, place }
+    return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
   }
-  const path = await volumes.mount(mount.name, containerId)
-  if (!mount.noCopy)
-    await volumes.copyUp({
-      volume: mount.name,
-      subpath: mount.subpath,
-      rootfs,
-      destination: mount.destination,
-      ...(remapping && { place }),
-    })
-  return mount.subpath === undefined ? path : parts.mount(place(path), mount.subpath)
+  if (mount.kind === 'bind' || name === undefined) return await hostSource(mount.source, context)
+  const path = await volumes.mount(name, container.id)
+  if (fillsVolume(container, mount))
+    await volumes.copyUp({ volume: name, subpath, rootfs, destination, ...(remapping && { place }) })
+  return subpath === undefined ? { source: path, isFolder: true } : await partOf(place(path), subpath)
+}
+
+/** Creates a folder if the path does not exist. */
+async function hostSource(source: string, { remapping, clock }: MountContext): ReturnType<typeof sourceOf> {
+  const kind = await kindOf(source, clock)
+  if (kind === 'missing') {
+    const owner = remapping?.owner({ uid: 0, gid: 0 })
+    await runFileJob('makeFolder', { path: source, owner }, { mayHang: mayHang(source), clock })
+  }
+  return { source, isFolder: kind !== 'other' }
 }
 
 export async function unmountSources(volumes: VolumeService, container: Container): Promise<void> {

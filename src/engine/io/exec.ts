@@ -12,7 +12,13 @@ import {
   type OutputChunk,
   type Subscription,
 } from '../../runtime/container/index.ts'
-import { planCapabilities, processCapabilities, resolveUser, specJson } from '../../runtime/spec/index.ts'
+import {
+  planCapabilities,
+  processCapabilities,
+  resolveUser,
+  specJson,
+  type AccountFiles,
+} from '../../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, digestOf, type EngineContext } from '../context.ts'
@@ -61,11 +67,13 @@ export class ExecTable {
   }
 
   /** Creates an exec. @throws conflict if the container is not running */
-  create(container: Container, request: ExecCreateRequest): string {
+  async create(container: Container, request: ExecCreateRequest): Promise<string> {
     requireRunning(container)
     if (!request.Cmd?.length) throw invalidArgument('no-command', 'No exec command specified')
     // After the start, an error could only be written into the command's output.
-    if (request.User) resolveUser(request.User, [], accountsOf(container))
+    if (request.User) resolveUser(request.User, [], await accountsOf(this.#context, container))
+    // The container may have ended meanwhile.
+    requireRunning(container)
     const id = newLocalId()
     this.#forgetOldest(container)
     const { promise, resolve } = Promise.withResolvers<undefined>()
@@ -155,8 +163,8 @@ export class ExecTable {
     const specPath = join(folder, 'process.json')
     let release = (): void => undefined
     try {
+      const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
       mkdirSync(folder, { recursive: true, mode: 0o700 })
-      const spec = this.#process(exec, options)
       const { consoleSize } = spec
       writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({
@@ -201,7 +209,7 @@ export class ExecTable {
     this.#context.events.container(exec.container, 'exec_die', { execID: exec.id, exitCode: String(exec.exitCode) })
   }
 
-  #process(exec: Exec, options: ExecStartOptions): OciProcess {
+  #process(exec: Exec, options: ExecStartOptions, accounts: AccountFiles): OciProcess {
     const { container, request } = exec
     const { config } = container.facts
     const spec = JSON.parse(
@@ -210,7 +218,7 @@ export class ExecTable {
     const user = resolveUser(
       request.User || config.User,
       request.User ? [] : (container.facts.hostConfig.GroupAdd ?? []),
-      accountsOf(container),
+      accounts,
     )
     const tty = request.Tty ?? false
     const linked = linkEnvironment(container, this.#context.options.plane, this.#context.directory)
@@ -292,7 +300,7 @@ export class ExecTable {
     limitBytes: number,
     signal: AbortSignal,
   ): Promise<{ readonly exitCode: number; readonly output: string }> {
-    const id = this.create(container, { Cmd: command, AttachStdout: true, AttachStderr: true })
+    const id = await this.create(container, { Cmd: command, AttachStdout: true, AttachStderr: true })
     const exec = this.#get(id)
     const kill = (): void => {
       if (exec.pid > 0 && exec.state === 'running') killQuietly(exec.pid)

@@ -3,7 +3,7 @@
  *
  * All this runs in the container's queue. So an exit that is detected during a start is handled after it.
  */
-import { chownSync, copyFileSync, existsSync, linkSync, mkdirSync, rmSync } from 'node:fs'
+import { chownSync, copyFileSync, existsSync, linkSync, mkdirSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { EssaimError, conflict, invalidArgument, messageOf } from '../../base/errors.ts'
@@ -18,7 +18,7 @@ import { attachAll } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
 import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, type EngineContext } from '../context.ts'
-import { hostFilePaths, writeHostFiles } from '../network/host-files.ts'
+import { hostFilePaths, removeHostFile, writeHostFiles } from '../network/host-files.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import { linkEnvironment, openLinks } from '../network/links.ts'
@@ -121,13 +121,14 @@ export class Lifecycle {
     await options.snapshots.mountRootfsLater(rootfs, placeOf(this.#context, container))
     if (facts.config.WorkingDir !== '' && facts.config.WorkingDir !== '/')
       this.#makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
-    using parts = new VolumeParts(options.execRoot, container.id)
+    using parts = new VolumeParts(options, container.id)
     const mounts = [
       ...(await mountSources(options.volumes, container, {
         rootfs: rootfs.merged,
         remapping,
         parts,
         snapshots: options.snapshots,
+        clock: options.clock,
       })),
       ...memoryMounts(join(bundle, 'memory'), container.memoryFiles, remapping),
     ]
@@ -287,7 +288,7 @@ export class Lifecycle {
     // A container that version 0.1.0 started has them in its bundle, on another file system.
     const before = hostFilePaths(bundleFolder(this.#context, other.id))
     for (const key of ['hosts', 'hostname', 'resolvConf'] as const) {
-      rmSync(to[key], { force: true })
+      removeHostFile(to[key])
       if (existsSync(from[key])) linkSync(from[key], to[key])
       else copyFileSync(before[key], to[key])
     }

@@ -32,13 +32,14 @@ export async function releaseRun(
   // threads delete files.
   const network = networkKind(container) === 'sandbox' ? releaseNetwork(context, container) : Promise.resolve()
   const removal = cgroups.remove(cgroupOf(context, container), options.clock)
-  options.snapshots.unmountRootfs(id)
+  const unmounted = options.snapshots.unmountRootfs(id)
   if (container.memoryFiles.length > 0 || existsSync(join(bundle, 'memory'))) detachMount(join(bundle, 'memory'))
   if (container.facts.hostConfig.IpcMode === 'shareable') detachMount(join(bundle, 'shm'))
   const forgotten = context.runtime(container.facts.hostConfig.Runtime).forget(id)
   const outcomes = await Promise.allSettled([
     network,
     removal,
+    unmounted,
     unmountSources(options.volumes, container),
     // Hooks run in the bundle when the runtime forgets the container.
     Promise.allSettled([withTimeLimit(context, commandsEnded()), forgotten]).then(() =>

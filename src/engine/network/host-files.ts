@@ -5,6 +5,7 @@
 import {
   closeSync,
   constants,
+  existsSync,
   ftruncateSync,
   openSync,
   readFileSync,
@@ -18,6 +19,7 @@ import { join } from 'node:path'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { DnsOptions, SandboxState } from '../../overlay/contract.ts'
 import { endpointAddresses } from '../../overlay/index.ts'
+import { freeLater } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import { bridgeEndpoint, linksOf, type Link, type OwnedLink } from './links.ts'
@@ -180,12 +182,17 @@ export function hostFilePaths(folder: string): HostFilePaths {
   return { hosts: join(folder, 'hosts'), hostname: join(folder, 'hostname'), resolvConf: join(folder, 'resolv.conf') }
 }
 
+/** Deletes a file of an earlier run, in which the container may have left gigabytes. */
+export function removeHostFile(path: string): void {
+  if (existsSync(path)) void freeLater(path, () => rmSync(path))
+}
+
 /**
  * Creates a new file instead of changing the old one. A container that shares the network may still use the old file.
  * It may also hold a lease on it, which would block a write.
  */
 function writeHostFile(path: string, text: string): void {
-  rmSync(path, { force: true })
+  removeHostFile(path)
   writeFileSync(path, text, { mode: 0o644 })
 }
 

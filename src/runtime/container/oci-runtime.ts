@@ -265,6 +265,7 @@ export class OciRuntime {
 /** A link can direct a mount to `/`. Its files would then replace the system folders, which the runtime trusts. */
 function requireOwnRoot(pid: number, rootfs: string): void {
   const wanted = statSync(rootfs, { bigint: true })
+  // eslint-disable-next-line no-restricted-syntax -- no path below the root is resolved
   const actual = statSync(`/proc/${pid}/root`, { bigint: true, throwIfNoEntry: false })
   if (actual !== undefined && (actual.dev !== wanted.dev || actual.ino !== wanted.ino))
     throw invalidArgument('root-covered', 'a link in the image or in a volume directs a mount to /')

@@ -4,6 +4,7 @@
  */
 import { lstatSync, readdirSync, type Stats } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { resourceExhausted } from '../../base/errors.ts'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
 import { getAttribute, toBytes, walk, within, withRoot } from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
@@ -11,6 +12,11 @@ import { OPAQUE } from './linux/syscalls.ts'
 const MODIFIED = 0
 const ADDED = 1
 const DELETED = 2
+/** The list is built in memory. Some 400,000 usual paths fit, and a longer list is refused. */
+const MAX_LIST_BYTES = 32 << 20
+const ENTRY_BYTES = 20
+/** Beyond this number of files with several hard links, each further link counts as a file. */
+const MAX_LINKED_FILES = 1_000_000
 
 /** Returns whether a file is overlayfs' mark for a deleted file. */
 export function isWhiteout(stats: Stats): boolean {
@@ -57,7 +63,11 @@ function lowerNames(lowerDirs: readonly string[], path: string): readonly string
   return [...names].filter((name) => lowerEntry(lowerDirs, `${path}/${name}`) !== undefined)
 }
 
-/** Returns the changes, sorted by path. As in Docker, the parent folders of a change count as modified. */
+/**
+ * Returns the changes, sorted by path. As in Docker, the parent folders of a change count as modified.
+ *
+ * @throws resource-exhausted `too-many-changes`
+ */
 export async function readChanges(
   upperDir: string,
   lowerDirs: readonly string[],
@@ -65,7 +75,14 @@ export async function readChanges(
   const kinds = new Map<string, 0 | 1 | 2>()
   /** Folders that replaced a lower folder, and the folders in them. */
   const replaced = new Set<string>()
+  let bytes = 0
   await walk(upperDir, (path, stats, { fd }) => {
+    bytes += path.length + ENTRY_BYTES
+    if (bytes > MAX_LIST_BYTES)
+      throw resourceExhausted(
+        'too-many-changes',
+        `the list of changed files is longer than ${MAX_LIST_BYTES >> 20} MiB`,
+      )
     const kind = kindOf(path, stats, lowerDirs)
     if (stats.isDirectory() && (replaced.has(dirname(path)) || isOpaque(fd))) {
       replaced.add(path)
@@ -75,10 +92,8 @@ export async function readChanges(
     }
     if (kind === undefined) return
     kinds.set(path, kind)
-    for (let slash = path.lastIndexOf('/'); slash > 0; slash = path.lastIndexOf('/', slash - 1)) {
-      const parent = path.slice(0, slash)
-      if (!kinds.has(parent)) kinds.set(parent, MODIFIED)
-    }
+    for (let parent = dirname(path); parent !== '/' && !kinds.has(parent); parent = dirname(parent))
+      kinds.set(parent, MODIFIED)
   })
   return [...kinds].map(([Path, Kind]) => ({ Path, Kind })).sort((a, b) => (a.Path < b.Path ? -1 : 1))
 }
@@ -100,7 +115,7 @@ export async function treeSize(root: string): Promise<number> {
     if (stats.isDirectory() || isWhiteout(stats)) return
     if (stats.nlink > 1) {
       if (seen.has(stats.ino)) return
-      seen.add(stats.ino)
+      if (seen.size < MAX_LINKED_FILES) seen.add(stats.ino)
     }
     total += stats.size
   })

@@ -67,8 +67,9 @@ export interface SnapshotService {
 
   /**
    * Unmounts `merged`. The unmount is lazy, so that open files do not prevent it. Does nothing when it is not mounted.
+   * The mount disappears at once. The promise resolves when the kernel has written the files to the disk.
    */
-  unmountRootfs(containerId: string): void
+  unmountRootfs(containerId: string): Promise<void>
 
   isMounted(containerId: string): boolean
   /** Returns whether the start of the daemon deleted a damaged layer of the container. An older mount lacks its files. */

@@ -111,16 +111,23 @@ export function unmountOverlay(target: string): void {
   }
 }
 
-/** Returns all mount points of this process below a folder, innermost first. Source: proc(5), mountinfo. */
-export function mountPointsBelow(folder: string): readonly string[] {
-  return readFileSync('/proc/self/mountinfo', 'utf8')
+/** Returns the mounts that a process sees, by default this one. Source: proc(5), mountinfo. */
+export function mountTable(pid?: number): readonly { readonly path: string; readonly type: string }[] {
+  return readFileSync(`/proc/${pid ?? 'self'}/mountinfo`, 'utf8')
     .split('\n')
-    .map((line) =>
-      (line.split(' ')[4] ?? '').replaceAll(/\\([0-7]{3})/g, (_all, digits: string) =>
+    .map((line) => {
+      const fields = line.split(' ')
+      const path = (fields[4] ?? '').replaceAll(/\\([0-7]{3})/g, (_all, digits: string) =>
         String.fromCharCode(Number.parseInt(digits, 8)),
-      ),
-    )
-    .filter((path) => path.startsWith(`${folder}/`))
+      )
+      return { path, type: fields[fields.indexOf('-') + 1] ?? '' }
+    })
+}
+
+/** Returns all mount points of this process below a folder, innermost first. */
+export function mountPointsBelow(folder: string): readonly string[] {
+  return mountTable()
+    .flatMap(({ path }) => (path.startsWith(`${folder}/`) ? path : []))
     .reverse()
 }
 

@@ -6,7 +6,7 @@ import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import type { Owner } from '../tree/index.ts'
+import { freeLater, type Owner } from '../tree/index.ts'
 import { folderTar } from './archive.ts'
 import { digestHex } from './chain.ts'
 import { readChanges, treeSize } from './changes.ts'
@@ -163,9 +163,9 @@ export class Snapshots implements SnapshotService {
     mountOverlay({ lower, base: place(this.#layers.root), target: merged })
   }
 
-  unmountRootfs(containerId: string): void {
-    const snapshot = this.#snapshots.get(containerId)
-    if (snapshot !== undefined && isMountPoint(snapshot.rootfs.merged)) unmountOverlay(snapshot.rootfs.merged)
+  async unmountRootfs(containerId: string): Promise<void> {
+    const merged = this.find(containerId)?.merged
+    if (merged !== undefined && isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
   }
 
   isMounted(containerId: string): boolean {
@@ -211,8 +211,9 @@ export class Snapshots implements SnapshotService {
   }
 
   changedFolder(containerId: string, isLastUse = false): ChangedFolder {
-    if (isLastUse) this.unmountRootfs(containerId)
-    return { upperDir: this.#need(containerId).rootfs.upperDir, isAbandoned: isLastUse }
+    const { upperDir, merged } = this.#need(containerId).rootfs
+    if (isLastUse) unmountOverlay(merged)
+    return { upperDir, isAbandoned: isLastUse }
   }
 
   remove(containerId: string): Promise<void> {

@@ -62,12 +62,13 @@ export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
 
 /** No later mount covers those in the system folders, so the way to them must not lead through a container's files. */
 function refuseNestingInSystemFolders({ mounts, shmSource }: MountPlan): void {
-  const volumes = mounts.filter(
-    ({ kind, destination }) => ['volume', 'image'].includes(kind) && isInSystemFolder(destination),
+  const foreign = mounts.filter(
+    ({ kind, source, destination }) =>
+      kind !== 'tmpfs' && kind !== 'file' && isInSystemFolder(destination) && !isInSystemFolder(source),
   )
   const nested =
-    mounts.find((inner) => volumes.some((outer) => inner.destination.startsWith(`${outer.destination}/`))) ??
-    volumes.find(({ destination }) => shmSource !== undefined && destination.startsWith('/dev/shm/'))
+    mounts.find((inner) => foreign.some((outer) => inner.destination.startsWith(`${outer.destination}/`))) ??
+    foreign.find(({ destination }) => shmSource !== undefined && destination.startsWith('/dev/shm/'))
   if (nested !== undefined)
     throw invalidArgument(
       'volume-in-system-folder',

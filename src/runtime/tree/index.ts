@@ -14,7 +14,7 @@ export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { ENTRIES_AT_ONCE, entriesOf, toBytes, toText, within } from './names.ts'
-export { removeEntry, removeWhere } from './remove.ts'
+export { freeLater, removeEntry, removeWhere } from './remove.ts'
 export {
   attributeNames,
   getAttribute,
@@ -34,8 +34,11 @@ export {
   makeFolderInRoot,
   openFileInRoot,
   openNewFolder,
+  openTopOf,
   readAccounts,
+  readAccountsOnMount,
   readTextInRoot,
+  sharedPathOf,
   statInRoot,
   withRoot,
 } from './rooted.ts'

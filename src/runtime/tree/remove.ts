@@ -1,46 +1,82 @@
 /** Removes entries of an open folder with their content, even while a container changes the folder. */
-import { closeSync, constants, lstatSync, openSync, rmdirSync, unlinkSync } from 'node:fs'
+import { randomUUID } from 'node:crypto'
+import { close, closeSync, constants, fstatSync, openSync, renameSync, rmdirSync, unlinkSync } from 'node:fs'
 import { unlink } from 'node:fs/promises'
-import { systemErrorCode } from '../../base/errors.ts'
+import { promisify } from 'node:util'
+import pLimit from 'p-limit'
+import { conflict, systemErrorCode } from '../../base/errors.ts'
 import { entriesOf, toText, within } from './names.ts'
-import { OPEN_FOLDER, openInRoot } from './syscalls.ts'
+import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
 import { entriesBelow } from './walk.ts'
 
 /** Maximum number of attempts when a container keeps creating new entries. */
 const MAX_ATTEMPTS = 8
 /** Larger files are removed off the main thread: freeing a gigabyte takes some tenths of a second. */
 const SMALL_BYTES = 1 << 20
+/** Each level keeps two descriptors open. Deeper folders are moved to the top, and removed from there. */
+const MAX_DEPTH = 32
 
 /**
  * Removes an entry. Removes a link itself, never its target. Does nothing when the entry does not exist.
  *
  * @param name name as a byte string
- * @throws the system's error
+ * @throws conflict `mount-point`; the system's error
  */
 export async function removeEntry(folder: number, name: string): Promise<void> {
+  await removeBelow(folder, name, undefined, 0)
+}
+
+/** The outermost folder that is being removed. */
+interface Top {
+  readonly fd: number
+  hasNewEntries: boolean
+}
+
+async function removeBelow(folder: number, name: string, top: Top | undefined, depth: number): Promise<void> {
   const target = within(folder, name)
   for (let attempt = 1; ; attempt += 1) {
     try {
-      const stats = lstatSync(target)
-      if (stats.isDirectory()) await removeFolder(target)
+      using stack = new DisposableStack()
+      const fd = stack.adopt(openUnlessMounted(folder, name), closeSync)
+      const stats = fstatSync(fd)
+      // While a file is open, deleting it frees nothing.
+      if (!stats.isDirectory()) stack.dispose()
+      if (stats.isDirectory()) await removeFolder(fd, target, top, depth)
       else if (stats.size > SMALL_BYTES) await unlink(target)
       else unlinkSync(target)
       return
     } catch (error) {
       const code = systemErrorCode(error) ?? ''
       if (code === 'ENOENT') return
-      if (!['ENOTEMPTY', 'ENOTDIR', 'ELOOP', 'EISDIR'].includes(code) || attempt === MAX_ATTEMPTS) throw error
+      // Only the top retries for its content. Otherwise the attempts of all levels would multiply.
+      if (!['ENOTEMPTY', 'ENOTDIR', 'EISDIR'].includes(code) || top || attempt === MAX_ATTEMPTS) throw error
     }
   }
 }
 
-async function removeFolder(target: Buffer): Promise<void> {
-  const fd = openSync(target, OPEN_FOLDER | constants.O_NOFOLLOW)
+/** The kernel protects only the mount points of the caller's namespace. It would unmount those of a container. */
+function openUnlessMounted(folder: number, name: string): number {
   try {
-    for await (const entry of entriesOf(fd)) await removeEntry(fd, entry)
-  } finally {
-    closeSync(fd)
+    return openInRoot(folder, Buffer.from(name, 'latin1'), OPEN_PATH | constants.O_NOFOLLOW, RESOLVE_NO_XDEV)
+  } catch (cause) {
+    if (systemErrorCode(cause) !== 'EXDEV') throw cause
+    throw conflict('mount-point', `cannot replace "${toText(name)}": it is a mount point: device or resource busy`, {
+      cause,
+    })
   }
+}
+
+async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, depth: number): Promise<void> {
+  if (outer && depth === MAX_DEPTH) {
+    renameSync(target, within(outer.fd, randomUUID()))
+    outer.hasNewEntries = true
+    return
+  }
+  const top = outer ?? { fd, hasNewEntries: false }
+  do {
+    if (!outer) top.hasNewEntries = false
+    for await (const entry of entriesOf(fd)) await removeBelow(fd, entry, top, depth + 1)
+  } while (!outer && top.hasNewEntries)
   rmdirSync(target)
 }
 
@@ -81,4 +117,27 @@ function removeAt(rootFd: number, path: string, remove: (entry: Buffer) => void)
   } finally {
     closeSync(parent)
   }
+}
+
+/** Half of libuv's pool stays free for other work. */
+const closings = pLimit(2)
+
+/**
+ * Lets the kernel free a file or a mount off the main thread. That can take many seconds if a container has written
+ * much. The work happens when the last user leaves, so this function keeps the path open while `drop` runs.
+ *
+ * @param path a path that only the host can change
+ * @param drop deletes or unmounts the path; it is called before this function returns
+ * @returns a promise that never rejects
+ * @throws the system's error; the error of `drop`
+ */
+export function freeLater(path: string, drop: () => void): Promise<void> {
+  const fd = openSync(path, OPEN_PATH)
+  try {
+    drop()
+  } catch (error) {
+    closeSync(fd)
+    throw error
+  }
+  return closings(() => promisify(close)(fd)).catch(() => undefined)
 }

@@ -8,17 +8,21 @@ import {
   mkdirSync,
   opendirSync,
   openSync,
+  readlinkSync,
   readSync,
+  statfsSync,
   type Stats,
 } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Owner } from './attributes.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX } from './syscalls.ts'
+import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_XDEV } from './syscalls.ts'
 
 /** Maximum size of a text file. */
 const MAX_TEXT_BYTES = 4 << 20
 /** Maximum size of /etc/passwd and /etc/group. A thousand users need 50 KB. */
 const MAX_ACCOUNTS_BYTES = 1 << 20
+/** The types of procfs and sysfs (statfs(2)). Reading their files has effects: /proc/kmsg consumes the kernel's log. */
+const KERNEL_FILE_SYSTEMS = [0x9fa0, 0x62656572]
 
 /**
  * Runs `action` with a descriptor of the root folder.
@@ -34,16 +38,42 @@ export function withRoot<T>(root: string, action: (rootFd: number) => T): T {
   }
 }
 
+/** Returns a path by which other processes can open a file, as long as this process keeps the descriptor open. */
+export const sharedPathOf = (fd: number): string => `/proc/${process.pid}/fd/${fd}`
+
+/**
+ * Opens the root of the mount namespace that contains a folder. This undoes chroot(2).
+ *
+ * @returns a descriptor (OPEN_FOLDER) that the caller closes
+ * @throws the system's error
+ */
+export function openTopOf(folder: string): number {
+  let fd = openSync(folder, OPEN_FOLDER)
+  // The limit ends a race with a container that keeps moving the folder down.
+  for (let level = 0; level < PATH_MAX; level += 1) {
+    const inner = fd
+    try {
+      if (readlinkSync(`/proc/self/fd/${inner}`) === '/') break
+      fd = openSync(`/proc/self/fd/${inner}/..`, OPEN_FOLDER)
+    } catch (error) {
+      closeSync(inner)
+      throw error
+    }
+    closeSync(inner)
+  }
+  return fd
+}
+
 /**
  * Opens a regular file for reading. Never opens pipes and devices, because that can block or have effects.
  *
  * @returns a descriptor that the caller closes
  * @throws invalid-argument `not-a-file`; the system's error
  */
-export function openFileInRoot(rootFd: number, path: string | Buffer): number {
-  const found = openInRoot(rootFd, path, OPEN_PATH)
+export function openFileInRoot(rootFd: number, path: string | Buffer, resolve = 0): number {
+  const found = openInRoot(rootFd, path, OPEN_PATH, resolve)
   try {
-    if (!fstatSync(found).isFile())
+    if (!fstatSync(found).isFile() || KERNEL_FILE_SYSTEMS.includes(statfsSync(`/proc/self/fd/${found}`).type))
       throw invalidArgument('not-a-file', `cannot read ${path.toString()}: it is not a regular file`)
     return openSync(`/proc/self/fd/${found}`, constants.O_RDONLY | constants.O_NONBLOCK)
   } finally {
@@ -84,16 +114,16 @@ export function readTextInRoot(root: string, path: string, maxBytes = MAX_TEXT_B
   return withRoot(root, (rootFd) => readText(rootFd, path, maxBytes))
 }
 
-function readText(rootFd: number, path: string, maxBytes: number): string {
+function readText(rootFd: number, path: string, maxBytes: number, resolve = 0): string {
   let fd: number
   try {
-    fd = openFileInRoot(rootFd, path)
-  } catch {
+    fd = openFileInRoot(rootFd, path, resolve)
+  } catch (error) {
+    if (resolve === RESOLVE_NO_XDEV && systemErrorCode(error) === 'EXDEV') throw error
     return ''
   }
   try {
-    // Files of /proc report no size and can be endless.
-    const buffer = Buffer.allocUnsafe(Math.min(fstatSync(fd).size || maxBytes, maxBytes) + 1)
+    const buffer = Buffer.allocUnsafe(Math.min(fstatSync(fd).size, maxBytes) + 1)
     let length = 0
     for (let got = 1; got > 0 && length < buffer.length; length += got)
       got = readSync(fd, buffer, length, buffer.length - length, length)
@@ -105,11 +135,25 @@ function readText(rootFd: number, path: string, maxBytes: number): string {
   }
 }
 
+interface Accounts {
+  readonly passwd: string
+  readonly group: string
+}
+
 /** Returns the text of /etc/passwd and /etc/group, each '' when it is missing. */
-export function readAccounts(rootFd: number): { readonly passwd: string; readonly group: string } {
+export function readAccounts(rootFd: number, resolve = 0): Accounts {
   return {
-    passwd: readText(rootFd, '/etc/passwd', MAX_ACCOUNTS_BYTES),
-    group: readText(rootFd, '/etc/group', MAX_ACCOUNTS_BYTES),
+    passwd: readText(rootFd, '/etc/passwd', MAX_ACCOUNTS_BYTES, resolve),
+    group: readText(rootFd, '/etc/group', MAX_ACCOUNTS_BYTES, resolve),
+  }
+}
+
+/** Reads the accounts without entering another mount. Returns undefined when that is not possible. */
+export function readAccountsOnMount(rootFd: number): Accounts | undefined {
+  try {
+    return readAccounts(rootFd, RESOLVE_NO_XDEV)
+  } catch {
+    return undefined
   }
 }
 

@@ -30,6 +30,8 @@ const cSyncFileRange = onPool('int sync_file_range(int fd, int64_t offset, int64
 const SYS_OPENAT2 = 437
 const RESOLVE_IN_ROOT = 0x10
 const RESOLVE_NO_MAGICLINKS = 0x02
+/** Fails with EXDEV instead of entering another mount. */
+export const RESOLVE_NO_XDEV = 0x01
 const O_CLOEXEC = 0o2000000
 const O_PATH = 0o10000000
 const O_DIRECTORY = 0o200000
@@ -60,13 +62,14 @@ const terminated = (path: Buffer): Buffer => Buffer.concat([path, Buffer.alloc(1
  * Opens a path like a process whose root folder is `rootFd`. Symbolic links and `..` never lead out of it, even when
  * the tree changes at the same time.
  *
+ * @param resolve further restrictions of openat2(2)
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-export function openInRoot(rootFd: number, path: string | Buffer, flags: number): number {
+export function openInRoot(rootFd: number, path: string | Buffer, flags: number, resolve = 0): number {
   const how = Buffer.alloc(24)
   how.writeBigUInt64LE(BigInt(flags | O_CLOEXEC), 0)
-  how.writeBigUInt64LE(BigInt(RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS), 16)
+  how.writeBigUInt64LE(BigInt(RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS | resolve), 16)
   const name = terminated(Buffer.from(path.length === 0 ? '.' : path))
   // The kernel returns EAGAIN when a file is renamed at the same time. A few retries are enough, except against an
   // attacker.

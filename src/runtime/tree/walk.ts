@@ -4,8 +4,7 @@
  * Each entry is opened by one name from its open parent, and no link is followed. A folder that is exchanged for a link
  * meanwhile is therefore seen either as the folder or as the link, never as the link's target.
  */
-import { closeSync, constants, fstatSync, openSync, type Stats } from 'node:fs'
-import { readdir } from 'node:fs/promises'
+import { closeSync, constants, fstatSync, opendirSync, openSync, type Dir, type Stats } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import { systemErrorCode } from '../../base/errors.ts'
 import { ENTRIES_AT_ONCE, toText, within } from './names.ts'
@@ -19,16 +18,26 @@ export interface TreeEntry {
   readonly stats: Stats
 }
 
+/**
+ * Maximum number of names in memory, in all open folders together: at most 40 MB. A container can create any number.
+ */
+const MAX_NAMES = 131_072
+/** After reading this many names, other work can run. */
+const NAMES_AT_ONCE = 1_024
+
 interface OpenFolder {
   readonly fd: number
   readonly prefix: string
-  /** Names that are not visited yet, the next one last. */
+  /** Names that are read but not visited yet, the next one last. */
   readonly names: string[]
+  /** Undefined when all names are read. */
+  unread: Dir | undefined
 }
 
 /**
  * Yields everything below an open folder, sorted by name. The content of a folder directly follows the folder. Folders
- * whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors.
+ * whose path is longer than PATH_MAX are not entered, which limits the number of open descriptors. A folder with more
+ * names than fit into memory is sorted in several parts.
  *
  * @param prefix start of all paths
  * @param enters decides whether the content of a folder is visited
@@ -38,10 +47,11 @@ export async function* entriesBelow(
   prefix = '',
   enters: (folder: Stats) => boolean = () => true,
 ): AsyncGenerator<TreeEntry> {
-  const folders: OpenFolder[] = [{ fd: root, prefix, names: await namesIn(root) }]
+  const folders: OpenFolder[] = [enter(root, prefix)]
   try {
     for (let folder = folders[0], count = 1; folder !== undefined; folder = folders.at(-1), count += 1) {
       if (count % ENTRIES_AT_ONCE === 0) await setImmediate()
+      if (folder.names.length === 0 && folder.unread) await readNames(folder, folders)
       const name = folder.names.pop()
       if (name === undefined) {
         folders.pop()
@@ -53,13 +63,13 @@ export async function* entriesBelow(
       try {
         const [path, stats] = [folder.prefix + name, fstatSync(fd)]
         yield { path, fd, stats }
-        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats))
-          folders.push({ fd, prefix: `${path}/`, names: await namesIn(fd) })
+        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats)) folders.push(enter(fd, `${path}/`))
       } finally {
         if (folders.at(-1)?.fd !== fd) closeSync(fd)
       }
     }
   } finally {
+    for (const { unread } of folders) unread?.closeSync()
     for (const { fd } of folders.slice(1)) closeSync(fd)
   }
 }
@@ -89,12 +99,26 @@ export function openEntry(folder: number, name: string): number | undefined {
   }
 }
 
-async function namesIn(folder: number): Promise<string[]> {
+function enter(fd: number, prefix: string): OpenFolder {
   try {
-    return (await readdir(`/proc/self/fd/${folder}`, 'latin1')).sort().reverse()
+    return { fd, prefix, names: [], unread: opendirSync(`/proc/self/fd/${fd}`, { encoding: 'latin1' }) }
   } catch (error) {
     // The folder was deleted after it was opened.
-    if (systemErrorCode(error) === 'ENOENT') return []
+    if (systemErrorCode(error) === 'ENOENT') return { fd, prefix, names: [], unread: undefined }
     throw error
   }
+}
+
+/** Reads the next names of a folder, as many as the other open folders leave room for. */
+async function readNames(folder: OpenFolder, folders: readonly OpenFolder[]): Promise<void> {
+  const held = folders.reduce((sum, { names }) => sum + names.length, 0)
+  const room = Math.max(ENTRIES_AT_ONCE, MAX_NAMES - held)
+  while (folder.unread && folder.names.length < room) {
+    const entry = folder.unread.readSync()
+    if (entry === null) {
+      folder.unread.closeSync()
+      folder.unread = undefined
+    } else if (folder.names.push(entry.name) % NAMES_AT_ONCE === 0) await setImmediate()
+  }
+  folder.names.sort().reverse()
 }

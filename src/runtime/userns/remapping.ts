@@ -12,11 +12,11 @@ import { once } from 'node:events'
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, realpathSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { getSystemErrorName } from 'node:util'
-import { failedPrecondition, invalidArgument, messageOf } from '../../base/errors.ts'
+import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { mountFilesystem } from '../container/index.ts'
 import { mountPointsBelow } from '../snapshot/index.ts'
 import type { Owner } from '../tree/index.ts'
-import type { IdRange } from './subordinate-ids.ts'
+import { ownerInside, ownerOnHost, type IdRange } from './subordinate-ids.ts'
 
 const MS_BIND = 0x1000
 
@@ -156,30 +156,12 @@ export class Remapping {
    *
    * @throws invalid-argument `id-not-mapped`
    */
-  owner({ uid, gid }: Owner): Owner {
-    return { uid: hostId(uid, this.uids), gid: hostId(gid, this.gids) }
+  owner(owner: Owner): Owner {
+    return ownerOnHost(owner, this)
   }
 
   /** Returns the ids that a container sees for ids of the host. */
-  readonly ownerInside = ({ uid, gid }: Owner): Owner => ({
-    uid: insideId(uid, this.uids),
-    gid: insideId(gid, this.gids),
-  })
-}
-
-/** The kernel shows ids that are not mapped as this one. */
-const OVERFLOW_ID = 65_534
-
-const insideId = (id: number, { first, count }: IdRange): number =>
-  id >= first && id < first + count ? id - first : OVERFLOW_ID
-
-function hostId(id: number, { first, count }: IdRange): number {
-  if (id >= count)
-    throw invalidArgument(
-      'id-not-mapped',
-      `Container ID ${id} cannot be mapped to a host ID: with --userns-remap there are ${count}`,
-    )
-  return first + id
+  readonly ownerInside = (owner: Owner): Owner => ownerInside(owner, this)
 }
 
 // Mounts a folder at a second path, where its files have other owners. Uses mount_setattr(2): Linux 5.12, or 5.19 below

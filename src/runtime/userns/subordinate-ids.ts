@@ -1,10 +1,16 @@
 /** Finds the subordinate ids that `--userns-remap` uses for containers: subuid(5), subgid(5). Pure. */
 import { invalidArgument } from '../../base/errors.ts'
+import type { Owner } from '../tree/index.ts'
 
 export interface IdRange {
   /** The host's id for root in containers. */
   readonly first: number
   readonly count: number
+}
+
+export interface IdRanges {
+  readonly uids: IdRange
+  readonly gids: IdRange
 }
 
 export interface AccountTexts {
@@ -40,10 +46,7 @@ export function accountOf(setting: string, passwd: string): string {
  *
  * @throws invalid-argument `configuration`
  */
-export function subordinateIds(
-  account: string,
-  { passwd, subuid, subgid }: AccountTexts,
-): { readonly uids: IdRange; readonly gids: IdRange } {
+export function subordinateIds(account: string, { passwd, subuid, subgid }: AccountTexts): IdRanges {
   const uid = passwd
     .split('\n')
     .map((line) => line.split(':'))
@@ -74,4 +77,32 @@ export function freeRange(...texts: readonly string[]): IdRange {
     .map((line) => line.split(':'))
     .map(([, first, count]) => Number(first) + Number(count))
   return { first: Math.max(100_000, ...ends.filter((end) => Number.isInteger(end))), count: LEAST_IDS + 1 }
+}
+
+/** The kernel shows ids that are not mapped as this one. */
+const OVERFLOW_ID = 65_534
+
+/** Returns the ids that a container sees for ids of the host. */
+export function ownerInside({ uid, gid }: Owner, { uids, gids }: IdRanges): Owner {
+  const inside = (id: number, { first, count }: IdRange): number =>
+    id >= first && id < first + count ? id - first : OVERFLOW_ID
+  return { uid: inside(uid, uids), gid: inside(gid, gids) }
+}
+
+/**
+ * Returns the host's ids for a container's ids.
+ *
+ * @throws invalid-argument `id-not-mapped`
+ */
+export function ownerOnHost({ uid, gid }: Owner, { uids, gids }: IdRanges): Owner {
+  return { uid: hostId(uid, uids), gid: hostId(gid, gids) }
+}
+
+function hostId(id: number, { first, count }: IdRange): number {
+  if (id >= count)
+    throw invalidArgument(
+      'id-not-mapped',
+      `Container ID ${id} cannot be mapped to a host ID: with --userns-remap there are ${count}`,
+    )
+  return first + id
 }

@@ -1,6 +1,8 @@
-/** Mounts local volumes that have driver options (`type`, `o`, `device`). */
+/** Mounts local volumes that have driver options (`type`, `o`, `device`), and parts of volumes. */
 import { lookup } from 'node:dns/promises'
-import { failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
+import { closeSync, existsSync, fstatSync, mkdirSync, openSync } from 'node:fs'
+import { join } from 'node:path'
+import { failedPrecondition, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import {
   MNT_DETACH,
   MS_BIND,
@@ -11,12 +13,17 @@ import {
   mount,
   unmount,
 } from '../snapshot/linux/syscalls.ts'
-import { planVolumeMount, withServerAddress } from './mount-options.ts'
+import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
+import { type VolumeMount, withServerAddress } from './mount-options.ts'
 
 /** @throws failed-precondition `volume-mount-failed` */
-export async function mountDevice(options: Readonly<Record<string, string>>, path: string): Promise<void> {
-  const plan = planVolumeMount(options)
-  if (plan === undefined) return
+export async function mountDevice({
+  plan,
+  path,
+}: {
+  readonly plan: VolumeMount
+  readonly path: string
+}): Promise<void> {
   let isMounted = false
   try {
     const data =
@@ -54,4 +61,42 @@ const REASONS: Readonly<Record<string, string>> = {
 
 function reason(error: unknown): string {
   return REASONS[systemErrorCode(error) ?? ''] ?? messageOf(error)
+}
+
+export interface PartMount {
+  readonly root: string
+  readonly path: string
+  /** A path that only the host can change. It is created if it is missing. */
+  readonly target: string
+  /** MS_PRIVATE or MS_SLAVE. With a shared mount, unmounting would also unmount what the host has mounted inside. */
+  readonly propagation: number
+}
+
+/** Mounts a folder or file below a root. @throws not-found `no-such-subpath`; the system's error */
+export function bindPart({ root, path, target, propagation }: PartMount): void {
+  const fd = openPart(root, path, OPEN_PATH)
+  try {
+    if (fstatSync(fd).isDirectory()) mkdirSync(target, { recursive: true, mode: 0o700 })
+    else if (!existsSync(target)) closeSync(openSync(target, 'wx', 0o600))
+    mount(`/proc/self/fd/${fd}`, target, '', MS_BIND | MS_REC, '')
+    mount('', target, '', propagation | MS_REC, '')
+  } finally {
+    closeSync(fd)
+  }
+}
+
+/**
+ * Opens a part of a volume. Links cannot lead out of the volume.
+ * @returns a file descriptor, which the caller must close. @throws not-found `no-such-subpath`
+ */
+export function openPart(volume: string, subpath: string, flags: number): number {
+  return withRoot(volume, (rootFd) => {
+    try {
+      return openInRoot(rootFd, subpath, flags)
+    } catch (cause) {
+      throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: no such file or directory`, {
+        cause,
+      })
+    }
+  })
 }

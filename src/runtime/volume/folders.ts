@@ -8,11 +8,12 @@ import { hash } from 'node:crypto'
 import { chmodSync, mkdirSync, readFileSync, readdirSync, realpathSync } from 'node:fs'
 import { mkdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import { writeDurably } from '../../base/durable-file.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
-import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
+import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { mountPointsBelow } from '../snapshot/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
 import type { ExternalVolume } from './contract.ts'
@@ -33,10 +34,20 @@ export interface VolumeRecord {
 
 export class VolumeFolders {
   readonly #root: string
+  readonly #clock: Clock
   readonly #logger: Logger
   readonly #background = new Set<Promise<void>>()
 
-  constructor(dataRoot: string, logger: Logger) {
+  constructor({
+    dataRoot,
+    clock,
+    logger,
+  }: {
+    readonly dataRoot: string
+    readonly clock: Clock
+    readonly logger: Logger
+  }) {
+    this.#clock = clock
     this.#root = join(dataRoot, 'volumes')
     this.#logger = logger
   }
@@ -73,7 +84,7 @@ export class VolumeFolders {
   /** Renames the folder first, so that a crash leaves either the whole volume or none of it. */
   async delete(record: VolumeRecord): Promise<void> {
     const folder = this.folderOf(record)
-    for (const path of mountPointsBelow(realpathSync(folder))) unmount(path, MNT_DETACH)
+    await unmountAllIn(folder, this.#clock)
     const away = join(this.#root, `.removed-${newLocalId().slice(0, 16)}`)
     await rename(folder, away)
     this.#deleteInBackground(away)
@@ -89,6 +100,14 @@ export class VolumeFolders {
     this.#background.add(deletion)
     void deletion.finally(() => this.#background.delete(deletion))
   }
+}
+
+/** Unmounts everything in a volume's folder. The outermost mount goes first, and takes those in it along. */
+export async function unmountAllIn(folder: string, clock: Clock): Promise<void> {
+  const real = realpathSync(folder)
+  const outermost = (): string | undefined => mountPointsBelow(real).toSorted()[0]
+  for (let path = outermost(); path !== undefined; path = outermost())
+    await runFileJob('unmount', path, { mayHang: mayHang(path), clock })
 }
 
 /** @throws invalid-argument `bad-volume-name` */

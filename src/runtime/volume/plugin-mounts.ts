@@ -5,19 +5,22 @@
  * The file `mount-id` exists from before `Mount` until after `Unmount`. After a crash, it shows that the plugin may
  * still hold the volume, which can prevent its use on another node.
  */
-import { closeSync, existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
 import { removeDurably, writeDurably } from '../../base/durable-file.ts'
 import { failedPrecondition, hasCode, messageOf } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
-import { MNT_DETACH, mount, MS_BIND, MS_REC, MS_SLAVE, unmount } from '../snapshot/linux/syscalls.ts'
+import { mayHang, runFileJob } from '../file-jobs/index.ts'
+import { MS_SLAVE } from '../snapshot/linux/syscalls.ts'
 import { isInMountTable } from '../snapshot/overlay-mount.ts'
-import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
 import type { VolumePlugins } from './contract.ts'
+import { unmountAllIn } from './folders.ts'
 
 export interface PluginVolume {
   readonly plugins: VolumePlugins
+  readonly clock: Clock
   readonly logger: Logger
   readonly driver: string
   readonly name: string
@@ -31,14 +34,16 @@ export const isHeld = (volume: PluginVolume): boolean => existsSync(idFileOf(vol
 
 /** @throws failed-precondition `volume-mount-failed` */
 export async function mountByPlugin(volume: PluginVolume): Promise<void> {
-  const { plugins, driver, name, folder } = volume
+  const { plugins, clock, driver, name, folder } = volume
   const target = join(folder, '_data')
   if (isInMountTable(target)) return
   try {
     await unmountByPlugin(volume)
     const id = newLocalId()
     await writeDurably(idFileOf(volume), id)
-    bind(await plugins.mount(driver, name, id), target)
+    const { root, path } = await plugins.mount(driver, name, id)
+    const options = { mayHang: mayHang(join(root, path)), clock }
+    await runFileJob('bindPart', { root, path, target, propagation: MS_SLAVE }, options)
   } catch (error) {
     if (hasCode(error, 'plugin-refused')) await removeDurably(idFileOf(volume))
     throw failedPrecondition('volume-mount-failed', `error while mounting volume '${name}': ${messageOf(error)}`, {
@@ -47,21 +52,11 @@ export async function mountByPlugin(volume: PluginVolume): Promise<void> {
   }
 }
 
-function bind({ root, path }: { readonly root: string; readonly path: string }, target: string): void {
-  const source = withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_PATH))
-  try {
-    mount(`/proc/self/fd/${source}`, target, '', MS_BIND | MS_REC, '')
-    mount('', target, '', MS_SLAVE | MS_REC, '')
-  } finally {
-    closeSync(source)
-  }
-}
-
 /** Does nothing unless the volume is held. Rejects if the plugin cannot be asked; the volume is then still held. */
 export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
   if (!isHeld(volume)) return
-  const { plugins, logger, driver, name, folder } = volume
-  if (isInMountTable(join(folder, '_data'))) unmount(join(folder, '_data'), MNT_DETACH)
+  const { plugins, clock, logger, driver, name, folder } = volume
+  await unmountAllIn(folder, clock)
   try {
     await plugins.unmount(driver, name, readFileSync(idFileOf(volume), 'utf8'))
   } catch (error) {

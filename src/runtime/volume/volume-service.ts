@@ -6,10 +6,10 @@ import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from 
 import { newLocalId } from '../../base/ids.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
+import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../snapshot/changes.ts'
-import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
-import { isMountPoint } from '../snapshot/overlay-mount.ts'
+import { isInMountTable } from '../snapshot/overlay-mount.ts'
 import type {
   CopyUpRequest,
   ExternalVolume,
@@ -18,9 +18,7 @@ import type {
   VolumePlugins,
   VolumeService,
 } from './contract.ts'
-import { copyUp } from './copy-up.ts'
-import { mountDevice } from './device-mounts.ts'
-import { checkName, VolumeFolders, type VolumeRecord } from './folders.ts'
+import { checkName, unmountAllIn, VolumeFolders, type VolumeRecord } from './folders.ts'
 import { planVolumeMount } from './mount-options.ts'
 import { isHeld, mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } from './plugin-mounts.ts'
 
@@ -65,7 +63,7 @@ export class Volumes implements VolumeService {
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 
   constructor(options: VolumeOptions) {
-    this.#folders = new VolumeFolders(options.dataRoot, options.logger)
+    this.#folders = new VolumeFolders(options)
     this.#plugins = options.plugins
     this.#clock = options.clock
     this.#logger = options.logger
@@ -281,7 +279,7 @@ export class Volumes implements VolumeService {
     const path = this.#path(volume)
     await this.#changes.run(name, async () => {
       if (volume.external) await mountByPlugin(this.#ofPlugin(volume))
-      else if (volume.options !== null && !isMountPoint(path)) await mountDevice(volume.options, path)
+      else await this.#maybeMountDevice(volume)
       volume.users.add(containerId)
     })
     this.#emit('mount', name, {
@@ -292,6 +290,13 @@ export class Volumes implements VolumeService {
       propagation: '',
     })
     return path
+  }
+
+  async #maybeMountDevice(volume: VolumeState): Promise<void> {
+    const [plan, path] = [planVolumeMount(volume.options ?? {}), this.#path(volume)]
+    if (plan === undefined || isInMountTable(path)) return
+    const waits = plan.isBind ? mayHang(plan.device) : plan.type !== 'tmpfs'
+    await runFileJob('mountDevice', { plan, path }, { mayHang: waits, clock: this.#clock })
   }
 
   async unmount(name: string, containerId: string): Promise<void> {
@@ -316,13 +321,16 @@ export class Volumes implements VolumeService {
   async #maybeRelease(volume: VolumeState | undefined): Promise<void> {
     if (volume?.users.size !== 0) return
     if (volume.external) await unmountByPlugin(this.#ofPlugin(volume))
-    else if (volume.options !== null && isMountPoint(this.#path(volume))) unmount(this.#path(volume), MNT_DETACH)
+    else if (volume.options !== null) await unmountAllIn(this.#folders.folderOf(volume), this.#clock)
   }
 
-  async copyUp(request: CopyUpRequest): Promise<void> {
-    await this.#changes.run(request.volume, async () => {
-      const path = this.#path(this.#need(request.volume))
-      await copyUp({ ...request, target: request.place?.(path) ?? path })
+  async copyUp({ volume: name, place, ...request }: CopyUpRequest): Promise<void> {
+    await this.#changes.run(name, async () => {
+      const volume = this.#need(name)
+      const path = this.#path(volume)
+      const isMounted = volume.external !== undefined || volume.options !== null
+      const options = { mayHang: isMounted && mayHang(path), clock: this.#clock }
+      await runFileJob('copyUp', { ...request, target: place?.(path) ?? path }, options)
     })
   }
 
@@ -347,7 +355,14 @@ export class Volumes implements VolumeService {
   #ofPlugin(volume: VolumeRecord): PluginVolume {
     const driver = driverOf(volume)
     const folder = this.#folders.folderOf(volume)
-    return { plugins: this.#pluginsFor(driver), logger: this.#logger, driver, name: volume.name, folder }
+    return {
+      plugins: this.#pluginsFor(driver),
+      clock: this.#clock,
+      logger: this.#logger,
+      driver,
+      name: volume.name,
+      folder,
+    }
   }
 
   #need(name: string): VolumeState {

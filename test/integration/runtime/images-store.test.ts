@@ -333,7 +333,7 @@ describe('root filesystems', () => {
       reference: 'committed:1',
       comment: 'why',
     })
-    store.snapshots.unmountRootfs('c1')
+    await store.snapshots.unmountRootfs('c1')
     const exported = execFileSync('tar', ['-t'], {
       input: readFileSync(await toFile(await store.snapshots.exportTar('c1'), join(place.folder, 'export.tar'))),
       encoding: 'utf8',
@@ -395,7 +395,7 @@ describe('root filesystems', () => {
     assert.ok(store.snapshots.isMounted('later'))
     await store.snapshots.mountRootfsLater(rootfs)
     assert.equal(mountPointsBelow(place.folder).filter((path) => path === rootfs.merged).length, 1)
-    store.snapshots.unmountRootfs('later')
+    await store.snapshots.unmountRootfs('later')
     rmSync(rootfs.workDir, { recursive: true })
     await assert.rejects(
       store.snapshots.mountRootfsLater(rootfs),

@@ -1,0 +1,233 @@
+/**
+ * Implements `docker cp`: copies files to and from a container, which is not trusted.
+ *
+ * The kernel resolves all paths below the container's root (openat2), including those of an uploaded archive. So no
+ * symbolic link leads out of the container, even if it is created during the copy.
+ */
+import { closeSync, constants, fstatSync, openSync, readlinkSync, type Stats } from 'node:fs'
+import { posix } from 'node:path'
+import { Readable } from 'node:stream'
+import {
+  conflict,
+  invalidArgument,
+  messageOf,
+  notFound,
+  resourceExhausted,
+  systemErrorCode,
+} from '../../base/errors.ts'
+import { entryTar } from '../snapshot/archive.ts'
+import { extractInto } from '../snapshot/extract-into.ts'
+import {
+  OPEN_FOLDER,
+  OPEN_PATH,
+  openInRoot,
+  openTopOf,
+  readLink,
+  statInRoot,
+  toBytes,
+  type Owner,
+} from '../tree/index.ts'
+import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
+import { openPart } from '../volume/device-mounts.ts'
+
+const O_NOFOLLOW = constants.O_NOFOLLOW
+
+/** The part of a container's files that contains a path. */
+export interface FilesView {
+  /** Path on the host of the root file system, volume or bound folder. */
+  readonly root: string
+  /** Whether `root` is that of a process, which may have called chroot(2). */
+  readonly isOfProcess?: boolean
+  /** The folder within `root` that is mounted. By default, `root` itself. */
+  readonly subpath?: string | undefined
+  /** Where that folder is mounted in the container. */
+  readonly base: string
+  /** The path below that folder. */
+  readonly path: string
+}
+
+interface OpenView extends FilesView, Disposable {
+  readonly rootFd: number
+}
+
+export interface PathStat {
+  readonly name: string
+  readonly size: number
+  readonly mode: number
+  readonly mtime: string
+  readonly linkTarget: string
+}
+
+interface CopyRequest {
+  readonly view: FilesView
+  /** The path and the container, as the client has named them. */
+  readonly path: string
+  readonly reference: string
+  /** Undefined without `--userns-remap`. */
+  readonly ids: IdRanges | undefined
+}
+
+function open(view: FilesView): OpenView {
+  const rootFd = openRoot(view)
+  return { ...view, rootFd, [Symbol.dispose]: () => closeSync(rootFd) }
+}
+
+function openRoot({ root, isOfProcess, subpath, base }: FilesView): number {
+  if (isOfProcess) return openTopOf(root)
+  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER)
+  try {
+    return openSync(root, OPEN_FOLDER)
+  } catch (cause) {
+    if (systemErrorCode(cause) !== 'ENOTDIR') throw cause
+    throw conflict('file-mount', `${base} is a file of the host: copy ${root} there, or start the container`, { cause })
+  }
+}
+
+function missing(path: string, reference: string, cause: unknown): never {
+  const code = systemErrorCode(cause)
+  if (code !== 'ENOENT' && code !== 'ENOTDIR' && code !== 'ELOOP') throw cause
+  throw notFound('no-such-path', `Could not find the file ${path} in container ${reference}`, { cause })
+}
+
+/** Returns whether a link at the end of the path is followed. It is for `/a/b/` and `/a/b/.`, but not for `/a/b`. */
+function follows(path: string): boolean {
+  return path.endsWith('/') || path.endsWith('/.') || path === '.'
+}
+
+function openAsked(seen: OpenView, asked: string, reference: string): number {
+  try {
+    return openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
+  } catch (cause) {
+    if (follows(asked) && systemErrorCode(cause) === 'ENOTDIR')
+      throw invalidArgument('not-a-folder', `${asked}: not a directory`, { cause })
+    return missing(asked, reference, cause)
+  }
+}
+
+/**
+ * Returns the path to which a link finally leads in the container. If that does not exist, returns the text of the
+ * link.
+ */
+function targetOf(seen: OpenView, link: number): string {
+  let fd: number
+  try {
+    fd = openInRoot(seen.rootFd, seen.path, OPEN_PATH)
+  } catch {
+    return readLink(link).toString()
+  }
+  try {
+    return pathInContainer(seen, fd)
+  } finally {
+    closeSync(fd)
+  }
+}
+
+/** Returns the path of an open file in the container, for messages. The file may be moved at any time. */
+function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
+  const [root, path] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
+  return posix.join(base, posix.relative(root, path))
+}
+
+export function statArchive({ view, path, reference }: CopyRequest): PathStat {
+  using seen = open(view)
+  const fd = openAsked(seen, path, reference)
+  try {
+    return statOf(seen, path, fd)
+  } finally {
+    closeSync(fd)
+  }
+}
+
+function statOf(seen: OpenView, path: string, fd: number): PathStat {
+  const facts = fstatSync(fd)
+  return {
+    name: posix.basename(posix.join('/', path)) || '/',
+    size: facts.size,
+    mode: goMode(facts),
+    mtime: facts.mtime.toISOString(),
+    linkTarget: facts.isSymbolicLink() ? targetOf(seen, fd) : '',
+  }
+}
+
+/** Returns permission bits and file type as Go's mode bits, which clients expect. */
+function goMode(facts: Stats): number {
+  const kinds: readonly (readonly [boolean, number])[] = [
+    [facts.isDirectory(), 31],
+    [facts.isSymbolicLink(), 27],
+    [facts.isCharacterDevice() || facts.isBlockDevice(), 26],
+    [facts.isFIFO(), 25],
+    [facts.isSocket(), 24],
+    [(facts.mode & 0o4000) !== 0, 23],
+    [(facts.mode & 0o2000) !== 0, 22],
+    [facts.isCharacterDevice(), 21],
+    [(facts.mode & 0o1000) !== 0, 20],
+  ]
+  return kinds.reduce((mode, [holds, bit]) => (holds ? mode + 2 ** bit : mode), facts.mode & 0o777)
+}
+
+export function getArchive({ view, path, reference, ids }: CopyRequest): {
+  readonly stat: PathStat
+  readonly archive: Readable
+} {
+  using seen = open(view)
+  // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
+  const fd = openAsked(seen, path, reference)
+  try {
+    const stat = statOf(seen, path, fd)
+    const skipped = kernelDevices(seen)
+    const archive = entryTar(fd, toBytes(nameInArchive(path)), {
+      owner: ids && ((owner) => ownerInside(owner, ids)),
+      enters: ({ dev }) => !skipped.includes(dev),
+    })
+    return { stat, archive }
+  } catch (error) {
+    closeSync(fd)
+    throw error
+  }
+}
+
+/** Returns the name that Docker's clients expect: `b` for `/a/b/`, `.` for `/a/b/.`, and none for `/`. */
+function nameInArchive(path: string): string {
+  return posix.basename(path) === '.' ? '.' : posix.basename(posix.join('/', path))
+}
+
+/** Returns the device numbers of the kernel's filesystems in a running container. Their folders are copied empty. */
+function kernelDevices({ rootFd }: OpenView): readonly number[] {
+  const own = fstatSync(rootFd).dev
+  return ['/proc', '/sys', '/dev'].flatMap((path) => statInRoot(rootFd, path)?.dev ?? []).filter((dev) => dev !== own)
+}
+
+interface PutRequest extends CopyRequest {
+  readonly noOverwriteDirNonDir: boolean
+  /** Owns all new files, as the container sees them. By default, the owners in the archive apply. */
+  readonly owner: Owner | undefined
+}
+
+export async function putArchive(
+  { view, path, reference, ids, owner, noOverwriteDirNonDir }: PutRequest,
+  { upload, signal }: { readonly upload?: Readable | undefined; readonly signal?: AbortSignal | undefined },
+): Promise<void> {
+  using seen = open(view)
+  try {
+    closeSync(openTarget(seen, path, reference))
+    await extractInto(upload ?? Readable.from([]), seen.rootFd, toBytes(seen.path), {
+      noOverwriteDirNonDir,
+      owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
+      signal,
+    })
+  } catch (error) {
+    throw systemErrorCode(error) === 'ENOSPC'
+      ? resourceExhausted('no-space', `${messageOf(error)}: no space left on device`, { cause: error })
+      : error
+  }
+}
+
+function openTarget(seen: OpenView, path: string, reference: string): number {
+  try {
+    return openInRoot(seen.rootFd, seen.path, constants.O_RDONLY | constants.O_DIRECTORY)
+  } catch (cause) {
+    if (systemErrorCode(cause) === 'ENOTDIR')
+      throw invalidArgument('not-a-folder', 'extraction point is not a directory', { cause })
+    return missing(path, reference, cause)
+  }
+}

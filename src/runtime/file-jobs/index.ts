@@ -1,0 +1,28 @@
+/**
+ * Works on the files of volumes and mounted host folders, whose file system may stop answering (NFS, FUSE).
+ *
+ * A system call on such a file system waits without limit. On the main thread it would stop essaimd, and four of them
+ * would occupy all of libuv's pool. So a job on such files runs in a process of its own, which is killed when it hangs.
+ * That costs a tenth of a second, so jobs on local files run in the caller's process.
+ *
+ * Callers: ask `mayHang` about each path, and make no other system call on it.
+ */
+import { runInProcess, type JobProcessOptions } from './launch.ts'
+import { perform, type JobName, type JobRequest, type JobResult } from './table.ts'
+
+export type { FilesView, PathStat } from './archives.ts'
+export { hasRemoteMount, mayHang } from './remote.ts'
+
+export interface JobOptions extends JobProcessOptions {
+  readonly mayHang: boolean
+}
+
+/** @throws the job's error; deadline-exceeded `file-system-hangs`; the signal's reason */
+export async function runFileJob<Name extends JobName>(
+  name: Name,
+  request: JobRequest<Name>,
+  options: JobOptions,
+): Promise<JobResult<Name>> {
+  const result = options.mayHang ? runInProcess(name, request, options) : perform(name, request, options)
+  return (await result) as JobResult<Name>
+}

@@ -1,0 +1,106 @@
+/** Runs one job in a new process (process.ts), and kills that process when it hangs. */
+import { fork, type ChildProcess } from 'node:child_process'
+import { join } from 'node:path'
+import { PassThrough, type Duplex } from 'node:stream'
+import pLimit from 'p-limit'
+import type { Clock } from '../../base/clock.ts'
+import { deadlineExceeded, EssaimError, internalError, type ErrorDetail } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { JobName, JobStreams } from './table.ts'
+
+const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'file-job.js')
+/** A job fails when one system call, or its wait for a turn, takes this long. */
+const SILENCE_MS = 60_000
+/** A process needs some 50 MB. It keeps its turn until it has ended, because a FUSE server can delay even SIGKILL. */
+const turns = pLimit(32)
+
+export interface JobProcessOptions extends JobStreams {
+  readonly clock: Clock
+}
+
+export interface Order {
+  readonly name: JobName
+  readonly request: unknown
+}
+
+/** What the process sends. With `hasArchive`, the bytes follow on descriptor 4, and the process may still fail. */
+export type Report =
+  | { readonly kind: 'alive' }
+  | { readonly kind: 'result'; readonly result: unknown; readonly hasArchive: boolean }
+  | { readonly kind: 'refused'; readonly detail: ErrorDetail }
+  | { readonly kind: 'failed'; readonly message: string; readonly code: string | undefined }
+
+export function runInProcess(name: JobName, request: unknown, options: JobProcessOptions): Promise<unknown> {
+  const job = new JobProcess(options)
+  void turns(() => job.run({ name, request }))
+  return untilAborted(job.result.promise, job.failed)
+}
+
+class JobProcess {
+  readonly result = Promise.withResolvers<unknown>()
+  readonly failed: AbortSignal
+  readonly #failure = new AbortController()
+  readonly #options: JobProcessOptions
+  #timer: ReturnType<Clock['after']> | undefined
+  #archive: PassThrough | undefined
+
+  constructor(options: JobProcessOptions) {
+    this.#options = options
+    this.failed = AbortSignal.any([this.#failure.signal, ...(options.signal ? [options.signal] : [])])
+    this.#expectReport()
+  }
+
+  /** Resolves when the process has ended. Never rejects. */
+  async run(order: Order): Promise<void> {
+    try {
+      this.failed.throwIfAborted()
+      const child = this.#start(order)
+      const status = await new Promise((resolve, reject) => child.on('close', resolve).on('error', reject))
+      if (status !== 0) throw internalError('file-job-lost', `the process for ${order.name} has ended unexpectedly`)
+      this.#archive?.end()
+    } catch (error) {
+      this.#failure.abort(error)
+    } finally {
+      this.#timer?.clear()
+    }
+  }
+
+  #start(order: Order): ChildProcess {
+    // With one thread in the pool, a call that hangs there also stops the reports.
+    const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
+    const child = fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] })
+    const bytes = child.stdio[4] as Duplex
+    // The process reports why it has stopped reading.
+    bytes.on('error', () => undefined)
+    this.#options.upload?.on('error', (error) => this.#failure.abort(error)).pipe(bytes)
+    this.failed.addEventListener('abort', () => {
+      child.kill('SIGKILL')
+      bytes.destroy()
+      this.#archive?.destroy(this.failed.reason as Error)
+    })
+    child.on('message', (report: Report) => this.#receive(report, bytes))
+    child.send(order)
+    return child
+  }
+
+  #receive(report: Report, bytes: Duplex): void {
+    this.#expectReport()
+    if (report.kind === 'refused') this.#failure.abort(new EssaimError(report.detail))
+    if (report.kind === 'failed') this.#failure.abort(Object.assign(new Error(report.message), { code: report.code }))
+    if (report.kind !== 'result') return
+    if (report.hasArchive) {
+      this.#archive = bytes.pipe(new PassThrough(), { end: false })
+      // A reader that comes after a failure still finds the error in the stream.
+      this.#archive.on('error', () => undefined).on('close', () => this.#failure.abort())
+    }
+    this.result.resolve(report.hasArchive ? { ...(report.result as object), archive: this.#archive } : report.result)
+  }
+
+  #expectReport(): void {
+    this.#timer?.clear()
+    this.#timer = this.#options.clock.after(SILENCE_MS, () => {
+      const message = `the file system of a volume has not answered for ${SILENCE_MS / 1_000} seconds`
+      this.#failure.abort(deadlineExceeded('file-system-hangs', message, { hint: 'check its server or plugin' }))
+    })
+  }
+}

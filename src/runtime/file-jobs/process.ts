@@ -1,0 +1,43 @@
+/** The program that performs one job for launch.ts. It ends after the job, or when essaimd ends. */
+import { once } from 'node:events'
+import { access } from 'node:fs/promises'
+import { Socket } from 'node:net'
+import { PassThrough, Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { systemClock } from '../../base/clock.ts'
+import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
+import type { Order, Report } from './launch.ts'
+import { perform } from './table.ts'
+
+const BYTES_FD = 4
+const ALIVE_MS = 5_000
+
+function send(report: Report): Promise<unknown> {
+  return new Promise((resolve) => process.send?.(report, resolve))
+}
+
+async function work({ name, request }: Order): Promise<void> {
+  const bytes = new Socket({ fd: BYTES_FD, allowHalfOpen: true })
+  const result = await perform(name, request, { upload: bytes.pipe(new PassThrough()) })
+  if (result instanceof Object && 'archive' in result && result.archive instanceof Readable) {
+    await send({ kind: 'result', result: { ...(result as object), archive: undefined }, hasArchive: true })
+    await pipeline(result.archive, bytes)
+  } else await send({ kind: 'result', result, hasArchive: false })
+}
+
+function reportOf(error: unknown): Report {
+  if (!(error instanceof EssaimError))
+    return { kind: 'failed', message: messageOf(error), code: systemErrorCode(error) }
+  const { code, message, facts, hint } = error
+  return { kind: 'refused', detail: { class: error.class, code, message, facts, ...(hint && { hint }) } }
+}
+
+if (process.connected) {
+  // `process.exit` would wait for a thread that hangs.
+  process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
+  // The report passes through the main thread and the pool, so it shows that neither of them hangs.
+  systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
+  const [order] = (await once(process, 'message')) as [Order]
+  await work(order).catch((error: unknown) => send(reportOf(error)))
+  process.exit(0)
+}

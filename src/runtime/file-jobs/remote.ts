@@ -1,0 +1,46 @@
+/** Finds file systems that wait for a server or a program. Reads only the mount table, which never waits for them. */
+import { readlinkSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { mountTable } from '../snapshot/overlay-mount.ts'
+
+const REMOTE_TYPE =
+  /^(nfs4?|cifs|smb3|ceph|9p|fuse(blk)?(\..*)?|virtiofs|vboxsf|afs|lustre|gfs2|ocfs2|beegfs|gpfs|pvfs2|autofs)$/
+/** As many as the kernel follows. */
+const MAX_LINKS = 40
+
+function remotePoints(pid?: number): readonly string[] {
+  return mountTable(pid).flatMap(({ path, type }) => (REMOTE_TYPE.test(type) ? path : []))
+}
+
+/** Returns whether a process sees such a file system. */
+export function hasRemoteMount(pid: number): boolean {
+  return remotePoints(pid).length > 0
+}
+
+/** Returns whether such a file system is on the way to a path of the host, or is mounted below it. */
+export function mayHang(path: string): boolean {
+  const points = remotePoints()
+  return points.length > 0 && meets(path, points, MAX_LINKS)
+}
+
+function meets(path: string, points: readonly string[], linksLeft: number): boolean {
+  const names = path.split('/')
+  let here = '/'
+  for (const [index, name] of names.entries()) {
+    here = join(here, name)
+    if (points.includes(here)) return true
+    const target = targetOf(here)
+    if (target !== undefined)
+      return linksLeft > 0 && meets(resolve(dirname(here), target, ...names.slice(index + 1)), points, linksLeft - 1)
+  }
+  return points.some((point) => point.startsWith(join(here, '/')))
+}
+
+/** Returns undefined when there is no link at the path. */
+function targetOf(path: string): string | undefined {
+  try {
+    return readlinkSync(path)
+  } catch {
+    return undefined
+  }
+}

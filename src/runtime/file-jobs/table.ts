@@ -1,0 +1,47 @@
+/** Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. */
+import { chownSync, closeSync, mkdirSync, statSync } from 'node:fs'
+import type { Readable } from 'node:stream'
+import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
+import { openTopOf, readAccounts, type Owner } from '../tree/index.ts'
+import { copyUp } from '../volume/copy-up.ts'
+import { bindPart, mountDevice } from '../volume/device-mounts.ts'
+import { getArchive, putArchive, statArchive } from './archives.ts'
+
+export interface JobStreams {
+  readonly upload?: Readable | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+const JOBS = {
+  statArchive,
+  getArchive,
+  putArchive,
+  copyUp,
+  mountDevice,
+  bindPart,
+  unmount: (path: string) => unmount(path, MNT_DETACH),
+  kindOf(path: string): 'folder' | 'other' | 'missing' {
+    const found = statSync(path, { throwIfNoEntry: false })
+    return found === undefined ? 'missing' : found.isDirectory() ? 'folder' : 'other'
+  },
+  makeFolder({ path, owner }: { readonly path: string; readonly owner: Owner | undefined }): void {
+    mkdirSync(path, { recursive: true, mode: 0o755 })
+    if (owner) chownSync(path, owner.uid, owner.gid)
+  },
+  readAccounts(processRoot: string): ReturnType<typeof readAccounts> {
+    const rootFd = openTopOf(processRoot)
+    try {
+      return readAccounts(rootFd)
+    } finally {
+      closeSync(rootFd)
+    }
+  },
+}
+
+export type JobName = keyof typeof JOBS
+export type JobRequest<Name extends JobName> = Parameters<(typeof JOBS)[Name]>[0]
+export type JobResult<Name extends JobName> = Awaited<ReturnType<(typeof JOBS)[Name]>>
+
+export async function perform(name: JobName, request: unknown, streams: JobStreams): Promise<unknown> {
+  return await (JOBS[name] as (request: unknown, streams: JobStreams) => unknown)(request, streams)
+}
