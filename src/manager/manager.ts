@@ -28,9 +28,9 @@ import { linearizable } from './control/linearizable.ts'
 import { LeaderLoops, leadershipOf } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
 import {
-  createClusterVerbs,
+  createClusterHandlers,
   createMembershipHandlers,
-  createNodeVerbs,
+  createNodeHandlers,
   createRoleManager,
   writeRole,
 } from './membership/index.ts'
@@ -154,9 +154,9 @@ class ComposedManager implements Manager {
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
       ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
-      ...this.#tagQueries.verbs,
-      ...createClusterVerbs({ store, random, clock, credentials }),
-      ...createNodeVerbs({ store, clock: store.clock, raft: this.raft }),
+      ...this.#tagQueries.handlers,
+      ...createClusterHandlers({ store, random, clock, credentials }),
+      ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
     })
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))
     const recoveredAtMs = options.recoveredAtMs ?? 0

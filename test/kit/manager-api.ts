@@ -18,7 +18,7 @@ import { systemClock } from '../../src/base/clock.ts'
 import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
-import { createClusterVerbs, createNodeVerbs } from '../../src/manager/membership/index.ts'
+import { createClusterHandlers, createNodeHandlers } from '../../src/manager/membership/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
 import { startCluster, type TestCluster } from '../unit/manager/control/cluster.ts'
@@ -55,13 +55,13 @@ export class ManagerApi implements AsyncDisposable {
     const { store } = cluster
     // Nothing here changes the managers.
     const raft = { status: () => ({ members: [] }) } as never
-    const verbs = {
+    const handlers = {
       ...cluster.control,
-      ...createClusterVerbs({ store, clock: systemClock(), random: systemRandom }),
-      ...createNodeVerbs({ store, clock: systemClock(), raft }),
+      ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
+      ...createNodeHandlers({ store, clock: systemClock(), raft }),
     }
     local.add(
-      [mount(ControlService, { ...verbs, ...new TagQueries(systemClock()).verbs })],
+      [mount(ControlService, { ...handlers, ...new TagQueries(systemClock()).handlers })],
       new LeaderProxy({ leadership, managers, clock: systemClock() }),
     )
     await local.start()

@@ -49,7 +49,7 @@ class ClusterRun {
   result(): RunResult {
     const sum = (of: (user: ClusterUser) => number): number => this.#users.reduce((total, user) => total + of(user), 0)
     const asked = {
-      verbs: sum((user) => user.verbs),
+      calls: sum((user) => user.calls),
       verbsRefused: sum((user) => user.refused),
       reads: sum((user) => user.reads),
     }

@@ -36,7 +36,7 @@ interface Owned {
 
 export class ClusterUser {
   over = false
-  verbs = 0
+  calls = 0
   refused = 0
   reads = 0
   readonly #clock: Clock
@@ -70,11 +70,11 @@ export class ClusterUser {
     while (!this.over) {
       await sleep(this.#clock, 200 + this.#random.below(4000))
       const owned = this.#owned[this.#random.below(this.#owned.length)]
-      if (owned !== undefined) await this.#verb(owned)
+      if (owned !== undefined) await this.#act(owned)
     }
   }
 
-  #verb(owned: Owned): Promise<void> {
+  #act(owned: Owned): Promise<void> {
     if (this.#clock.monotonicMs() < owned.settledMs) return Promise.resolve()
     if (owned.state === 'absent') return this.#create(owned)
     const choice = this.#random.below(12)
@@ -169,7 +169,7 @@ export class ClusterUser {
   #ask(method: Method, request: unknown): Promise<Outcome> {
     const managers = this.#managers()
     const manager = managers[this.#random.below(Math.max(1, managers.length))]
-    this.verbs += 1
+    this.calls += 1
     return new Promise((resolve) => {
       const timer = this.#clock.after(VERB_LIMIT_MS, () => resolve({ kind: 'late' }))
       const settle = (outcome: Outcome): void => {

@@ -23,7 +23,7 @@ const NO_FAULTS = new Set([
   'tailCut',
   'damageRefused',
   'snapshots',
-  'verbs',
+  'calls',
   'verbsRefused',
   'tasksStarted',
   'tasksMoved',

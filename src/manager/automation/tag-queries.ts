@@ -22,7 +22,7 @@ export class TagQueries {
   }
 
   /** The handlers of the control API that essaimd calls. */
-  readonly verbs = {
+  readonly handlers = {
     watchTagQueries: async (_: Empty, sink: MessageSink<TagQuery>, { signal }: CallContext): Promise<void> => {
       this.#sink = sink
       for (const { query } of this.#open.values()) this.#send(query)

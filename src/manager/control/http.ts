@@ -13,7 +13,7 @@ import { badField } from './refusals.ts'
 
 const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
 
-export function httpVerbs({ store, systemClock }: ControlParts) {
+export function httpHandlers({ store, systemClock }: ControlParts) {
   const state = (): HttpState => store.view((view) => stateOf(view, (systemClock ?? store.clock).wallMs()))
   return {
     async getHttp(): Promise<HttpState> {

@@ -13,37 +13,37 @@ import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'
 import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
-import { httpVerbs } from './http.ts'
-import { networkVerbs } from './networks.ts'
+import { httpHandlers } from './http.ts'
+import { networkHandlers } from './networks.ts'
 import type { ControlParts } from './parts.ts'
-import { configVerbs, secretVerbs } from './payloads.ts'
-import { serviceVerbs } from './services.ts'
-import { streamVerbs } from './streams.ts'
-import { taskVerbs } from './tasks.ts'
-import { webhookVerbs } from './webhooks.ts'
+import { configHandlers, secretHandlers } from './payloads.ts'
+import { serviceHandlers } from './services.ts'
+import { streamHandlers } from './streams.ts'
+import { taskHandlers } from './tasks.ts'
+import { webhookHandlers } from './webhooks.ts'
 
 export { attachmentsService, createAttachmentHandlers } from './attachments.ts'
 export { createWebhookHandlers } from './webhooks.ts'
 export type { ControlParts } from './parts.ts'
 export { taskName } from './tasks.ts'
 
-type ClusterVerbs = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
+type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 
 /** The handlers of `ControlService` that this folder implements. */
-export type ControlHandlers = Omit<Handlers<typeof ControlService>, ClusterVerbs | keyof TagQueries['verbs']>
+export type ControlHandlers = Omit<Handlers<typeof ControlService>, ClusterHandlers | keyof TagQueries['handlers']>
 
 export function createControlHandlers(
   components: Omit<ControlParts, 'random'> & Partial<Pick<ControlParts, 'random'>>,
 ): ControlHandlers {
   const parts: ControlParts = { random: systemRandom, ...components }
   return {
-    ...serviceVerbs(parts),
-    ...webhookVerbs(parts),
-    ...taskVerbs(parts),
-    ...networkVerbs(parts),
-    ...secretVerbs(parts),
-    ...configVerbs(parts),
-    ...httpVerbs(parts),
-    ...streamVerbs(parts),
+    ...serviceHandlers(parts),
+    ...webhookHandlers(parts),
+    ...taskHandlers(parts),
+    ...networkHandlers(parts),
+    ...secretHandlers(parts),
+    ...configHandlers(parts),
+    ...httpHandlers(parts),
+    ...streamHandlers(parts),
   }
 }

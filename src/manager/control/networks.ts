@@ -25,7 +25,7 @@ import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
 
-export function networkVerbs({ store, random }: ControlParts) {
+export function networkHandlers({ store, random }: ControlParts) {
   return {
     async createNetwork({ spec }: CreateNetworkRequest): Promise<Network> {
       validateNetworkSpec(spec)

@@ -64,7 +64,7 @@ function validateTemplating(templating: Driver | undefined): void {
 
 const FILTER_KEYS = ['id', 'name', 'names', 'label']
 
-export function secretVerbs({ store, random }: ControlParts) {
+export function secretHandlers({ store, random }: ControlParts) {
   return {
     async createSecret({ spec }: CreateSecretRequest): Promise<Secret> {
       validateSecretSpec(spec)
@@ -105,7 +105,7 @@ export function secretVerbs({ store, random }: ControlParts) {
   }
 }
 
-export function configVerbs({ store, random }: ControlParts) {
+export function configHandlers({ store, random }: ControlParts) {
   return {
     async createConfig({ spec }: CreateConfigRequest): Promise<Config> {
       validateConfigSpec(spec)

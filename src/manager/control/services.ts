@@ -47,7 +47,7 @@ const MODE_NAMES: Readonly<Record<string, string>> = {
   globalJob: 'global-job',
 }
 
-export function serviceVerbs({ store, clock, random }: ControlParts) {
+export function serviceHandlers({ store, clock, random }: ControlParts) {
   return {
     async createService({ spec }: CreateServiceRequest): Promise<ServiceReply> {
       validateServiceSpec(spec)

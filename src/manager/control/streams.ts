@@ -16,7 +16,7 @@ const ACTION_KINDS = {
   remove: StoreActionKind.REMOVE,
 } as const
 
-export function streamVerbs({ store, logBroker }: ControlParts) {
+export function streamHandlers({ store, logBroker }: ControlParts) {
   return {
     /** Ends when the client disconnects. A client that reads too slowly gets the error `watch-overrun`. */
     async watch(request: WatchRequest, replies: MessageSink<WatchEvent>, call: CallContext): Promise<void> {

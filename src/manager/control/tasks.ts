@@ -14,7 +14,7 @@ const FILTER_KEYS = ['id', 'name', 'label', 'service', 'node', 'desired-state', 
 /** Matches `web.1`. Names of services contain no dots. */
 const SLOT = /^([^.]+)\.([1-9]\d{0,9})$/
 
-export function taskVerbs({ store }: ControlParts) {
+export function taskHandlers({ store }: ControlParts) {
   return {
     async getTask({ reference }: GetRequest): Promise<Task> {
       return store.view((view) => redactTask(findTask(view, reference)))

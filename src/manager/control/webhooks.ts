@@ -10,7 +10,7 @@ import { find } from './references.ts'
 /** Per service. Each call is written to the Raft log and causes a request to the registry. */
 const CALLS = { perSecond: 1, burst: 30, maxKeys: 10_000 }
 
-export function webhookVerbs({ store, random }: ControlParts) {
+export function webhookHandlers({ store, random }: ControlParts) {
   return {
     /** Returns the service's token. Creates it on the first call. */
     issueWebhook({ reference, rotate }: WebhookRequest): Promise<Webhook> {

@@ -10,11 +10,11 @@
  *
  * The handlers run only on the leader (see rpc/authorisation.ts). `createRoleManager` creates a loop of the leader.
  */
-export { checkSpec, createClusterVerbs, type ClusterVerbs } from './cluster-verbs.ts'
+export { checkSpec, createClusterHandlers, type ClusterHandlers } from './cluster-handlers.ts'
 export { completeSpec, newCluster, newFirstNode, type ClusterSeed, type FirstNode } from './cluster-objects.ts'
 export { createMembershipHandlers } from './joins.ts'
 export { nodeName } from './node-filters.ts'
-export { createNodeVerbs, withManagerStatus, type NodeVerbs } from './node-verbs.ts'
+export { createNodeHandlers, withManagerStatus, type NodeHandlers } from './node-handlers.ts'
 export { resolveNode } from './references.ts'
 export { createRoleManager } from './role-manager.ts'
 export { planRoles, type RoleStep } from './role-plan.ts'

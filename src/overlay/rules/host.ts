@@ -396,5 +396,5 @@ function postroutingRules(
   ]
 }
 
-/** How other machines reach the containers of a bridge network. See docs/networks.md. */
+/** How other machines reach the containers of a bridge network. See docs/network-options.md. */
 export type GatewayMode = 'nat' | 'nat-unprotected' | 'routed' | 'isolated'

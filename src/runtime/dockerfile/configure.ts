@@ -47,7 +47,11 @@ export interface Configured {
 
 const bad = (message: string): Error => invalidArgument('bad-instruction', message)
 
-/** @throws invalid-argument `bad-instruction`, `bad-substitution` */
+/**
+ * Applies an instruction to the image's config. It is one long switch, so that all instructions are in one place.
+ *
+ * @throws invalid-argument `bad-instruction`, `bad-substitution`
+ */
 export function configure(
   config: ImageConfig,
   instruction: ConfigInstruction,

@@ -24,9 +24,9 @@ import { createCaHandlers } from '../../../src/manager/ca/service.ts'
 import { requestFirstCertificate, requestRenewal } from '../../../src/manager/ca/index.ts'
 import {
   completeSpec,
-  createClusterVerbs,
+  createClusterHandlers,
   createMembershipHandlers,
-  createNodeVerbs,
+  createNodeHandlers,
   newCluster,
   newFirstNode,
 } from '../../../src/manager/membership/index.ts'
@@ -145,7 +145,7 @@ describe('the control port', () => {
           mount(MembershipService, createMembershipHandlers({ store, raft, logger, recoveredAtMs: 0 })),
           {
             definition: { getCluster: ControlService.getCluster, updateCluster: ControlService.updateCluster },
-            handlers: { ...createClusterVerbs({ store, clock, random: systemRandom }) },
+            handlers: { ...createClusterHandlers({ store, clock, random: systemRandom }) },
           },
         ],
       },
@@ -409,7 +409,7 @@ describe('the control port', () => {
       view.update('cluster', { ...cluster, spec: { ...cluster.spec!, nodeCertExpiryMs: HOUR_MS } })
     })
     await requestRenewal([address], long, CLUSTER_ID)
-    await createNodeVerbs({ store, clock, raft }).removeNode(
+    await createNodeHandlers({ store, clock, raft }).removeNode(
       { reference: nodeId, force: true },
       { caller: { kind: 'local' }, signal: new AbortController().signal },
     )

@@ -17,7 +17,7 @@ import { issuerOf, leadsTo, normalPem } from '../../../src/base/certificate-chai
 import { identityOfPem } from '../../../src/manager/ca/index.ts'
 import { issuingRoot } from '../../../src/manager/ca/issuance.ts'
 import { createCaHandlers } from '../../../src/manager/ca/service.ts'
-import { createClusterVerbs } from '../../../src/manager/membership/index.ts'
+import { createClusterHandlers } from '../../../src/manager/membership/index.ts'
 import type { CallContext } from '../../../src/manager/rpc/contract.ts'
 import { RotatingCredentials } from '../../../src/manager/rpc/index.ts'
 import { createStore } from '../../../src/manager/store/index.ts'
@@ -64,7 +64,7 @@ async function serving(made: Bootstrapped) {
     managers: () => ({ managers: [] }),
     confirm: async () => undefined,
   })
-  const verbs = createClusterVerbs({ store, clock, random: systemRandom, credentials })
+  const handlers = createClusterHandlers({ store, clock, random: systemRandom, credentials })
   const cluster = (): Cluster => {
     const found = store.view((view) => view.cluster())
     if (!found) throw new Error('there is no cluster')
@@ -73,7 +73,7 @@ async function serving(made: Bootstrapped) {
   return {
     cluster,
     update: (change: Partial<ClusterSpec>) =>
-      verbs.updateCluster(
+      handlers.updateCluster(
         {
           version: cluster().meta?.version ?? 0,
           spec: ClusterSpec.fromPartial({ ...cluster().spec, ...change }),

@@ -16,8 +16,8 @@ import { silentLogger } from '../../../../src/base/logger.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { createAllocator } from '../../../../src/manager/allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop } from '../../../../src/manager/automation/index.ts'
-import { serviceVerbs } from '../../../../src/manager/control/services.ts'
-import { createWebhookHandlers, webhookVerbs } from '../../../../src/manager/control/webhooks.ts'
+import { serviceHandlers } from '../../../../src/manager/control/services.ts'
+import { createWebhookHandlers, webhookHandlers } from '../../../../src/manager/control/webhooks.ts'
 import { UsageTable } from '../../../../src/manager/dispatcher/usage.ts'
 import { createOrchestration } from '../../../../src/manager/orchestrator/index.ts'
 import { createScheduler } from '../../../../src/manager/scheduler/index.ts'
@@ -63,8 +63,8 @@ export class Leader {
     logBroker: { logs: () => Promise.resolve() },
   }
   readonly control = {
-    ...serviceVerbs(this.#parts),
-    ...webhookVerbs(this.#parts),
+    ...serviceHandlers(this.#parts),
+    ...webhookHandlers(this.#parts),
     ...createWebhookHandlers(this.#parts),
   }
   /** Returns the digit of the digest that the tag has. */

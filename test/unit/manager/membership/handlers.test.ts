@@ -15,8 +15,8 @@ import { systemRandom } from '../../../../src/base/ids.ts'
 import { createRequest, createRoot, rootSigner } from '../../../../src/manager/ca/authority.ts'
 import {
   completeSpec,
-  createClusterVerbs,
-  createNodeVerbs,
+  createClusterHandlers,
+  createNodeHandlers,
   newCluster,
   newFirstNode,
   writeRole,
@@ -82,8 +82,8 @@ async function setUp(members: readonly MemberStatus[] = [leader]) {
     clock,
     store,
     removed,
-    nodes: createNodeVerbs({ store, clock, raft }),
-    cluster: createClusterVerbs({ store, clock, random: systemRandom }),
+    nodes: createNodeHandlers({ store, clock, raft }),
+    cluster: createClusterHandlers({ store, clock, random: systemRandom }),
     addWorker: (id: string, state: NodeState) => addWorker(store, id, state, certificatePem),
   }
 }

@@ -26,9 +26,9 @@ export interface ClusterVerbComponents {
   readonly credentials?: CredentialSource
 }
 
-export type ClusterVerbs = Pick<Handlers<typeof ControlService>, 'getCluster' | 'updateCluster'>
+export type ClusterHandlers = Pick<Handlers<typeof ControlService>, 'getCluster' | 'updateCluster'>
 
-export function createClusterVerbs(components: ClusterVerbComponents): ClusterVerbs {
+export function createClusterHandlers(components: ClusterVerbComponents): ClusterHandlers {
   const { store, random, clock, credentials } = components
   const roots = { random, nowMs: () => clock.wallMs(), ...(credentials ? { credentials } : {}) }
   return {

@@ -31,9 +31,9 @@ export interface NodeVerbComponents {
   readonly raft: Pick<RaftNode, 'status' | 'removeMember'>
 }
 
-export type NodeVerbs = Pick<Handlers<typeof ControlService>, 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'>
+export type NodeHandlers = Pick<Handlers<typeof ControlService>, 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'>
 
-export function createNodeVerbs(components: NodeVerbComponents): NodeVerbs {
+export function createNodeHandlers(components: NodeVerbComponents): NodeHandlers {
   const { store, raft } = components
   return {
     listNodes: async (request) => {
