@@ -63,7 +63,12 @@ function choosePorts(
   current: readonly PortConfig[],
   allocations: Allocations,
 ): readonly PortConfig[] | undefined {
-  const spare = current.filter((port) => port.mode === PublishMode.INGRESS)
+  const isFixed = (protocol: PortConfig['protocol'], published: number): boolean =>
+    wanted.some((port) => port.protocol === protocol && port.publishedPort === published)
+  // A port that the spec names cannot also serve an entry that leaves the choice to the cluster.
+  const spare = current.filter(
+    (port) => port.mode === PublishMode.INGRESS && !isFixed(port.protocol, port.publishedPort),
+  )
   const ports: PortConfig[] = []
   for (const port of wanted) {
     if (port.mode === PublishMode.HOST || port.publishedPort !== 0) {

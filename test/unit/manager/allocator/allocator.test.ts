@@ -343,6 +343,17 @@ test('published ports are chosen from 30000 on, kept over updates, and freed wit
   await cluster.stop()
 })
 
+test('a chosen port differs from the fixed ports of the same service', async () => {
+  const cluster = await started()
+  const ports = [5_005, 0, 0, 30_000].map((publishedPort) => ({ targetPort: 80, publishedPort }))
+  const { endpoint } = await service(cluster, 'one', { endpoint: { ports } })
+  assert.deepEqual(
+    endpoint?.ports.map((port) => port.publishedPort),
+    [5_005, 30_001, 30_002, 30_000],
+  )
+  await cluster.stop()
+})
+
 test('dnsrr has no virtual IP, and leaving a network frees its virtual IP', async () => {
   const cluster = await started()
   await network(cluster, 'a')
