@@ -361,6 +361,7 @@ function agentOf(parts: Parts): ClusterWorker {
         peers: (nodes, ticket) => blobs.sources(nodes, ticket),
       }),
       describeNode: () => descriptionOf(parts),
+      onLeave: () => engine.leaveClusterNetworks(),
     },
     { dataRoot },
   )

@@ -200,6 +200,8 @@ export interface ContainerEngine {
 
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
   disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
+  /** Disconnects the containers of users from the cluster's networks. Only logs failures. */
+  leaveClusterNetworks(): Promise<void>
 
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void

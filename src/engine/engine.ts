@@ -35,7 +35,7 @@ import {
   DEFAULT_RUNTIMES,
   type EngineOptions,
 } from './components.ts'
-import { connectNetwork, disconnectNetwork } from './network/connections.ts'
+import { connectNetwork, disconnectNetwork, leaveClusterNetworks } from './network/connections.ts'
 import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, nowNs, remappingOf, timed, type EngineContext } from './context.ts'
 import type {
@@ -438,6 +438,10 @@ export class Engine implements ContainerEngine {
 
   async disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void> {
     return disconnectNetwork(this.#context, this.#get(reference), network, force)
+  }
+
+  leaveClusterNetworks(): Promise<void> {
+    return leaveClusterNetworks(this.#context)
   }
 
   events(listener: (event: EngineEvent) => void): () => void {

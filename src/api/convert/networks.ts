@@ -76,6 +76,7 @@ const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
 function clusterNetworkToJson(network: Network): NetworkResource {
   const { spec } = network
   const ipam = network.ipam ?? spec?.ipam
+  const ipamOptions = spec?.ipam?.driver?.options ?? {}
   const vni: Readonly<Record<string, string>> = network.vni > 0 ? { [VNI_OPTION]: String(network.vni) } : {}
   return {
     Name: spec?.annotations?.name ?? '',
@@ -87,7 +88,7 @@ function clusterNetworkToJson(network: Network): NetworkResource {
     EnableIPv6: spec?.ipv6 ?? false,
     IPAM: {
       Driver: ipam?.driver?.name || 'default',
-      Options: null,
+      Options: Object.keys(ipamOptions).length > 0 ? ipamOptions : null,
       Config: (ipam?.configs ?? []).map(ipamConfigToJson),
     },
     Internal: spec?.internal ?? false,

@@ -1,7 +1,7 @@
 /**
  * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.55.
  */
-import { EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
+import { conflict, EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'
 import type {
   NetworkConnectRequest,
@@ -166,9 +166,7 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
   const request = withDefaults(sent, deps.defaults ?? new Map())
   if ((request.Name ?? '').trim() === '') throw invalidArgument('name-missing', 'network name is required')
   const shared = request.Driver === 'overlay' || request.Scope === 'swarm' || request.Ingress === true
-  const id = shared
-    ? await createShared(ctx, deps, request)
-    : (await deps.plane.createNetwork(localNetworkRequest(request))).id
+  const id = await (shared ? createShared : createLocal)(ctx, deps, request)
   if (!shared)
     deps.emit(networkEvent(deps, 'create', { id, name: request.Name ?? '', type: request.Driver || 'bridge' }))
   ctx.json(201, { Id: id, Warning: '' })
@@ -176,15 +174,27 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
 
 function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: NetworkCreateRequest): Promise<string> {
   const cluster = deps.requireCluster()
-  if (deps.plane.networks().some((network) => network.scope === 'local' && network.name === request.Name)) {
-    throw new EssaimError({
-      class: 'conflict',
-      code: 'network-name-taken',
-      message: `network with name ${request.Name ?? ''} already exists`,
-    })
-  }
+  if (deps.plane.networks().some((network) => network.scope === 'local' && network.name === request.Name))
+    throw nameTaken(request)
   return cluster.create(request, ctx.signal)
 }
+
+/** Time limit for asking the managers about a name. Local networks must not depend on their majority. */
+const NAME_CHECK_MS = 2_000
+
+async function createLocal(ctx: RouteContext, deps: NetworkRouteDeps, request: NetworkCreateRequest): Promise<string> {
+  const signal = AbortSignal.any([ctx.signal, AbortSignal.timeout(NAME_CHECK_MS)])
+  const shared = await deps
+    .cluster()
+    ?.get(request.Name ?? '', signal)
+    .catch(() => undefined)
+  if (shared !== undefined && shared.Name === request.Name && !PREDEFINED.includes(shared.Name))
+    throw nameTaken(request)
+  return (await deps.plane.createNetwork(localNetworkRequest(request))).id
+}
+
+const nameTaken = ({ Name = '' }: NetworkCreateRequest): EssaimError =>
+  conflict('network-name-taken', `network with name ${Name} already exists`)
 
 async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   const request = (await bodyOf(ctx, 'POST /networks/{id}/connect')) as NetworkConnectRequest

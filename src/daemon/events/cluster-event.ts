@@ -78,7 +78,8 @@ function serviceChanges(before: Service, after: Service): Attributes | undefined
   const changes = {
     ...change('image', left.Spec.TaskTemplate?.ContainerSpec?.Image, right.Spec.TaskTemplate?.ContainerSpec?.Image),
     ...change('replicas', replicas(left), replicas(right)),
-    ...change('updatestate', left.UpdateStatus?.State, right.UpdateStatus?.State),
+    // A change that needs no update clears the state, which is not worth a mention.
+    ...(right.UpdateStatus && change('updatestate', left.UpdateStatus?.State, right.UpdateStatus.State)),
     ...automationAttributes(before, after),
   }
   return before.specVersion === after.specVersion && Object.keys(changes).length === 0 ? undefined : changes

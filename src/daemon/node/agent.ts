@@ -49,6 +49,8 @@ export interface ClusterWorkerComponents {
   executor(context: ExecutorContext): Executor
   readonly describeNode: WorkerComponents['describeNode']
   readonly overrides?: WorkerComponents['overrides']
+  /** Called when the node leaves its cluster, while it still has the cluster's networks. */
+  onLeave?(): Promise<void>
   /** Receives each new identity before the worker does. */
   readonly blobs: Pick<BlobExchange, 'become'>
 }
@@ -162,6 +164,7 @@ export class ClusterWorker {
   }
 
   async #leave(): Promise<void> {
+    await this.#components.onLeave?.()
     await this.#worker?.leave()
     await this.#worker?.stop()
     this.#worker = undefined

@@ -156,6 +156,22 @@ export async function disconnectNetwork(
   if (container.running && known) publishEvent(context, container, 'disconnect', known)
 }
 
+/**
+ * Disconnects running containers from the networks of the cluster that this node leaves. Otherwise they would keep
+ * interfaces that lead nowhere, and could not start again.
+ */
+export async function leaveClusterNetworks(context: EngineContext): Promise<void> {
+  const { plane, logger } = context.options
+  for (const container of [...context.directory.all()]) {
+    for (const { networkId } of container.progress.attachments ?? []) {
+      const network = { id: networkId, name: plane.network(networkId)?.name ?? networkId }
+      await disconnectNetwork(context, container, network, false).catch((error: unknown) =>
+        logger.warn({ id: container.id, networkId, error }, 'a container stays on a network of the cluster'),
+      )
+    }
+  }
+}
+
 /** Throws if the container is being removed. @throws conflict `container-removing` */
 function refuseRemoved(container: Container): void {
   if (container.removing)

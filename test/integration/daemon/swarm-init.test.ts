@@ -87,3 +87,15 @@ test('a created container can join an overlay that its node does not use yet', L
   await docker('network connect later made')
   assert.match(await docker('start -a made'), /inet 10\.77\.0\./)
 })
+
+test('a running container is disconnected from an overlay when its node leaves the cluster', LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  await docker('run -d --name stays --network bridge box:1 nc -ll -p 80 -e echo')
+  await docker('network connect later stays')
+  await docker('swarm leave --force')
+  const networks = (): Promise<string> =>
+    docker('inspect stays -f', '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}')
+  await eventually('the disconnection', async () => (await networks()) === 'bridge')
+  assert.doesNotMatch(await docker('exec stays ip address'), /10\.77\.0\./)
+  await docker('restart -t 0 stays')
+})

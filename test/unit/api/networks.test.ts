@@ -219,6 +219,13 @@ describe('networks over the API', () => {
     })
   })
 
+  it('shows the IPAM options of an overlay, and refuses its name for a local network', async () => {
+    const node = new Node()
+    await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay', IPAM: { Options: { a: 'b' } } })
+    assert.partialDeepStrictEqual((await node.ask('GET', '/networks/mesh')).body, { IPAM: { Options: { a: 'b' } } })
+    await assert.rejects(node.ask('POST', '/networks/create', {}, { Name: 'mesh' }), { code: 'network-name-taken' })
+  })
+
   const refusals: readonly [string, object, string][] = [
     ['no name', {}, 'name-missing'],
     ['an overlay without IPv4', { Name: 'x', Driver: 'overlay', EnableIPv4: false }, 'no-ipv4'],

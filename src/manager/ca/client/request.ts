@@ -41,6 +41,8 @@ export interface JoinAttempt {
  * error `clock-is-off` says which clock is wrong.
  */
 export async function requestFirstCertificate(attempt: JoinAttempt, signal?: AbortSignal): Promise<IssuedIdentity> {
+  if (attempt.token === '')
+    throw invalidArgument('invalid-join-token', 'A valid join token is necessary to join this cluster')
   const digest = pinnedDigest(attempt.token)
   return firstAnswer(attempt.addresses, async (address) => {
     const ca = await fetchRoot(address, digest, attempt.nowMs, signal)
