@@ -1,5 +1,7 @@
 /** Rows of `ps`. They follow docker/cli, cli/command/formatter/container.go. */
 import type { ContainerSummary, Port } from '../../engine-api/containers.ts'
+import type { OciPlatform } from '../../engine-api/images.ts'
+import { Stringer } from '../template/functions.ts'
 import { labelFields } from './labels.ts'
 import { renderListing, type Fields } from './listing.ts'
 import { humanDuration, humanSize } from './units.ts'
@@ -53,8 +55,14 @@ function containerFields({ nowMs, noTrunc }: ContainerListOptions): Fields<Conta
           .sort()
           .join(','),
     ],
-    Platform: ['PLATFORM', () => null],
+    Platform: ['PLATFORM', ({ ImageManifestDescriptor }) => platformCell(ImageManifestDescriptor?.platform)],
   }
+}
+
+function platformCell(platform: OciPlatform | undefined): Stringer | null {
+  if (platform === undefined) return null
+  const { architecture, os, variant } = platform
+  return new Stringer([os, architecture, variant].filter(Boolean).join('/'), { architecture, os, variant })
 }
 
 export function cutId(id: string, whole: boolean): string {

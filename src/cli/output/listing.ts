@@ -2,7 +2,7 @@
  * Formats lists for `--format`: `table`, `table TEMPLATE`, `json`, or a template for each row. Follows docker/cli,
  * cli/command/formatter.
  */
-import { jsonOf } from '../template/functions.ts'
+import { jsonOf, type Stringer } from '../template/functions.ts'
 import { compileTemplate } from '../template/index.ts'
 import { renderTable } from './table.ts'
 
@@ -10,7 +10,7 @@ import { renderTable } from './table.ts'
  * The value of a cell. A boolean or null is the same in JSON. A function is a method with one argument for templates,
  * and is omitted in JSON.
  */
-export type Cell = string | boolean | null | ((argument: string) => string)
+export type Cell = string | boolean | null | Stringer | ((argument: string) => string)
 
 /** Maps each name that a template can use to the column's header and the cell's value. */
 export type Fields<Row> = Readonly<

@@ -12,9 +12,21 @@ export function truthOf(value: unknown): boolean {
   return Boolean(value)
 }
 
+/** A value that is printed as a text, but has its fields in JSON, like a struct of Go with a method `String`. */
+export class Stringer {
+  readonly text: string
+  readonly toJSON: () => object
+
+  constructor(text: string, fields: object) {
+    this.text = text
+    this.toJSON = () => fields
+  }
+}
+
 /** Formats a value like `%v` of Go's fmt. */
 export function textOf(value: unknown): string {
   if (value === undefined || value === null) return '<no value>'
+  if (value instanceof Stringer) return value.text
   if (Array.isArray(value)) return `[${value.map(textOf).join(' ')}]`
   if (typeof value === 'object') {
     const entries = Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
