@@ -39,6 +39,8 @@ export class CfsslSigner implements AsyncDisposable {
   readonly requests: SignRequest[] = []
   /** If set, the CA misbehaves and signs this subject instead of the requested one. */
   subjectInstead: string | undefined
+  /** If set, it signs with these extensions, in the syntax of openssl. */
+  extensionsInstead: string | undefined
 
   private constructor(dir: string) {
     this.#dir = dir
@@ -149,7 +151,10 @@ export class CfsslSigner implements AsyncDisposable {
     const usages = isCa
       ? 'basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign,cRLSign\n'
       : `basicConstraints=critical,CA:FALSE\nextendedKeyUsage=serverAuth,clientAuth\nsubjectAltName=${names}\n`
-    writeFileSync(file('in.ext'), `${usages}subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n`)
+    writeFileSync(
+      file('in.ext'),
+      `${this.extensionsInstead ?? usages}subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n`,
+    )
     const parts = [
       ...(request.subject.names ?? []).flatMap((each) => Object.entries(each)),
       ['CN', request.subject.CN] as const,

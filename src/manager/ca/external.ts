@@ -7,7 +7,7 @@ import { request as httpsRequest } from 'node:https'
 import { connect } from 'node:tls'
 import { internalError, messageOf, unavailable } from '../../base/errors.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
-import { unitOfRole } from '../rpc/identity.ts'
+import { MANAGER_UNIT, unitOfRole } from '../rpc/identity.ts'
 import type { LeafSubject, Signer } from './authority.ts'
 import { certificatesOf, leadsTo, normalPem } from '../../base/certificate-chain.ts'
 
@@ -103,7 +103,8 @@ async function askAll(
 }
 
 function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
-  const legacy = certificatesOf(pem)[0]?.toLegacyObject().subject as
+  const [signed] = certificatesOf(pem)
+  const legacy = signed?.toLegacyObject().subject as
     { readonly CN?: unknown; readonly OU?: unknown; readonly O?: unknown } | undefined
   const named =
     legacy?.CN === subject.nodeId && legacy.OU === unitOfRole(subject.role) && legacy.O === subject.clusterId
@@ -111,6 +112,12 @@ function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
     throw internalError(
       'external-ca-refused',
       'the external CA signed a certificate with a different subject than requested',
+    )
+  // The node wrote the request, and a CA may copy extensions from it. Agents know a manager by its DNS name.
+  if (signed?.ca === true || (subject.role === 'worker' && signed?.checkHost(MANAGER_UNIT) !== undefined))
+    throw internalError(
+      'external-ca-refused',
+      'the external CA gave the node the rights of a CA or a manager: its profile must not copy extensions of requests',
     )
   if (!leadsTo(pem, rootPem))
     throw internalError(

@@ -138,6 +138,15 @@ describe('an external CA', () => {
     await join()
   })
 
+  test('must not give a worker the rights of a CA or the name of a manager', async (t) => {
+    const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
+    t.after(() => (signer.extensionsInstead = undefined))
+    for (const extensions of ['basicConstraints=CA:TRUE\n', 'subjectAltName=DNS:swarm-manager\n']) {
+      signer.extensionsInstead = extensions
+      await assert.rejects(join(), { code: 'external-ca-refused', message: /the rights of a CA or a manager/ })
+    }
+  })
+
   test('with an untrusted root is refused', async () => {
     await using other = await CfsslSigner.start('Other Root')
     await assert.rejects(
