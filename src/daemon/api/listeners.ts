@@ -9,7 +9,7 @@ import type { ApiServer } from '../../api/server.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { TlsSettings } from '../config/configuration.ts'
-import { refuseWebPages } from './web-pages.ts'
+import { refuseOtherSites, refuseWebPages } from './web-pages.ts'
 
 /** Docker's ports for the Engine API. */
 const PLAIN_PORT = 2375
@@ -58,15 +58,17 @@ export async function openListeners(options: ListenerOptions, api: ApiServer, lo
             ? createHttpServer({ ...api.httpOptions, keepAlive: true })
             : answerPlainHttp(createHttpsServer({ ...api.httpOptions, ...plan.tls, keepAlive: true }))
         // A socket passed by systemd may be Unix or TCP. This is known only after `listen`.
-        let reachableByBrowsers = plan.tls?.requestCert !== true
+        let reachableByBrowsers = true
         api.serve(server, {
           admit: (request) => {
-            if (reachableByBrowsers) refuseWebPages(request)
+            if (!reachableByBrowsers) return
+            refuseOtherSites(request)
+            if (plan.tls?.requestCert !== true) refuseWebPages(request)
           },
         })
         if (plan.socketPath !== undefined) await clearStaleSocket(plan.socketPath)
         await listen(server, plan.listen, host)
-        reachableByBrowsers &&= isTcp(server)
+        reachableByBrowsers = isTcp(server)
         if (plan.socketPath !== undefined) protectSocket(plan.socketPath, options.group)
         open.push({ server, address: host, ...(plan.socketPath === undefined ? {} : { socketPath: plan.socketPath }) })
         logger.info({ host }, 'API listens')

@@ -1,5 +1,5 @@
 /**
- * Refuses requests from web pages to an API on TCP without client certificates.
+ * Refuses requests from web pages to an API on TCP.
  *
  * A web page can make the browser send requests to any port that the user's machine reaches. If it sends them directly,
  * `Origin` names the page. If the page's own domain was changed to resolve to this machine (DNS rebinding), `Host`
@@ -14,6 +14,18 @@ import { DOWNLOAD_HEADER } from '../../runtime/registry/index.ts'
 
 /** Domains in which nobody can register a name. Source: RFC 6761, RFC 6762, RFC 8375, and ICANN for `internal`. */
 const LOCAL_DOMAIN = /\.(?:localhost|local|internal|home\.arpa)$/
+
+/**
+ * Throws if the browser says that a page of another origin caused the request. This also covers images and scripts,
+ * which have no `Origin`, and a browser that has a client certificate. Source: W3C, Fetch Metadata Request Headers.
+ *
+ * @throws permission-denied `foreign-origin`
+ */
+export function refuseOtherSites({ headers }: IncomingMessage): void {
+  const site = headers['sec-fetch-site']
+  if (site === 'cross-site' || site === 'same-site')
+    throw permissionDenied('foreign-origin', `requests from web pages are refused (Sec-Fetch-Site: ${site})`)
+}
 
 /**
  * Throws if a web page sent the request, or if a Dockerfile made essaimd send it.
