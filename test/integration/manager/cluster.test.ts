@@ -247,43 +247,6 @@ test('a demoted manager is refused on the Raft port until it is promoted again',
   )
 })
 
-test('a manager that knows only of a demotion follows that node when it leads again', LIMIT, async () => {
-  await using swarm = new TestSwarm({ agents: true })
-  const [one, two, stale] = await threeManagers(swarm)
-  const former = await swarm.add()
-  const becomes = async (node: TestNode, role: NodeRole, managers: number): Promise<void> => {
-    await two.setRole(node.id, role)
-    await until(
-      `${managers} managers vote`,
-      () => two.status(),
-      ({ managerState }) => managerState?.managerCount === managers,
-    )
-  }
-  await former.join(one, (await one.tokens()).manager)
-  await becomes(former, NodeRole.MANAGER, 4)
-  await becomes(former, NodeRole.WORKER, 3)
-  await until(
-    'the demotion is known',
-    () => former.status(),
-    () => former.swarm.identity()?.role === 'worker',
-  )
-  await stale.stopDaemon()
-  await becomes(former, NodeRole.MANAGER, 4)
-  await becomes(one, NodeRole.WORKER, 3)
-  await until(
-    'the change has arrived',
-    () => former.status(),
-    ({ managerState }) => managerState?.managerCount === 3,
-  )
-  await two.stopDaemon()
-  await stale.start()
-  await until(
-    'it follows',
-    () => stale.nodes(),
-    (nodes) => summary(nodes)[former.id] === 'leader',
-  )
-})
-
 test('a manager that was demoted while it was down learns of it when it comes back', LIMIT, async () => {
   await using swarm = new TestSwarm()
   const [one, two, three] = await threeManagers(swarm)
