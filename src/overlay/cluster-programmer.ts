@@ -13,7 +13,7 @@ import type { FlowsToEnd } from './store.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
 
-/** A change after a pause of this length is programmed at once. Others wait as long, and are programmed together. */
+/** Pause after each programming. Changes during the pause wait for its end, and are programmed together. */
 const MERGE_MS = 50
 /** Delay before the same state is programmed again after a failure. The retry starts from the kernel's actual state. */
 const RETRY_MS = 2_000
@@ -78,7 +78,8 @@ export class ClusterProgrammer {
       for (const endpoint of next?.endpoints ?? [])
         for (const address of addressesOf(next, endpoint)) this.#ended.delete(address)
     state.setCluster(next)
-    this.schedule(clock.monotonicMs() - this.#idleSinceMs < MERGE_MS ? MERGE_MS : 0)
+    const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
+    this.schedule(Math.max(0, MERGE_MS - pausedMs))
   }
 
   /** Notes the addresses of endpoints that were serving before and are not any more. */

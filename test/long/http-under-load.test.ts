@@ -47,6 +47,7 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
   for (const url of urls) await eventually(url, async () => (await cluster.curl(url, '--insecure')) === 'v1')
 
   using load = startLoad(cluster, urls)
+  const startMs = performance.now()
   for (let version = 2; version <= UPDATES + 1; version += 1) await rollOut(manager, version)
 
   await manager.docker('node', 'update', '--availability', 'drain', 'm1')
@@ -65,7 +66,10 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
   for (let change = 1; change <= ROUTE_CHANGES; change += 1) await changeRoutes(cluster, manager, change)
 
   const { answered, skipped, failures, bodies, losses } = await load.stop()
-  t.diagnostic(`${answered} requests were answered; ${skipped} were not sent because the machine was too busy`)
+  const rate = Math.round(answered / ((performance.now() - startMs) / 1_000))
+  t.diagnostic(
+    `${answered} requests were answered (${rate}/s); ${skipped} were not sent because the machine was too busy`,
+  )
   assert.deepEqual(failures, {}, JSON.stringify(losses))
   assert.equal(Object.keys(bodies).length, UPDATES + 1)
 })
