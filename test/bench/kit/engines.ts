@@ -31,8 +31,12 @@ const NEWLINE = 10
 /** `scripts/install-test-packages.sh bench` unpacks dockerd 26.1 and containerd of Debian 13 here. */
 export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
 
+/** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd 20.10. */
+const OTHER_BUILD = process.env['ESSAIM_PEER']
+
 const COMMANDS = {
-  essaimd: [join(process.env['ESSAIM_ROOT'] ?? ROOT, 'bin/essaimd')],
+  essaimd: [join(ROOT, 'bin/essaimd')],
+  other: [join(OTHER_BUILD ?? '', 'bin/essaimd')],
   dockerd: ['/usr/sbin/dockerd'],
   dockerd26: ['env', `PATH=${DOCKERD_26}/sbin:${DOCKERD_26}/bin:${process.env['PATH']}`, 'dockerd'],
 }
@@ -197,7 +201,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     const archive = await busyboxArchive(folder)
     const ours = await add('essaimd', archive)
     // With ours alone nobody asks for the peer.
-    const peer = options.peer === false ? ours : await add('dockerd', archive)
+    const peer = options.peer === false ? ours : await add(OTHER_BUILD === undefined ? 'dockerd' : 'other', archive)
     return {
       ours,
       peer,
