@@ -3,8 +3,8 @@
  *
  *     node load-client.ts <requests per second> <keep-alive connections> <url> …
  *
- * Half of the requests use a new connection, and half use keep-alive. Slow responses do not lower the rate. No request
- * is retried.
+ * Some requests use a new connection, and the others use keep-alive. Slow responses do not lower the rate. No request is
+ * retried.
  */
 import * as http from 'node:http'
 import * as https from 'node:https'
@@ -39,7 +39,10 @@ const MAX_LOSSES = 20
 
 const [rate = '500', kept = '10', ...urls] = process.argv.slice(2)
 const perTick = (Number(rate) * TICK_MS) / 1_000
-const { Agent, get } = urls[0]?.startsWith('https:') === true ? https : http
+const isTls = urls[0]?.startsWith('https:') === true
+const { Agent, get } = isTls ? https : http
+/** With a TLS handshake for every second request, two processors reach only 320 requests/s. */
+const requestsPerNewConnection = isTls ? 5 : 2
 // One context for all connections: a new one costs more than the handshake.
 const tls = { rejectUnauthorized: false, secureContext: createSecureContext() }
 const fresh = new Agent({ ...tls, keepAlive: false })
@@ -114,7 +117,7 @@ const timer = setInterval(() => {
     }
     asked += 1
     const url = urls[asked % urls.length]
-    if (url !== undefined) ask(url, asked % 2 === 0 ? fresh : keeping)
+    if (url !== undefined) ask(url, asked % requestsPerNewConnection === 0 ? fresh : keeping)
   }
 }, TICK_MS)
 

@@ -29,6 +29,8 @@ fd-hard-limit 65536
 hard-stop-after 6h
 max-spread-checks 10ms
 tune.bufsize ${BUFFER_BYTES}
+# Looking a result up in this cache takes longer than comparing with the one pattern that a condition has.
+tune.pattern.cache-size 0
 # For normalize-uri.
 expose-experimental-directives
 # HAProxy's own HTTP client is unused. Without this line, it reads all authorities of the system at each start.

@@ -3,7 +3,7 @@ import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
 import { ambiguityRules, matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
-import { word } from './syntax.ts'
+import { matches, word } from './syntax.ts'
 
 export interface Listeners {
   /** 0 if the proxy must not listen for the scheme. */
@@ -32,6 +32,24 @@ const NO_TUNNELS = [
   'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
 ]
 
+const WAITS = '{ var(txn.route) -m end :waits }'
+
+/**
+ * Most requests need none of the rules for tunnels, odd paths, `/.well-known/` and idle services. Those rules would
+ * cost them a twentieth of the proxy's time.
+ */
+const IS_ORDINARY = [
+  `!${matches('path', 'reg', String.raw`[%;\x5C]|/[/.]`)}`,
+  '!METH_CONNECT !{ req.hdr(upgrade) -m found }',
+  `!${WAITS}`,
+].join(' ')
+
+const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
+const ANSWER_CHALLENGE = [
+  `http-request return content-type text/plain lf-string %[${CHALLENGE}]`,
+  `if { path -m beg ${CHALLENGE_PATH} } { ${CHALLENGE} -m found }`,
+].join(' ')
+
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
 export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
@@ -40,7 +58,7 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
   return [
     ...SCHEMES.flatMap((scheme) => [
-      ...frontend(scheme, listeners, [...matching[scheme], ...ambiguityRules(routes, scheme)]),
+      ...frontend(scheme, listeners, routes),
       ...successor(scheme),
       ...tracer(scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
@@ -61,31 +79,34 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
   ]
 }
 
-function frontend(scheme: Scheme, listeners: Listeners, matching: readonly string[]): readonly string[] {
+function frontend(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   const port = listeners.ports[scheme]
   const tls = scheme === 'https' ? ` ssl crt-list ${CERTIFICATE_LIST} alpn h2,http/1.1` : ''
-  const challenge = `path,concat(?),map_beg(${TABLE_FILE})`
-  const isChallenge = `{ path -m beg ${CHALLENGE_PATH} } { ${challenge} -m found }`
+  const matching = matchingRules(routes, scheme)
   return [
     `frontend ${scheme}`,
     ...(port === 0 ? [] : [`bind 0.0.0.0:${port}${listeners.hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]),
     `bind unix@${scheme}.sock mode 666 accept-proxy`,
     'log ring@requests len 2048 local0',
     `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
-    ...NO_TUNNELS,
+    // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
     'http-request allow if { stopping }',
-    ...(scheme === 'http'
-      ? [`http-request return content-type text/plain lf-string %[${challenge}] if ${isChallenge}`]
-      : []),
-    ...NORMALISATION,
     ...forwardingHeaders(scheme, listeners),
-    `acl webhook path -m beg ${WEBHOOK_PATH}`,
-    'http-request allow if webhook',
     ...matching,
-    'http-request lua.wait_for_task if { var(txn.route) -m end :waits } { var(txn.route),field(1,:),nbsrv eq 0 }',
-    `use_backend successor-${scheme} if { stopping }`,
-    'use_backend webhooks if webhook',
-    'use_backend %[var(txn.route),field(1,:)]',
+    `http-request allow if ${IS_ORDINARY}`,
+    ...NO_TUNNELS,
+    ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
+    ...NORMALISATION,
+    `acl webhook path -m beg ${WEBHOOK_PATH}`,
+    'http-request set-var(txn.route) str(webhooks) if webhook',
+    'http-request allow if webhook',
+    // The path may have changed.
+    ...matching,
+    ...ambiguityRules(routes, scheme),
+    `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
+    // The process may have been replaced while the request waited.
+    'http-request unset-var(txn.route) if { stopping }',
+    `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
   ]
 }
 

@@ -30,11 +30,11 @@ interface Reading {
   readonly path: string
   readonly key: string
   readonly result: string
-  /** The requests to which it applies. */
+  /** The requests to which it applies. '' for all. */
   readonly condition: string
 }
 
-const LITERAL: Reading = { path: 'path', key: 'txn.key', result: 'txn.route', condition: 'TRUE' }
+const LITERAL: Reading = { path: 'path', key: 'txn.key', result: 'txn.route', condition: '' }
 /** As some applications see it: `%2F` and a backslash are slashes, and `;` starts a parameter that does not count. */
 const LOOSE: Reading = {
   path: 'var(txn.loose)',
@@ -134,11 +134,12 @@ export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): 
 
 function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: Reading): readonly string[] {
   const { path, result, key, condition } = reading
+  const suffix = condition && ` if ${condition}`
   const unrouted = `unrouted-${scheme}:${-PRIORITY_LIMIT - 1}`
   const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
   return [
-    `http-request set-var-fmt(${key}) ${scheme}:%[var(txn.host)]:%[${path}]? if ${condition}`,
-    `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted}) if ${condition}`,
+    `http-request set-var-fmt(${key}) ${scheme}:%[var(txn.host)]:%[${path}]?${suffix}`,
+    `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted})${suffix}`,
     ...others.flatMap((placed) =>
       conditionsOf(placed.route, reading).flatMap((term) => termRules(placed, term, result)),
     ),

@@ -82,16 +82,17 @@ test('only a trusted proxy can set X-Forwarded headers', async () => {
     'x-forwarded-proto': 'https',
     'x-real-ip': '192.0.2.2',
     forwarded: 'x',
+    X_Forwarded_For: '192.0.2.3',
   }
   const seen = async (localAddress: string): Promise<unknown[]> => {
     const request = await received('http://app.test/', { headers, localAddress })
-    return [...Object.keys(headers), 'x-forwarded-host'].map((name) => request.headers[name])
+    return [...Object.keys(headers), 'x-forwarded-host'].map((name) => request.headers[name.toLowerCase()])
   }
   for (const trustedProxies of [[], ['127.0.0.8/32']]) {
     await node.serve([routed('app')], { listeners: { httpPort: 80, httpsPort: 443, trustedProxies } })
-    assert.deepEqual(await seen('127.0.0.9'), ['127.0.0.9', 'http', '127.0.0.9', undefined, 'app.test'])
+    assert.deepEqual(await seen('127.0.0.9'), ['127.0.0.9', 'http', '127.0.0.9', undefined, undefined, 'app.test'])
   }
-  assert.deepEqual(await seen('127.0.0.8'), ['192.0.2.1', 'https', '192.0.2.1', 'x', 'app.test'])
+  assert.deepEqual(await seen('127.0.0.8'), ['192.0.2.1', 'https', '192.0.2.1', 'x', '192.0.2.3', 'app.test'])
   assert.equal((await received('http://app.test/', { host: '::1' })).headers['x-real-ip'], '::1')
 })
 
