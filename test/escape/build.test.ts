@@ -149,9 +149,10 @@ test("RUN gets the host's network only if the user allows it", async () => {
   assert.match(await build('FROM trigger:1'), /network\.host is not allowed/)
 })
 
-test('ADD cannot read from the Engine API on TCP', async () => {
+test('ADD cannot read from the Engine API on TCP, and FROM cannot call it', async () => {
   assert.equal(machine.run('curl', '--silent', `http://${API}/_ping`), 'OK')
   assert.match(await build(`FROM scratch\nADD http://${API}/containers/json /x`), /status code >= 400: 403/)
+  assert.match(await build(`FROM ${API}/x`), /cannot download from the Engine API/)
 })
 
 describe('a step is not taken from the cache of another step', () => {

@@ -100,7 +100,8 @@ test('a manifest cannot attach its own blobs to the layers of another image', as
   assert.match(await pull('claims', config, [gzipSync(base)], claims), /Downloaded newer/)
   assert.match(await pull('base', config, [gzipSync(base)]), /Downloaded newer/)
   await host.call('POST', '/build?t=built', rawTar({ name: 'Dockerfile', data: `FROM ${REGISTRY}/base:1\nUSER a` }))
-  assert.doesNotMatch((await host.call('GET', '/images/built/get')).text, /evil/)
+  for (const name of ['built', `${REGISTRY}/base:1`])
+    assert.doesNotMatch((await host.call('GET', `/images/${name}/get`)).text, /evil/)
 })
 
 test('a list of tags cannot lead to other repositories or bring control characters', async () => {

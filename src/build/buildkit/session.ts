@@ -90,6 +90,8 @@ export class Session {
     this.folderKey = folderKey
     this.#connection = connect('http://session', {
       createConnection: () => socket,
+      // The paths and excluded patterns of a context are sent as headers. Go's servers accept this size.
+      maxSendHeaderBlockLength: 16 << 20,
       settings: { enablePush: false, initialWindowSize: WINDOW_BYTES },
     })
     this.#connection.once('connect', () => this.#connection.setLocalWindowSize(2 * WINDOW_BYTES))

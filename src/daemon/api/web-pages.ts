@@ -28,14 +28,14 @@ export function refuseOtherSites({ headers }: IncomingMessage): void {
 }
 
 /**
- * Throws if a web page sent the request, or if a Dockerfile made essaimd send it.
+ * Throws if a web page sent the request, or if a Dockerfile or a registry made essaimd send it.
  *
  * @throws permission-denied `foreign-host`, `foreign-origin` or `own-download`
  */
 export function refuseWebPages({ headers }: IncomingMessage): void {
   const { host, origin } = headers
   if (headers[DOWNLOAD_HEADER] !== undefined)
-    throw permissionDenied('own-download', 'builds and imports cannot download from the Engine API')
+    throw permissionDenied('own-download', 'builds, imports and pulls cannot download from the Engine API')
   if (host !== undefined && !isOwnName(nameOf(host))) {
     throw permissionDenied('foreign-host', `the Host header "${host}" is not a name of this machine`, {
       hint: 'connect by IP address, add the name to /etc/hosts on this machine, or use --tlsverify',

@@ -192,7 +192,10 @@ async function readDockerManifest(
     if (platform !== undefined && platformFit(platform, platformOf(document)) === undefined) continue
     checkCount(entry.Layers.length, document)
     const layers = entry.Layers.map((path) => fileOf(archive, path))
-    const form = layout.find((other) => other.config.digest === config.digest)?.form
+    const forms = layout.filter((other) => other.config.digest === config.digest)
+    const isNamed = ({ names }: Candidate): boolean =>
+      names.some((name) => entry.RepoTags?.includes(familiarString(name)))
+    const form = (forms.find(isNamed) ?? forms[0])?.form
     candidates.push({
       config,
       document,

@@ -40,7 +40,7 @@ export interface Attestation {
 
 export interface ImageRecord {
   readonly id: string
-  /** The first form is used for serving, saving and displaying the image. */
+  /** The first form is used where no name points to another one. */
   readonly forms: readonly ImageForm[]
   /** Id of the image that this one was committed or built from; '' for none. */
   readonly parent: string

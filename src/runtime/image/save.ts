@@ -29,24 +29,27 @@ export function saveImages(store: ImageStore, references: readonly string[]): Re
 /** Returns the images of the references. A repository without a tag selects all its tags. */
 function selectImages(store: ImageStore, references: readonly string[]): readonly SavedImage[] {
   const selected = new Map<string, SavedImage>()
-  const add = (image: StoredImage, names: readonly ImageReference[]): void => {
-    const entry = selected.get(image.id) ?? { image, names: [] }
+  const add = (image: StoredImage, text: string, names: readonly ImageReference[]): void => {
+    // Only the form that the name points to: anybody may have written the manifests and attestations of the others.
+    const forms = [store.formOf(text, image) ?? []].flat()
+    const key = `${image.id} ${forms[0]?.target.digest ?? ''}`
+    const entry = selected.get(key) ?? { image: { ...image, forms }, names: [] }
     entry.names.push(
       ...names.filter((name) => !entry.names.some((other) => familiarString(other) === familiarString(name))),
     )
-    selected.set(image.id, entry)
+    selected.set(key, entry)
   }
   for (const text of references) {
     const named = nameOf(text)
     const tags =
       named === undefined || named.tag !== undefined || named.digest !== undefined ? [] : tagsOf(store, named)
-    for (const { image, name } of tags) add(image, [name])
+    for (const { image, name } of tags) add(image, familiarString(name), [name])
     if (tags.length > 0) continue
     const image = store.find(text)
     if (image === undefined) throw noSuchImage(text)
     // An id with its algorithm also has the form of a name with a tag.
     const isName = named?.tag !== undefined && named.digest === undefined && !text.startsWith('sha256:')
-    add(image, isName ? [named] : [])
+    add(image, text, isName ? [named] : [])
   }
   return [...selected.values()]
 }

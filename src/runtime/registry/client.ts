@@ -11,6 +11,7 @@ import { ACCEPTED_MANIFESTS } from '../image/manifest.ts'
 import { isTag } from '../image/reference.ts'
 import { Credentials, readText } from './credentials.ts'
 import type { RegistryEndpoint } from './endpoints.ts'
+import { DOWNLOAD_HEADER } from './link-local.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 export interface RegistryRequest {
@@ -86,7 +87,11 @@ export class RegistryClient {
     const home = new URL(this.endpoint.url).origin
     const authorization = await this.#credentials.header(request.scopes, request.signal)
     for (let redirects = 0; redirects <= MOST_REDIRECTS; redirects += 1) {
-      const headers: Record<string, string> = { 'user-agent': this.#userAgent, ...request.headers }
+      const headers: Record<string, string> = {
+        'user-agent': this.#userAgent,
+        [DOWNLOAD_HEADER]: '1',
+        ...request.headers,
+      }
       // Never send the token to another host: storage services refuse it, and they must not learn it.
       if (authorization !== undefined && url.origin === home) headers['authorization'] = authorization
       const answer = await this.#exchange(request, url, headers)

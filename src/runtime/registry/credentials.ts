@@ -6,6 +6,7 @@ import type { Dispatcher } from 'undici'
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError, unauthenticated } from '../../base/errors.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
+import { DOWNLOAD_HEADER } from './link-local.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 /** Lifetime of a token whose answer does not state one. Source: distribution's token specification. */
@@ -100,7 +101,7 @@ export class Credentials {
     const service = challenge.parameters['service'] ?? ''
     const identity = this.#auth.identitytoken
     const method = identity === undefined || identity === '' ? 'GET' : 'POST'
-    const headers: Record<string, string> = {}
+    const headers: Record<string, string> = { [DOWNLOAD_HEADER]: '1' }
     let body: string | null = null
     if (identity !== undefined && identity !== '') {
       headers['content-type'] = 'application/x-www-form-urlencoded'

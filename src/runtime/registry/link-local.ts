@@ -8,7 +8,7 @@ import { BlockList, isIP, type LookupFunction } from 'node:net'
 import type { Dispatcher } from 'undici'
 import { permissionDenied } from '../../base/errors.ts'
 
-/** Marks the requests of downloads. The Engine API refuses them, so that `ADD` cannot read from it. */
+/** Marks the requests of downloads. The Engine API refuses them, so that neither `ADD` nor a registry can call it. */
 export const DOWNLOAD_HEADER = 'essaim-download'
 
 const LINK_LOCAL = new BlockList()

@@ -74,19 +74,19 @@ export async function pushTag(request: PushRequest): Promise<void> {
 
 const withoutIndex = ({ attestations: _, ...form }: ImageForm): ImageForm => ({ ...form, target: form.manifest })
 
-/** Returns a form with compressed layers: the form that was pulled, or a new one. */
+/**
+ * Returns a form with compressed layers: the form that the tag points to, or a new one. Of other forms only the layers
+ * are used, because anybody may have written their manifests and attestations.
+ */
 async function pushableForm(request: PushRequest, lease: Lease): Promise<ImageForm> {
   const { store, image } = request
+  const isReady = ({ layers }: ImageForm): boolean =>
+    layers.every((layer) => isCompressed(layer) && store.content.has(layer.digest))
   const named = store.formOf(familiarString({ ...request.repository, tag: request.tag }), image)
-  const ready = [named ?? [], image.forms]
-    .flat()
-    .find((form) => form.layers.every((layer) => isCompressed(layer) && store.content.has(layer.digest)))
-  if (ready !== undefined) {
-    for (const digest of digestsOf(ready)) lease.blob(digest)
-    return ready
-  }
-  const form = image.forms[0]
+  const form = named !== undefined && isReady(named) ? named : (image.forms.find(isReady) ?? named)
   if (form === undefined) throw notFound('no-such-image', `image ${image.id} has no content`)
+  for (const digest of digestsOf(form)) lease.blob(digest)
+  if (form === named && isReady(form)) return form
   const layers: OciDescriptor[] = []
   for (const layer of form.layers) layers.push(isCompressed(layer) ? layer : await compressed(store, layer, lease))
   return await store.makeForm(configDescriptor(image.id, await store.content.read(image.id)), layers, lease)

@@ -2,11 +2,11 @@
  * Determines what a container has changed in its root filesystem, by comparing its writable folder with the layers
  * below.
  */
-import { lstatSync, readdirSync, type Stats } from 'node:fs'
+import { closeSync, fstatSync, lstatSync, openSync, readdirSync, type Stats } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
-import { getAttribute, toBytes, walk, within, withRoot } from '../tree/index.ts'
+import { getAttribute, OPEN_FOLDER, openEntry, toBytes, walk, within } from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0
@@ -41,19 +41,26 @@ export function lowerEntry(lowerDirs: readonly string[], path: string): Stats | 
   return undefined
 }
 
+/** Goes from folder to folder by descriptors. Resolving the whole path for each part takes seconds in a deep tree. */
 function lookIn(lower: string, parts: readonly string[]): Stats | undefined | 'go-on' {
-  let here = lower
-  let hidesRest = false
-  for (const [index, part] of parts.entries()) {
-    here = join(here, part)
-    const stats = lstatSync(here, { throwIfNoEntry: false })
-    if (stats === undefined) return hidesRest ? undefined : 'go-on'
-    if (isWhiteout(stats)) return undefined
-    if (index === parts.length - 1) return stats
-    if (!stats.isDirectory()) return undefined
-    hidesRest ||= withRoot(here, isOpaque)
+  let here = openSync(lower, OPEN_FOLDER)
+  try {
+    let hidesRest = false
+    for (const [index, part] of parts.entries()) {
+      const inner = openEntry(here, toBytes(part))
+      if (inner === undefined) return hidesRest ? undefined : 'go-on'
+      closeSync(here)
+      here = inner
+      const stats = fstatSync(here)
+      if (isWhiteout(stats)) return undefined
+      if (index === parts.length - 1) return stats
+      if (!stats.isDirectory()) return undefined
+      hidesRest ||= isOpaque(here)
+    }
+    return 'go-on'
+  } finally {
+    closeSync(here)
   }
-  return 'go-on'
 }
 
 /** Returns the names that the lower folders show in a folder. */

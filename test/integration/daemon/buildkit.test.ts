@@ -175,6 +175,10 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.equal(readFileSync(Buffer.from(`${output}/\xFF/secret`, 'latin1'), 'utf8'), 'own\n')
   })
 
+  test('a .dockerignore may be longer than the usual limit for headers', async () => {
+    await build(contextOf({ Dockerfile: 'FROM scratch\nCOPY . /', '.dockerignore': `${'a'.repeat(99)}\n`.repeat(999) }))
+  })
+
   test("RUN --network=host needs the user's permission", async () => {
     const context = contextOf({ Dockerfile: 'FROM box:1\nRUN --network=host true\n' })
     assert.match(await refusal(context), /network\.host is not allowed/)

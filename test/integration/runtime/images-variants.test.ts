@@ -3,9 +3,13 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createReadStream } from 'node:fs'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import type { ImageService } from '../../../src/runtime/image/index.ts'
+import { MEDIA } from '../../../src/runtime/image/manifest.ts'
 import { OWN_PLATFORM, PREDICATES, writeMultiPlatformImage } from '../../kit/multi-platform-image.ts'
+import { rawTar } from '../../kit/raw-tar.ts'
 import { createScratchArea, openStore, startRegistry } from './images-fixture.ts'
 
 const place = createScratchArea()
@@ -79,4 +83,19 @@ test('attestations survive save and load, and a push keeps the index if the node
   assert.equal(await pushed({}), targetDigest)
   assert.deepEqual(await third.attestations(name, ALL), statements)
   assert.equal(await pushed({ onlyManifest: true }), manifestDigest)
+})
+
+test("an image is pushed without the index and attestations that another archive has for the image's config", async () => {
+  const name = `${(await startRegistry(place)).host}/own:1`
+  const { images } = await openStore(place, 'two-forms')
+  await images.load(createReadStream(archive), { platforms: ['linux', 'linux/s390x'] })
+  const config = await buffer(images.contentBlob(images.resolve('multi:1').id).open())
+  const own = rawTar(
+    { name: 'config', data: config },
+    { name: 'layer', data: Buffer.alloc(1024) },
+    { name: 'manifest.json', data: JSON.stringify([{ Config: 'config', RepoTags: [name], Layers: ['layer'] }]) },
+  )
+  await images.load(Readable.from([own]), {})
+  await images.push(name, {})
+  assert.equal((await images.distribution(name, {})).Descriptor.mediaType, MEDIA.ociManifest)
 })
