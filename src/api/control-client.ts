@@ -146,10 +146,16 @@ const NAMED: Readonly<Partial<Record<ErrorClass, readonly [name: string, status:
 /** Codes of errors that come from dockerd itself and not from its managers. */
 const PLAIN_CODES = ['no-leader', 'not-a-manager']
 const AMBIGUOUS = /-ambiguous$/
+/** The messages of grpc-js when the other side ends during a call. */
+const CONNECTION_ENDED = /^(Connection dropped|Received RST_STREAM with code 0|read ECONNRESET)/
 
 /** Returns the error with dockerd's message and HTTP status. Keeps its code and facts. */
 function asDaemonError(error: EssaimError): EssaimError {
   if (error.class === 'not-found' || PLAIN_CODES.includes(error.code) || AMBIGUOUS.test(error.code)) return error
+  if (error.code === 'rpc-failed' && CONNECTION_ENDED.test(error.message)) {
+    const message = 'a manager stopped or lost its connection during the call; a change may or may not have been made'
+    return new EssaimError({ class: 'unavailable', code: error.code, message, cause: error })
+  }
   // dockerd's managers return an error without a status here. gRPC reports it as "Unknown".
   const [name, status] =
     error.code === 'out-of-sequence' ? ['Unknown', 500] : (NAMED[error.class] ?? [undefined, undefined])

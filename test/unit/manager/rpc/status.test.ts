@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Metadata, status } from '@grpc/grpc-js'
+import { asDaemonError } from '../../../../src/api/control-client.ts'
 import { EssaimError, type ErrorClass } from '../../../../src/base/errors.ts'
 import { fromServiceError, toGrpcStatus } from '../../../../src/manager/rpc/index.ts'
 
@@ -69,6 +70,15 @@ describe('errors over gRPC', () => {
   test('a transport error is mapped by its status code', () => {
     const error = serviceError({ code: status.UNAVAILABLE, details: 'Connection dropped', metadata: new Metadata() })
     assert.equal(fromServiceError(error).class, 'unavailable')
+  })
+
+  test('a client learns that a manager ended during its call', () => {
+    const details = 'Received RST_STREAM with code 0 (Call ended without gRPC status)'
+    const error = asDaemonError(
+      fromServiceError(serviceError({ code: status.INTERNAL, details, metadata: new Metadata() })),
+    )
+    assert.equal(error.class, 'unavailable')
+    assert.match(error.message, /^a manager stopped .* may or may not have been made$/)
   })
 
   test('an undecodable request is an error of the caller', () => {
