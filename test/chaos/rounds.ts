@@ -81,8 +81,8 @@ async function disturb(
   faults: readonly string[],
   operations: ReadonlySet<string>,
 ): Promise<void> {
-  const victims = deck(random, world.machines)
-  const strikes = faults.map((name) => strike(world, fork(random), name, victims.next().value))
+  const struck = new Set<Machine>()
+  const strikes = faults.map((name) => strike(world, fork(random), name, claimVictim(world, random, name, struck)))
   const changes = [...operations].map(async (name) => {
     const user = { world, random: fork(random), manager: pick(random, world.managers) }
     await delay(random.below(LONGEST_FAULT_MS / 2))
@@ -92,6 +92,16 @@ async function disturb(
   const endedMs = performance.now()
   await recovered(world)
   world.say(`recovered in ${((performance.now() - endedMs) / 1000).toFixed(1)} s`)
+}
+
+/** Returns a machine that is not struck yet. The leader and the managers suffer most, however many workers there are. */
+function claimVictim(world: World, random: Random, fault: string, struck: Set<Machine>): Machine {
+  const anyone = fault.endsWith('-manager') ? world.managers : world.machines
+  const group = pick(random, [[world.machine(world.settled.leader)], world.managers, anyone, anyone])
+  const free = group.filter((machine) => !struck.has(machine))
+  const victim = pick(random, free.length > 0 ? free : anyone.filter((machine) => !struck.has(machine)))
+  struck.add(victim)
+  return victim
 }
 
 async function strike(world: World, random: Random, name: string, machine: Machine): Promise<void> {
