@@ -150,7 +150,7 @@ const AMBIGUOUS = /-ambiguous$/
 const CONNECTION_ENDED = /^(Connection dropped|Received RST_STREAM with code 0|read ECONNRESET)/
 
 /** Returns the error with dockerd's message and HTTP status. Keeps its code and facts. */
-function asDaemonError(error: EssaimError): EssaimError {
+export function asDaemonError(error: EssaimError): EssaimError {
   if (error.class === 'not-found' || PLAIN_CODES.includes(error.code) || AMBIGUOUS.test(error.code)) return error
   if (error.code === 'rpc-failed' && CONNECTION_ENDED.test(error.message)) {
     const message = 'a manager stopped or lost its connection during the call; a change may or may not have been made'
