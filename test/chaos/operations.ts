@@ -41,6 +41,8 @@ export function createService(
     `--network=${WEB.network}`,
     '--env=TASK={{.Task.ID}}',
     '--restart-delay=1s',
+    // The machines allow a name server only one second. A call has three.
+    '--dns-option=timeout:3',
     world.pinnedImage,
   ]
   return world.ledger.change(`service ${name}`, String(replicas), () =>
