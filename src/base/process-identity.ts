@@ -11,7 +11,7 @@ export interface ProcessIdentity {
 
 let bootId: string | undefined
 
-export function currentBootId(): string {
+function currentBootId(): string {
   bootId ??= readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
   return bootId
 }

@@ -374,7 +374,7 @@ function parseUlimit(entry: string): DefaultUlimit {
 const UNITS: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
 
 /** Converts `64m`, `1GiB` or `4096` to bytes. */
-export function parseBytes(name: string, textValue: string): number {
+function parseBytes(name: string, textValue: string): number {
   const found = /^(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?$/i.exec(textValue.trim())
   const unit = UNITS[(found?.[2] ?? '').toLowerCase()]
   if (found?.[1] === undefined || unit === undefined)

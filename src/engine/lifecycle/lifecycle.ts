@@ -8,7 +8,13 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { EssaimError, conflict, invalidArgument, messageOf } from '../../base/errors.ts'
 import { applyEdits } from '../../runtime/cdi/index.ts'
-import { decideRestart, identify, isAlive, type CreatedProcess } from '../../runtime/container/index.ts'
+import {
+  decideRestart,
+  identify,
+  isAlive,
+  type CreatedProcess,
+  type CreateRequest,
+} from '../../runtime/container/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import { buildSpec, type PlannedMount } from '../../runtime/spec/index.ts'
 import { makeFolderInRoot, type Owner } from '../../runtime/tree/index.ts'
@@ -137,19 +143,7 @@ export class Lifecycle {
     const spec = await this.#spec(container, prepared)
     const logTarget = await this.#forwarding.prepare(container)
     acquired.defer(() => logTarget?.close())
-    const create = (): Promise<CreatedProcess> =>
-      runtime.create({
-        id: container.id,
-        name: facts.name,
-        bundle,
-        spec,
-        logPath: facts.hostConfig.LogConfig.Type === 'none' ? '/dev/null' : logPath(this.#context, container.id),
-        exitFolder: join(options.execRoot, 'exits'),
-        terminal: facts.config.Tty,
-        stdin: facts.config.OpenStdin,
-        leaveStdinOpen: facts.config.OpenStdin && !inputEndsWithClient(facts.config),
-      })
-    const { pid, monitorPid } = await this.#inTurn(create)
+    const { pid, monitorPid } = await this.#inTurn(() => runtime.create(this.#createRequest(container, bundle, spec)))
     const [identity, monitor] = [identify(pid), identify(monitorPid)]
     if (container.hub.wanted) container.hub.connect(bundle)
     if (identity) progress.process = identity
@@ -167,6 +161,21 @@ export class Lifecycle {
     await runtime.start(container.id)
     this.#health.begin(container)
     events.container(container, 'start')
+  }
+
+  #createRequest(container: Container, bundle: string, spec: OciSpec): CreateRequest {
+    const { facts } = container
+    return {
+      id: container.id,
+      name: facts.name,
+      bundle,
+      spec,
+      logPath: facts.hostConfig.LogConfig.Type === 'none' ? '/dev/null' : logPath(this.#context, container.id),
+      exitFolder: join(this.#context.options.execRoot, 'exits'),
+      terminal: facts.config.Tty,
+      stdin: facts.config.OpenStdin,
+      leaveStdinOpen: facts.config.OpenStdin && !inputEndsWithClient(facts.config),
+    }
   }
 
   async #spec(container: Container, prepared: Prepared): Promise<OciSpec> {

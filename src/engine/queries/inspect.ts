@@ -49,7 +49,7 @@ function stateOf(container: Container): ContainerState {
   }
 }
 
-export function mountPoints(container: Container): readonly MountPoint[] {
+function mountPoints(container: Container): readonly MountPoint[] {
   // Docker shows these only in HostConfig.Tmpfs. A client that recreates the container would otherwise mount them twice.
   const tmpfs = Object.keys(container.facts.hostConfig.Tmpfs ?? {}).map(cleanDestination)
   const shown = container.mounts.filter(({ destination }) => !tmpfs.includes(destination))
@@ -156,7 +156,7 @@ export function summarise(
  * Returns `Up 5 minutes (healthy)` or `Exited (0) 3 seconds ago`. The format is that of Docker's go-units, because
  * clients print this text unchanged.
  */
-export function statusText(container: Container, now: bigint): string {
+function statusText(container: Container, now: bigint): string {
   const { progress } = container
   const since = (ns: string): string => humanDuration(Number((now - BigInt(ns || '0')) / 1_000_000_000n))
   switch (statusOf(container)) {

@@ -14,7 +14,7 @@ export { checkSpec, createClusterHandlers, type ClusterHandlers } from './cluste
 export { completeSpec, newCluster, newFirstNode, type ClusterSeed, type FirstNode } from './cluster-objects.ts'
 export { createMembershipHandlers } from './joins.ts'
 export { nodeName } from './node-filters.ts'
-export { createNodeHandlers, withManagerStatus, type NodeHandlers } from './node-handlers.ts'
+export { createNodeHandlers, type NodeHandlers } from './node-handlers.ts'
 export { resolveNode } from './references.ts'
 export { createRoleManager } from './role-manager.ts'
 export { planRoles, type RoleStep } from './role-plan.ts'

@@ -77,7 +77,7 @@ export function createNodeHandlers(components: NodeVerbComponents): NodeHandlers
 }
 
 /** Returns the node with its current Raft status, which is not in the store. */
-export function withManagerStatus(node: Node, members: readonly MemberStatus[]): Node {
+function withManagerStatus(node: Node, members: readonly MemberStatus[]): Node {
   const member = memberOfNode(members, node.id)
   if (!member) {
     // The manager has not joined the Raft group yet or has left it.

@@ -120,7 +120,7 @@ export class ControlServer {
   }
 
   start(): Promise<void> {
-    // By default, grpc-js prints each invalid header of any client in full. A stranger could fill the disk.
+    // By default, grpc-js prints each invalid header of any client in full. Any client could fill the disk.
     setLogger({
       error: (...parts: unknown[]) => this.#components.logger.debug({ parts }, 'message of the gRPC library'),
     })

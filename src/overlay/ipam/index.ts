@@ -41,5 +41,5 @@ export {
   type SubnetPair,
 } from './ipv6.ts'
 export { familyOf, Prefix, type Family } from './prefix.ts'
-export { DEFAULT_OVERLAY_POOLS, firstFreeSubnet, freeSubnets, type AddressPoolDefinition } from './subnets.ts'
+export { DEFAULT_OVERLAY_POOLS, firstFreeSubnet, type AddressPoolDefinition } from './subnets.ts'
 export { AddressSpace, firstHostAddress, type AddressSpaceOptions, type TakeResult } from './addresses.ts'

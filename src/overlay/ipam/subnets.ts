@@ -25,7 +25,7 @@ export function firstFreeSubnet(pools: readonly AddressPoolDefinition[], avoid: 
 }
 
 /** Yields all free subnets of one pool in ascending order. */
-export function* freeSubnets(pool: AddressPoolDefinition, avoid: readonly Cidr[]): Generator<Cidr> {
+function* freeSubnets(pool: AddressPoolDefinition, avoid: readonly Cidr[]): Generator<Cidr> {
   if (pool.size < pool.base.prefixLength || pool.size > 32) return
   const step = prefixSize(pool.size)
   const last = lastAddress(pool.base)

@@ -32,7 +32,7 @@ type Peer = ClusterNetworkState['peers'][number]
 const PUBLIC_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
 /** Returns the UDP port of WireGuard, which is the same on all nodes of the cluster. */
-export function wireguardPort({ dataPathPort }: Pick<ClusterNetworkState, 'dataPathPort'>): number {
+function wireguardPort({ dataPathPort }: Pick<ClusterNetworkState, 'dataPathPort'>): number {
   return dataPathPort + 1
 }
 

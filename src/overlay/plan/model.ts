@@ -128,7 +128,7 @@ export const OPTION_MTU = 'com.docker.network.driver.mtu'
 export const OTHER_GATEWAY = { 4: 'DefaultGatewayIPv4', 6: 'DefaultGatewayIPv6' } as const
 
 /** Bytes that VXLAN adds to each packet: outer Ethernet, IP, UDP and VXLAN headers. */
-export const VXLAN_OVERHEAD = 50
+const VXLAN_OVERHEAD = 50
 
 export function isTrue(value: string | undefined, fallback: boolean): boolean {
   if (value === undefined || value === '') return fallback

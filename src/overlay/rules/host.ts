@@ -103,7 +103,7 @@ const portKey = (protocol: string, port: number): string => `${protocol} . ${por
 
 const isWildcard = (address: string): boolean => address === '' || address === '0.0.0.0' || address === '::'
 
-export function meshChainName(protocol: string, port: number): string {
+function meshChainName(protocol: string, port: number): string {
   return `e_p_${protocol}_${port}`
 }
 

@@ -67,7 +67,7 @@ export interface ImageDocument {
 }
 
 /** Docker's limit. overlayfs does not support more layers either. */
-export const MOST_LAYERS = 127
+const MOST_LAYERS = 127
 
 /** Limit for a parsed config, which stays in memory as long as its image exists. Real ones take some 20 KB. */
 const MAX_CONFIG_MEMORY_BYTES = 16 << 20

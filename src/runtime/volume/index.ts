@@ -9,4 +9,4 @@
  * mounted.
  */
 export type { CopyUpRequest, VolumeEvent, VolumeFilters, VolumeService } from './contract.ts'
-export { ANONYMOUS_LABEL, Volumes, type VolumeOptions } from './volume-service.ts'
+export { Volumes, type VolumeOptions } from './volume-service.ts'

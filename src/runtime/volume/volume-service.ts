@@ -23,7 +23,7 @@ import { planVolumeMount } from './mount-options.ts'
 import { isHeld, mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } from './plugin-mounts.ts'
 
 /** Docker's label for volumes that the user did not name. */
-export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
+const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
 
 /** Go's zero time, which Docker shows for a volume that was created elsewhere. */
 const UNKNOWN_TIME = '0001-01-01T00:00:00Z'
