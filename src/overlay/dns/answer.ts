@@ -26,6 +26,9 @@ const TCP_BYTES = 65_535
  * time for decoding grows with the square of the size: 64 KiB of compression pointers take 0.4 s.
  */
 const QUERY_BYTES = 1_232
+/** A query has one question, and perhaps options and a signature. Each further name could take 127 steps to decode. */
+const QUERY_RECORDS = 4
+const HEADER_BYTES = 12
 const REVERSE = '.in-addr.arpa'
 const REVERSE6 = '.ip6.arpa'
 
@@ -35,7 +38,9 @@ export interface Rotation {
 
 /** Returns undefined for a message that is not a valid query. The caller drops it. */
 export function parseQuery(message: Buffer): DecodedPacket | undefined {
-  if (message.length > QUERY_BYTES) return undefined
+  if (message.length < HEADER_BYTES || message.length > QUERY_BYTES) return undefined
+  // The header ends with the number of records in each of the four sections (RFC 1035, 4.1.1).
+  if ([4, 6, 8, 10].reduce((sum, at) => sum + message.readUInt16BE(at), 0) > QUERY_RECORDS) return undefined
   try {
     const packet = decode(message)
     return packet.type === 'query' && (packet.questions?.length ?? 0) === 1 ? packet : undefined

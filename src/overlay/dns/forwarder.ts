@@ -2,6 +2,7 @@
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
+import { RateLimit } from '../../base/rate-limit.ts'
 
 /** Time limit for one server. Three servers fit into a client's usual time-out of 5 s. */
 const SERVER_TIMEOUT_MS = 1_500
@@ -12,6 +13,11 @@ const SERVER_LIMIT = 3
  * one, which is answered with SERVFAIL.
  */
 const CONCURRENCY_LIMIT = 1_024
+/**
+ * Queries of one container. Beyond the rate, they are answered with SERVFAIL. Each takes an entry of the host's connection
+ * table for 30 s, in the host's name, so that the limits for containers do not apply to it.
+ */
+const RATE = { perSecond: 1_000, burst: 3_000, maxKeys: 4_096 }
 const DNS_PORT = 53
 
 export type DnsTransport = 'udp' | 'tcp'
@@ -20,15 +26,17 @@ export class Forwarder {
   readonly #clock: Clock
   /** Running queries by client, oldest first. */
   readonly #queries = new Map<string, Set<AbortController>>()
+  readonly #rate: RateLimit
   #active = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
+    this.#rate = new RateLimit({ clock }, RATE)
   }
 
   /**
-   * Returns the first answer of the servers, which are asked in order. Returns undefined when none has answered, or
-   * when the query was ended in favour of another client.
+   * Returns the first answer of the servers, which are asked in order. Returns undefined when none has answered,
+   * when the client asks too often, or when the query was ended in favour of another client.
    *
    * @param servers addresses, each optionally with a port (`address:port`)
    */
@@ -38,6 +46,7 @@ export class Forwarder {
     servers: readonly string[],
     transport: DnsTransport,
   ): Promise<Buffer | undefined> {
+    if (!this.#rate.take(client)) return undefined
     if (this.#active >= CONCURRENCY_LIMIT && !this.#makeRoom(client)) return undefined
     const ending = this.#enter(client)
     try {

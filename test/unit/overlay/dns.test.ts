@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { decode, encode, type DecodedPacket } from 'dns-packet'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
 import { DnsServer } from '../../../src/overlay/dns/server.ts'
-import { frameOf, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
+import { Forwarder, frameOf, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
 import {
   parseResolvConf,
@@ -262,6 +262,23 @@ describe('the protocol', () => {
     }
   })
 
+  it('forwards only so many queries of one container per second', async () => {
+    const clock = new ManualClock()
+    await using upstream = createSocket('udp4')
+    upstream.on('message', (message, peer) => upstream.send(message, peer.port, peer.address)).bind(0, '127.0.0.1')
+    await once(upstream, 'listening')
+    const forwarder = new Forwarder(clock)
+    const query = encode({ type: 'query', questions: [{ type: 'A', name: 'example.com' }] })
+    const isAnswered = async (client: string): Promise<boolean> =>
+      (await forwarder.forward(client, query, [`127.0.0.1:${upstream.address().port}`], 'udp')) !== undefined
+    let answered = 0
+    while (answered <= 3_000 && (await isAnswered('attacker'))) answered += 1
+    assert.equal(answered, 3_000)
+    assert.ok(await isAnswered('victim'))
+    await clock.advance(1_000)
+    assert.ok(await isAnswered('attacker'))
+  })
+
   it('stops reading from a client that does not read answers', async () => {
     const crowd = Array.from({ length: 250 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.1.${index + 1}`, ['crowd'])),
@@ -389,13 +406,14 @@ describe('resolv.conf', () => {
   })
 })
 
-it('does not decode a query that is far longer than a name needs', () => {
-  const withRecords = (length: number): Buffer =>
+it('does not decode a query that is far longer than a name needs, or a query with many records', () => {
+  const withRecords = (length: number, bytes = 4): Buffer =>
     encode({
       type: 'query',
       questions: [{ type: 'A', name: 'web' }],
-      additionals: Array.from({ length }, () => ({ type: 'A', name: 'web', data: '10.0.0.1' })),
+      additionals: Array.from({ length }, () => ({ type: 'NULL', name: 'web', data: Buffer.alloc(bytes) })),
     })
-  assert.ok(parseQuery(withRecords(30)))
-  assert.equal(parseQuery(withRecords(3_000)), undefined)
+  assert.ok(parseQuery(withRecords(3, 300)))
+  assert.equal(parseQuery(withRecords(4)), undefined)
+  assert.equal(parseQuery(withRecords(1, 3_000)), undefined)
 })
