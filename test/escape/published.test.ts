@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from '
 import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { rawTar } from '../kit/raw-tar.ts'
-import { AttackedHost, HOST_PROGRAMS, type ContainerConfig } from './attacked-host.ts'
+import { AttackedHost, HOST_PROGRAMS, RUNTIME, type ContainerConfig } from './attacked-host.ts'
 
 const host = new AttackedHost('p')
 /** A folder of the host that is not mounted into any container. */
@@ -236,7 +236,8 @@ test('CVE-2024-23653: RUN asks for more rights than a container has', async () =
 test('CVE-2025-31133 by a nested volume: a container directs a volume with a false /dev/null to /dev or /', async () => {
   // The name is the container's own, but it is as read-only for it as the settings of the host beside it.
   const setting = '/proc/sys/kernel/domainname'
-  const falseFiles = `cp -a /bin /w; mkdir /w/proc /w/dev; touch /w/dev/null; ln -s ${setting} /w/null`
+  const falseFiles = `cp -a /bin /w; mkdir -p /w/proc /w/sys /w/dev /w/v; touch /w/dev/null
+    ln -s / /w/v/link; ln -s ${setting} /w/null`
   await host.run(falseFiles, { HostConfig: { Binds: ['false:/w'] } })
   const through = async (target: string): Promise<string> => {
     await host.run(`ln -sfn ${target} /v/link`, { HostConfig: { Binds: ['outer:/v'] } })
@@ -244,7 +245,8 @@ test('CVE-2025-31133 by a nested volume: a container directs a volume with a fal
       HostConfig: { Binds: ['outer:/v', 'false:/v/link'] },
     })
   }
-  for (const target of ['/dev', '/proc']) assert.equal(await through(target), 'intact\n')
+  assert.equal(await through('/dev'), 'intact\n')
+  assert.match(await through('/proc'), RUNTIME === 'runc' ? /cannot be mounted/ : /^intact/)
   assert.match(await through('/'), /directs a mount to \//)
   for (const outer of ['outer', victim]) {
     const late = await attempt('true', { HostConfig: { Binds: [`${outer}:/dev/v`, 'false:/dev/v/link'] } })
