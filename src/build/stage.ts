@@ -228,6 +228,8 @@ export class StageRun {
     await this.#withTree(step, async (tree) => {
       const copying = { instruction: name, owner: options.owners ? undefined : ownerOf(tree, owner), mode, signal }
       for (const each of gathered) {
+        // Small files are copied without waiting, and one instruction can name very many.
+        await setImmediate()
         if (await unpacks(instruction, each)) await unpackInto(tree, fileOf(each.source), target, scratch, copying)
         else await copyInto(tree, each.source, target, copying)
       }

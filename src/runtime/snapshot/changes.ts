@@ -6,7 +6,7 @@ import { closeSync, fstatSync, lstatSync, openSync, readdirSync, type Stats } fr
 import { dirname, join } from 'node:path'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
-import { getAttribute, OPEN_FOLDER, openEntry, toBytes, walk, within } from '../tree/index.ts'
+import { attributeNames, getAttribute, OPEN_FOLDER, openEntry, toBytes, walk, within } from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0
@@ -25,7 +25,8 @@ export function isWhiteout(stats: Stats): boolean {
 
 /** Returns whether an open folder hides what lower layers have in it. */
 export function isOpaque(folder: number): boolean {
-  return getAttribute(folder, OPAQUE) === 'y'
+  // Listing the names is cheaper, and most folders have no attributes.
+  return attributeNames(folder).includes(OPAQUE) && getAttribute(folder, OPAQUE) === 'y'
 }
 
 /**
