@@ -246,6 +246,9 @@ test('a failed update pauses, rolls back or continues as configured; start-first
   const endOfOld = tasks.find(({ ID }) => ID === old?.ID)?.Status.Timestamp ?? ''
   const startOfNew = tasks.find(({ ID }) => ID !== old?.ID)?.Status.Timestamp ?? ''
   assert.ok(startOfNew !== '' && startOfNew <= endOfOld, `${startOfNew} the new one runs, ${endOfOld} the old one ends`)
+  const failing = ['-H', `unix://${m1.socket}`, 'service', 'update', '--args', 'sh -c "exit 7"', 'rollback']
+  const { status, stderr } = await runCommand(`${PRODUCT}/bin/essaim`, failing)
+  assert.match(`${status} ${stderr}`, /^1 .*service rollback has failed and was rolled back: .*exit \(7\)/)
   await remove('pause', 'rollback', 'continue', 'first')
 })
 

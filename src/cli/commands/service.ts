@@ -43,11 +43,10 @@ export async function serviceOf(client: EngineClient, reference: string): Promis
   })
 }
 
-async function converge(cli: Cli, id: string, options: OptionValues, updating: boolean, name?: string): Promise<void> {
+async function converge(cli: Cli, id: string, options: OptionValues, name?: string): Promise<void> {
   if (options['detach'] === true) return
   await showConvergence(cli, id, {
     quiet: options['quiet'] === true,
-    updating,
     ...(name !== undefined && { name }),
   })
 }
@@ -69,7 +68,7 @@ const create: CommandSpec = {
     })
     for (const warning of created.Warnings ?? []) cli.stderr.write(`${warning}\n`)
     cli.stdout.write(`${created.ID}\n`)
-    await converge(cli, created.ID, options, false)
+    await converge(cli, created.ID, options)
     return 0
   },
 }
@@ -128,7 +127,7 @@ const update: CommandSpec = {
       })
     }
     cli.stdout.write(`${reference}\n`)
-    await converge(cli, service.ID, options, true, reference)
+    await converge(cli, service.ID, options, reference)
     return 0
   },
 }
@@ -142,7 +141,7 @@ const rollback: CommandSpec = {
     const service = await serviceOf(cli.client(), reference)
     await sendUpdate(cli, service, service.Spec, { rollback: true })
     cli.stdout.write(`${reference}\n`)
-    await converge(cli, service.ID, options, true, reference)
+    await converge(cli, service.ID, options, reference)
     return 0
   },
 }
@@ -355,7 +354,7 @@ const scale: CommandSpec = {
         status = 1
       }
     }
-    for (const service of scaled) await converge(cli, service.ID, options, true, service.Spec.Name)
+    for (const service of scaled) await converge(cli, service.ID, options, service.Spec.Name)
     return status
   },
 }

@@ -99,7 +99,7 @@ const deploy: CommandSpec = {
     const services = await deployServices(cli, client, { namespace, stack, files: chosen, options })
     for (const kind of FILE_KINDS) await pruneFiles(cli, client, kind, namespace, chosen[kind])
     if (options['detach'] === false)
-      for (const id of services) await showConvergence(cli, id, { quiet: options['quiet'] === true, updating: true })
+      for (const id of services) await showConvergence(cli, id, { quiet: options['quiet'] === true })
     return 0
   },
 }

@@ -37,13 +37,11 @@ export interface ProgressOptions {
   readonly quiet: boolean
   /** Name of the service in the last message. Its id is used when there is no name. */
   readonly name?: string
-  /** True after an update. The service is verified only after the update has ended. */
-  readonly updating: boolean
 }
 
 /**
  * Resolves when the service has converged.
- * @throws failed-precondition when its update or rollback was paused
+ * @throws failed-precondition when its update or rollback was paused, or its update was rolled back
  */
 export async function showConvergence(cli: Cli, serviceId: string, options: ProgressOptions): Promise<void> {
   const screen = createScreen(cli, options.quiet)
@@ -60,6 +58,7 @@ export async function showConvergence(cli: Cli, serviceId: string, options: Prog
       return
     }
     failWhenStopped(service)
+    failWhenRolledBack(service, tasks)
     const view = viewOf(service, tasks, nodes)
     screen.draw(view.lines, view.overall)
     const converged = view.done && !isUpdating(service)
@@ -89,6 +88,15 @@ function failWhenStopped({ UpdateStatus: status }: ServiceObject): void {
   if (status?.State === 'paused') throw failedPrecondition('paused', `service update paused: ${status.Message ?? ''}`)
   if (status?.State === 'rollback_paused')
     throw failedPrecondition('rollback-paused', `service rollback paused: ${status.Message ?? ''}`)
+}
+
+/** Docker's client ends with status 0 here, so a pipeline would take a failed deployment for a success. */
+function failWhenRolledBack({ UpdateStatus, PreviousSpec, Spec }: ServiceObject, tasks: readonly TaskObject[]): void {
+  // After a rollback that the user has asked for, the replaced spec is the previous one.
+  if (UpdateStatus?.State !== 'rollback_completed' || PreviousSpec !== undefined) return
+  const failed = tasks.filter((task) => task.Status.Err).sort((a, b) => rank(b) - rank(a))[0]
+  const reason = failed === undefined ? '' : `: task ${failed.ID}: ${failed.Status.Err ?? ''}`
+  throw failedPrecondition('rolled-back', `the update of service ${Spec.Name} has failed and was rolled back${reason}`)
 }
 
 function monitorMs({ Spec }: ServiceObject): number {
