@@ -235,6 +235,20 @@ test('a client that waits for a service sees that its image is missing', async (
   await m1.docker('service', 'rm', 'missing')
 })
 
+test('a service keeps its version of an image whose name nobody knows any more', async () => {
+  const name = 'nowhere.invalid/gone:1'
+  await m1.docker('tag', IMAGE, name)
+  await create('--name', 'pinned', name)
+  const [task] = await settledTasks(m1, 'pinned', 1)
+  await m1.docker('rmi', name)
+  const { stderr } = await m1.tryDocker('service', 'update', '--detach', '--image', name, 'pinned')
+  assert.match(stderr, /the service keeps its version/)
+  const image = await m1.docker('service', 'inspect', '-f', '{{.Spec.TaskTemplate.ContainerSpec.Image}}', 'pinned')
+  assert.match(image, /gone:1@sha256:/)
+  assert.equal((await settledTasks(m1, 'pinned', 1))[0]?.ID, task?.ID)
+  await m1.docker('service', 'rm', 'pinned')
+})
+
 test('a failed task is restarted only if its policy allows it', async () => {
   await create('--name', 'again', '--restart-delay', '100ms', '--restart-max-attempts', '2', IMAGE, 'false')
   await create('--name', 'once', '--restart-condition', 'none', IMAGE, 'false')

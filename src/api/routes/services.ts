@@ -150,7 +150,8 @@ async function readSpec(
   if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }
   if (runtime.value.image === '' || runtime.value.image.includes('@')) return { spec, warnings: [] }
   const image = withFollowedTag(runtime.value.image, spec)
-  const resolved = await deps.resolveImage(image, registryAuth, ctx.signal)
+  const found = await deps.resolveImage(image, registryAuth, ctx.signal)
+  const resolved = found ?? pinnedBefore(image, current)
   if (resolved === undefined) return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
   const { placement } = spec.task
   const platforms =
@@ -161,7 +162,18 @@ async function readSpec(
     placement: { ...(placement ?? empty), platforms },
     runtime: { $case: 'container', value: { ...runtime.value, image: resolved.reference } } as const,
   }
-  return { spec: { ...spec, task }, warnings: [] }
+  const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
+  return { spec: { ...spec, task }, warnings: found === undefined ? [stale] : [] }
+}
+
+/**
+ * Returns the version of the image that the service has now. Without it, deploying a stack while its registry is down
+ * would replace all tasks with ones that cannot start.
+ */
+function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
+  const { runtime, placement } = current?.task ?? {}
+  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return undefined
+  return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
 }
 
 /** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
