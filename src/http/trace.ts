@@ -34,8 +34,16 @@ export async function trace(proxy: TracedProxy, { url, ...request }: TraceReques
     `${route.id} matches with priority ${route.router.priority}: ${route.router.rule}`,
   )
   if (route.problem !== '') return [...entry, router, step('labels', 'failed', `answers 503: ${route.problem}`)]
-  const middlewares = route.middlewares.map((middleware) => step('middleware', 'ok', describe(middleware)))
-  return [...entry, router, ...middlewares, ...(await taskSteps(proxy, route))]
+  const middlewares = await Promise.all(route.middlewares.map((middleware) => middlewareSteps(proxy, middleware)))
+  return [...entry, router, ...middlewares.flat(), ...(await taskSteps(proxy, route))]
+}
+
+async function middlewareSteps(proxy: TracedProxy, middleware: Middleware): Promise<readonly TraceStep[]> {
+  const described = step('middleware', 'ok', describe(middleware))
+  if (middleware.kind !== 'forwardAuth') return [described]
+  const login = (await proxy.haproxy.routes()).find(({ route }) => route.id === middleware.route)
+  const tasks = login === undefined ? [] : await taskSteps(proxy, login.route)
+  return [described, ...tasks.map((task) => ({ ...task, Step: 'login' }))]
 }
 
 function portStep({ haproxy, assignment: { listeners } }: TracedProxy, url: URL): TraceStep {
@@ -59,8 +67,9 @@ async function unroutedSteps({ haproxy }: TracedProxy, probe: Probe, host: strin
   const secure = probe.scheme === 'http' ? await haproxy.match({ ...probe, scheme: 'https' }) : undefined
   if (secure !== undefined) return [step('router', 'ok', `redirects to HTTPS, where ${secure.id} matches`)]
   const near = (await haproxy.routes()).filter(({ route }) => hostsOf(route.router.terms).includes(host))
+  const hint = near.length === 0 ? `, and none names ${host}; "essaim http status" lists labels without effect` : ''
   return [
-    step('router', 'failed', `answers 404: no router matches${near.length === 0 ? `, and none names ${host}` : ''}`),
+    step('router', 'failed', `answers 404: no router matches${hint}`),
     ...near.slice(0, LISTED_LIMIT).map(({ route: { id, router } }) => {
       const schemes = router.schemes.join(' and ') || 'no entry point'
       return step('router', 'warning', `${id} takes only ${router.rule}, on ${schemes}`)

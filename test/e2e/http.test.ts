@@ -132,6 +132,9 @@ test('stacks that were written for Traefik work unchanged', async () => {
   assert.equal((await runCommand('grep', ['-rqF', '-D', 'skip', hash, join(worker.dataRoot, 'worker')])).status, 1)
   const updated = await manager.tryDocker('service', 'update', '-d', '--label-add', 'traefik.typo=1', 'blog_blog')
   assert.match(updated.stderr, /label traefik.typo is not supported/)
+  const misplaced = ['--name', 'lost', '--replicas', '0', '--container-label', 'traefik.enable=true', 'essaim/demo:1']
+  await manager.docker('service', 'create', '--detach', ...misplaced)
+  assert.match(await essaim('http status'), /lost: routing labels have no effect on its containers/)
 })
 
 test('the stack of the guide to logins and limits', async () => {

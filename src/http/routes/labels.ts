@@ -77,9 +77,15 @@ const ENTRY_POINTS: Readonly<Record<Scheme, readonly string[]>> = {
 /** These labels choose a network or one of several Traefiks. Essaim has one proxy, which reaches every task. */
 const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
 
-/** Returns the labels that are meant for the proxy. */
+/** All options of Traefik's routers. Any other is a typing error, perhaps of the label that asks for a password. */
+const ROUTER_OPTIONS = 'entrypoints middlewares observability parentrefs priority rule rulesyntax service tls'.split(
+  ' ',
+)
+
+/** Returns the labels that are meant for the proxy, also if `traefik` is misspelled, so that they cause warnings. */
 export function routeLabels(labels: Labels): Labels {
-  return Object.fromEntries(Object.entries(labels).filter(([key]) => /^(traefik|essaim\.http)\./i.test(key)))
+  const isMeant = (key: string): boolean => /^(traefik|essaim\.http|[^.]+\.http\.(routers|middlewares))\./i.test(key)
+  return Object.fromEntries(Object.entries(labels).filter(([key]) => isMeant(key)))
 }
 
 /** Returns whether the labels ask for routes: by `traefik.enable=true`, or by declaring something without it. */
@@ -140,6 +146,10 @@ class LabelReader {
     const routers = this.#readAll(http.below('routers'), defaults, (labels, name) =>
       this.#router(labels, name, [...balancers.keys()]),
     )
+    for (const name of routers.size > 1 ? routers.keys() : []) {
+      if (!http.below(`routers.${name}`).names().includes('rule'))
+        this.#warnings.push(`router ${name} has no rule and serves only the host ${this.#defaultName}; check its name`)
+    }
     for (const key of this.#labels.takeUnread()) {
       if (key !== 'traefik.enable' && !UNNECESSARY.test(key))
         this.#warnings.push(`label ${key} is not supported and has no effect`)
@@ -176,13 +186,17 @@ class LabelReader {
     const rule = labels.read('rule', (text) => text) ?? `Host(\`${this.#defaultName}\`)`
     const terms = labels.read('rule', parseRule) ?? parseRule(rule)
     const schemes = this.#schemes(labels)
-    const details = this.#attempt(labels, () => ({
-      priority: labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length,
-      certificates: schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [],
-      middlewares: labels.list('middlewares'),
-      balancer: labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
-      accessLog: labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
-    }))
+    const details = this.#attempt(labels, () => {
+      const unknown = labels.names().find((option) => !ROUTER_OPTIONS.includes(option))
+      if (unknown !== undefined) throw labels.invalid(unknown, `is not one of ${ROUTER_OPTIONS.join(', ')}`)
+      return {
+        priority: labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length,
+        certificates: schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [],
+        middlewares: labels.list('middlewares'),
+        balancer: labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
+        accessLog: labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
+      }
+    })
     const fallback = { priority: rule.length, certificates: [], middlewares: [], balancer: '', accessLog: false }
     return { name, rule: rule.replaceAll(/\s+/g, ' '), terms, schemes, problem: '', ...fallback, ...details }
   }

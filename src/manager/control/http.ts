@@ -3,10 +3,11 @@ import type { HttpState, UpdateHttpRequest } from '../../../proto/gen/control.ts
 import { AcmeSettings, HttpSettings, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { isAddressRange, linkRoutes, sourceOfService, warningsOf } from '../../http/routes/index.ts'
+import { isAddressRange, linkRoutes, sourceOfService, wantsRoutes, warningsOf } from '../../http/routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
 import { hasRoutes, httpServices, isOnHostNetwork, publisherOf, publishes } from '../http-services.ts'
+import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { badField } from './refusals.ts'
@@ -62,11 +63,10 @@ function stateOf(view: ReadView, dateMs: number): HttpState {
     if (name === undefined) return []
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
   })
-  const routed = [...view.list('service')].filter((service) => hasRoutes(service, view))
   return {
     settings,
     certificates: certificateStates(view, dateMs),
-    warnings: [...taken, ...routed.flatMap((service) => networkWarnings(view, service))],
+    warnings: [...taken, ...[...view.list('service')].flatMap((service) => specWarnings(view, service))],
   }
 }
 
@@ -89,17 +89,23 @@ export function checkHttpPorts(view: ReadView, service: Service): void {
 /** Returns the warnings about a service's routes, which clients print when they create or update it. */
 export function routeWarnings(view: ReadView, serviceId: string): readonly string[] {
   const service = view.get('service', serviceId)
-  if (service === undefined || !hasRoutes(service, view)) return []
+  if (service === undefined) return []
+  if (!hasRoutes(service, view)) return specWarnings(view, service)
   const sources = httpServices(view).map(sourceOfService)
   const own = sources.filter(({ id }) => id === serviceId)
   const ofLabels = own.flatMap((source) =>
     warningsOf(source, linkRoutes(sources)).map((text) => `${source.name}: ${text}`),
   )
-  return [...ofLabels, ...networkWarnings(view, service)]
+  return [...ofLabels, ...specWarnings(view, service)]
 }
 
-function networkWarnings(view: ReadView, service: Service): readonly string[] {
+/** Returns warnings about what is wrong outside the service's own labels. */
+function specWarnings(view: ReadView, service: Service): readonly string[] {
   const name = service.spec?.annotations?.name ?? ''
+  if (!hasRoutes(service, view)) {
+    const isMisplaced = view.cluster()?.http?.enabled === true && wantsRoutes(containerOf(service.spec)?.labels ?? {})
+    return isMisplaced ? [`${name}: routing labels have no effect on its containers; move them to deploy.labels`] : []
+  }
   if (isOnHostNetwork(service, view)) return [`${name}: the proxy cannot reach tasks on the network "host"`]
   const isEncrypted = (id = ''): boolean => 'encrypted' in (view.get('network', id)?.spec?.driver?.options ?? {})
   const wantsEncryption = service.spec?.task?.networks.some(({ target }) => isEncrypted(target)) ?? false

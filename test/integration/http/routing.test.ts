@@ -179,6 +179,10 @@ test('a login service decides about each request, and tells the application who 
   assert.equal(await statusOf('http://app.test/', request), 302)
   await node.serve([withMiddleware('forwardauth', options), { ...login, addresses: [] }])
   assert.equal(await statusOf('http://app.test/', request), 503)
+
+  await node.serve([withMiddleware('forwardauth', { address: 'http://login:9/' }), login])
+  const steps = await node.proxy.trace({ url: new URL('http://app.test/'), method: 'GET', headers: {}, client: '::1' })
+  assert.match(steps.find(({ Step }) => Step === 'login')?.Detail ?? '', /127.0.0.7:9 refuses connections/)
 })
 
 test('each client of each route has its own rate limit', async () => {

@@ -110,6 +110,8 @@ const WARNINGS: readonly (readonly [Labels, RegExp])[] = [
   [{ port: '80', 'backend.healthcheck.path': '/', 'backend.healthcheck.interval': '99999h' }, /must be at most 24h/],
   [{ 'http.routers.a.rule': `${'Host(`a`,`b`)&&'.repeat(8)}PathRegexp("${'x'.repeat(999)}")` }, /rules are too large/],
   [{ 'http.routers.app.middlewares': 'auth', 'frontend.headers.frameDeny': 'true' }, /declares the middleware auth/],
+  [{ 'http.routers.a.middleware': 'm' }, /router a serves no requests: .*a.middleware is not one of .*middlewares/],
+  [{ ...uses, 'http.routers.b.rule': 'Host(`b`)' }, /router a has no rule and serves only the host app/],
   [uses, /router a serves no requests: no label declares the middleware m/],
   [{ ...uses, 'http.middlewares.m.chain.middlewares': 'm,m' }, /the chain m includes itself/],
   [{ ...uses, 'http.middlewares.m.basicauth.users': 'me:plain' }, /^(?!.*plain).*must be name:hash/],
@@ -126,6 +128,11 @@ for (const [labels, expected] of WARNINGS) {
     assert.match(warningsOf(app, linkRoutes([app])).join(), expected)
   })
 }
+
+test('a label with a misspelled prefix causes a warning', () => {
+  const labels = { 'traefik.port': '80', 'treafik.http.routers.app.middlewares': 'password' }
+  assert.match(parseRoutes('app', labels, []).warnings.join(), /label treafik.* has no effect/)
+})
 
 test('a login service is found by its full name, or by its name in a stack if that is unambiguous', () => {
   const loginOf = (host: string, ...others: string[]): string | undefined => {
