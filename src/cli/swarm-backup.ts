@@ -3,7 +3,7 @@
  * new cluster from it.
  */
 import { randomBytes } from 'node:crypto'
-import { createReadStream, readFileSync } from 'node:fs'
+import { createReadStream, readFileSync, statSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument, messageOf } from '../base/errors.ts'
@@ -34,6 +34,10 @@ export const snapshot: CommandSpec = {
     if (output === undefined && cli.stdout.isTTY)
       throw invalidArgument('snapshot', 'cowardly refusing to save to a terminal. Use the -o flag or redirect')
     const given = keyOf(options)
+    if (given === undefined && output !== undefined && statSync(output, { throwIfNoEntry: false })?.isFile()) {
+      const ways = 'remove it, or keep its key with --key-file'
+      throw invalidArgument('snapshot', `${output} exists, and a new backup would get another key: ${ways}`)
+    }
     const key = given ?? `SWMBAK-1-${randomBytes(32).toString('base64').replaceAll('=', '')}`
     const response = await cli
       .client()

@@ -38,6 +38,7 @@ const CREATIONS: readonly [string, readonly string[], RegExp][] = [
     /unknown constraint key 'nodelabels\.disk'/,
   ],
   ['a constraint without comparison', ['--name', 'bad', '--constraint', 'node.labels.disk=ssd'], /constraint/],
+  ['a role that no node has', ['--name', 'bad', '--constraint', 'node.role==master'], /must be manager or worker/],
   ['a constraint with a bad address', ['--name', 'bad', '--constraint', 'node.ip==300.1.2.3'], /node\.ip/],
   [
     'a port twice in one service',

@@ -1,6 +1,6 @@
 /** Scheduling, updates and jobs, checked by their effect on containers, nodes and messages. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { PRODUCT, TestCluster, eventually, runCommand, type TestHost } from '../kit/cluster.ts'
 import { nodeIdOf, runningTasksOf, settledTasks, tasksOf } from '../kit/service-tasks.ts'
@@ -194,7 +194,21 @@ test('a task gets connections only when it is healthy, and an unhealthy task is 
     IMAGE,
   )
   await says('ill', /unhealthy container/)
+  const ill = (await tasksOf(m1, 'ill')).find(({ Status }) => Status.State === 'failed')
+  const checks = await m1.docker('container', 'inspect', '--format', '{{json .State.Health.Log}}', ill!.ID)
+  assert.match(checks, /"ExitCode":1/)
   await remove('gate', 'ill')
+})
+
+test('a backup with a new key does not replace one whose key the user has kept', async (t) => {
+  const file = `${m1.dataRoot}/swarm.backup`
+  t.after(() => rmSync(file))
+  const backUp = () =>
+    runCommand(`${PRODUCT}/bin/essaim`, ['-H', `unix://${m1.socket}`, 'swarm', 'snapshot', '-o', file])
+  assert.match((await backUp()).stderr, /SWMBAK-1-/)
+  const first = readFileSync(file)
+  assert.match((await backUp()).stderr, /exists, and a new backup would get another key/)
+  assert.deepEqual(readFileSync(file), first)
 })
 
 test('a failed update pauses, rolls back or continues as configured; start-first starts first', async () => {

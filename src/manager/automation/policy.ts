@@ -1,4 +1,5 @@
 /** Reads the three policies from a service's spec. */
+import { distance } from 'fastest-levenshtein'
 import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../base/errors.ts'
 import { AUTOMATION_LEVEL, requireLevel } from '../../base/feature-level.ts'
@@ -47,6 +48,7 @@ export function policiesOf(spec: ServiceSpec | undefined): Policies {
  * @throws invalid-argument `bad-label`, failed-precondition `feature-level`
  */
 export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined): readonly string[] {
+  for (const name of Object.keys(spec.annotations?.labels ?? {})) refuseMisspelled(name)
   const { scale, schedule, image } = readPolicies(spec)
   if (scale ?? schedule ?? image)
     requireLevel(cluster?.featureLevel ?? 0, AUTOMATION_LEVEL, 'autoscaling, schedules and image updates are available')
@@ -57,6 +59,14 @@ export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined)
     ...(scale ? routeWarnings(scale, spec, cluster) : []),
     ...cronjobWarnings(new LabelReader(spec.annotations?.labels ?? {}), spec),
   ]
+}
+
+/** A job whose schedule is misspelled would run at once. */
+function refuseMisspelled(name: string): void {
+  const prefix = name.split('.', 2).join('.')
+  const meant = OWN_PREFIXES.find((each) => distance(prefix, each) <= 2)
+  if (meant !== undefined && !OWN_PREFIXES.includes(prefix))
+    throw badLabel(name, `unknown label; did you mean ${meant}?`)
 }
 
 function routeWarnings(

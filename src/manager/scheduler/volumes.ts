@@ -1,5 +1,5 @@
 /** Tasks that must run on the node that holds the data of their local volumes. Pure. */
-import type { Node, Task } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, type Node, type Task } from '../../../proto/gen/objects.ts'
 import { MOVE_LABEL, heldVolume } from '../local-volumes.ts'
 
 /** A task whose node is already chosen, by the orchestrator or by the data of its volumes. */
@@ -29,8 +29,11 @@ export function explainDirected(task: Task, node: Node, reason: string): string 
   const volume = task.nodeId === '' ? heldVolume(node, task) : undefined
   if (volume === undefined) return reason
   const service = task.serviceAnnotations?.name ?? task.serviceId
+  const name = node.description?.hostname ?? node.id
+  const isActive = (node.spec?.availability ?? NodeAvailability.ACTIVE) === NodeAvailability.ACTIVE
   return (
-    `volume ${volume} is on node ${node.description?.hostname ?? node.id}, which cannot take the task: ${reason}; ` +
+    `volume ${volume} is on node ${name}, which cannot take the task: ${reason}; ` +
+    (isActive ? '' : `to keep the data: docker node update --availability active ${name}; `) +
     `to start with an empty volume on another node: docker service update --label-add ${MOVE_LABEL}=empty ${service}`
   )
 }

@@ -58,6 +58,7 @@ export function afterExit(exit: Exit): Outcome {
 
 /** Returns the message with which `service ps` shows how a task ended. */
 export function exitText(exit: Exit): string {
+  if (exit.exitCode === 0 && exit.error !== '') return `task: ${exit.error}`
   return `task: non-zero exit (${exit.exitCode})${exit.error === '' ? '' : `: ${exit.error}`}`
 }
 

@@ -47,6 +47,7 @@ test("a non-zero exit fails a task with Swarm's message", () => {
     afterExit({ exitCode: 137, error: 'dockerexec: unhealthy container' }).error,
     'task: non-zero exit (137): dockerexec: unhealthy container',
   )
+  assert.equal(afterExit({ exitCode: 0, error: 'unhealthy' }).error, 'task: unhealthy')
   assert.equal(afterExit({ exitCode: 1, error: '' }).state, S.FAILED)
 })
 

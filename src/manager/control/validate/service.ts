@@ -112,7 +112,10 @@ function validateRestart({ delayNs, windowNs, maxAttempts }: RestartPolicy): voi
 }
 
 function validatePlacement(placement: Placement): void {
-  for (const constraint of placement.constraints) parseConstraint(constraint)
+  for (const { key, equal, value } of placement.constraints.map(parseConstraint)) {
+    if (equal && key.toLowerCase() === 'node.role' && !/^(manager|worker)$/i.test(value))
+      throw badField('TaskTemplate.Placement.Constraints', `node.role must be manager or worker, not '${value}'`)
+  }
   for (const { spreadDescriptor } of placement.preferences) {
     if (!/^(node|engine)\.labels\../i.test(spreadDescriptor)) {
       throw badField(

@@ -27,6 +27,7 @@ const REFUSED: readonly (readonly [Record<string, string>, RegExp, SpecChanges?]
   [{ 'essaim.schedule': '@daily', 'essaim.schedule.timezone': 'Paris' }, /timezone: unknown time zone/, JOB],
   [{ 'essaim.schedule': '@daily', 'essaim.schedule.overlap': 'no' }, /use skip, allow, replace/, JOB],
   [{ 'swarm.cronjob.enable': 'true' }, /swarm.cronjob.schedule: missing/],
+  [{ 'essaim.shedule': '@daily' }, /did you mean essaim.schedule/, JOB],
   [{ 'essaim.update': 'true' }, /"webhook" or a duration/],
   [{ 'essaim.update': '5m' }, /a job needs a schedule/, JOB],
   [{ 'essaim.update': '5m' }, /no tag to follow/, withImage(`host:5000/app@sha256:${'1'.repeat(64)}`)],
