@@ -30,6 +30,16 @@ const NORMALISATION = [
 const NO_TUNNELS = [
   'http-request deny deny_status 405 if METH_CONNECT',
   'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
+  'http-request set-header connection upgrade if { req.hdr(upgrade) -m found }',
+]
+
+const HOST_WITH_PORT = String.raw`^([\w.-]*|\[[\w:.]*\])(:\d*)?$`
+
+const UNAMBIGUOUS_HEADERS = [
+  // Routers ignore the port. A login service would take `private.example.org:@open.example.org` for the open host.
+  `http-request deny deny_status 400 if { req.fhdr(host) -m sub : } !${matches('req.fhdr(host)', 'reg', HOST_WITH_PORT)}`,
+  // A task that is itself a proxy would remove the headers that the client names here, such as X-Forwarded-For.
+  'http-request del-header connection',
 ]
 
 const WAITS = '{ var(txn.route) -m end :waits }'
@@ -91,6 +101,7 @@ function frontend(scheme: Scheme, listeners: Listeners, routes: readonly PlacedR
     `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
     // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
     'http-request allow if { stopping }',
+    ...UNAMBIGUOUS_HEADERS,
     ...forwardingHeaders(scheme, listeners),
     ...matching,
     `http-request allow if ${IS_ORDINARY}`,

@@ -198,7 +198,9 @@ export class Haproxy {
       ...profile.lines,
       ...profile.sections.flatMap((section) => section.split('\n')),
     ]
-    const conditions = conditionsOf(route).flat()
+    const conditions = conditionsOf(route)
+      .flat()
+      .flatMap(({ holds, isUndecided }) => [holds, isUndecided ?? holds])
     const isRuleBad = conditions.some((condition) => this.#refused.values().some((line) => line.endsWith(condition)))
     if (!isRuleBad && !lines.some((line) => this.#refused.has(line))) return wanted
     const problem = `HAProxy refuses ${isRuleBad ? 'the rule' : 'a middleware'}; check its regular expressions`

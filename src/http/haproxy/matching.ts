@@ -88,13 +88,24 @@ export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> 
   return table
 }
 
-/** Returns the conditions for the terms of a route that do not fit into the table. */
-export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (readonly string[])[] {
-  const others = router.terms.filter((term) => tableKey(term) === undefined)
-  return others.map((term) => term.map((condition) => conditionText(condition, path)))
+/** A condition in HAProxy's words. */
+interface ProxyCondition {
+  readonly holds: string
+  /** For a regular expression: is true if PCRE gives up on it, which `holds` cannot tell from "no match". */
+  readonly isUndecided?: string
 }
 
-function conditionText({ subject, name, test, value, negated }: Condition, path: string): string {
+/** Returns the conditions for the terms of a route that do not fit into the table. */
+export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (readonly ProxyCondition[])[] {
+  const others = router.terms.filter((term) => tableKey(term) === undefined)
+  // Patterns come last, so that they see only the requests that the other conditions accept.
+  const ordered = others.map((term) =>
+    term.toSorted((a, b) => Number(a.test === 'regexp') - Number(b.test === 'regexp')),
+  )
+  return ordered.map((term) => term.map((condition) => proxyCondition(condition, path)))
+}
+
+function proxyCondition({ subject, name, test, value, negated }: Condition, path: string): ProxyCondition {
   const sample = {
     host: 'var(txn.host) -i',
     path,
@@ -103,7 +114,10 @@ function conditionText({ subject, name, test, value, negated }: Condition, path:
     query: `url_param(${name}),url_dec(1)`,
     client: 'src',
   }[subject]
-  return `${negated ? '!' : ''}${matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : value)}`
+  const holds = `${negated ? '!' : ''}${matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : value)}`
+  if (test !== 'regexp') return { holds }
+  // With its second alternative, this pattern matches every text.
+  return { holds, isUndecided: `{ ${sample} -m found } !${matches(sample, 'reg', bounded(`(?:${value})|$`))}` }
 }
 
 /** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
@@ -120,9 +134,10 @@ export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): r
  * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. They follow `matchingRules`.
  */
 export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  const loosen = word(`path,regsub(";[^/]*",,g),regsub("${ANY_SLASH}+",/,g)`)
+  // No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
+  const loosen = word(`path,regsub(";[^/]*",,g),regsub("${ENCODED_SLASH}",/,g),regsub(//+,/,g)`)
   const dotSegment = `${ANY_SLASH}[.][.]?(${ANY_SLASH}|;|$)`
-  const slashInParameter = `;[^/]*(${ENCODED_SLASH})`
+  const slashInParameter = `;[^/;]*(${ENCODED_SLASH})`
   const refuse = `http-request deny deny_status 400 if ${LOOSE.condition}`
   return [
     `http-request set-var(txn.loose) ${loosen} if { path -m sub ; %2F %5C ${word('\\')} }`,
@@ -147,12 +162,15 @@ function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: R
 }
 
 /** One rule for each condition, because a line can have only 64 words. Does nothing while `result` is not set. */
-function termRules(placed: PlacedRoute, conditions: readonly string[], result: string): readonly string[] {
+function termRules(placed: PlacedRoute, conditions: readonly ProxyCondition[], result: string): readonly string[] {
   const isCandidate = '{ var(txn.candidate) -m found }'
   const isBetter = `{ var(${result}),field(2,:) -m int lt ${placed.route.router.priority} }`
   return [
     `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,
-    ...conditions.map((condition) => `http-request unset-var(txn.candidate) unless ${isCandidate} ${condition}`),
+    ...conditions.flatMap(({ holds, isUndecided }) => [
+      ...(isUndecided === undefined ? [] : [`http-request deny deny_status 400 if ${isCandidate} ${isUndecided}`]),
+      `http-request unset-var(txn.candidate) unless ${isCandidate} ${holds}`,
+    ]),
     `http-request set-var(${result}) str(${valueOf(placed)}) if ${isCandidate}`,
     'http-request unset-var(txn.candidate)',
   ]

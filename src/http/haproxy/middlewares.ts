@@ -158,7 +158,7 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
 /** Returns the rules that connect one of the request's counters to its entry in a table. Routes share the tables. */
 function track(key: LimitKey, variable: string, counter: number, table: string): readonly string[] {
   const value =
-    key.subject === 'header' ? `req.fhdr(${key.name})` : { client: 'src', host: 'var(txn.host)' }[key.subject]
+    key.subject === 'header' ? `req.fhdr(${key.name},1)` : { client: 'src', host: 'var(txn.host)' }[key.subject]
   return [
     `http-request set-var-fmt(${variable}) %[be_id]:${counter}:%[${value}]`,
     `http-request track-sc${counter} var(${variable}),sha1 table ${table}`,

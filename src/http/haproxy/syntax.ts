@@ -19,7 +19,7 @@ export const literal = (text: string): string => text.replaceAll('%', '%%')
 /** Returns the text as an argument of a converter. The whole expression must still pass through `word`. */
 export const argument = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
 
-/** Limits the backtracking of a user's pattern, so that no request keeps a thread busy. It then does not match. */
+/** Limits the backtracking of a user's pattern, so that no request keeps a thread busy. PCRE then gives up. */
 export const bounded = (pattern: string): string => `(*LIMIT_MATCH=100000)${pattern}`
 
 /** Returns a condition that compares a sample with a value. */

@@ -203,6 +203,7 @@ test('each client of each route has its own rate limit', async () => {
   await node.serve([withMiddleware('ratelimit', { ...limit, 'sourceCriterion.requestHeaderName': 'X-Key' })])
   for (const headers of [{ 'x-key': 'a' }, { 'x-key': 'b' }, {}])
     assert.deepEqual(await statuses('http://app.test/', { headers }), expected)
+  assert.equal(await statusOf('http://app.test/', { headers: { 'x-key': ['a', 'second'] } }), 429)
 
   await node.serve([withMiddleware('ratelimit', { average: '2', period: '200ms' })])
   await eventually('the limit', async () => (await statuses('http://app.test/')).includes(429))
@@ -239,6 +240,12 @@ test('no spelling of a path or a host leads around a protected router', async ()
     assert.equal(await statusOf('http://app.test/', { path }), 403, path)
   for (const path of ['/x/..%2fadmin', '/%2Fadmin', '/x\\..\\admin', '/x/..;/admin', '/;x/admin', '/;x%2Fadmin'])
     assert.equal(await statusOf('http://app.test/', { path }), 400, path)
+  for (const filler of ['%2F', '/;'])
+    assert.equal(await statusOf('http://app.test/', { path: `/${filler.repeat(5_000)}/admin` }), 400, filler)
+  for (const host of ['app.test:@open.test', 'app.test:80/public?'])
+    assert.equal(await statusOf('http://app.test/', { headers: { host } }), 400, host)
+  const named = await received('http://app.test:80/', { headers: { connection: 'close, x-forwarded-for' } })
+  assert.doesNotMatch(named.headers.connection ?? '', /forwarded/)
   for (const path of ['/queues/%2F/a%2Fb', '/cart;session=1/items'])
     assert.equal((await received(`http://app.test${path}`)).url, path)
   for (const host of ['app.test:/x', 'app.test/x', 'x,app.test'])
@@ -259,6 +266,13 @@ test('rules outside the route table are protected against such spellings too', a
     const statuses = await Promise.all(paths.map((path) => statusOf('http://app.test/', { path })))
     assert.deepEqual(statuses, [403, 400, 400, 200], admin)
   }
+})
+
+test('a path on which a regular expression gives up is refused', async () => {
+  const admin = { 'routers.admin.rule': 'PathRegexp(`^(/[a-z]+)+/admin`)', 'routers.admin.middlewares': 'm' }
+  await node.serve([routed('app', { ...admin, 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' })])
+  const paths = ['/a/b', '/a/admin', `${'/a'.repeat(10_000)}/admin`]
+  assert.deepEqual(await Promise.all(paths.map((path) => statusOf('http://app.test/', { path }))), [200, 403, 400])
 })
 
 test('a client gets no tunnel for requests that the routers would not see', async () => {
@@ -413,7 +427,10 @@ test('a task can speak TLS, and get its own address as the host', async (t) => {
 
 test('an invalid regular expression affects only its own route', async () => {
   const badRule = routed('rule', { 'routers.rule.rule': 'PathRegexp(`(`)' })
-  await node.serve([withMiddleware('redirectregex', { regex: '[', replacement: 'x' }), badRule, routed('good')])
+  // This pattern is valid by itself, but not as part of another.
+  const unclosed = routed('unclosed', { 'routers.unclosed.rule': 'PathRegexp(`\\Qx`)' })
+  const badMiddleware = withMiddleware('redirectregex', { regex: '[', replacement: 'x' })
+  await node.serve([badMiddleware, badRule, unclosed, routed('good')])
   assert.deepEqual([await statusOf('http://app.test/'), await statusOf('http://good.test/')], [503, 200])
   assert.match((await node.proxy.report()).Warnings.join(), /app: .*refuses a middleware.*rule: .*refuses the rule/)
 })

@@ -6,7 +6,14 @@ import { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { routeTable } from '../../../src/http/haproxy/matching.ts'
 import { profileOf } from '../../../src/http/haproxy/profile.ts'
 import { percentile, RouteMeter } from '../../../src/http/meters.ts'
-import { linkRoutes, parseRoutes, parseRule, sourceOfService, warningsOf, type Labels } from '../../../src/http/routes/index.ts'
+import {
+  linkRoutes,
+  parseRoutes,
+  parseRule,
+  sourceOfService,
+  warningsOf,
+  type Labels,
+} from '../../../src/http/routes/index.ts'
 
 /** The keys of `labels` follow `traefik.`. */
 function source(name: string, labels: Labels) {
