@@ -597,6 +597,19 @@ for (const [name, frame] of Object.entries(HOSTILE_FRAMES))
     await group.close()
   })
 
+test("a node's name cannot send escape sequences to the terminals of users", async () => {
+  const group = await setUp(2)
+  const session = connect(group.managers[1], 'w1')
+  const hostname = () => group.managers[1]?.store.view((view) => view.get('node', 'w1')?.description?.hostname)
+  for (const name of ['plain', '\u001b[2Jhostile']) {
+    await group.clock.advance(50)
+    session.channel.send(described({ hostname: name }))
+    await group.clock.advance(150)
+    assert.equal(hostname(), 'plain')
+  }
+  await group.close()
+})
+
 test('a large batch is acknowledged when all its parts are written', async () => {
   const group = await setUp(2)
   const ids = Array.from({ length: 600 }, (_, at) => `t${at}`)
