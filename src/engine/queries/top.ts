@@ -14,18 +14,18 @@ export async function listProcesses(pids: readonly number[], psArguments: string
   // container.
   if (args.some((arg) => /^-?(o|p|q|C|G|g|s|t|U|u)?pid\s*=/.test(arg) || /=\S*[A-Za-z]/.test(arg)))
     throw invalidArgument('bad-ps-arguments', `specifying "${psArguments}" is not allowed`)
-  let text: string
-  try {
-    const { stdout } = await run('ps', args, {
-      timeout: PS_TIMEOUT_MS,
-      maxBuffer: 16 << 20,
-      env: { ...process.env, COLUMNS: '4096' },
+  // The processes of other containers could exceed the limit of the output. But `-q` excludes sorting and trees.
+  const text = await ps([...args, '-q', pids.join()])
+    .catch(() => ps(args))
+    .catch((cause: unknown) => {
+      throw internalError('ps-failed', `error running ps: ${messageOf(cause)}`, { cause })
     })
-    text = stdout
-  } catch (cause) {
-    throw internalError('ps-failed', `error running ps: ${messageOf(cause)}`, { cause })
-  }
   return parsePs(text, new Set(pids))
+}
+
+async function ps(args: readonly string[]): Promise<string> {
+  const env = { ...process.env, COLUMNS: '4096' }
+  return (await run('ps', args, { timeout: PS_TIMEOUT_MS, maxBuffer: 16 << 20, env })).stdout
 }
 
 function parsePs(text: string, pids: ReadonlySet<number>): ContainerTop {
