@@ -15,7 +15,7 @@ const FOLLOW = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0,
  */
 function engineWith(container: { there: boolean; started: boolean; startFails?: boolean }): ControllerComponents {
   const engine = {
-    glance(): Promise<BriefInspect> {
+    inspectBriefly(): Promise<BriefInspect> {
       if (!container.there) return Promise.reject(notFound('no-such-container', 'No such container: c'))
       const State = {
         StartedAt: container.started ? '2026-01-01T00:00:00Z' : '0001-01-01T00:00:00Z',
