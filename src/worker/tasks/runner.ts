@@ -70,8 +70,7 @@ export class TaskRunner {
   /** Applies a newer version of the task. A changed desired state also interrupts a running step. */
   update(task: Task): void {
     this.#task = task
-    // The manager may have missed the newest status, so report it again.
-    if ((task.status?.state ?? 0) < this.#status.state) this.#components.report(task.id, this.#status)
+    if (isOutdated(task.status, this.#status)) this.#components.report(task.id, this.#status)
     if (interrupts(this.#step, task.desiredState)) this.#operation?.abort(new Error('the desired state has changed'))
     this.#wake?.()
   }
@@ -188,6 +187,15 @@ export class TaskRunner {
     }
     this.#components.report(this.#task.id, this.#status)
   }
+}
+
+/**
+ * Returns whether the managers need the node's status again. They may have missed it, or a copy of this machine may have
+ * reported its own container meanwhile.
+ */
+function isOutdated(stored: TaskStatus | undefined, own: TaskStatus): boolean {
+  if (stored?.state !== own.state) return (stored?.state ?? 0) < own.state
+  return own.container !== undefined && stored.container?.containerId !== own.container.containerId
 }
 
 function newest(assigned: TaskStatus | undefined, kept: TaskStatus | undefined): TaskStatus {

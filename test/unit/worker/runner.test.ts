@@ -169,6 +169,18 @@ test('a status that a manager missed is sent again', async () => {
   assert.equal(reported.at(-1)?.status.state, S.RUNNING)
 })
 
+test("a status with the container of a node's copy is corrected", async () => {
+  const { tasks, reported } = setUp()
+  const task = assignedTask({ id: 't1', nodeId: 'w1' })
+  tasks.put(task)
+  await settle()
+  const own = reported.splice(0).at(-1)!.status
+  tasks.put({ ...task, status: own })
+  assert.equal(reported.length, 0)
+  tasks.put({ ...task, status: { ...own, container: { ...own.container!, containerId: 'of-the-copy' } } })
+  assert.deepEqual(reported, [{ id: 't1', status: own }])
+})
+
 test('stopping the worker leaves the containers alone', async () => {
   const { tasks, executor } = setUp()
   tasks.put(assignedTask({ id: 't1', nodeId: 'w1' }))
