@@ -21,7 +21,8 @@ const TEXT = '0123456789012345678901234567890123456789'
 const ALLOWED_MIB = 96
 
 before(async () => {
-  await daemon.start()
+  // As in bin/essaimd. By default, V8's young generation alone can grow by 192 MiB.
+  await daemon.start({ env: { NODE_OPTIONS: '--max-semi-space-size=2' } })
   await daemon.importBox(['true'])
   id = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['true'] })).json<{ Id: string }>().Id
   await daemon.call('POST', `/containers/${id}/start`)
