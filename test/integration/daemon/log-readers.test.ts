@@ -21,8 +21,9 @@ const TEXT = '0123456789012345678901234567890123456789'
 const ALLOWED_MIB = 96
 
 before(async () => {
-  // As in bin/essaimd. By default, V8's young generation alone can grow by 192 MiB.
-  await daemon.start({ env: { NODE_OPTIONS: '--max-semi-space-size=2' } })
+  // The settings of bin/essaimd, and a heap limit. Without it, V8 leaves 100 MiB of garbage, which would count as held.
+  const NODE_OPTIONS = '--max-semi-space-size=2 --v8-pool-size=1 --max-old-space-size=160'
+  await daemon.start({ env: { MALLOC_ARENA_MAX: '2', NODE_OPTIONS } })
   await daemon.importBox(['true'])
   id = (await daemon.call('POST', '/containers/create', { Image: 'box:1', Cmd: ['true'] })).json<{ Id: string }>().Id
   await daemon.call('POST', `/containers/${id}/start`)
