@@ -2,9 +2,9 @@
  * Creates the table `bridge essaim`. It ensures that containers send only with their own addresses. On the ingress
  * network, and on networks that isolate containers, they can only send to gateways.
  *
- * A container that can change its network (CAP_NET_ADMIN) may be a router, a VPN or the owner of a virtual address. On
- * local networks, it may forward packets of other hosts. It still cannot use the address of another container on its
- * network or of the gateway.
+ * A container with CAP_NET_ADMIN may be a router, a VPN or the owner of a virtual address. On local networks, it may
+ * forward packets of other hosts. It still cannot use the address of the gateway or of another container on its
+ * network.
  */
 import { parseAddress6 } from '../ipam/ipv6.ts'
 import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
@@ -116,9 +116,9 @@ function routerRules(
     ...(with6 ? ['iifname @e_routers icmpv6 type nd-router-advert drop'] : []),
     ...networks.flatMap((id) => {
       const name = id.slice(0, 12)
-      const held = [...ports, ...gateways].filter((each) => each.networkId === id)
+      const holders = [...ports, ...gateways].filter((each) => each.networkId === id)
       const addresses = (kind: 'addresses' | 'addresses6'): ReadonlySet<string> =>
-        new Set(held.flatMap((each) => each[kind]))
+        new Set(holders.flatMap((each) => each[kind]))
       builder.set(routersOf(id), 'type ifname', namesOf(routers.filter((port) => port.networkId === id)))
       builder.set(`e_held_${name}`, 'type ipv4_addr', addresses('addresses'))
       if (with6) builder.set(`e_held6_${name}`, 'type ipv6_addr', addresses('addresses6'))

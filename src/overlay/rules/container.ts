@@ -30,7 +30,7 @@ export interface ContainerRulesInput {
   /** Addresses of ended backends. */
   readonly dead: readonly string[]
   readonly ingress: RulesIngress | undefined
-  /** Undefined when the container may look for any number of neighbours. */
+  /** Size of the kernel's neighbour table. Undefined when the container may use any number of its entries. */
   readonly neighbourTableSize?: number | undefined
 }
 
@@ -42,7 +42,7 @@ function vipChainName(address: string): string {
 
 /** Returns undefined when the namespace needs no table. */
 export function containerRuleset(input: ContainerRulesInput): Ruleset | undefined {
-  const builder = limited(input, IPV4)
+  const builder = builderWithLimits(input, IPV4)
   const hasVips = input.vips.length > 0
   if (input.dns === undefined && !hasVips && input.dead.length === 0 && input.ingress === undefined)
     return unlessEmpty(builder.build())
@@ -69,8 +69,8 @@ export function containerRuleset(input: ContainerRulesInput): Ruleset | undefine
   return builder.build()
 }
 
-/** Returns a builder with the limits of a container. They need no connection tracking, unlike the other rules. */
-function limited(
+/** Returns a builder with the limits of a container. Unlike the other rules, they need no connection tracking. */
+function builderWithLimits(
   { neighbourTableSize }: Pick<ContainerRulesInput, 'neighbourTableSize'>,
   words: FamilyWords,
 ): RulesetBuilder {
@@ -83,7 +83,7 @@ const unlessEmpty = (ruleset: Ruleset): Ruleset | undefined => (ruleset.chains.s
 
 /** Returns the IPv6 table. It has only limits and VIPs, because DNS uses IPv4 and the mesh has no IPv6. */
 export function containerRuleset6(input: Omit<ContainerRulesInput, 'dns' | 'ingress'>): Ruleset | undefined {
-  const builder = limited(input, IPV6)
+  const builder = builderWithLimits(input, IPV6)
   if (input.vips.length === 0 && input.dead.length === 0) return unlessEmpty(builder.build())
   addBalancing(builder, input, IPV6)
   builder.chain('e_out', ['ip6 daddr vmap @e_vips'], 'type nat hook output priority -100')

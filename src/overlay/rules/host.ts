@@ -84,9 +84,9 @@ export interface HostRulesInput {
 }
 
 /**
- * Excludes frames that only pass through an overlay's bridge from connection tracking. With br_netfilter, they are seen
- * here. The namespaces at both ends track them. A client can use one port for two connections to the same task, through
- * two nodes. Here, these connections look the same, and tracking would drop the second one.
+ * Excludes frames that only pass through an overlay's bridge from connection tracking. With br_netfilter, this table
+ * sees them, but the namespaces at both ends track them already. A client can use one port for two connections to the
+ * same task, through two nodes. Here, these connections look the same, and tracking would drop the second one.
  */
 const PASSING_RULE = 'iifname @e_overlays iifname . ether daddr != @e_own_macs notrack'
 
@@ -137,7 +137,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const published = `${ip === 'ip6' ? 'ip6 daddr != fe80::/16 ' : ''}fib daddr type local jump e_dnat`
   builder.chain('e_pre', [published], 'type nat hook prerouting priority -100')
   // Clients on ::1 are excluded, because they would get no reply. The kernel accepts packets for ::1 only on the
-  // loopback interface. IPv4 has an exception for this, but IPv6 has not.
+  // loopback interface. IPv4 has an exception (route_localnet), but IPv6 has none.
   const own = ip === 'ip6' ? `ip6 daddr != ${words.loopback} ` : ''
   builder.chain('e_out', [`${own}${published}`], 'type nat hook output priority -100')
   // VXLAN packets need no connection tracking.
@@ -151,7 +151,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       `iifname != "lo" ${ip} daddr ${words.loopback} drop`,
       `iifname != "lo" ${ip} saddr ${words.loopback} drop`,
       PASSING_RULE,
-      ...answerToNodes(input, ingress),
+      ...refuseNodeProbes(input, ingress),
       ...encryptedOnly(input, 'iifname'),
       ...vxlanIn,
     ],
@@ -181,7 +181,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
  * Refuses connections that other nodes use to check whether this node answers (node-probe.ts). This must happen here,
  * because a host firewall may drop them.
  */
-function answerToNodes({ vxlanPort }: HostRulesInput, ingress: readonly string[]): readonly string[] {
+function refuseNodeProbes({ vxlanPort }: HostRulesInput, ingress: readonly string[]): readonly string[] {
   return vxlanPort === undefined
     ? []
     : ingress.map((name) => `iifname ${quoted(name)} fib daddr type local tcp dport ${vxlanPort} reject with tcp reset`)
@@ -207,7 +207,7 @@ function inputRules(
   { family: ip }: FamilyWords,
 ): readonly string[] {
   return [
-    ...ingress.map(onlyAnswers),
+    ...ingress.map(onlyReplies),
     // Other senders of VXLAN packets could reach every overlay that is not encrypted.
     ...(vxlanPort === undefined
       ? []
@@ -253,8 +253,8 @@ function addBridgeSets(builder: RulesetBuilder, input: HostRulesInput, { address
     'type ifname . ifname',
     input.bridges.filter((bridge) => bridge.interContainer && bridge.kind !== 'ingress').map(pair),
   )
-  // Not for the mesh, which keeps the client's address. Elsewhere, a container on the same bridge would reply directly,
-  // without the address translation.
+  // A container on the same bridge would reply directly, without the address translation. The mesh is excluded, because
+  // it keeps the client's address.
   builder.set(
     'e_hairpin',
     'type ifname . ifname',
@@ -322,7 +322,7 @@ function addAddressSets(builder: RulesetBuilder, input: HostRulesInput, { addres
  * Drops new connections from tasks on the ingress network. Tasks may only reply there. Otherwise they could leave an
  * internal network, or reach tasks of other users. Only tasks that are on no other network may open connections here.
  */
-const onlyAnswers = (ingress: string): string => `iifname ${quoted(ingress)} ct state new ip saddr != @e_outgoing drop`
+const onlyReplies = (ingress: string): string => `iifname ${quoted(ingress)} ct state new ip saddr != @e_outgoing drop`
 
 /**
  * Returns the rules for forwarded packets. `accept` only ends the plane's own table. A host firewall can still drop the
@@ -342,7 +342,7 @@ function forwardRules(
     `${ip} daddr @e_dead goto e_reset`,
     ...ingress.flatMap((name) => [
       `iifname ${quoted(name)} ct state invalid drop`,
-      onlyAnswers(name),
+      onlyReplies(name),
       // Frames that only pass through the bridge, see PASSING_RULE.
       `iifname ${quoted(name)} oifname ${quoted(name)} ct state untracked accept`,
     ]),
@@ -383,7 +383,7 @@ function postroutingRules(
 ): readonly string[] {
   return [
     `oifname @e_ours ${ip} saddr . ${ip} daddr @e_selfpair masquerade`,
-    // The other container could not reply to it directly.
+    // The server could not reply directly to an isolated container.
     `oifname @e_ours ${ip} saddr @e_apart ct status dnat masquerade`,
     // A client on the host's loopback has a source address that the container cannot reply to.
     `oifname @e_ours ${ip} saddr ${loopback} masquerade`,

@@ -1,7 +1,8 @@
 /**
- * Lets linked containers through the isolation of a bridge. As in Docker, the rules have no state: they accept IPv4 packets
- * to an exposed port, and packets from it. The tables `bridge` and `ip` both need them, because with br_netfilter a packet
- * passes both.
+ * Lets linked containers (`--link`) through the isolation of a bridge. A passage is one such pair of client and server.
+ *
+ * As in Docker, the rules have no state: they accept IPv4 packets to an exposed port, and packets from it. The tables
+ * `bridge` and `ip` both need them, because with br_netfilter a packet passes both.
  */
 import type { RulesetBuilder } from '../kernel/ruleset.ts'
 

@@ -14,7 +14,7 @@ export function planTableRepair(ruleset: Ruleset, expected: string, found: strin
   for (const line of differingLines(expected.split('\n'), found.split('\n'))) {
     const [kind = '', name = ''] = line.split(' ')
     // Anonymous sets are created and deleted with their rule.
-    if (isNameless(kind, name)) continue
+    if (isAnonymousSet(kind, name)) continue
     if (kind !== 'rule' || !ruleset.chains.has(name)) return planWhole(ruleset)
     chains.add(name)
   }
@@ -26,7 +26,7 @@ export function planTableRepair(ruleset: Ruleset, expected: string, found: strin
   return { family: ruleset.family, table: ruleset.table, commands }
 }
 
-const isNameless = (kind: string, name: string): boolean =>
+const isAnonymousSet = (kind: string, name: string): boolean =>
   (kind === 'set' || kind === 'element') && (name === '__set' || name === '__map')
 
 /** Returns the lines that one side has more often than the other. */

@@ -16,14 +16,14 @@ export interface AttributeOptions {
 }
 
 /**
- * Extended attributes that are copied, packed and unpacked. Others belong to the filesystem (`trusted.overlay.*`) or the host
- * (`security.selinux`).
+ * Extended attributes that are copied, packed and unpacked. Others belong to the filesystem (`trusted.overlay.*`) or
+ * the host (`security.selinux`).
  */
 export const KEPT_ATTRIBUTE = /^(security\.capability$|user\.)/
 
 /** Calls that change a file which is open for reading or writing. */
 export const ON_FILE = { chown: fchownSync, chmod: fchmodSync, utimes: futimesSync }
-/** The same for descriptors that were opened with OPEN_PATH. The way through /proc is slower. */
+/** The same calls for descriptors that were opened with OPEN_PATH. They go through /proc, which is slower. */
 export const ON_PATH: typeof ON_FILE = {
   chown: (fd, uid, gid) => chownSync(`/proc/self/fd/${fd}`, uid, gid),
   chmod: (fd, mode) => chmodSync(`/proc/self/fd/${fd}`, mode),
@@ -34,7 +34,7 @@ export const ON_PATH: typeof ON_FILE = {
 const MAX_KEPT_BYTES = 512 << 10
 
 /**
- * Returns the names and values of those extended attributes of an open file that are kept, as byte strings.
+ * Returns the extended attributes of an open file that match `KEPT_ATTRIBUTE`. Names and values are byte strings.
  *
  * @throws invalid-argument `attributes-too-large`
  */

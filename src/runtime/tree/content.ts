@@ -12,23 +12,23 @@ const WRITE_CHUNKS = 512
 /** The kernel copies this much in one call. An abort takes effect between two calls. */
 const RANGE_BYTES = 32 << 20
 
-const [readLater, writeLater] = [promisify(read), promisify(writev)]
+const [readOnPool, writeOnPool] = [promisify(read), promisify(writev)]
 
 /** Opens the content of a regular file that was opened with OPEN_PATH. Fails instead of waiting for a lease. */
 export const openContent = (fd: number): number =>
   openSync(`/proc/self/fd/${fd}`, constants.O_RDONLY | constants.O_NONBLOCK)
 
-/** Reads into a buffer. @returns the number of bytes; 0 at the end of the file */
+/** Reads into a buffer. Returns the number of bytes, which is 0 at the end of the file. */
 export async function readAt(fd: number, buffer: Buffer, position: number): Promise<number> {
   countMoved(buffer.length)
   if (buffer.length <= SMALL_BYTES) return readSync(fd, buffer, 0, buffer.length, position)
-  return (await readLater(fd, buffer, 0, buffer.length, position)).bytesRead
+  return (await readOnPool(fd, buffer, 0, buffer.length, position)).bytesRead
 }
 
 async function writeAt(fd: number, chunks: readonly Buffer[], bytes: number, position: number): Promise<void> {
   countMoved(bytes)
   const written =
-    bytes <= SMALL_BYTES ? writevSync(fd, chunks, position) : (await writeLater(fd, chunks, position)).bytesWritten
+    bytes <= SMALL_BYTES ? writevSync(fd, chunks, position) : (await writeOnPool(fd, chunks, position)).bytesWritten
   // A write is short when the disk becomes full. The next one reports the error.
   if (written < bytes) await writeAt(fd, [Buffer.concat(chunks).subarray(written)], bytes - written, position + written)
 }
@@ -95,7 +95,7 @@ export async function copyContent(from: number, to: number, size: number, signal
   if (end < size) ftruncateSync(to, size)
 }
 
-/** Copies up to `wanted` bytes. @returns their number */
+/** Copies up to `wanted` bytes, and returns how many it copied. */
 async function copyPart(from: number, to: number, position: number, wanted: number): Promise<number> {
   const copied = wanted > SMALL_BYTES ? await copyRange(from, to, position, Math.min(wanted, RANGE_BYTES)) : 0
   if (copied > 0) return copied

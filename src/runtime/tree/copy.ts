@@ -211,11 +211,7 @@ function selectionOf(paths: readonly string[]): Selection {
   return { chosen, leading }
 }
 
-/**
- * Creates a folder.
- *
- * @returns false when the path exists already
- */
+/** Creates a folder. Returns false when the path exists already. */
 function makeFolder(path: Buffer): boolean {
   try {
     mkdirSync(path, 0o755)

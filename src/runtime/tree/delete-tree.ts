@@ -1,8 +1,8 @@
 /**
- * Deletes a folder that a container has filled, in the threads of the pool.
+ * Deletes a folder that a container has filled, on libuv's pool.
  *
- * Node's `rm` cannot do this. It fails when a path is longer than 4,096 bytes, and it starts the deletion of all entries
- * at once, so that millions of them fill the memory and delay every other file operation.
+ * Node's `rm` cannot do this. It fails when a path is longer than 4,096 bytes. It also starts to delete all entries at
+ * once, so millions of them fill the memory and delay every other file operation.
  */
 import { randomUUID } from 'node:crypto'
 import { closeSync, constants, openSync } from 'node:fs'
@@ -21,10 +21,10 @@ const MAX_DEPTH = 32
  * @throws the system's error
  */
 export async function deleteTree(path: string): Promise<void> {
-  if (await deleteAtOnce(path, false)) return
+  if (await deleteUnlessFilled(path, false)) return
   const top = openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
   try {
-    for (let moved = true; moved;) moved = await empty(top, top, 0)
+    for (let moved = true; moved;) moved = await emptyFolder(top, top, 0)
   } finally {
     closeSync(top)
   }
@@ -32,7 +32,7 @@ export async function deleteTree(path: string): Promise<void> {
 }
 
 /** Returns false for a folder that must be emptied first. */
-async function deleteAtOnce(path: string | Buffer, isFolder: boolean): Promise<boolean> {
+async function deleteUnlessFilled(path: string | Buffer, isFolder: boolean): Promise<boolean> {
   try {
     await (isFolder ? rmdir(path) : unlink(path))
   } catch (error) {
@@ -44,18 +44,18 @@ async function deleteAtOnce(path: string | Buffer, isFolder: boolean): Promise<b
 }
 
 /** Returns whether a folder was moved to the top. */
-async function empty(folder: number, top: number, depth: number): Promise<boolean> {
+async function emptyFolder(folder: number, top: number, depth: number): Promise<boolean> {
   let moved = false
   for await (const entry of await opendir(`/proc/self/fd/${folder}`, { encoding: 'latin1' })) {
     const path = within(folder, entry.name)
-    if (await deleteAtOnce(path, entry.isDirectory())) continue
+    if (await deleteUnlessFilled(path, entry.isDirectory())) continue
     if (depth === MAX_DEPTH) {
       await rename(path, within(top, randomUUID()))
       moved = true
       continue
     }
     const inner = openSync(path, OPEN_FOLDER | constants.O_NOFOLLOW)
-    if (await empty(inner, top, depth + 1).finally(() => closeSync(inner))) moved = true
+    if (await emptyFolder(inner, top, depth + 1).finally(() => closeSync(inner))) moved = true
     await rmdir(path)
   }
   return moved

@@ -1,6 +1,6 @@
 /**
- * Converts text to a byte string, in which each character is one byte. Linux allows any bytes in file names, and a name
- * that is not UTF-8 would be lost as text.
+ * Handles file names as byte strings, in which each character is one byte. Linux allows any bytes in file names, and a
+ * name that is not UTF-8 would be lost as text.
  */
 import { opendirSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
@@ -11,6 +11,7 @@ export const ENTRIES_AT_ONCE = 32
 /** Most names are ASCII and need no conversion. */
 const NOT_ASCII = /[^ -~]/
 
+/** Converts text to a byte string. */
 export const toBytes = (text: string): string => (NOT_ASCII.test(text) ? Buffer.from(text).toString('latin1') : text)
 
 /** Converts a byte string to text, for messages. */
@@ -21,8 +22,8 @@ export const toText = (bytes: string): string =>
 export const within = (folder: number, name: string): Buffer => Buffer.from(`/proc/self/fd/${folder}/${name}`, 'latin1')
 
 /**
- * Yields the names in an open folder. It reads them one by one and lets other work run in between, so that large
- * folders do no harm.
+ * Yields the names in an open folder as byte strings. Reads them one by one and lets other work run in between, so that
+ * a large folder neither fills the memory nor blocks the thread.
  */
 export async function* entriesOf(folder: number): AsyncGenerator<string> {
   const entries = opendirSync(`/proc/self/fd/${folder}`, { encoding: 'latin1' })

@@ -48,13 +48,16 @@ async function removeBelow(folder: number, name: string, top: Top | undefined, d
     } catch (error) {
       const code = systemErrorCode(error) ?? ''
       if (code === 'ENOENT') return
-      // Only the top retries for its content. Otherwise the attempts of all levels would multiply.
+      // Only the outermost folder is retried. Otherwise the attempts of all levels would multiply.
       if (!['ENOTEMPTY', 'ENOTDIR', 'EISDIR'].includes(code) || top || attempt === MAX_ATTEMPTS) throw error
     }
   }
 }
 
-/** The kernel protects only the mount points of the caller's namespace. It would unmount those of a container. */
+/**
+ * Opens an entry, and refuses a mount point. The kernel protects only the mount points of the caller's namespace. It
+ * would unmount those of a container.
+ */
 function openUnlessMounted(folder: number, name: string): number {
   try {
     return openInRoot(folder, Buffer.from(name, 'latin1'), OPEN_PATH | constants.O_NOFOLLOW, RESOLVE_NO_XDEV)
@@ -124,7 +127,7 @@ const closings = pLimit(2)
 
 /**
  * Lets the kernel free a file or a mount off the main thread. That can take many seconds if a container has written
- * much. The work happens when the last user leaves, so this function keeps the path open while `drop` runs.
+ * much. The kernel does the work when the last descriptor closes, so this function keeps one open while `drop` runs.
  *
  * @param path a path that only the host can change
  * @param drop deletes or unmounts the path; it is called before this function returns

@@ -148,7 +148,7 @@ export function readAccounts(rootFd: number, resolve = 0): Accounts {
   }
 }
 
-/** Reads the accounts without entering another mount. Returns undefined when that is not possible. */
+/** Like `readAccounts`, but returns undefined when a file is on another mount. */
 export function readAccountsOnMount(rootFd: number): Accounts | undefined {
   try {
     return readAccounts(rootFd, RESOLVE_NO_XDEV)

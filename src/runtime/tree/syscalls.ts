@@ -146,7 +146,7 @@ export function nextData(fd: number, offset: number): { readonly start: number; 
  * Copies bytes to the same offset of another file, inside the kernel. On XFS and Btrfs, the files then share their
  * blocks (a reflink).
  *
- * @returns the number of bytes; 0 if the kernel cannot copy them, and reading and writing must find out why
+ * @returns the number of bytes; 0 after any error. The caller then reads and writes, which reports a real error.
  */
 export async function copyRange(from: number, to: number, offset: number, size: number): Promise<number> {
   const copied = await cCopyFileRange(from, [offset], to, [offset], size, 0)
@@ -155,7 +155,7 @@ export async function copyRange(from: number, to: number, offset: number, size: 
   return Number(cLseek(to, offset, SEEK_SET)) < 0 ? 0 : Math.max(0, await cSendfile(to, from, [offset], size))
 }
 
-/** Starts to write a part of a file to the disk, so that a later sync has less to wait for. That sync reports errors. */
+/** Starts to write a part of a file to the disk, so that a later sync is shorter. Only that sync reports errors. */
 export async function startWriteback(fd: number, offset: number, size: number): Promise<void> {
   await cSyncFileRange(fd, offset, size, SYNC_FILE_RANGE_WRITE)
 }

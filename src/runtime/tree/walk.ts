@@ -89,7 +89,7 @@ export async function walk(root: string, visit: (path: string, stats: Stats, ent
   }
 }
 
-/** Opens an entry of a folder itself, also if it is a link. Returns undefined when there is none. */
+/** Opens an entry of a folder (OPEN_PATH) without following a link. Returns undefined when there is none. */
 export function openEntry(folder: number, name: string): number | undefined {
   try {
     return openSync(within(folder, name), OPEN_PATH | constants.O_NOFOLLOW)
