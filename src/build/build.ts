@@ -30,19 +30,19 @@ import type { BuildParts, BuildRun, BuildServices } from './parts.ts'
 /** Docker adds this variable to images without a PATH. */
 const DEFAULT_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** Further stages wait. Commands often wait for downloads, so more stages than cores are useful. */
+/** Stages beyond this number wait. Commands often wait for downloads, so more stages than cores are useful. */
 const MAX_STAGES_AT_ONCE = 8
 
 /**
- * Limit for the configs that one build adds to the memory. Each step is an image with the whole config and history so
- * far. Enough for 600 usual steps in a row.
+ * Memory limit for the image configs of one build. Each step is an image with the whole config and history so far.
+ * The limit is enough for 600 usual steps in a row.
  */
 const MAX_CONFIG_BYTES = 128 << 20
 
 interface StageResult {
   readonly imageId: string
   readonly config: ImageConfig
-  /** The image that a stage has started from. */
+  /** Id of the stage's base image. */
   readonly baseId?: string
 }
 
@@ -51,6 +51,7 @@ interface Running extends Pick<BuildParts, 'reporter' | 'signal'> {
   readonly index: number
 }
 
+/** Builds the target stage and tags its image. @returns the image's id */
 export async function runBuild(services: BuildServices, run: BuildRun): Promise<string> {
   const { request, signal, scratch } = run
   // Check platform and tags first, so that a bad one fails before any work is done.
@@ -74,7 +75,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
     for (const tag of tags) await services.library.tag(id, tag)
     // A client may remove the image as soon as it reads its id.
     run.holds.clear()
-    await run.reporter.stageMade(id)
+    await run.reporter.stageBuilt(id)
     await run.reporter.built(id)
     for (const tag of tags) await run.reporter.tagged(tag)
     return id
@@ -128,8 +129,9 @@ class Build {
   readonly #dockerfile: Dockerfile
   readonly #arguments: BuildArguments
   readonly #context: BuildContext
-  /** Folders with the files of the context that the Dockerfile names, and with all files. */
+  /** Folder with the files of the context that the Dockerfile names. */
   #namedFiles: string | undefined
+  /** Folder with the whole context. */
   #allFiles: Promise<string> | undefined
   readonly #scratch: string
   /** Index of the stage whose image is the result. */
@@ -160,7 +162,7 @@ class Build {
   async make(target: number): Promise<string> {
     this.#target = target
     const { reporter } = this.#parts
-    for (const text of this.#dockerfile.gaps) await reporter.gap(text)
+    for (const text of this.#dockerfile.gaps) await reporter.emptyContinuation(text)
     const { escape, globals } = this.#dockerfile
     const work = instructionAllowance()
     for (const { arguments: declared } of globals) {
@@ -177,7 +179,7 @@ class Build {
     const paths = contextPaths(needed.flatMap((index) => this.#dockerfile.stages[index]?.instructions ?? []))
     if (paths === undefined) await this.#wholeContext()
     else if (paths.length > 0) this.#namedFiles = await this.#context.files(paths)
-    // Stages start in order and wait only for earlier ones, so the limit cannot block them.
+    // Stages start in order and wait only for earlier ones, so the limit cannot cause a deadlock.
     const atOnce = Math.min(reporter.stagesAtOnce, MAX_STAGES_AT_ONCE)
     await allOrNone(needed, this.#parts.signal, (index, signal) => this.#result(index, signal), atOnce)
     const { imageId, baseId = '' } = await this.#result(target, this.#parts.signal)
@@ -233,26 +235,26 @@ class Build {
       },
       base,
     )
-    await this.#trigger(run, running)
+    await this.#runTriggers(run, running)
     await reporter.done(run.imageId)
     for (const instruction of stage.instructions) {
       await reporter.begin(instruction)
-      await run.carryOut(instruction)
+      await run.execute(instruction)
       await reporter.done(run.imageId)
     }
     // `runBuild` reports the target.
-    if (run.imageId !== '' && index !== this.#target) await reporter.stageMade(run.imageId)
+    if (run.imageId !== '' && index !== this.#target) await reporter.stageBuilt(run.imageId)
     return { imageId: run.imageId, config: run.config, baseId: base.imageId }
   }
 
   /** Runs the ONBUILD instructions of the base image. */
-  async #trigger(run: StageRun, { reporter }: Running): Promise<void> {
+  async #runTriggers(run: StageRun, { reporter }: Running): Promise<void> {
     const triggers = run.dropTriggers()
     if (triggers.length === 0) return
     await reporter.triggers(triggers.length)
     const instructions = parseTriggers(triggers)
     if (contextPaths(instructions)?.length !== 0) await this.#wholeContext()
-    for (const instruction of instructions) await run.carryOut(instruction)
+    for (const instruction of instructions) await run.execute(instruction)
   }
 
   /** Fetches the whole context. ONBUILD instructions may need files that the Dockerfile does not name. */
@@ -316,7 +318,7 @@ class Build {
       if (!this.#results.has(earlier)) this.#expect(earlier)
     }
     const { imageId } = await (earlier === undefined
-      ? this.#foreign(from, running)
+      ? this.#sourceImage(from, running)
       : this.#result(earlier, running.signal))
     const { images } = this.#parts
     const remapped = forContainer && images.remapped
@@ -327,7 +329,7 @@ class Build {
     return (await tree).folder
   }
 
-  async #foreign(name: string, running: Running): Promise<StageResult> {
+  async #sourceImage(name: string, running: Running): Promise<StageResult> {
     try {
       return await this.#image(name, this.#parts.request.platform, running)
     } catch (cause) {

@@ -40,7 +40,7 @@ interface CacheFacts {
 const KEPT_CONTEXTS = 20
 
 /** Suffix of a folder that is being deleted. */
-const GONE = '.gone'
+const REMOVING_SUFFIX = '.gone'
 
 export class CacheFolders {
   readonly #root: string
@@ -56,7 +56,8 @@ export class CacheFolders {
 
   async start(): Promise<void> {
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
-    for (const name of readdirSync(this.#root)) if (name.endsWith(GONE)) await deleteTree(join(this.#root, name))
+    for (const name of readdirSync(this.#root))
+      if (name.endsWith(REMOVING_SUFFIX)) await deleteTree(join(this.#root, name))
   }
 
   /** Returns a folder and the function that releases it. With `locked`, waits until the folder is free. */
@@ -77,7 +78,7 @@ export class CacheFolders {
       unlock()
     }
     try {
-      this.#make(name, id, request)
+      this.#recordUse(name, id, request)
       if (request.holds === 'context') await this.#removeOldContexts()
     } catch (error) {
       release()
@@ -111,7 +112,9 @@ export class CacheFolders {
   async #removeOldContexts(): Promise<void> {
     const contexts = readdirSync(this.#root)
       .map((name) => ({ name, facts: this.#facts(name) }))
-      .filter(({ name, facts }) => facts?.holds === 'context' && !name.endsWith(GONE) && !this.#users.has(name))
+      .filter(
+        ({ name, facts }) => facts?.holds === 'context' && !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name),
+      )
       .sort((a, b) => (b.facts?.usedMs ?? 0) - (a.facts?.usedMs ?? 0))
     // `#remove` renames before it waits, so no build can begin to use one of them meanwhile.
     await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
@@ -121,11 +124,12 @@ export class CacheFolders {
     // Another call may have removed it.
     if (this.#facts(name) === undefined) return
     // Rename first, so that a build that asks for this folder gets a new one.
-    renameSync(join(this.#root, name), join(this.#root, `${name}${GONE}`))
-    await deleteTree(join(this.#root, `${name}${GONE}`))
+    renameSync(join(this.#root, name), join(this.#root, `${name}${REMOVING_SUFFIX}`))
+    await deleteTree(join(this.#root, `${name}${REMOVING_SUFFIX}`))
   }
 
-  #make(name: string, id: string, { holds, mode, uid, gid }: CacheRequest): void {
+  /** Creates the folder if it is new, and updates its `cache.json`. */
+  #recordUse(name: string, id: string, { holds, mode, uid, gid }: CacheRequest): void {
     const folder = join(this.#root, name, 'data')
     const known = this.#facts(name)
     if (known === undefined) {
@@ -156,7 +160,7 @@ export class CacheFolders {
     const records: BuildCacheRecord[] = []
     for (const name of readdirSync(this.#root).sort()) {
       const facts = this.#facts(name)
-      if (facts === undefined || name.endsWith(GONE)) continue
+      if (facts === undefined || name.endsWith(REMOVING_SUFFIX)) continue
       records.push({
         ID: name,
         ...(facts.holds === 'context'
@@ -192,8 +196,9 @@ export class CacheFolders {
 }
 
 /**
- * 25 characters: long enough to be unique, and the length that `docker builder prune` prints. Contexts start with `x`,
- * which is no hex digit, because a Dockerfile chooses the ids of its mounts and must not reach a context.
+ * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints.
+ * A Dockerfile chooses the ids of its mounts, and must not reach a context that way. So only the names of contexts
+ * start with `x`, which is not a hex digit.
  */
 function nameOf(id: string, holds?: CacheRequest['holds']): string {
   const digits = createHash('sha256').update(id).digest('hex')

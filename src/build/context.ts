@@ -46,8 +46,8 @@ const EXTRACT_OPTIONS = [
 ]
 
 /**
- * Receives or fetches the context, and reads its Dockerfile. @throws invalid-argument `bad-context`, `no-dockerfile`;
- * resource-exhausted `no-space`
+ * Receives or fetches the context, and reads its Dockerfile.
+ * @throws invalid-argument `bad-context`, `no-dockerfile`; resource-exhausted `no-space`
  */
 export async function receiveContext(options: ContextOptions): Promise<BuildContext> {
   const { source, signal } = options
@@ -66,7 +66,7 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
   }
   const { folder, dockerfile } = await fetchInto({ ...options, source })
   const text = readDockerfile(folder, dockerfile)
-  await leaveOut(folder, signal)
+  await removeIgnored(folder, signal)
   return { files: async () => folder, close: () => undefined, dockerfile: text }
 }
 
@@ -165,7 +165,7 @@ function checkedDockerfile(text: string, name: string): string {
  * Removes the files that .dockerignore excludes. Clients leave them out, but always send the Dockerfile and
  * .dockerignore, which must not be copied if excluded.
  */
-async function leaveOut(folder: string, signal: AbortSignal): Promise<void> {
+async function removeIgnored(folder: string, signal: AbortSignal): Promise<void> {
   const text = readTextInRoot(folder, '.dockerignore')
   if (text === '') return
   const rules = new IgnoreRules(text)

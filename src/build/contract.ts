@@ -8,8 +8,8 @@ import type { BuildReporter } from './reporter.ts'
 
 export interface BuildRequest {
   /**
-   * An archive, or an address to fetch: an archive, a Dockerfile or a git repository. Or an object that provides the
-   * files.
+   * An archive, a URL, or an object that provides the files. The URL may name an archive, a Dockerfile or a git
+   * repository.
    */
   readonly context: Readable | string | ContextSource
   /** Path of the Dockerfile in the context. */
@@ -89,8 +89,9 @@ export interface Builder {
   /** Aborts the running builds and waits until they have cleaned up. */
   stop(): Promise<void>
   /**
-   * Builds an image. After an abort, only finished steps remain. @returns the image's id. @throws invalid-argument
-   * `bad-dockerfile`; the error of a failed step
+   * Builds an image. After an abort, only finished steps remain.
+   * @returns the image's id.
+   * @throws invalid-argument `bad-dockerfile`; the error of a failed step
    */
   build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string>
   /** Opens the files of a built image for reading. The caller must close the tree. @throws not-found `no-such-image` */

@@ -41,7 +41,8 @@ const EXTRACT_OPTIONS = [
 ]
 
 /**
- * Copies a source into the tree. @param destination an absolute path; a slash at its end means a folder
+ * Copies a source into the tree.
+ * @param destination an absolute path; a slash at its end means a folder
  * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
  */
 export async function copyInto(

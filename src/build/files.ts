@@ -9,8 +9,7 @@ import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { IgnoreRules } from '../engine-api/dockerignore.ts'
 import { resolveWithin } from '../runtime/snapshot/index.ts'
-import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, toBytes, walk } from '../runtime/tree/index.ts'
-import { checksumOf } from './checksums.ts'
+import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, readAt, toBytes, walk } from '../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */
 export interface CopySource {
@@ -34,16 +33,16 @@ export interface SourceOptions {
   readonly parents: boolean
   /** Include owners in the hash. Needed if the copy keeps them. */
   readonly owners: boolean
-  /** Include extended attributes, such as capabilities, in the hash. Only images have some. */
+  /** Include extended attributes, such as capabilities, in the hash. Only files of images have them. */
   readonly attributes: boolean
   readonly signal: AbortSignal
 }
 
-/** Limits for the sources that stay in memory: the last contexts, and the names in each (some 60 bytes a name). */
+/** Limits of the cache of sources: the number of contexts, and of names in each. A name takes about 60 bytes. */
 const KEPT_CONTEXTS = 4
 const KEPT_NAMES = 100_000
 
-/** Limit for the memory that the files of one instruction take: enough for 1.4 million files with usual names. */
+/** Memory limit for the file list of one instruction. It is enough for 1.4 million files with usual names. */
 const MAX_LIST_BYTES = 512 << 20
 /** Memory for a file, besides its name. */
 const ENTRY_BYTES = 300
@@ -59,8 +58,9 @@ export function keepSources(root: string, version: string): void {
 }
 
 /**
- * Finds all files that match the patterns. @param root a tree that nobody changes during the call. @throws
- * invalid-argument `no-such-source`, with Docker's message
+ * Finds all files that match the patterns.
+ * @param root a tree that nobody changes during the call.
+ * @throws invalid-argument `no-such-source`, with Docker's message
  */
 export async function findSources(
   root: string,
@@ -86,7 +86,7 @@ interface Entry {
   readonly stats: Stats
 }
 
-/** Looks for the files of one instruction. Links to folders let a small tree have any number of paths. */
+/** Finds the files of one instruction. Its memory is limited: with links, a small tree can have any number of paths. */
 class Search {
   readonly #root: string
   readonly #options: SourceOptions
@@ -253,4 +253,48 @@ export function digestOfSources(sources: readonly CopySource[]): string {
   return `multi:${createHash('sha256')
     .update(sources.map(({ hash }) => hash).join(','))
     .digest('hex')}`
+}
+
+/** Each entry takes about 200 bytes. Beyond this limit, the oldest entry is removed. */
+const MAX_CHECKSUMS = 100_000
+/** Larger files are read in parts. */
+const PART_BYTES = 256 << 10
+
+const checksums = new Map<string, { readonly stamp: string; readonly checksum: string }>()
+
+/**
+ * Returns the SHA-256 of a regular file, in hexadecimal, and caches it. `stats` must have been read before the call.
+ *
+ * As in git, a file is unchanged while its inode, size and times are the same. No program can set the time of the
+ * inode's last change (ctime). Two changes within one tick of the kernel's clock (4 ms) have the same ctime. This is
+ * safe: a checksum is computed after the transfer that wrote the file, and only a later build writes to the folder
+ * again.
+ */
+async function checksumOf(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
+  const key = `${stats.dev}:${stats.ino}`
+  const stamp = `${stats.size}:${stats.mtimeMs}:${stats.ctimeMs}`
+  const known = checksums.get(key)
+  if (known?.stamp === stamp) return known.checksum
+  const checksum = await readChecksum(path, stats.size, signal)
+  checksums.delete(key)
+  checksums.set(key, { stamp, checksum })
+  if (checksums.size > MAX_CHECKSUMS) checksums.delete(checksums.keys().next().value ?? '')
+  return checksum
+}
+
+async function readChecksum(path: Buffer, size: number, signal: AbortSignal): Promise<string> {
+  const hash = createHash('sha256')
+  const buffer = Buffer.allocUnsafe(Math.min(size, PART_BYTES))
+  const fd = openSync(path, 'r')
+  try {
+    for (let position = 0, length = 1; position < size && length > 0; position += length) {
+      // A sparse file can be terabytes long.
+      signal.throwIfAborted()
+      length = await readAt(fd, buffer, position)
+      hash.update(buffer.subarray(0, length))
+    }
+  } finally {
+    closeSync(fd)
+  }
+  return hash.digest('hex')
 }

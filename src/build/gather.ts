@@ -21,6 +21,7 @@ export interface GatherOptions extends SourceOptions {
   readonly openUrl: (url: string, signal: AbortSignal) => Promise<Readable>
 }
 
+/** @throws invalid-argument `no-such-source`, `no-file-name`, `wrong-digest`, `bad-context` */
 export async function gatherSources(
   action: CopyAction,
   expand: (word: string) => string,

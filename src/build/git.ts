@@ -23,7 +23,7 @@ const GIT_MEMORY_KIB = 2 << 20
 /** The user and group `nobody`, who own no files. */
 const NOBODY = 65_534
 
-/** Mounts the folder on /tmp, because `nobody` cannot reach it below the data root. */
+/** Shell script that runs git. It mounts the folder on /tmp, because `nobody` cannot reach it below the data root. */
 const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git "$@"`
 
 /** Exit code of a shell and of setpriv if the program does not exist. */
@@ -34,7 +34,8 @@ export function isRepository(text: string): boolean {
 }
 
 /**
- * Clones a repository and its submodules into an empty folder. @returns the requested subfolder
+ * Clones a repository and its submodules into an empty folder.
+ * @returns the requested subfolder
  * @throws failed-precondition `git-missing`; invalid-argument `bad-context`
  */
 export async function cloneRepository(text: string, folder: string, signal: AbortSignal): Promise<string> {

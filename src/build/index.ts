@@ -5,8 +5,8 @@
  * finished steps. It may also leave the container of a failed command, if the user wants to inspect it. The cache
  * consists of the images of earlier steps, so the two cannot disagree.
  *
- * Callers must call `start()` after the start of images and engine, and `stop()` before they stop. Before an image is
- * removed, they must also ask `usersOf`.
+ * Callers must start the builder after the image service and the engine, and stop it before them. They must also ask
+ * `usersOf` before they remove an image.
  */
 import { mkdirSync } from 'node:fs'
 import { mkdir, mkdtemp } from 'node:fs/promises'
@@ -87,7 +87,7 @@ class ImageBuilder implements Builder {
     try {
       await mkdir(join(scratch, 'context'))
       const id = await runBuild({ ...this.#options, caches: this.#caches }, { ...run, scratch })
-      // The client does not wait for the removal of its context, only for that of the build before.
+      // Remove the folder in the background. Wait for the previous build's removal, so that folders cannot pile up.
       const before = this.#removing
       this.#removing = before.then(() => this.#remove(scratch))
       await before

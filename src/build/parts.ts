@@ -1,4 +1,4 @@
-/** What a build is given: the services of the node, the client's request, and a folder of its own. */
+/** The inputs of a build: the services of the node, the client's request, and a folder of its own. */
 import type { Readable } from 'node:stream'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { BuildImages } from '../runtime/image/build-steps.ts'

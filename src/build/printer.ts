@@ -55,7 +55,7 @@ export class Printer implements BuildReporter {
     await this.#line(`# Executing ${count} build trigger${count === 1 ? '' : 's'}`)
   }
 
-  async runs(containerId: string): Promise<void> {
+  async commandStarts(containerId: string): Promise<void> {
     await this.#line(` ---> Running in ${shortId(containerId)}`)
   }
 
@@ -76,11 +76,11 @@ export class Printer implements BuildReporter {
     await this.#line(`${this.#inStep ? ' ---> ' : ''}[Warning] ${text}`)
   }
 
-  async gap(text: string): Promise<void> {
+  async emptyContinuation(text: string): Promise<void> {
     await this.#write({ stream: `${RED}[WARNING]: Empty continuation line found in:\n    ${text}\n${PLAIN}` })
   }
 
-  async stageMade(imageId: string): Promise<void> {
+  async stageBuilt(imageId: string): Promise<void> {
     await this.#write({ aux: { ID: imageId } })
   }
 

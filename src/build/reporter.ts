@@ -12,8 +12,8 @@ export interface BuildReporter {
   /** Runs a stage with a reporter for its steps. */
   stage<T>(run: (reporter: BuildReporter) => Promise<T>): Promise<T>
   /**
-   * Announces steps that will run. `begin` reports the start of each. @param stage name of the stage; '' if there is
-   * only one stage, or before the first
+   * Announces steps that will run. `begin` reports the start of each.
+   * @param stage name of the stage; '' if there is only one stage, or before the first
    */
   expect(steps: readonly Instruction[], stage: string): void
   /** An instruction starts. */
@@ -25,16 +25,18 @@ export interface BuildReporter {
   /** The ONBUILD instructions of the base image run within this step. */
   triggers(count: number): Promise<void>
   /** A command starts in this container. */
-  runs(containerId: string): Promise<void>
+  commandStarts(containerId: string): Promise<void>
   removed(containerId: string): Promise<void>
   /** Output of the command. */
   output(stream: 'stdout' | 'stderr', data: Buffer): Promise<void>
   /** Progress of the transfer of a base image. */
   transfer(message: ProgressMessage): Promise<void>
   warn(text: string): Promise<void>
-  /** An instruction contains an empty line. */
-  gap(text: string): Promise<void>
-  stageMade(imageId: string): Promise<void>
+  /** An instruction continues after an empty line. */
+  emptyContinuation(text: string): Promise<void>
+  /** A stage is complete. */
+  stageBuilt(imageId: string): Promise<void>
+  /** The whole build is complete. */
   built(imageId: string): Promise<void>
   tagged(name: string): Promise<void>
 }

@@ -1,4 +1,4 @@
-/** Prepares the mounts of `RUN --mount`, and removes their traces, so that nothing of them stays in the image. */
+/** Prepares the mounts of `RUN --mount`. Afterwards it removes their mount points, which must not stay in the image. */
 import { closeSync, lstatSync, rmdirSync, unlinkSync, chmodSync, chownSync, mkdtempSync, openSync } from 'node:fs'
 import { posix, join } from 'node:path'
 import { once } from 'node:events'
@@ -33,8 +33,9 @@ export interface PreparedMounts {
 }
 
 /**
- * Prepares mounts and secrets. @throws invalid-argument `no-such-source`, `no-such-secret`, `no-such-agent`;
- * not-implemented `needs-session`; the signal's reason if aborted while waiting for a cache
+ * Prepares mounts and secrets.
+ * @throws invalid-argument `no-such-source`, `no-such-secret`, `no-such-agent`; not-implemented `needs-session`; the
+ * signal's reason if aborted while waiting for a cache
  */
 export async function prepareMounts(requests: readonly RunMount[], parts: MountParts): Promise<PreparedMounts> {
   const releases: (() => void)[] = []
@@ -69,10 +70,7 @@ async function secretFile(
   { request, signal }: MountParts,
 ): Promise<readonly MemoryFile[]> {
   if (request.secret === undefined)
-    throw notImplemented(
-      'needs-session',
-      '--mount=type=secret needs BuildKit: the classic protocol of docker build carries no secrets to the engine',
-    )
+    throw notImplemented('needs-session', '--mount=type=secret needs BuildKit: use buildx, or set DOCKER_BUILDKIT=1')
   const data = await request.secret(id, signal)
   if (data !== undefined) return [{ target, data, uid, gid, mode }]
   if (required) throw invalidArgument('no-such-secret', `secret ${id}: not found (--secret id=${id},src=FILE gives it)`)
@@ -169,7 +167,7 @@ function removeEmpty(root: string, path: string): boolean {
   })
 }
 
-/** Further connections are closed at once. Each running ssh needs one. */
+/** Connections to an SSH agent beyond this number are closed at once. Each running ssh needs one. */
 const MAX_CONNECTIONS = 64
 
 /**
@@ -196,7 +194,7 @@ async function serveAgent(
     agent(socket, gone.signal).catch(end)
   })
   server.maxConnections = MAX_CONNECTIONS
-  // A connection that cannot be accepted is an error of the command, which sees it.
+  // If a connection cannot be accepted, the command sees the error and reports it.
   server.on('error', () => undefined)
   const close = (): void => {
     server.close(() => closeSync(folderFd))

@@ -48,17 +48,17 @@ export async function runCommand<T>(
   for (const warning of warnings) await reporter.warn(warning)
   let succeeded = false
   try {
-    await reporter.runs(id)
-    await follow(parts, id, request.command)
+    await reporter.commandStarts(id)
+    await runToEnd(parts, id, request.command)
     const result = await commit(id)
     succeeded = true
     return result
   } finally {
-    await end(parts, id, signal.aborted || request.forceRemove || (succeeded && request.remove))
+    await removeOrKeep(parts, id, signal.aborted || request.forceRemove || (succeeded && request.remove))
   }
 }
 
-async function follow({ engine, reporter, signal }: RunParts, id: string, command: readonly string[]): Promise<void> {
+async function runToEnd({ engine, reporter, signal }: RunParts, id: string, command: readonly string[]): Promise<void> {
   const streams = await engine.attach(
     id,
     { stdin: false, stdout: true, stderr: true, logs: false, stream: true },
@@ -89,7 +89,7 @@ function commandFailed(command: readonly string[], exitCode: number): Error {
 }
 
 /** Removes the container, or turns it into a normal container that the user can inspect. */
-async function end({ engine, reporter, signal }: RunParts, id: string, remove: boolean): Promise<void> {
+async function removeOrKeep({ engine, reporter, signal }: RunParts, id: string, remove: boolean): Promise<void> {
   if (!remove) {
     await engine.keep(id)
     return

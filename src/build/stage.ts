@@ -45,7 +45,7 @@ export interface StageContext extends BuildParts {
   readonly treeOf: (from: string, forContainer?: boolean) => Promise<string>
   /** A folder that is removed after the build. */
   readonly scratch: string
-  /** Pays for the memory that the config of each new image takes, in bytes. */
+  /** Limits the memory that the configs of new images take, in bytes. */
   readonly configs: Allowance
 }
 
@@ -86,7 +86,7 @@ export class StageRun {
     return OnBuild ?? []
   }
 
-  async carryOut(instruction: Instruction): Promise<void> {
+  async execute(instruction: Instruction): Promise<void> {
     // Cached steps wait for nothing, so many of them in a row would delay all other work.
     await setImmediate()
     this.#context.signal.throwIfAborted()
@@ -126,11 +126,11 @@ export class StageRun {
       return false
     }
     await this.#context.reporter.cached()
-    this.#become(found, step)
+    this.#setImage(found, step)
     return true
   }
 
-  #become(imageId: string, step: BuildStep): void {
+  #setImage(imageId: string, step: BuildStep): void {
     this.#context.holds.add(imageId)
     this.#imageId = imageId
     this.#config = step.config
@@ -153,7 +153,7 @@ export class StageRun {
       await this.#withTree(step, async (tree) => {
         makeFolderInRoot(tree, config.WorkingDir ?? '/')
       })
-    } else await this.#add(step)
+    } else await this.#addImage(step)
   }
 
   /** Declares build arguments. Each may use those before it. */
@@ -165,10 +165,9 @@ export class StageRun {
       known.declare(name, value === undefined ? undefined : expandWord(value, escape, lookup, work))
   }
 
-  /** Makes the next image. */
-  async #add(step: BuildStep, layer?: ChangedFolder): Promise<void> {
+  async #addImage(step: BuildStep, layer?: ChangedFolder): Promise<void> {
     const { images, configs, signal } = this.#context
-    this.#become(await images.addStep(step, layer, signal), step)
+    this.#setImage(await images.addStep(step, layer, signal), step)
     configs.spend(images.configBytes(this.#imageId))
   }
 
@@ -179,7 +178,7 @@ export class StageRun {
     try {
       await change(tree.folder)
       signal.throwIfAborted()
-      await this.#add(step, tree.changes())
+      await this.#addImage(step, tree.changes())
     } finally {
       tree.close()
     }
@@ -246,7 +245,7 @@ export class StageRun {
     const values = shown.map(([name, value]) => `${name}=${value}`)
     const flags = [
       ...(instruction.network === '' ? [] : [`--network=${instruction.network}`]),
-      ...(await this.#describe(instruction.mounts, requests)),
+      ...(await this.#describeMounts(instruction.mounts, requests)),
     ]
     const step = {
       ...this.#bareStep(
@@ -260,7 +259,7 @@ export class StageRun {
     const script = this.#scriptMount(instruction)
     const prepared = await prepareMounts(requests, this.#context)
     try {
-      const ran = {
+      const runRequest = {
         imageId: this.#imageId,
         command: script === undefined ? command : [script.Target ?? ''],
         env: [
@@ -274,14 +273,14 @@ export class StageRun {
         remove: request.remove,
         forceRemove: request.forceRemove,
       }
-      await runCommand({ engine, reporter, signal }, ran, async (containerId) => {
+      await runCommand({ engine, reporter, signal }, runRequest, async (containerId) => {
         const rootfs = this.#context.snapshots.find(containerId)
         if (rootfs !== undefined)
           removeMountPoints(
             rootfs,
             requests.map(({ target }) => target),
           )
-        await this.#add(step, this.#context.snapshots.changedFolder(containerId, request.remove))
+        await this.#addImage(step, this.#context.snapshots.changedFolder(containerId, request.remove))
       })
     } finally {
       prepared.release()
@@ -298,7 +297,7 @@ export class StageRun {
     return mounts
   }
 
-  /** Tells ssh where the agent is, unless the Dockerfile does. */
+  /** Returns the variable `SSH_AUTH_SOCK`, unless the Dockerfile sets it. */
   #agentVariable(socket: string | undefined): readonly string[] {
     return socket === undefined || this.#lookup('SSH_AUTH_SOCK') !== undefined ? [] : [`SSH_AUTH_SOCK=${socket}`]
   }
@@ -307,7 +306,7 @@ export class StageRun {
    * Returns the mounts as the image's history shows them. Bind mounts include a digest of their files, so that changed
    * files are not taken from the cache.
    */
-  async #describe(written: readonly string[], requests: readonly RunMount[]): Promise<readonly string[]> {
+  async #describeMounts(written: readonly string[], requests: readonly RunMount[]): Promise<readonly string[]> {
     const described: string[] = []
     for (const [index, requested] of requests.entries()) {
       const text = `--mount=${written[index] ?? ''}`
@@ -338,8 +337,8 @@ export class StageRun {
 }
 
 /**
- * Returns the settings of a command's container. The host's network reaches services that listen only on the host,
- * perhaps the Engine API. So the user must allow it, as with BuildKit.
+ * Returns the settings of a command's container. On the host's network, a command can reach local services, perhaps
+ * the Engine API. So the user must allow that network, as with BuildKit.
  *
  * @throws permission-denied `host-network`
  */

@@ -33,8 +33,8 @@ export function cacheHandlers({
 }
 
 /**
- * Converts buildx's filters: `id~=…`, joined with commas. `keepDuration` is in nanoseconds. @throws not-implemented
- * `no-such-filter`
+ * Converts buildx's prune request. Its filters have the form `id~=…`, and `keepDuration` is in nanoseconds.
+ * @throws not-implemented `no-such-filter`
  */
 function pruneOf(
   { all, filter, keepDuration, reservedSpace, maxUsedSpace, minFreeSpace }: PruneRequest,

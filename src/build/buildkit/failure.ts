@@ -33,7 +33,7 @@ export class CallFailure extends Error {
  * small.
  */
 const CONTEXT_LINES = 8
-const MAX_LINE = 500
+const MAX_LINE_LENGTH = 500
 
 export function failure(message: string, source?: FailureSource): CallFailure {
   // Clients print every other code in front of the message.
@@ -42,7 +42,7 @@ export function failure(message: string, source?: FailureSource): CallFailure {
     return new CallFailure({ code, message, details: [] })
   const lines = source.text
     .split('\n')
-    .map((line, index) => (Math.abs(index + 1 - source.line) > CONTEXT_LINES ? '' : line.slice(0, MAX_LINE)))
+    .map((line, index) => (Math.abs(index + 1 - source.line) > CONTEXT_LINES ? '' : line.slice(0, MAX_LINE_LENGTH)))
   const place = { line: source.line }
   const value = {
     info: { filename: source.name, data: Buffer.from(lines.join('\n')).toString('base64'), language: 'Dockerfile' },

@@ -82,8 +82,8 @@ export interface Received {
   readonly version: string
 }
 
-/** What a transfer has left in its destination. */
-interface Noted {
+/** Describes the files that a transfer has left in its destination. */
+interface SavedTransfer {
   readonly boot: string
   readonly version?: string
   readonly entries: readonly FileStat[]
@@ -100,17 +100,17 @@ export async function receiveFolder(session: Session, request: FolderRequest): P
     ...(request.paths === undefined ? {} : { followpaths: request.paths }),
     ...(request.excluded === undefined ? {} : { 'exclude-patterns': request.excluded }),
   })
-  const noted = request.keep === true ? await takeEntries(request.destination) : undefined
+  const saved = request.keep === true ? await takeEntries(request.destination) : undefined
   const call = session.open('/moby.filesync.v1.FileSync/DiffCopy', metadata, request.signal)
-  const receiver = new Receiver(call, request, new Map(noted?.entries.map((entry) => [entry.path, entry])))
+  const receiver = new Receiver(call, request, new Map(saved?.entries.map((entry) => [entry.path, entry])))
   try {
     for await (const batch of call.batches) await receiver.take(batch)
     const bytes = await receiver.finish()
-    const version = (receiver.hasChanged ? undefined : noted?.version) ?? newLocalId()
+    const version = (receiver.hasChanged ? undefined : saved?.version) ?? newLocalId()
     if (request.keep === true)
-      noteEntries(
+      saveEntries(
         request.destination,
-        version === noted?.version ? undefined : { boot: bootId(), version, entries: receiver.entries },
+        version === saved?.version ? undefined : { boot: bootId(), version, entries: receiver.entries },
       )
     return { bytes, version }
   } catch (cause) {
@@ -131,12 +131,12 @@ const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'ut
  * Returns the list that an earlier transfer saved, and sets it aside. If this transfer is interrupted, the next one
  * starts with an empty folder.
  */
-async function takeEntries(destination: string): Promise<Noted | undefined> {
+async function takeEntries(destination: string): Promise<SavedTransfer | undefined> {
   const file = entriesFile(destination)
   try {
-    const noted = JSON.parse(readFileSync(file, 'utf8')) as Noted
+    const saved = JSON.parse(readFileSync(file, 'utf8')) as SavedTransfer
     renameSync(file, `${file}.new`)
-    if (noted.boot === bootId()) return noted
+    if (saved.boot === bootId()) return saved
   } catch {
     // This is the first transfer, or the last one was interrupted.
   }
@@ -145,9 +145,9 @@ async function takeEntries(destination: string): Promise<Noted | undefined> {
 }
 
 /** Saves a new list. Without one, puts the old list back. */
-function noteEntries(destination: string, noted: Noted | undefined): void {
+function saveEntries(destination: string, saved: SavedTransfer | undefined): void {
   const file = entriesFile(destination)
-  if (noted !== undefined) writeFileSync(`${file}.new`, JSON.stringify(noted), { mode: 0o600 })
+  if (saved !== undefined) writeFileSync(`${file}.new`, JSON.stringify(saved), { mode: 0o600 })
   renameSync(`${file}.new`, file)
 }
 

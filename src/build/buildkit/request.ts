@@ -163,7 +163,8 @@ export function exportOf({
 
 /**
  * Returns the images whose steps may be used as cache. `inline` needs no export, because an image's history is its
- * cache. @throws not-implemented `no-such-cache`
+ * cache.
+ * @throws not-implemented `no-such-cache`
  */
 export function cacheSources({ cache }: Pick<SolveRequest, 'cache'>): readonly string[] {
   const refuse = (flag: string, { type }: CacheOptionsEntry): Error =>

@@ -26,9 +26,10 @@ import {
   canceled,
   EssaimError,
   failedPrecondition,
-  messageOf,
-  notImplemented,
   hasCode,
+  messageOf,
+  notFound,
+  notImplemented,
   unavailable,
 } from '../../base/errors.ts'
 import { cacheHandlers } from './cache.ts'
@@ -36,7 +37,6 @@ import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts
 import { ClientFiles, contextOf, credentialsOf, secretOf, sshAgentOf } from './client-files.ts'
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
-import { Registry } from './registry.ts'
 import { askedBuild, cacheSources, exportOf, type AskedBuild, type FrontendAttributes } from './request.ts'
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
@@ -47,13 +47,14 @@ const BUILD_ID = 'buildkit-controlapi-buildid'
 
 interface Job {
   readonly trace: Trace
-  /** Options of the build that the client returned as frontend. Undefined if it returned no result to build. */
+  /** Resolves with the options when the client calls `Return`. Undefined if there is nothing to build. */
   readonly asked: PromiseWithResolvers<FrontendAttributes | undefined>
   readonly ended: PromiseWithResolvers<void>
+  /** Options of the client's last `frontend.Solve`. */
   options?: FrontendAttributes
 }
 
-interface Making {
+interface SessionBuild {
   readonly asked: AskedBuild
   readonly attributes: FrontendAttributes
   readonly session: Session
@@ -65,14 +66,14 @@ export class BuildkitServer {
   readonly #parts: BuildkitParts
   readonly #server = new Server({ 'grpc.enable_channelz': 0 })
   readonly #injector: ConnectionInjector
-  readonly #jobs: Registry<Job>
-  readonly #sessions: Registry<Session>
+  readonly #jobs: ClientObjects<Job>
+  readonly #sessions: ClientObjects<Session>
   readonly #attached = new Set<Session>()
 
   constructor(parts: BuildkitParts) {
     this.#parts = parts
-    this.#jobs = new Registry(parts.clock, 'job')
-    this.#sessions = new Registry(parts.clock, 'session')
+    this.#jobs = new ClientObjects(parts.clock, 'job')
+    this.#sessions = new ClientObjects(parts.clock, 'session')
     const { logger } = parts
     this.#server.addService(ControlService, {
       solve: unary(logger, (call, request: SolveRequest) => this.#solve(call, request)),
@@ -85,7 +86,7 @@ export class BuildkitServer {
       ping: unary(logger, async () => ({
         frontendCapabilities: ['solve.base', 'return', 'proto.refarray'].map((id) => ({ id, enabled: true })),
       })),
-      solve: unary(logger, (call, request: FrontendSolveRequest) => this.#ask(call, request)),
+      solve: unary(logger, (call, request: FrontendSolveRequest) => this.#frontendSolve(call, request)),
       return: unary(logger, (call, request: ReturnRequest) => this.#return(call, request)),
     })
     this.#injector = this.#server.createConnectionInjector(ServerCredentials.createInsecure())
@@ -144,8 +145,9 @@ export class BuildkitServer {
   /**
    * Builds an image for Docker clients older than buildx. They send options with `POST /build` and read the progress
    * from its response.
-   * @param follow receives each encoded `StatusResponse`. @returns the image's id. @throws failed-precondition
-   * `build-failed`
+   * @param follow receives each encoded `StatusResponse`.
+   * @returns the image's id.
+   * @throws failed-precondition `build-failed`
    */
   async build(
     sessionId: string,
@@ -158,7 +160,7 @@ export class BuildkitServer {
     await trace.read((response) => follow(StatusResponse.encode(response).finish()))
     const session = await this.#sessions.get(sessionId, call)
     try {
-      return await this.#make({
+      return await this.#buildImage({
         asked,
         attributes: context,
         session,
@@ -180,8 +182,8 @@ export class BuildkitServer {
     const asked = askedBuild(attributes, tags, cacheSources(request), request.entitlements)
     const session = await this.#sessions.get(request.session, call)
     const signal = AbortSignal.any([call, session.signal])
-    const id = await this.#make({ asked, attributes, session, trace, signal })
-    if (files !== undefined) return await this.#deliver(id, files, session, trace, signal)
+    const id = await this.#buildImage({ asked, attributes, session, trace, signal })
+    if (files !== undefined) return await this.#sendFiles(id, files, session, trace, signal)
     return {
       'containerimage.digest': id,
       'containerimage.config.digest': id,
@@ -190,9 +192,9 @@ export class BuildkitServer {
   }
 
   /** Builds the image. @returns its id. @throws CallFailure */
-  async #make({ asked, attributes, session, trace, signal }: Making): Promise<string> {
+  async #buildImage({ asked, attributes, session, trace, signal }: SessionBuild): Promise<string> {
     const files = new ClientFiles(session, trace, asked.dockerfile)
-    trace.waitUntil(signal)
+    trace.stopWaitingOn(signal)
     try {
       const id = await this.#parts.builder.build(
         {
@@ -217,7 +219,7 @@ export class BuildkitServer {
     }
   }
 
-  async #deliver(
+  async #sendFiles(
     id: string,
     output: 'local' | 'tar',
     session: Session,
@@ -247,7 +249,10 @@ export class BuildkitServer {
     stop()
   }
 
-  async #ask({ signal, metadata }: ServedCall, request: FrontendSolveRequest): Promise<FrontendSolveResponse> {
+  async #frontendSolve(
+    { signal, metadata }: ServedCall,
+    request: FrontendSolveRequest,
+  ): Promise<FrontendSolveResponse> {
     const job = await this.#jobs.get(jobOf(metadata), signal)
     if (request.definition.length > 0) throw notImplemented('no-such-frontend', 'this engine only builds Dockerfiles')
     job.options = frontendOptions(request.frontend, request.frontendOptions, request.frontendInputs)
@@ -287,28 +292,28 @@ function frontendOptions(
   return others
 }
 
-// Closes sessions whose client no longer answers. Docker clients older than buildx leave the connection open after a
-// build, and expect the engine to notice.
-
-const PERIOD_MS = 2_000
+const HEALTH_PERIOD_MS = 2_000
 /** Time limit for an answer. A client may be busy with files for some time. */
-const TIMEOUT_MS = 60_000
+const HEALTH_TIMEOUT_MS = 60_000
 
-/** Checks the client's health every 2 seconds. Closes the session when a check fails. */
+/**
+ * Checks the client's health until a check fails, and then closes the session. Docker clients older than buildx leave
+ * the connection open after a build, and expect the engine to notice.
+ */
 async function closeWhenSilent(session: Session, clock: Clock): Promise<void> {
   try {
     for (;;) {
-      await sleep(clock, PERIOD_MS, session.signal)
-      await answer(session, clock)
+      await sleep(clock, HEALTH_PERIOD_MS, session.signal)
+      await checkHealth(session, clock)
     }
   } catch {
     session.close()
   }
 }
 
-async function answer(session: Session, clock: Clock): Promise<void> {
+async function checkHealth(session: Session, clock: Clock): Promise<void> {
   const late = new AbortController()
-  const timer = clock.after(TIMEOUT_MS, () =>
+  const timer = clock.after(HEALTH_TIMEOUT_MS, () =>
     late.abort(unavailable('session-silent', 'the client no longer responds')),
   )
   try {
@@ -318,5 +323,63 @@ async function answer(session: Session, clock: Clock): Promise<void> {
     if (!hasCode(error, 'session-refused')) throw error
   } finally {
     timer.clear()
+  }
+}
+
+/** Time limit for waiting until an object is added. */
+const ARRIVAL_TIMEOUT_MS = 20_000
+
+/**
+ * Holds jobs or sessions by the ids that clients give them. A client's calls arrive in any order, so a call may name an
+ * object before it exists.
+ */
+class ClientObjects<T> {
+  readonly #clock: Clock
+  /** Kind of object, for error messages: `session`. */
+  readonly #kind: string
+  readonly #objects = new Map<string, T>()
+  readonly #waiting = new Map<string, Set<(value: T) => void>>()
+
+  constructor(clock: Clock, kind: string) {
+    this.#clock = clock
+    this.#kind = kind
+  }
+
+  /** Adds an object. It replaces an earlier one with the same id. */
+  add(id: string, value: T): void {
+    this.#objects.set(id, value)
+    for (const take of this.#waiting.get(id) ?? []) take(value)
+    this.#waiting.delete(id)
+  }
+
+  /** Removes an object. Does nothing if another object has replaced it. */
+  remove(id: string, value: T): void {
+    if (this.#objects.get(id) === value) this.#objects.delete(id)
+  }
+
+  /**
+   * Waits until the object is added, and returns it.
+   * @throws not-found `no-such-id` after the time limit; the signal's reason
+   */
+  async get(id: string, signal: AbortSignal): Promise<T> {
+    signal.throwIfAborted()
+    const found = this.#objects.get(id)
+    if (found !== undefined) return found
+    const { promise, resolve, reject } = Promise.withResolvers<T>()
+    const waiting = this.#waiting.get(id) ?? new Set()
+    const abort = (): void => reject(signal.reason as Error)
+    const timer = this.#clock.after(ARRIVAL_TIMEOUT_MS, () =>
+      reject(notFound('no-such-id', `no such ${this.#kind}: ${id}`)),
+    )
+    this.#waiting.set(id, waiting.add(resolve))
+    signal.addEventListener('abort', abort, { once: true })
+    try {
+      return await promise
+    } finally {
+      timer.clear()
+      signal.removeEventListener('abort', abort)
+      waiting.delete(resolve)
+      if (waiting.size === 0 && this.#waiting.get(id) === waiting) this.#waiting.delete(id)
+    }
   }
 }

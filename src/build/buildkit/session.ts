@@ -13,12 +13,11 @@ import {
 import type { Duplex } from 'node:stream'
 import { resourceExhausted, internalError, notFound, notImplemented, unavailable } from '../../base/errors.ts'
 
-// Assembles the messages of a gRPC stream from its chunks.
-
 /** Size limit of one message. Clients send files in parts of 32 KiB, and archives in parts of 3 MiB. */
 const MAX_MESSAGE_BYTES = 16 << 20
 const HEAD_BYTES = 5
 
+/** Assembles the messages of a gRPC stream from its chunks. */
 export class MessageReader {
   #chunks: Buffer[] = []
   #length = 0
@@ -66,14 +65,15 @@ export interface SessionCall {
   end(): void
   /** The client's messages, until it ends the call. @throws the error of the client's status */
   readonly messages: AsyncIterable<Buffer>
-  /** Instead of `messages`: those that arrived together, which is faster for thousands of them. */
+  /** The same messages, grouped as they arrived. This is faster for thousands of them. Read only one of the two. */
   readonly batches: AsyncIterable<readonly Buffer[]>
 }
 
 /** Flow-control window: bytes that the client may send before we confirm them. */
 const WINDOW_BYTES = 4 << 20
 
-const FAULTS: Readonly<Record<string, (code: string, message: string) => Error>> = {
+/** Error classes by gRPC status code. */
+const STATUS_ERRORS: Readonly<Record<string, (code: string, message: string) => Error>> = {
   5: notFound,
   8: resourceExhausted,
   12: notImplemented,
@@ -112,7 +112,8 @@ export class Session {
   }
 
   /**
-   * Sends one message and returns the client's one answer. @throws not-found, not-implemented, … as the client answers
+   * Sends one message and returns the client's one answer.
+   * @throws not-found, not-implemented, … as the client answers
    */
   async ask(path: string, message: Uint8Array, signal: AbortSignal): Promise<Buffer> {
     const call = this.open(path, {}, signal)
@@ -183,7 +184,7 @@ async function* oneByOne(batches: AsyncIterable<readonly Buffer[]>): AsyncGenera
 
 async function* read(
   stream: ClientHttp2Stream,
-  ending: () => IncomingHttpHeaders,
+  finalStatus: () => IncomingHttpHeaders,
   path: string,
   signal: AbortSignal,
 ): AsyncGenerator<readonly Buffer[]> {
@@ -195,11 +196,11 @@ async function* read(
     throw unavailable('session-closed', `the client's session ended during ${path}`, { cause })
   }
   signal.throwIfAborted()
-  const status = ending()
+  const status = finalStatus()
   const code = status['grpc-status']
   if (code === '0') return
   if (code === undefined) throw unavailable('session-closed', `the client's session ended during ${path}`)
-  throw (FAULTS[String(code)] ?? internalError)(
+  throw (STATUS_ERRORS[String(code)] ?? internalError)(
     'session-refused',
     decoded(String(status['grpc-message'] ?? `status ${String(code)}`)),
   )

@@ -29,7 +29,7 @@ export type TraceReader = (response: StatusResponse) => Promise<void>
  */
 const MAX_KEPT = 1_000
 
-/** What the traces of a build and of its stages share. */
+/** State that the traces of a build and of its stages share. */
 class Shared {
   readonly readers = new Set<TraceReader>()
   kept: StatusResponse[] | undefined = []
@@ -55,7 +55,7 @@ export class Trace implements BuildReporter {
     this.#shared = shared
   }
 
-  /** Sends all kept and later messages to the reader. @returns a function that ends this */
+  /** Sends all kept and later messages to the reader. @returns a function that removes the reader */
   async read(reader: TraceReader): Promise<() => void> {
     const kept = this.#shared.kept ?? []
     this.#shared.kept = undefined
@@ -65,7 +65,7 @@ export class Trace implements BuildReporter {
   }
 
   /** Sets the signal that ends waiting for clients. Until it aborts, a client that does not read delays its build. */
-  waitUntil(signal: AbortSignal): void {
+  stopWaitingOn(signal: AbortSignal): void {
     this.#shared.ending = signal
   }
 
@@ -176,7 +176,7 @@ export class Trace implements BuildReporter {
       })
   }
 
-  async gap(text: string): Promise<void> {
+  async emptyContinuation(text: string): Promise<void> {
     await this.warn(`Empty continuation line found in: ${text}`)
   }
 
@@ -205,9 +205,9 @@ export class Trace implements BuildReporter {
 
   // Only clients of the classic builder receive these events.
   async triggers(): Promise<void> {}
-  async runs(): Promise<void> {}
+  async commandStarts(): Promise<void> {}
   async removed(): Promise<void> {}
-  async stageMade(): Promise<void> {}
+  async stageBuilt(): Promise<void> {}
 
   #vertex(name: string): Vertex {
     return Vertex.fromPartial({ digest: `sha256:${newLocalId()}`, name })
@@ -242,7 +242,7 @@ export class Trace implements BuildReporter {
     })
   }
 
-  /** Returns the time, always later than the one before: clients sort vertices by it. */
+  /** Returns the current time. Each result is later than the last, because clients sort vertices by time. */
   #now(): Timestamp {
     this.#shared.lastUs = Math.max(this.#clock.wallMs() * 1_000, this.#shared.lastUs + 1)
     return { seconds: Math.floor(this.#shared.lastUs / 1e6), nanos: Math.floor(this.#shared.lastUs % 1e6) * 1_000 }

@@ -7,7 +7,7 @@ import { Trace } from '../../../src/build/buildkit/trace.ts'
 test('a client that does not read blocks its build until the build is cancelled', async () => {
   const trace = new Trace(systemClock())
   const giving = new AbortController()
-  trace.waitUntil(giving.signal)
+  trace.stopWaitingOn(giving.signal)
   const asked = Promise.withResolvers<undefined>()
   await trace.read(() => {
     asked.resolve(undefined)
