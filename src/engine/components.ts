@@ -1,4 +1,4 @@
-/** Defines the engine's parts and options. */
+/** The engine's options with their defaults, and the interface through which it reaches the cluster's networks. */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
@@ -12,11 +12,12 @@ import type { VolumeService } from '../runtime/volume/contract.ts'
 /** The cluster's attachable networks, for containers that users start. */
 export interface ClusterNetworks {
   /**
-   * Obtains an address for the container. Resolves when the data plane has the network. @throws not-found
-   * `network-not-found` if neither the node nor its cluster has the network; permission-denied `network-not-attachable`
+   * Obtains an address for the container. Resolves when the data plane has the network.
+   * @throws not-found `network-not-found` if neither the node nor its cluster has the network; permission-denied
+   * `network-not-attachable`
    */
   attach(request: AttachmentRequest): Promise<Attachment>
-  /** Returns the address, or does so later if no manager answers. Never rejects. */
+  /** Releases the address, or does so later if no manager answers. Never rejects. */
   detach(attachment: Attachment): Promise<void>
 }
 
@@ -83,7 +84,7 @@ export interface EngineOptions {
   readonly seccompProfile?: string
   /** Whether AppArmor's default profile is loaded. Default: false. */
   readonly apparmor?: boolean
-  /** Address for `host-gateway`. Default: the gateway of the default bridge. */
+  /** Addresses for `host-gateway`. Default: the gateways of the default bridge. */
   readonly hostGateways?: readonly string[]
   readonly dns?: {
     readonly nameservers: readonly string[]

@@ -1,9 +1,8 @@
 /** Holds a container in memory: its record, its streams and the callers that wait for it. */
 import { SerialQueue } from '../base/lifecycle.ts'
 import { StreamHub } from '../runtime/container/index.ts'
-import type { WaitCondition, WaitResult } from './contract.ts'
+import type { MemoryFile, WaitCondition, WaitResult } from './contract.ts'
 import type { ContainerFacts, ContainerProgress, ContainerRecord, MountRecord } from './record.ts'
-import type { MemoryFile } from './contract.ts'
 
 interface Waiter {
   readonly condition: WaitCondition
@@ -38,9 +37,9 @@ export class Container {
   sources: ReadonlyMap<string, string> = new Map()
   readonly #waiters = new Set<Waiter>()
   readonly #endListeners = new Set<() => void>()
-  /** Result of a task's run that a restart has ended. Waiting callers do not know it yet. */
+  /** Result of a task's run that `docker restart` has ended. Callers of `wait` have not received it yet. */
   #unreported: WaitResult | undefined
-  #ended = deferred()
+  #ended: PromiseWithResolvers<void> = Promise.withResolvers()
 
   constructor(record: ContainerRecord) {
     this.record = record
@@ -100,7 +99,7 @@ export class Container {
   }
 
   runBegins(): void {
-    this.#ended = deferred()
+    this.#ended = Promise.withResolvers()
     this.#unreported = undefined
   }
 
@@ -117,11 +116,11 @@ export class Container {
   /** Records a failed start. It is not reported as an exit, because the caller of `start` receives the error. */
   startFailed(): void {
     this.#runOver()
-    this.staysDown()
+    this.restartAbandoned()
   }
 
-  /** Reports the end of a run that a restart has ended, because the restart will not start the container again. */
-  staysDown(): void {
+  /** Reports the result that `runEnded` held back. Call this if the restart will not start the container again. */
+  restartAbandoned(): void {
     if (this.#unreported) this.#resolveWaiters(['not-running', 'next-exit'], this.#unreported)
     this.#unreported = undefined
   }
@@ -172,17 +171,4 @@ export class Container {
       waiter.resolve(result)
     }
   }
-}
-
-interface Deferred {
-  readonly promise: Promise<void>
-  resolve(): void
-}
-
-function deferred(): Deferred {
-  let resolve = (): void => undefined
-  const promise = new Promise<void>((settle) => {
-    resolve = settle
-  })
-  return { promise, resolve: () => resolve() }
 }

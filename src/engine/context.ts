@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import { Remapping } from '../runtime/userns/index.ts'
 import type { CgroupLeaving, Cgroups, ExitWatch, OciRuntime } from '../runtime/container/index.ts'
-import type { EngineAction, EngineOptions } from './components.ts'
+import { DEFAULT_CGROUP_PARENT, type EngineAction, type EngineOptions } from './components.ts'
 import type { Container } from './container.ts'
 import type { ContainerDirectory } from './directory.ts'
 import type { EventHub } from './event-hub.ts'
@@ -34,7 +34,7 @@ export function logPath(context: EngineContext, id: string): string {
 }
 
 export function cgroupOf(context: EngineContext, container: Container): string {
-  const parent = container.facts.hostConfig.CgroupParent || context.options.cgroupParent || '/essaim'
+  const parent = container.facts.hostConfig.CgroupParent || context.options.cgroupParent || DEFAULT_CGROUP_PARENT
   return join('/', parent, container.id)
 }
 
@@ -49,15 +49,12 @@ export function remappingOf({ options }: EngineContext, container: Container): R
 }
 
 /** Returns a function that converts a host path to the one the container must use. They differ with id remapping. */
-export function placeOf(context: EngineContext, container: Container): (path: string) => string {
+export function hostPathMapper(context: EngineContext, container: Container): (path: string) => string {
   const remapping = remappingOf(context, container)
   return (path) => remapping?.mapped(path) ?? path
 }
 
-/**
- * Returns the time in nanoseconds. The clock counts milliseconds, at best with a fraction, so the value is less
- * precise.
- */
+/** Returns the time in nanoseconds since the epoch, rounded to a microsecond. */
 export function nowNs(context: EngineContext): bigint {
   return BigInt(Math.round(context.options.clock.wallMs() * 1000)) * 1000n
 }
@@ -75,6 +72,6 @@ export async function timed<T>(
 }
 
 /** Returns a short, stable name for objects whose names have a length limit. */
-export function digestOf(text: string): string {
+export function shortDigest(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16)
 }

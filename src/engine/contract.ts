@@ -18,12 +18,12 @@ import type {
   FilesystemChange,
 } from '../engine-api/containers.ts'
 import type { EngineEvent } from '../engine-api/events.ts'
-
-/** Filters of the Engine API. All keys must match, with any of their values. */
-export type Filters = ReadonlyMap<string, readonly string[]>
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
+
+/** Filters of the Engine API. All keys must match, with any of their values. */
+export type Filters = ReadonlyMap<string, readonly string[]>
 
 export type WaitCondition = 'not-running' | 'next-exit' | 'removed'
 
@@ -114,7 +114,7 @@ export interface CreateOptions {
 /** The part of `inspect` that is available without any lookup. */
 export type BriefInspect = Pick<ContainerInspect, 'Id' | 'State' | 'Config'>
 
-/** What another part needs to run containers that the engine does not manage. */
+/** What is needed to run containers that the engine does not manage, such as those of plugins. */
 export interface ContainerHost {
   readonly runtimes: readonly OciRuntime[]
   readonly defaultRuntime: OciRuntime
@@ -123,7 +123,7 @@ export interface ContainerHost {
 }
 
 export interface ContainerEngine {
-  /** Returns runtimes that keep their state in that folder. Works before `start` and after `stop`. */
+  /** Returns runtimes that keep their state in `stateRoot`. Works before `start` and after `stop`. */
   host(stateRoot: string): ContainerHost
   /** Finds the running containers, exit codes and logs of an earlier process, and applies restart policies. */
   start(): Promise<void>
@@ -211,7 +211,7 @@ export interface ContainerEngine {
   holdsAttachment(containerId: string, taskId: string): boolean
   /** Number of health probes since the start. */
   probeCounts(): { readonly run: number; readonly failed: number }
-  /** Containers of ended tasks, those that ended first come first. */
+  /** Returns the containers of ended tasks, in the order in which they ended. */
   endedTaskContainers(): readonly { readonly id: string; readonly finishedMs: number }[]
   counts(): { readonly running: number; readonly paused: number; readonly stopped: number }
 }

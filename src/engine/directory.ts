@@ -51,8 +51,8 @@ export class ContainerDirectory {
     return bare
   }
 
-  /** Protects an image from removal while a container is created from it. @returns a function that ends this */
-  expect(id: string, imageId: string): () => void {
+  /** Protects an image from removal while a container is created from it. @returns the function that releases it */
+  holdImage(id: string, imageId: string): () => void {
     this.#creating.set(id, imageId)
     return () => this.#creating.delete(id)
   }

@@ -79,8 +79,8 @@ import { applyUpdate } from './create/update.ts'
  * Interval for checking log sizes and processes. conmon does not report the size of logs, and may be unable to report
  * the end of a process.
  */
-const ROUND_PERIOD_MS = 2_000
-/** Time limit for changes in progress at stop. The daemon must end within 5 s, even if a start or a removal hangs. */
+const CHECK_PERIOD_MS = 2_000
+/** How long `stop` waits for changes in progress. The daemon must end within 5 s, even if a start or a removal hangs. */
 const SETTLE_TIMEOUT_MS = 3_000
 
 export class Engine implements ContainerEngine {
@@ -94,7 +94,7 @@ export class Engine implements ContainerEngine {
   readonly #rotation: LogRotation
   readonly #forwarding: LogForwarding
   readonly #ends: EndWatch
-  #roundTimer: Timer | undefined
+  #checkTimer: Timer | undefined
   #started = false
 
   constructor(options: EngineOptions) {
@@ -162,11 +162,11 @@ export class Engine implements ContainerEngine {
   }
 
   host(stateRoot: string): ContainerHost {
-    const { options, runtimes, runtime, kernel: machine } = this.#context
+    const { options, runtimes, runtime, kernel } = this.#context
     return {
       runtimes: runtimes.map((each) => each.withStateIn(stateRoot)),
       defaultRuntime: runtime(options.defaultRuntime ?? 'crun').withStateIn(stateRoot),
-      features: machine,
+      features: kernel,
       cgroupParent: join('/', options.cgroupParent ?? DEFAULT_CGROUP_PARENT),
     }
   }
@@ -182,7 +182,7 @@ export class Engine implements ContainerEngine {
     this.#context.leaving.start()
     await recover(this.#context, this.#lifecycle, this.#health, this.#forwarding)
     this.#context.exits.start()
-    this.#roundTimer = this.#options.clock.every(ROUND_PERIOD_MS, () => {
+    this.#checkTimer = this.#options.clock.every(CHECK_PERIOD_MS, () => {
       this.#ends.checkAll()
       this.#context.records.retry()
       void this.#rotation.run()
@@ -192,7 +192,7 @@ export class Engine implements ContainerEngine {
   async stop(): Promise<void> {
     if (!this.#started) return
     this.#started = false
-    this.#roundTimer?.clear()
+    this.#checkTimer?.clear()
     this.#health.stop()
     this.#context.exits.stop()
     await this.#settle()
@@ -202,7 +202,7 @@ export class Engine implements ContainerEngine {
   }
 
   endContainers(withinMs: number): Promise<void> {
-    return this.#ending.withMachine(this.#context.directory.all(), withinMs)
+    return this.#ending.endForShutdown(this.#context.directory.all(), withinMs)
   }
 
   /** Waits for changes in progress, for a limited time. The next start completes the remaining ones. */

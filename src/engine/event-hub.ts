@@ -32,12 +32,12 @@ export class EventHub {
     action: string,
     id: string,
     attributes: Readonly<Record<string, string>>,
-    old: Pick<EngineEvent, 'status' | 'id' | 'from'> = {},
+    legacyFields: Pick<EngineEvent, 'status' | 'id' | 'from'> = {},
   ): void {
     if (this.#listeners.size === 0) return
     const ms = this.#clock.wallMs()
     const event: EngineEvent = {
-      ...old,
+      ...legacyFields,
       Type: type,
       Action: action,
       Actor: { ID: id, Attributes: attributes },

@@ -3,7 +3,7 @@
  *
  * Guarantees: containers keep running when this process ends. After a start, even after a SIGKILL, all running
  * containers are found again, ended ones have their exit code, and incomplete ones are removed. Every field of a create
- * request has an effect or is refused (`fields.ts`).
+ * request has an effect or is refused (`create/fields.ts`).
  *
  * Callers must first start images, snapshots, volumes and the network plane, and then the engine. They must stop them
  * in the opposite order.

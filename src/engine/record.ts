@@ -44,12 +44,11 @@ export interface MountRecord {
   readonly subpath?: string
   /** Options of a tmpfs. */
   readonly options?: readonly string[]
-  /**
-   * A volume that was created for this container alone. It is removed with the container if volumes are to be removed.
-   */
+  /** A volume that was created for this container alone. `docker rm --volumes` and `--rm` remove it. */
   readonly anonymous?: boolean
 }
 
+/** What a container was created with. Few of these fields change later. */
 export interface ContainerFacts {
   readonly id: string
   name: string
@@ -67,7 +66,7 @@ export interface ContainerFacts {
   /** The requested settings, by network name. `connectNetwork` adds to them. */
   endpoints: Readonly<Record<string, EndpointSettings>>
   readonly mounts: readonly MountRecord[]
-  /** Belongs to the process that created it. The next start of the daemon removes it, even if it is running. */
+  /** The next start of the daemon removes a temporary container, even if it is running. Builds use these. */
   temporary?: boolean
   readonly task?: {
     readonly taskId: string
@@ -76,6 +75,7 @@ export interface ContainerFacts {
   }
 }
 
+/** The state of a container, which changes with each run. */
 export interface ContainerProgress {
   status: 'created' | 'running' | 'exited' | 'restarting' | 'removing' | 'dead'
   paused: boolean

@@ -35,6 +35,7 @@ import { abandonVolumes, adoptVolumes } from '../files/volumes.ts'
 /** Number of attempts to find a free generated name. */
 const NAME_ATTEMPTS = 8
 
+/** @throws invalid-argument for a bad request; not-found `no-such-image`, `wrong-platform`; conflict `name-in-use` */
 export async function createContainer(
   context: EngineContext,
   options: CreateOptions,
@@ -46,29 +47,29 @@ export async function createContainer(
   const image = images.resolve(request.Image)
   checkPlatform(image, request.Image, options.platform)
   const id = newLocalId()
-  const made = context.directory.expect(id, image.id)
+  const releaseImage = context.directory.holdImage(id, image.id)
   try {
-    return await createOf(context, id, image, options)
+    return await createFromImage(context, id, image, options)
   } finally {
-    made()
+    releaseImage()
   }
 }
 
-async function createOf(
+async function createFromImage(
   context: EngineContext,
   id: string,
   image: ResolvedImage,
   options: CreateOptions,
 ): Promise<{ readonly container: Container; readonly warnings: readonly string[] }> {
   const { request } = options
-  const whole = wholeRequest(context, id, request, image)
+  const complete = withDefaults(context, id, request, image)
   const warnings = [
-    ...check(context, whole, options.task !== undefined),
+    ...check(context, complete, options.task !== undefined),
     ...(options.platform ? [] : platformWarnings(image, context.kernel.architecture)),
   ]
-  const name = options.name ? context.directory.reserve(options.name, id) : makeUpName(context, id)
+  const name = options.name ? context.directory.reserve(options.name, id) : reserveGeneratedName(context, id)
   try {
-    const container = await build(context, id, name, image, whole, options)
+    const container = await build(context, id, name, image, complete, options)
     return { container, warnings }
   } catch (error) {
     context.directory.release(name)
@@ -76,7 +77,7 @@ async function createOf(
   }
 }
 
-/** An invalid name must not be "not found", because clients would then try to pull it. */
+/** Refuses an invalid image name. The error is not "not found", because clients would then try to pull the image. */
 function checkReference(text: string): void {
   if (!isImageId(text)) parseReference(text)
 }
@@ -102,14 +103,14 @@ function platformWarnings({ os, architecture }: ResolvedImage, hostArchitecture:
   ]
 }
 
-function wholeRequest(
+function withDefaults(
   context: EngineContext,
   id: string,
   request: ContainerCreateRequest,
   image: ResolvedImage,
 ): CompleteRequest {
   const { options } = context
-  const whole = completeRequest(id, request, image.config, {
+  const complete = completeRequest(id, request, image.config, {
     network: options.defaultNetwork ?? 'bridge',
     logConfig: { Type: options.logDriver ?? DEFAULT_LOG_DRIVER, Config: options.logOptions ?? {} },
     runtime: options.defaultRuntime ?? 'crun',
@@ -117,12 +118,12 @@ function wholeRequest(
     cgroupNamespace: options.defaultCgroupNamespace ?? (context.cgroups.version === 2 ? 'private' : 'host'),
     ipcMode: options.defaultIpcMode ?? 'private',
   })
-  return { ...whole, endpoints: endpointsByName(options.plane, whole.endpoints) }
+  return { ...complete, endpoints: endpointsByName(options.plane, complete.endpoints) }
 }
 
 /** Checks everything that can be checked before anything is created. @returns warnings */
-function check(context: EngineContext, whole: CompleteRequest, ofTask: boolean): readonly string[] {
-  const { config, hostConfig } = whole
+function check(context: EngineContext, complete: CompleteRequest, ofTask: boolean): readonly string[] {
+  const { config, hostConfig } = complete
   if (!config.Entrypoint?.length && !config.Cmd?.length) throw invalidArgument('no-command', 'no command specified')
   validateContainer(config, hostConfig)
   validateProcessors(hostConfig, context.kernel)
@@ -153,7 +154,7 @@ function check(context: EngineContext, whole: CompleteRequest, ofTask: boolean):
     const other = /^container:(.+)$/.exec(mode)?.[1]
     if (other !== undefined) otherContainer(context.directory, other)
   }
-  for (const [name, settings] of Object.entries(whole.endpoints)) {
+  for (const [name, settings] of Object.entries(complete.endpoints)) {
     const reference = settings.NetworkID || name
     // The network may belong to the cluster. As in dockerd, this is checked when the container starts.
     if (context.options.clusterNetworks !== undefined && context.options.plane.network(reference) === undefined)
@@ -174,7 +175,7 @@ function check(context: EngineContext, whole: CompleteRequest, ofTask: boolean):
   ]
 }
 
-function makeUpName(context: EngineContext, id: string): string {
+function reserveGeneratedName(context: EngineContext, id: string): string {
   for (let attempt = 0; attempt < NAME_ATTEMPTS; attempt += 1) {
     const name = madeUpName(systemRandom, attempt)
     if (context.directory.isFree(name)) return context.directory.reserve(name, id)
@@ -183,10 +184,10 @@ function makeUpName(context: EngineContext, id: string): string {
 }
 
 /**
- * Returns the host name of a container that shares the network, and so the host files, of the machine or another
- * container.
+ * Returns a container's host name. If it has none, it takes the name of the machine or container whose network it
+ * shares.
  */
-function namesOfHost(
+function hostNamesOf(
   context: EngineContext,
   { config, hostConfig }: CompleteRequest,
 ): { readonly Hostname: string; readonly Domainname?: string } {
@@ -204,15 +205,15 @@ async function build(
   id: string,
   name: string,
   image: ResolvedImage,
-  whole: CompleteRequest,
+  complete: CompleteRequest,
   options: CreateOptions,
 ): Promise<Container> {
   const { records, directory, options: services } = context
-  const inherited = inheritedMounts(context, whole.hostConfig.VolumesFrom ?? [])
+  const inherited = inheritedMounts(context, complete.hostConfig.VolumesFrom ?? [])
   let mounts: readonly MountRecord[] = []
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
-    mounts = await adoptVolumes(services, id, mountRequests(whole.config, whole.hostConfig, inherited))
+    mounts = await adoptVolumes(services, id, mountRequests(complete.config, complete.hostConfig, inherited))
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))
@@ -228,11 +229,11 @@ async function build(
         imageManifest: image.manifest,
         platform: image.os,
         architecture: image.architecture,
-        path: whole.path,
-        args: whole.args,
-        config: { ...whole.config, ...namesOfHost(context, whole) },
-        hostConfig: whole.hostConfig,
-        endpoints: whole.endpoints,
+        path: complete.path,
+        args: complete.args,
+        config: { ...complete.config, ...hostNamesOf(context, complete) },
+        hostConfig: complete.hostConfig,
+        endpoints: complete.endpoints,
         mounts,
         ...(options.temporary === true ? { temporary: true } : {}),
         ...(options.task
@@ -250,7 +251,7 @@ async function build(
     const container = new Container(record)
     container.memoryFiles = options.memoryFiles ?? []
     checkLinks(context, container)
-    await records.create(record, { durable: hasToLast(record) })
+    await records.create(record, { durable: mustBeDurable(record) })
     directory.add(container)
     context.events.container(container, 'create')
     return container
@@ -282,13 +283,13 @@ function initialProgress(): ContainerRecord['progress'] {
  * removes itself, because the next start would remove it. It is not needed for a task either, because the task is
  * created again or replaced. But an anonymous volume of a task would be left over.
  */
-function hasToLast({ facts }: ContainerRecord): boolean {
+function mustBeDurable({ facts }: ContainerRecord): boolean {
   if (facts.hostConfig.AutoRemove || facts.temporary === true) return false
   return facts.task === undefined || facts.mounts.some((mount) => mount.anonymous === true)
 }
 
 /**
- * Finds another container from which the new one shares something. The error is not "not found", because clients would
+ * Finds a container whose namespaces or volumes the new one shares. The error is not "not found", because clients would
  * then try to pull the image.
  * @throws invalid-argument `no-such-container`
  */

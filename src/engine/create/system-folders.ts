@@ -13,21 +13,21 @@ const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
  * @throws invalid-argument `volume-in-system-folder`
  */
 export function refuseSystemFolder(rootfs: string, destination: string): void {
-  if (!SYSTEM_FOLDERS.test(placeInRoot(rootfs, destination))) return
+  if (!SYSTEM_FOLDERS.test(resolveInRoot(rootfs, destination))) return
   throw invalidArgument(
     'volume-in-system-folder',
     `a volume cannot be mounted at ${destination}: this is a system folder of the container; choose another path, or remove VOLUME ${destination} from the image`,
   )
 }
 
-/** As many as the kernel follows. */
+/** The kernel follows at most this many symbolic links in a path. */
 const MAX_LINKS = 40
 
 /**
  * Follows all links of a path. Returns the result relative to the root. Parts that do not exist stay unchanged, but links
  * to them are followed: `/proc` is empty until the runtime mounts it.
  */
-function placeInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
+function resolveInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
   return withRoot(root, (rootFd) => {
     for (let existing = path; ; existing = dirname(existing)) {
       try {
@@ -43,13 +43,13 @@ function placeInRoot(root: string, path: string, linksLeft = MAX_LINKS): string 
         const target = danglingTarget(rootFd, existing)
         if (target === undefined) continue
         if (linksLeft === 0) throw invalidArgument('bad-mount', `too many links at ${path}`)
-        return placeInRoot(root, join(target, relative(existing, path)), linksLeft - 1)
+        return resolveInRoot(root, join(target, relative(existing, path)), linksLeft - 1)
       }
     }
   })
 }
 
-/** Returns where a link leads whose target does not exist. Undefined if there is no link at the path. */
+/** Returns the target of a dangling link. Undefined if there is no link at the path. */
 function danglingTarget(rootFd: number, path: string): string | undefined {
   let fd: number
   try {

@@ -38,7 +38,7 @@ export const DEVICE_LIMITS: readonly (keyof Resources)[] = [
   'BlkioDeviceWriteIOps',
 ]
 
-/** Applies the changes. @returns warnings. @throws invalid-argument; internal `update-failed` */
+/** Applies the changes. @returns warnings. @throws invalid-argument, conflict */
 export function applyUpdate(
   context: EngineContext,
   container: Container,
@@ -59,11 +59,11 @@ export function applyUpdate(
     : hostConfig.RestartPolicy
   if (hostConfig.AutoRemove && policy.Name !== 'no')
     throw conflict('bad-update', 'Restart policy cannot be updated because AutoRemove is enabled for the container')
+  checkSwap(hostConfig, changed)
   const updated: HostConfig = {
     ...hostConfig,
     ...(changed as Partial<Resources>),
     ...Object.fromEntries(DEVICE_LIMITS.map((key) => [key, request[key] ?? hostConfig[key]])),
-    ...swapOf(hostConfig, changed),
     RestartPolicy: policy,
   }
   if (updated.NanoCpus > 0 && (updated.CpuPeriod > 0 || updated.CpuQuota > 0))
@@ -85,15 +85,14 @@ export function applyUpdate(
 }
 
 /** As in Docker, a memory limit above the old swap limit requires a new swap limit too. */
-function swapOf(before: HostConfig, changed: Readonly<Record<string, number | string>>): Partial<HostConfig> {
+function checkSwap(before: HostConfig, changed: Readonly<Record<string, number | string>>): void {
   const memory = changed['Memory']
-  if (typeof memory !== 'number' || changed['MemorySwap'] !== undefined) return {}
+  if (typeof memory !== 'number' || changed['MemorySwap'] !== undefined) return
   if (before.MemorySwap > 0 && memory > before.MemorySwap)
     throw invalidArgument(
       'bad-container',
       'Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time',
     )
-  return {}
 }
 
 function refuseOthers(request: ContainerUpdateRequest): void {

@@ -94,8 +94,8 @@ export function validateResources(resources: Resources): void {
 }
 
 /**
- * With `--userns-remap`, refuses host namespaces and privileged mode unless the request sets `--userns=host`. @throws
- * invalid-argument `bad-container`
+ * With `--userns-remap`, refuses host namespaces and privileged mode unless the request sets `--userns=host`.
+ * @throws invalid-argument `bad-container`
  */
 export function validateRemapped({ UsernsMode, Privileged, NetworkMode, PidMode, IpcMode }: HostConfig): void {
   if (UsernsMode === 'host') return
@@ -117,7 +117,8 @@ export function validateRemapped({ UsernsMode, Privileged, NetworkMode, PidMode,
 
 /**
  * Refuses an AppArmor profile if AppArmor is not enabled. Docker ignores the profile, but the user would then think
- * that the container is confined. @throws invalid-argument `bad-container`
+ * that the container is confined.
+ * @throws invalid-argument `bad-container`
  */
 export function validateAppArmor({ SecurityOpt }: HostConfig, { apparmor }: Pick<KernelFeatures, 'apparmor'>): void {
   const profile = securityOptions(SecurityOpt ?? []).apparmor
@@ -223,7 +224,6 @@ function conflictingModes(hostConfig: HostConfig, config: ContainerConfig): stri
   if (ofContainer && (hostConfig.ExtraHosts?.length ?? 0) > 0)
     return 'conflicting options: custom host-to-IP mapping and the network mode'
   if (ofContainer && (hostConfig.Dns?.length ?? 0) > 0) return 'conflicting options: dns and the network mode'
-  if (hostConfig.Privileged && hostConfig.ReadonlyPaths?.length) return undefined
   return undefined
 }
 
@@ -286,10 +286,10 @@ function badHealth({ Healthcheck: health }: ContainerConfig): string | undefined
   const [kind] = health.Test ?? []
   if (kind !== undefined && !['NONE', 'CMD', 'CMD-SHELL'].includes(kind))
     return `Unknown healthcheck type '${kind}' (expected 'CMD')`
-  const least = 1_000_000
+  const minimumNs = 1_000_000
   for (const key of ['Interval', 'Timeout', 'StartPeriod', 'StartInterval'] as const) {
     const value = health[key] ?? 0
-    if (value !== 0 && value < least) return `${key} in Healthcheck cannot be less than 1ms`
+    if (value !== 0 && value < minimumNs) return `${key} in Healthcheck cannot be less than 1ms`
   }
   return (health.Retries ?? 0) < 0 ? 'Retries in Healthcheck cannot be negative' : undefined
 }

@@ -16,7 +16,7 @@ export interface PutOptions {
 
 export interface Copy {
   readonly container: Container
-  /** The name or id by which the client has asked for the container. */
+  /** The container's name or id, as the client wrote it. */
   readonly reference: string
   readonly path: string
   readonly signal: AbortSignal | undefined

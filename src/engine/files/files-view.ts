@@ -5,7 +5,7 @@ import { conflict, messageOf } from '../../base/errors.ts'
 import { mayHang, type FilesView } from '../../runtime/file-jobs/index.ts'
 import { OPEN_FOLDER, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
-import { placeOf, type EngineContext } from '../context.ts'
+import { hostPathMapper, type EngineContext } from '../context.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
 import { RunningRoot } from './running-root.ts'
@@ -14,7 +14,7 @@ import { fillsVolume, unmountSources } from './volumes.ts'
 export interface HeldView extends Disposable {
   readonly view: FilesView
   readonly mayHang: boolean
-  /** False if the container has it mounted read-only. */
+  /** False if the path is read-only in the container. */
   readonly writable: boolean
 }
 
@@ -56,7 +56,7 @@ async function stoppedView(
   acquired: DisposableStack,
 ): Promise<Found> {
   container.views += 1
-  acquired.defer(() => leave(context, container))
+  acquired.defer(() => releaseView(context, container))
   // The descriptor keeps the files available after an unmount.
   const keep = (folder: string): string => sharedPathOf(acquired.adopt(openSync(folder, OPEN_FOLDER), closeSync))
   if (mount === undefined || mount.kind === 'tmpfs')
@@ -64,14 +64,14 @@ async function stoppedView(
   const { imageId, subpath, destination: base } = mount
   const part = { subpath, base, path: posix.join('/', path.slice(base.length)) }
   if (imageId !== undefined) {
-    const image = { containerId: container.id, imageId, place: placeOf(context, container) }
+    const image = { containerId: container.id, imageId, place: hostPathMapper(context, container) }
     return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }
   }
   const root = await mountSource(context, container, mount)
   return { view: { ...part, root }, mayHang: mayHang(root) }
 }
 
-function leave({ options }: EngineContext, container: Container): void {
+function releaseView({ options }: EngineContext, container: Container): void {
   container.views -= 1
   void container.queue
     .run(async () => {
@@ -90,7 +90,7 @@ function leave({ options }: EngineContext, container: Container): void {
 async function mountRootfs(context: EngineContext, container: Container): Promise<string> {
   const { snapshots } = context.options
   const rootfs = await snapshots.prepareRootfs(container.id, container.facts.imageId)
-  snapshots.mountRootfs(rootfs, placeOf(context, container))
+  snapshots.mountRootfs(rootfs, hostPathMapper(context, container))
   return rootfs.merged
 }
 
@@ -98,7 +98,7 @@ async function mountSource(context: EngineContext, container: Container, mount: 
   const { name, source, subpath, destination } = mount
   if (name === undefined) return source
   const { volumes } = context.options
-  const place = placeOf(context, container)
+  const place = hostPathMapper(context, container)
   const volume = place(await volumes.mount(name, container.id))
   // Docker fills a new volume with the image's files when it creates the container. Here that happens at the first use.
   if (fillsVolume(container, mount) && subpath === undefined)

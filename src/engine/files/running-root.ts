@@ -41,7 +41,10 @@ export class RunningRoot implements Disposable {
     return readlinkSync(this.path) !== '/'
   }
 
-  /** The host's mounts count too, because the table of a process shows nothing outside its root. */
+  /**
+   * Returns whether a system call below the root may hang. It also checks the sources on the host, because the mount
+   * table of a process shows nothing outside its root.
+   */
   mayHang(): boolean {
     return (
       hasRemoteMount(this.#pid) ||

@@ -103,8 +103,8 @@ export async function mountSources(
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
     // The bind mounts of temporary containers are chosen and filled by a Dockerfile.
-    const isForeign = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
-    if (isForeign) refuseSystemFolder(context.rootfs, mount.destination)
+    const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
+    if (isUntrusted) refuseSystemFolder(context.rootfs, mount.destination)
     const { source, isFolder } = await sourceOf(volumes, container, mount, context)
     sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
     planned.push({
@@ -124,8 +124,8 @@ export async function mountSources(
 }
 
 /**
- * Returns whether an empty volume gets the image's files. After its first start, a container could put other files in
- * their place, and so write to a volume that it may only read.
+ * Returns whether an empty volume gets the image's files. This happens only before the first start. Later, the
+ * container could have replaced those files, and would so write to a volume that it may only read.
  */
 export function fillsVolume(container: Container, { noCopy }: MountRecord): boolean {
   return !noCopy && container.progress.startedNs === ''

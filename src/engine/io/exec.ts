@@ -21,7 +21,7 @@ import {
 } from '../../runtime/spec/index.ts'
 import type { OciProcess, OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, digestOf, type EngineContext } from '../context.ts'
+import { bundleFolder, shortDigest, type EngineContext } from '../context.ts'
 import type { AttachedStreams } from '../contract.ts'
 import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
@@ -54,7 +54,7 @@ export interface ExecStartOptions {
   readonly tty: boolean
   readonly height?: number
   readonly width?: number
-  /** Gives up a start that has not finished. */
+  /** Aborts a start that has not finished. */
   readonly deadline?: AbortSignal
 }
 
@@ -159,7 +159,7 @@ export class ExecTable {
   async #run(exec: Exec, options: ExecStartOptions): Promise<void> {
     const { container, request } = exec
     exec.state = 'running'
-    const folder = join(bundleFolder(this.#context, container.id), 'x', digestOf(exec.id))
+    const folder = join(bundleFolder(this.#context, container.id), 'x', shortDigest(exec.id))
     const specPath = join(folder, 'process.json')
     let release = (): void => undefined
     try {
@@ -266,7 +266,7 @@ export class ExecTable {
     }
     if (exec.pid === 0 || exec.state === 'ended')
       throw conflict('exec-not-running', `Exec command ${id} is not running`)
-    await resizeTerminal(join(bundleFolder(this.#context, exec.container.id), 'x', digestOf(exec.id)), height, width)
+    await resizeTerminal(join(bundleFolder(this.#context, exec.container.id), 'x', shortDigest(exec.id)), height, width)
   }
 
   inspect(id: string): ExecInspect {

@@ -22,7 +22,7 @@ import { logPath, type EngineContext } from '../context.ts'
 /** How long the removal of a container waits for its last lines to be sent. dockerd waits equally long. */
 const LAST_LINES_TIMEOUT_MS = 10_000
 /** Stores the position up to which the log was sent. The file is in the container's folder. */
-const PLACE_FILE = 'log-sent'
+const POSITION_FILE = 'log-sent'
 /** Docker's default tag of each line. */
 const DEFAULT_TAG = '{{.ID}}'
 
@@ -67,7 +67,7 @@ export class LogForwarding {
     const forwarder = new LogForwarder(
       {
         logPath: logPath(this.#context, container.id),
-        placePath: join(records.folder(container.id), PLACE_FILE),
+        placePath: join(records.folder(container.id), POSITION_FILE),
         maxFiles: plan.maxFiles,
         target: opened,
         open,
@@ -120,7 +120,7 @@ function planOf({ facts }: Container): LogPlan {
 }
 
 /** Returns the values for the placeholders of a log tag. */
-export function tagWords(container: Container): Readonly<Record<string, string>> {
+export function tagValues(container: Container): Readonly<Record<string, string>> {
   const { facts, id } = container
   const imageId = facts.imageId.replace(/^sha256:/, '')
   return {
@@ -139,7 +139,7 @@ export function tagWords(container: Container): Readonly<Record<string, string>>
 function originOf(container: Container): LogOrigin {
   const { facts, id } = container
   const options = facts.hostConfig.LogConfig.Config ?? {}
-  const words = tagWords(container)
+  const words = tagValues(container)
   return {
     tag: fillTag(options['tag'] || DEFAULT_TAG, words),
     containerId: id,

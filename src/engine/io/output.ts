@@ -7,7 +7,7 @@ import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream } from '../contract.ts'
 import type { ContainerConfig } from '../../engine-api/containers.ts'
-import { tagWords, type LogForwarding } from './log-forwarding.ts'
+import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */
 export function openLog(
@@ -27,7 +27,11 @@ export function openLog(
       code: 'no-log',
       message: 'configured logging driver does not support reading',
     })
-  const attributes = logAttributes(Config ?? {}, { labels: config.Labels, env: config.Env, words: tagWords(container) })
+  const attributes = logAttributes(Config ?? {}, {
+    labels: config.Labels,
+    env: config.Env,
+    words: tagValues(container),
+  })
   return {
     tty: config.Tty,
     attributes,
@@ -35,7 +39,7 @@ export function openLog(
   }
 }
 
-/** Rotates the logs of all running containers. Does nothing if another run is active. */
+/** Rotates the logs of all running containers. `run` does nothing while an earlier call is active. */
 export class LogRotation {
   readonly #context: EngineContext
   readonly #forwarding: LogForwarding
@@ -72,7 +76,7 @@ export class LogRotation {
     } catch (error) {
       this.#context.options.logger.warn(
         { container: container.id, reason: messageOf(error) },
-        'a log could not be rotated',
+        "cannot rotate a container's log",
       )
     }
   }

@@ -15,10 +15,10 @@ const KILL_TIMEOUT_MS = 10_000
  * The same limit while the machine shuts down. If the end of a container is not recorded by then, it counts as lost at
  * the next boot, and its restart policy still applies.
  */
-const LAST_TIMEOUT_MS = 3_000
+const SHUTDOWN_KILL_TIMEOUT_MS = 3_000
 /** Longest time to wait until a program handles a signal. `stop` waits for its grace period instead. */
 const HANDLER_TIMEOUT_MS = 10_000
-/** Pauses between checks whether a program handles a signal. They grow from the first to the last value. */
+/** Back-off between checks whether a program handles a signal. */
 const FIRST_HANDLER_POLL_MS = 5
 const LAST_HANDLER_POLL_MS = 200
 
@@ -99,14 +99,14 @@ export class Ending {
    * Ends all containers because the machine shuts down. As in dockerd, they do not count as stopped by a user, so their
    * restart policies apply at the next start.
    */
-  async withMachine(containers: readonly Container[], withinMs: number): Promise<void> {
-    this.#lifecycle.machineEnds = true
+  async endForShutdown(containers: readonly Container[], withinMs: number): Promise<void> {
+    this.#lifecycle.shuttingDown = true
     for (const container of containers) container.restartTimer?.clear()
-    const longestMs = Math.max(0, withinMs - LAST_TIMEOUT_MS)
-    await Promise.all(containers.map((container) => this.#endWithMachine(container, longestMs)))
+    const longestMs = Math.max(0, withinMs - SHUTDOWN_KILL_TIMEOUT_MS)
+    await Promise.all(containers.map((container) => this.#endOneForShutdown(container, longestMs)))
   }
 
-  async #endWithMachine(container: Container, longestMs: number): Promise<void> {
+  async #endOneForShutdown(container: Container, longestMs: number): Promise<void> {
     await settled(container)
     if (!container.running) return
     const { StopSignal: signal = 'SIGTERM', StopTimeout: seconds = DEFAULT_STOP_SECONDS } = container.facts.config
@@ -114,7 +114,7 @@ export class Ending {
     void this.#sendWhenHandled(container, signalNumber(signal), graceMs)
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
-    if (!(await this.#endsWithin(container, LAST_TIMEOUT_MS)))
+    if (!(await this.#endsWithin(container, SHUTDOWN_KILL_TIMEOUT_MS)))
       this.#context.options.logger.warn({ container: container.id }, 'container still runs after SIGKILL')
   }
 
@@ -184,7 +184,7 @@ export class Ending {
       if (isWanted) container.restarts -= 1
     }
     if (!isWanted) {
-      container.staysDown()
+      container.restartAbandoned()
       throw conflict('container-stopped', `container ${container.id} was stopped while it was being restarted`)
     }
     try {
@@ -219,7 +219,7 @@ export class Ending {
     if (container.removing) throw removalInProgress(reference)
     // Use the queue, so that no start is in progress or begins between the check and the mark.
     await container.queue.run(() => {
-      markRemoved(container, reference, options)
+      markRemoving(container, reference, options)
       return Promise.resolve()
     })
     try {
@@ -246,7 +246,10 @@ export class Ending {
       })
       .catch((error: unknown) => {
         container.removing = false
-        this.#context.options.logger.error({ container: container.id, error }, 'a container could not be removed')
+        this.#context.options.logger.error(
+          { container: container.id, error },
+          'cannot remove a container after its exit',
+        )
       })
   }
 }
@@ -264,7 +267,7 @@ function removalInProgress(reference: string): Error {
 }
 
 /** Marks the container as being removed. It can no longer be started. @throws conflict */
-function markRemoved(container: Container, reference: string, { force }: ContainerRemoveOptions): void {
+function markRemoving(container: Container, reference: string, { force }: ContainerRemoveOptions): void {
   if (container.removing) throw removalInProgress(reference)
   const status = statusOf(container)
   if (!force && (container.running || status === 'restarting')) {

@@ -23,7 +23,16 @@ import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
 import { attachAll } from '../network/attachments.ts'
 import { publishNetworkEvents } from '../network/connections.ts'
 import type { Container } from '../container.ts'
-import { bundleFolder, cgroupOf, logPath, nowNs, placeOf, remappingOf, timed, type EngineContext } from '../context.ts'
+import {
+  bundleFolder,
+  cgroupOf,
+  logPath,
+  nowNs,
+  hostPathMapper,
+  remappingOf,
+  timed,
+  type EngineContext,
+} from '../context.ts'
 import { hostFilePaths, removeHostFile, writeHostFiles } from '../network/host-files.ts'
 import { snapshotIdsOf } from '../files/image-mounts.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
@@ -44,8 +53,8 @@ const NO_DNS = { nameservers: [], search: [], options: [] }
 
 const ROOT = { uid: 0, gid: 0 }
 
-/** A launch takes some 20 ms. After this time, it no longer keeps other containers waiting. */
-const LAUNCH_TURN_MS = 5_000
+/** After this time, a launch no longer counts towards the launch limit. It normally takes about 20 ms. */
+const LAUNCH_SLOT_MS = 5_000
 
 export class Lifecycle {
   readonly #context: EngineContext
@@ -56,10 +65,10 @@ export class Lifecycle {
    * True while the machine shuts down. Containers that end now are started at the next boot, if their restart policy
    * says so.
    */
-  machineEnds = false
+  shuttingDown = false
   /** Called when a container with `AutoRemove` has ended and will not restart. */
   onAutoRemove: (container: Container) => void = () => undefined
-  /** Resolves when the commands in a container have ended after its first process. */
+  /** Resolves when the `docker exec` commands of an ended container have ended too. */
   commandsEnded: (container: Container) => Promise<void> = () => Promise.resolve()
 
   constructor(context: EngineContext, health: HealthMonitor, forwarding: LogForwarding) {
@@ -70,7 +79,8 @@ export class Lifecycle {
   }
 
   /**
-   * Starts a container. @throws not-modified `already-running`; conflict; the runtime's error, with Docker's message
+   * Starts a container.
+   * @throws not-modified `already-running`; conflict; the runtime's error, with Docker's message
    */
   start(container: Container): Promise<void> {
     return container.queue.run(() => this.#start(container))
@@ -124,7 +134,7 @@ export class Lifecycle {
     remapping?.openWay(rootfs.merged)
     if (remapping) progress.remapped = { uids: remapping.uids, gids: remapping.gids }
     else delete progress.remapped
-    await options.snapshots.mountRootfsLater(rootfs, placeOf(this.#context, container))
+    await options.snapshots.mountRootfsLater(rootfs, hostPathMapper(this.#context, container))
     if (facts.config.WorkingDir !== '' && facts.config.WorkingDir !== '/')
       this.#makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
     using parts = new VolumeParts(options, container.id)
@@ -143,7 +153,9 @@ export class Lifecycle {
     const spec = await this.#spec(container, prepared)
     const logTarget = await this.#forwarding.prepare(container)
     acquired.defer(() => logTarget?.close())
-    const { pid, monitorPid } = await this.#inTurn(() => runtime.create(this.#createRequest(container, bundle, spec)))
+    const { pid, monitorPid } = await this.#withLaunchLimit(() =>
+      runtime.create(this.#createRequest(container, bundle, spec)),
+    )
     const [identity, monitor] = [identify(pid), identify(monitorPid)]
     if (container.hub.wanted) container.hub.connect(bundle)
     if (identity) progress.process = identity
@@ -185,12 +197,12 @@ export class Lifecycle {
     return applyEdits(spec, await devices.editsFor(deviceRequestsOf(container.facts.hostConfig)), deviceNumbers)
   }
 
-  /** Runs a launch when there is room for it. A blocked one continues, but gives up its place. */
-  #inTurn(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
+  /** Runs a launch when the launch limit allows it. A launch that hangs frees its slot after `LAUNCH_SLOT_MS`. */
+  #withLaunchLimit(launch: () => Promise<CreatedProcess>): Promise<CreatedProcess> {
     return new Promise((resolve, reject) => {
       void this.#launches(async () => {
         const over = Promise.withResolvers<undefined>()
-        const timer = this.#context.options.clock.after(LAUNCH_TURN_MS, () => over.resolve(undefined))
+        const timer = this.#context.options.clock.after(LAUNCH_SLOT_MS, () => over.resolve(undefined))
         await Promise.race([launch().then(resolve, reject), over.promise])
         timer.clear()
       })
@@ -343,7 +355,7 @@ export class Lifecycle {
     forgetProcesses(progress)
     if (progress.oomKilled) events.container(container, 'oom')
     const decision =
-      container.removing || this.machineEnds
+      container.removing || this.shuttingDown
         ? ({ restart: false } as const)
         : decideRestart({
             policy: {
@@ -358,17 +370,17 @@ export class Lifecycle {
           })
     progress.status = decision.restart ? 'restarting' : 'exited'
     container.hub.finish()
-    const leaves = !decision.restart && container.removesItself
+    const removesItself = !decision.restart && container.removesItself
     await this.#release(container)
     // Keep the exit file until the record is written, because the next start of the daemon may need it. The record of a
     // container that removes itself is no longer written.
-    if (leaves || records.note(container.record)) exits.discard(container.id)
+    if (removesItself || records.note(container.record)) exits.discard(container.id)
     // As in Docker, the event follows the release: its readers may use the container's ports at once. Compose 2.26
     // even panics if it has handled this event before its request to stop the container is answered.
     events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     container.runEnded({ exitCode })
     if (decision.restart) this.#restartLater(container, decision.delayMs)
-    else if (leaves) this.onAutoRemove(container)
+    else if (removesItself) this.onAutoRemove(container)
     else if (!container.removing) {
       // Sync the record so that the exit code survives a power failure. Nobody waits for this.
       records.sync(container.id).catch((error: unknown) => {
@@ -431,7 +443,7 @@ export class Lifecycle {
   }
 
   /** Releases the resources of a run that has no process, after a reboot or an interrupted start. */
-  releaseRemains(container: Container): Promise<void> {
+  releaseLeftovers(container: Container): Promise<void> {
     return this.#release(container)
   }
 

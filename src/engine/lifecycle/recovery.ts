@@ -26,16 +26,16 @@ export async function recover(
   const containers = records.map((record) => adopt(context, record))
   const known = new Set(containers.map((container) => container.id))
   // Remove processes first, because they use everything else.
-  await removeForeignStates(context, known)
-  await removeForeignNetworks(context, known)
-  removeForeignFolders(context, known)
+  await removeOrphanedStates(context, known)
+  await removeOrphanedNetworks(context, known)
+  removeOrphanedFolders(context, known)
   removeLeftParts(context.options.execRoot)
-  await removeForeignSnapshots(context, known)
+  await removeOrphanedSnapshots(context, known)
   for (const id of broken) {
     context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')
     await context.records.remove(id)
   }
-  for (const container of containers) await settle(context, lifecycle, health, container)
+  for (const container of containers) await restoreState(context, lifecycle, health, container)
   for (const container of context.directory.all()) forwarding.begin(container, undefined)
   for (const container of containers) maybeStart(context, lifecycle, container)
 }
@@ -57,7 +57,7 @@ function adopt(context: EngineContext, record: ContainerRecord): Container {
   return container
 }
 
-function removeForeignFolders(context: EngineContext, known: ReadonlySet<string>): void {
+function removeOrphanedFolders(context: EngineContext, known: ReadonlySet<string>): void {
   const root = join(context.options.execRoot, 'containers')
   for (const id of foldersOf(root)) {
     if (known.has(id)) continue
@@ -69,18 +69,18 @@ function removeForeignFolders(context: EngineContext, known: ReadonlySet<string>
 }
 
 /** Removes containers that an OCI runtime knows but that have no record. */
-async function removeForeignStates(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
+async function removeOrphanedStates(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
   for (const runtime of context.runtimes) {
     for (const id of runtime.known()) if (!known.has(id)) await runtime.destroy(id)
   }
 }
 
-async function removeForeignNetworks(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
+async function removeOrphanedNetworks(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
   const { plane } = context.options
   for (const { containerId } of plane.sandboxes()) if (!known.has(containerId)) await plane.destroySandbox(containerId)
 }
 
-async function removeForeignSnapshots(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
+async function removeOrphanedSnapshots(context: EngineContext, known: ReadonlySet<string>): Promise<void> {
   for (const id of context.options.snapshots.list())
     if (!known.has(containerOfSnapshot(id))) await context.options.snapshots.remove(id)
 }
@@ -94,7 +94,7 @@ function foldersOf(root: string): readonly string[] {
   }
 }
 
-async function settle(
+async function restoreState(
   context: EngineContext,
   lifecycle: Lifecycle,
   health: HealthMonitor,
@@ -111,16 +111,16 @@ async function settle(
     return
   }
   if (progress.status !== 'running') {
-    // The periodic comparison with the cluster returns these addresses.
+    // The periodic comparison with the cluster releases these addresses.
     delete progress.attachments
-    await endRemains(context, lifecycle, container)
+    await removeInterruptedStart(context, lifecycle, container)
     return
   }
   if (context.exits.exitCode(container.id) !== undefined) return
   if (progress.process && isAlive(progress.process)) {
     await resume(context, health, container)
     if (context.options.snapshots.hasLostLayers(container.id)) {
-      context.options.logger.warn({ container: container.id }, 'a layer of its image was damaged, so a container ends')
+      context.options.logger.warn({ container: container.id }, 'killing a container whose image has a damaged layer')
       signalProcess(progress.process, 'SIGKILL')
     }
     return
@@ -133,7 +133,7 @@ async function removeTemporary(context: EngineContext, lifecycle: Lifecycle, con
   container.removing = true
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
   delete container.progress.process
-  await lifecycle.releaseRemains(container)
+  await lifecycle.releaseLeftovers(container)
   await lifecycle.erase(container, { volumes: true })
 }
 
@@ -141,13 +141,17 @@ async function removeTemporary(context: EngineContext, lifecycle: Lifecycle, con
  * Removes what an interrupted start left: a first process that still waits, and perhaps its conmon. The container never
  * ran.
  */
-async function endRemains(context: EngineContext, lifecycle: Lifecycle, container: Container): Promise<void> {
+async function removeInterruptedStart(
+  context: EngineContext,
+  lifecycle: Lifecycle,
+  container: Container,
+): Promise<void> {
   const folder = bundleFolder(context, container.id)
   const remains = foldersOf(join(context.options.execRoot, 'containers')).includes(container.id)
   if (!remains && !context.options.snapshots.isMounted(container.id)) return
   context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)
-  await lifecycle.releaseRemains(container)
+  await lifecycle.releaseLeftovers(container)
 }
 
 async function resume(context: EngineContext, health: HealthMonitor, container: Container): Promise<void> {
@@ -191,7 +195,7 @@ function maybeStart(context: EngineContext, lifecycle: Lifecycle, container: Con
   lifecycle.start(container).catch((error: unknown) => {
     context.options.logger.warn(
       { container: container.id, reason: messageOf(error) },
-      'a container could not be started with the daemon',
+      "cannot start a container at the daemon's start",
     )
   })
 }

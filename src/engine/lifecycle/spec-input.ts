@@ -130,6 +130,7 @@ function hasForeignLoader(rootfs: string): boolean {
   return withRoot(rootfs, (rootFd) => FOREIGN_LOADERS.some((path) => statInRoot(rootFd, path) !== undefined))
 }
 
+/** Adds Docker's default variables (PATH, HOSTNAME, TERM, HOME), unless `own` sets them. */
 export function environment(
   own: readonly string[],
   hostname: string,
@@ -149,6 +150,7 @@ interface SecurityChoices {
   readonly writableCgroups: boolean
 }
 
+/** Parses the values of `--security-opt`. It does not validate them. */
 export function securityOptions(options: readonly string[]): SecurityChoices {
   const values = new Map(
     options.map((option): [string, string] => {

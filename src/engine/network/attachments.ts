@@ -22,7 +22,7 @@ export function needsAttachment(plane: Pick<NetworkPlane, 'network'>, reference:
 
 /**
  * Obtains all addresses that the container needs. After a failure, those already obtained stay recorded, and are
- * returned when the run ends.
+ * released when the run ends.
  */
 export async function attachAll(parts: AttachmentParts, container: Container): Promise<void> {
   const { clusterNetworks, plane } = parts
@@ -59,7 +59,7 @@ export async function attachOne(
   }
 }
 
-/** Returns the container's addresses on all networks, or on one. */
+/** Releases the container's addresses on all of the cluster's networks, or on one. */
 export async function detach(parts: AttachmentParts, container: Container, networkId?: string): Promise<void> {
   const { progress } = container
   const leaving = (progress.attachments ?? []).filter(

@@ -59,8 +59,8 @@ async function maybeAttach(
 }
 
 /**
- * Checks that a container on the `none` network is on no other network. @throws conflict `private-network`,
- * `no-sandbox`
+ * Checks that a container on the `none` network is on no other network.
+ * @throws conflict `private-network`, `no-sandbox`
  */
 function checkPrivate(container: Container, network: NetworkName): void {
   const others = Object.keys(container.facts.endpoints).filter((name) => name !== network.name)
@@ -166,13 +166,16 @@ export async function leaveClusterNetworks(context: EngineContext): Promise<void
     for (const { networkId } of container.progress.attachments ?? []) {
       const network = { id: networkId, name: plane.network(networkId)?.name ?? networkId }
       await disconnectNetwork(context, container, network, false).catch((error: unknown) =>
-        logger.warn({ id: container.id, networkId, error }, 'a container stays on a network of the cluster'),
+        logger.warn(
+          { container: container.id, networkId, error },
+          'cannot disconnect a container from a cluster network',
+        ),
       )
     }
   }
 }
 
-/** Throws if the container is being removed. @throws conflict `container-removing` */
+/** @throws conflict `container-removing` */
 function refuseRemoved(container: Container): void {
   if (container.removing)
     throw conflict('container-removing', 'container is marked for removal and its networks cannot be changed')

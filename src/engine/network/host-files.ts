@@ -40,7 +40,7 @@ const textOf = (lines: readonly string[]): string => lines.map((line) => `${line
 const linesOf = (text: string): readonly string[] => (text === '' ? [] : text.replace(/\n$/, '').split('\n'))
 
 /**
- * Writes the files for a start, and gives the container's new address to those that have a link to it.
+ * Writes the files for a start. Also updates /etc/hosts of the containers that link to this one.
  *
  * @throws invalid-argument `link-not-running`, `no-host-gateway`
  */
@@ -64,7 +64,7 @@ export function writeHostFiles(context: EngineContext, container: Container, san
   updateLinksTo(context, container)
 }
 
-/** Updates the files of a running container whose networks have changed. What the container has written stays. */
+/** Updates the files of a running container whose networks have changed. It keeps the container's own edits. */
 export function updateHostFiles(context: EngineContext, container: Container, before: SandboxState | undefined): void {
   const after = context.options.plane.sandbox(container.id)
   if (before === undefined || after === undefined) return
@@ -99,7 +99,7 @@ function replaceLinkLines(context: EngineContext, { owner, alias }: OwnedLink, l
   )
 }
 
-/** Returns the names of the loopback. On the host's network, the container knows all names that the host knows. */
+/** Returns the loopback lines of /etc/hosts. On the host's network, returns all lines of the host's file. */
 function firstLines(container: Container): readonly string[] {
   if (networkKind(container) !== 'host') return turnsIpv6Off(container) ? LOCAL : [...LOCAL, ...LOCAL6]
   const ofHost = linesOf(fileOfHost('/etc/hosts') || textOf([...LOCAL, ...LOCAL6]))

@@ -111,7 +111,7 @@ export async function removeLink(context: EngineContext, name: string): Promise<
   return link
 }
 
-/** Keeps the links to a container that gets another name. */
+/** Updates the links to a renamed container. */
 export function renameLinkTarget(context: EngineContext, before: string, after: string): void {
   for (const owner of context.directory.all()) {
     const links = linkTexts(owner).map(parseLink)

@@ -44,8 +44,8 @@ export function requireNetwork(plane: NetworkPlane, reference: string): NetworkD
 }
 
 /**
- * Gives the endpoints of a new container the names of their local networks. A request can have a network twice, by id and
- * by name. As in Docker, a container has no endpoint on the default bridge if that is turned off.
+ * Returns a new container's endpoints, with local networks under their names. A network that the request has twice, by
+ * id and by name, becomes one endpoint. As in Docker, the default bridge is left out if it is turned off.
  */
 export function endpointsByName(
   plane: NetworkPlane,
@@ -61,12 +61,7 @@ export function endpointsByName(
   return Object.fromEntries(endpoints)
 }
 
-export function sandboxRequest(
-  container: Container,
-  plane: NetworkPlane,
-
-  dns: DnsDefaults,
-): SandboxRequest {
+export function sandboxRequest(container: Container, plane: NetworkPlane, dns: DnsDefaults): SandboxRequest {
   const { facts } = container
   const { hostConfig, config } = facts
   const pick = (own: readonly string[] | null | undefined, fallback: readonly string[]): readonly string[] =>
@@ -138,8 +133,8 @@ export function checkEndpoint(network: NetworkDefinition, settings: EndpointSett
 }
 
 /**
- * Refuses the ingress network. It is reserved for tasks with published ports, which the cluster attaches. @throws
- * failed-precondition `ingress-network`
+ * Refuses the ingress network. It is reserved for tasks with published ports, which the cluster attaches.
+ * @throws failed-precondition `ingress-network`
  */
 export function checkNotIngress(network: NetworkDefinition): void {
   if (network.ingress)

@@ -37,7 +37,7 @@ export function portBindings(hostConfig: HostConfig): readonly HostPortBinding[]
   })
 }
 
-/** Checks the host addresses of published ports. @throws invalid-argument `bad-port` for an invalid address */
+/** @throws invalid-argument `bad-port` */
 export function checkHostAddresses(bindings: readonly HostPortBinding[]): void {
   for (const { hostAddress } of bindings) {
     if (hostAddress !== '' && isIP(hostAddress) === 0)

@@ -80,7 +80,7 @@ export function inspectContainer(
   const { facts } = container
   const files = hostFilePaths(context.records.folder(container.id))
   const { MacAddress } = facts.endpoints[facts.hostConfig.NetworkMode] ?? {}
-  const hidden = facts.hostConfig.Privileged
+  const privileged = facts.hostConfig.Privileged
   return {
     Id: container.id,
     Created: time(facts.createdNs),
@@ -101,15 +101,15 @@ export function inspectContainer(
     ProcessLabel: '',
     AppArmorProfile:
       chooseAppArmor(
-        { apparmor: securityOptions(facts.hostConfig.SecurityOpt ?? []).apparmor, privileged: hidden },
+        { apparmor: securityOptions(facts.hostConfig.SecurityOpt ?? []).apparmor, privileged },
         context.kernel,
       ) ?? '',
     ExecIDs: execIds.length > 0 ? execIds : null,
     HostConfig: {
       ...facts.hostConfig,
       Links: inspectedLinks(container, context.directory),
-      MaskedPaths: facts.hostConfig.MaskedPaths ?? (hidden ? null : DEFAULT_MASKED_PATHS),
-      ReadonlyPaths: facts.hostConfig.ReadonlyPaths ?? (hidden ? null : DEFAULT_READONLY_PATHS),
+      MaskedPaths: facts.hostConfig.MaskedPaths ?? (privileged ? null : DEFAULT_MASKED_PATHS),
+      ReadonlyPaths: facts.hostConfig.ReadonlyPaths ?? (privileged ? null : DEFAULT_READONLY_PATHS),
     },
     GraphDriver: context.options.snapshots.graphDriver(container.id),
     ...(size === undefined ? {} : { SizeRw: size.rw, SizeRootFs: size.root }),

@@ -29,7 +29,7 @@ const STATUSES = ['created', 'running', 'paused', 'restarting', 'removing', 'exi
 type Test = (container: Container) => boolean
 
 /** @throws invalid-argument `bad-filter` */
-export function containerTests(context: EngineContext, filters: Filters): Test {
+export function containerFilter(context: EngineContext, filters: Filters): Test {
   const tests: Test[] = []
   for (const [key, values] of filters) {
     if (!KNOWN.includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)

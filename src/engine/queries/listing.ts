@@ -8,7 +8,7 @@ import { nowNs, type EngineContext } from '../context.ts'
 import type { Filters } from '../contract.ts'
 import { statusOf, summarise } from './inspect.ts'
 import { linkNames } from '../network/links.ts'
-import { containerTests, newestFirst, matchesLabel } from './list-filters.ts'
+import { containerFilter, newestFirst, matchesLabel } from './list-filters.ts'
 
 /** Number of containers measured at the same time. Each measurement reads a whole directory tree. */
 const SIZE_WALKS = 2
@@ -29,7 +29,7 @@ export class Listing {
   }
 
   async list(options: ContainerQuery): Promise<readonly ContainerSummary[]> {
-    const test = containerTests(this.#context, options.filters)
+    const test = containerFilter(this.#context, options.filters)
     const limited = options.limit !== undefined && options.limit > 0
     const anyState =
       options.all || limited || ['status', 'exited', 'before', 'since'].some((key) => options.filters.has(key))
@@ -68,7 +68,6 @@ export class Listing {
         layers = this.#context.options.images.resolve(container.facts.imageId).size
       } catch {
         // The image was removed by force. Its layers still exist below the container, but their size is unknown.
-        layers = 0
       }
       return { rw, root: rw + layers }
     })
@@ -100,11 +99,9 @@ export async function prune(
   return { deleted, spaceReclaimed }
 }
 
-// Selects the stopped containers that `docker container prune` removes.
-
 const UNITS_NS: Readonly<Record<string, number>> = { ms: 1e6, s: 1e9, m: 60e9, h: 3600e9 }
 
-/** @throws invalid-argument `bad-filter` */
+/** Returns the test for the filters of `docker container prune`. @throws invalid-argument `bad-filter` */
 function pruneTest(context: EngineContext, filters: Filters): (container: Container) => boolean {
   for (const key of filters.keys())
     if (!['label', 'label!', 'until'].includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)

@@ -14,7 +14,8 @@ export async function listProcesses(pids: readonly number[], psArguments: string
   // container.
   if (args.some((arg) => /^-?(o|p|q|C|G|g|s|t|U|u)?pid\s*=/.test(arg) || /=\S*[A-Za-z]/.test(arg)))
     throw invalidArgument('bad-ps-arguments', `specifying "${psArguments}" is not allowed`)
-  // The processes of other containers could exceed the limit of the output. But `-q` excludes sorting and trees.
+  // Select with `-q`, because other containers' processes could exceed the output limit. `ps` refuses `-q` together
+  // with sorting or trees, so try again without it.
   const text = await ps([...args, '-q', pids.join()])
     .catch(() => ps(args))
     .catch((cause: unknown) => {
