@@ -212,7 +212,7 @@ test('a manager accesses containers on other nodes by container, task or slot na
   await w1.docker('rm', '--force', 'byhand')
 })
 
-test('configs are listed with their data, whatever their total size', async () => {
+test('configs are listed without their data, whatever their total size', async () => {
   const data = 'x'.repeat(900_000)
   const names = Array.from({ length: 6 }, (_, at) => `large-${at}`)
   for (const name of names)
@@ -222,8 +222,11 @@ test('configs are listed with their data, whatever their total size', async () =
     )
   assert.equal((await m1.docker('config', 'ls', '--quiet', '--filter', 'name=large')).split('\n').length, 6)
   const { body } = await m1.api('GET', `/configs?filters=${encodeURIComponent('{"name":["large"]}')}`)
-  const listed = body as readonly { readonly Spec: { readonly Data: string } }[]
-  assert.ok(listed.every(({ Spec }) => Buffer.from(Spec.Data, 'base64').toString() === data))
+  assert.deepEqual(
+    (body as readonly { readonly Spec: object }[]).map(({ Spec }) => Object.keys(Spec)),
+    names.map(() => ['Name', 'Labels']),
+  )
+  assert.equal(await m1.docker('config', 'inspect', '--format', '{{len .Spec.Data}}', 'large-0'), String(data.length))
   assert.deepEqual((await m1.api('GET', `/configs?filters=${encodeURIComponent('{"name":["none"]}')}`)).body, [])
   await m1.docker('config', 'rm', ...names)
 })

@@ -368,6 +368,14 @@ services:
   await m1.docker('stack', 'rm', 'again')
 })
 
+test('a deployment on a worker says that it needs a manager', async () => {
+  const args = ['-H', `unix://${cluster.host('w1').socket}`, 'stack', 'deploy', '--compose-file', file, 'misplaced']
+  const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), args, { env: { IMAGE } })
+  assert.equal(status, 1)
+  assert.match(stderr, /Please run this command on a manager node/)
+  assert.doesNotMatch(stderr, /swarm join/)
+})
+
 test('stack rm removes everything except external objects', async () => {
   const said = await m1.docker('stack', 'rm', '--detach=true', 'shop')
   for (const line of [

@@ -24,14 +24,15 @@ export function configSpecFromJson(body: unknown, version: number): ConfigSpec {
   }
 }
 
+/** Leaves `Data` out if the config came without it, as in a list. */
 export function configToJson(config: Config): ConfigJson {
   const { spec } = config
+  const data = spec?.data.toString('base64')
   return {
     ...metaToJson(config),
     Spec: {
       ...annotationsToJson(spec?.annotations),
-      Data: spec?.data.toString('base64') ?? '',
-      ...omitUndefined({ Templating: driverToJson(spec?.templating) }),
+      ...omitUndefined({ Data: data === '' ? undefined : data, Templating: driverToJson(spec?.templating) }),
     },
   }
 }
