@@ -6,10 +6,11 @@ import { after, before, test } from 'node:test'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 
 let cluster: TestCluster
-let m1: TestHost, m2: TestHost, m3: TestHost, copy: TestHost
+let m1: TestHost, m2: TestHost, m3: TestHost, w1: TestHost, copy: TestHost
 
 before(async () => {
-  cluster = await TestCluster.start({ name: 'copied', hosts: ['m1', 'm2', 'm3', 'copy'] })
+  cluster = await TestCluster.start({ name: 'copied', hosts: ['m1', 'm2', 'm3', 'w1', 'copy'] })
+  w1 = cluster.host('w1')
   ;[m1, m2, m3, copy] = [cluster.host('m1'), cluster.host('m2'), cluster.host('m3'), cluster.host('copy')]
   await m1.docker('swarm', 'init', '--advertise-addr', m1.address)
   const token = await m1.docker('swarm', 'join-token', '--quiet', 'manager')
@@ -56,6 +57,40 @@ test('the copy of a manager steps back, also for later starts, and leaves withou
   await m2.startDaemon()
   await copy.docker('swarm', 'leave', '--force')
   await managersAre(m1, m2, m3)
+})
+
+/** Waits until the cluster has the worker at the address of `host`. */
+async function workerIsAt(host: TestHost): Promise<void> {
+  const format = '{{.Status.State}} {{.Status.Addr}}'
+  const id = await host.docker('info', '--format', '{{.Swarm.NodeID}}')
+  await eventually(
+    `the worker at ${host.name}`,
+    async () => (await m1.docker('node', 'inspect', '--format', format, id)) === `ready ${host.address}`,
+  )
+}
+
+test('the copy of a worker that follows its interface steps back before it opens a session', async () => {
+  await w1.docker('swarm', 'join', '--token', await m1.docker('swarm', 'join-token', '--quiet', 'worker'), m1.address)
+  await workerIsAt(w1)
+  await copyDisk(w1)
+  await w1.startDaemon()
+  await workerIsAt(w1)
+  await copy.startDaemon()
+  await stepsBack(copy, w1)
+  assert.equal(await copy.docker('info', '--format', '{{.Swarm.NodeAddr}}'), w1.address)
+  await copy.docker('swarm', 'leave', '--force')
+  await workerIsAt(w1)
+})
+
+test('the copy of a worker that was down steps back when the original returns', async () => {
+  await copyDisk(w1)
+  await copy.startDaemon()
+  await workerIsAt(copy)
+  await w1.startDaemon()
+  await stepsBack(copy, w1)
+  await workerIsAt(w1)
+  assert.equal(await w1.docker('info', '--format', '{{.Swarm.Error}}'), '')
+  await copy.docker('swarm', 'leave', '--force')
 })
 
 test('a copy takes the place of a manager that is down, and the original steps back when it returns', async () => {

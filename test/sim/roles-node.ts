@@ -66,6 +66,7 @@ export class SimNode {
       noticeManagers: (managers) => loop.heardOfManagers(managers),
       noticeCertificate: (notice) => loop.onNotice({ ...notice, role: roleName(notice.role) }),
       noticeRemoval: () => this.#scene.checkers.found(`${this.nodeId} believes that it was removed`),
+      noticeRival: () => undefined,
       dialAddress: (address) => address,
     }
     new ClusterWorker({ ...components, swarm, blobs: { become: () => Promise.resolve() } }, OPTIONS).follow()

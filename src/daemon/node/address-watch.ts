@@ -18,6 +18,7 @@ export class AddressWatch {
   #found: { readonly text: string; readonly addresses: NodeAddresses; readonly sinceMs: number } | undefined
   #isOwn = false
   #searchedAtMs = -Infinity
+  #isContested = false
 
   constructor(components: Pick<SwarmComponents, 'clock' | 'findsTwin'>, options: SwarmOptions) {
     this.#components = components
@@ -52,23 +53,36 @@ export class AddressWatch {
     return this.#isOwn && record.isAddressOwn !== true
   }
 
-  /**
-   * Returns the address of another machine that runs as this node. Looks at the advertised address if this machine no
-   * longer has it, and at the address that the managers list for this node if that is another one.
-   */
+  /** Call this when another session has replaced the agent's. The next search then starts without a pause. */
+  noticeRival(): void {
+    this.#isContested = true
+    this.#searchedAtMs = -Infinity
+  }
+
+  /** Returns the address of another machine that runs as this node. */
   async findTwin(record: SwarmRecord, rootCaPem: string): Promise<string | undefined> {
     const { clock, findsTwin } = this.#components
     if (clock.monotonicMs() - this.#searchedAtMs < SEARCH_PAUSE_MS) return undefined
-    const { nodeId, advertise } = record
-    const listed = record.managers
-      .filter((manager) => manager.nodeId === nodeId)
-      .map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
-    const hosts = listed.filter((host) => host !== advertise.host)
-    if (record.isAddressOwn === true && !this.#isOwn) hosts.push(advertise.host)
+    const hosts = this.#placesOfTwin(record)
+    this.#isContested = false
     for (const host of hosts) {
-      if ((await findsTwin?.({ host, nodeId, rootCaPem })) === true) return host
+      if ((await findsTwin?.({ host, nodeId: record.nodeId, rootCaPem })) === true) return host
       this.#searchedAtMs = clock.monotonicMs()
     }
     return undefined
+  }
+
+  /** Returns the addresses at which a twin would have the better claim. So only one of two machines steps back. */
+  #placesOfTwin({ nodeId, role, advertise, isAddressOwn, formerAddress, managers }: SwarmRecord): readonly string[] {
+    // Of two managers, the one whose address the Raft group lists stays.
+    const hosts = managers
+      .filter((manager) => manager.nodeId === nodeId)
+      .map(({ address }) => hostOf(address).replace(/^\[|\]$/g, ''))
+      .filter((host) => host !== advertise.host)
+    const keepsAddress = this.#isOwn && this.now.advertise.host === advertise.host
+    if (isAddressOwn === true && !keepsAddress) hosts.push(advertise.host)
+    // Of two workers, the one that has not moved stays. It may have been down when its copy started.
+    if (this.#isContested && role === 'worker' && formerAddress !== undefined) hosts.push(formerAddress)
+    return hosts
   }
 }

@@ -30,8 +30,8 @@ const DESCRIBE_PERIOD_MS = 60_000
 const TAKEN_LIMIT = 5
 const TAKEN_WINDOW_MS = 60_000
 /**
- * Two machines with the same node identity would replace each other's session forever. If a machine loses a session
- * that was younger than this, it pauses for `DUPLICATE_REST_MS`.
+ * Only sessions that were younger than this count. Two machines with the same identity that cannot reach each other
+ * would replace each other's session forever, so the first to reach the limit pauses for `DUPLICATE_REST_MS`.
  */
 const SETTLED_SESSION_MS = 10_000
 const DUPLICATE_REST_MS = 300_000
@@ -39,7 +39,7 @@ const DUPLICATE_REST_MS = 300_000
 export interface ClusterWorkerComponents {
   readonly swarm: Pick<
     SwarmNode,
-    'onIdentity' | 'noticeManagers' | 'noticeCertificate' | 'noticeRemoval' | 'dialAddress'
+    'onIdentity' | 'noticeManagers' | 'noticeCertificate' | 'noticeRemoval' | 'noticeRival' | 'dialAddress'
   >
   readonly plane: WorkerComponents['plane']
   readonly proxy?: WorkerComponents['proxy']
@@ -191,8 +191,9 @@ export class ClusterWorker {
    * back. A copied machine takes the session again and again.
    */
   #superseded(nodeId: string, lastedMs: number): void {
-    const { clock, logger } = this.#components
+    const { swarm, clock, logger } = this.#components
     logger.warn({ nodeId, lastedMs }, 'another session of this node has replaced this one')
+    swarm.noticeRival()
     if (lastedMs >= SETTLED_SESSION_MS) return
     const nowMs = clock.monotonicMs()
     this.#takenMs = [...this.#takenMs.filter((ms) => nowMs - ms < TAKEN_WINDOW_MS), nowMs]

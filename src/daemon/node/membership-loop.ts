@@ -215,7 +215,8 @@ export class MembershipLoop {
         // A running manager still listens on the old address.
         await stopForRestart()
       }
-      await membership.save({ ...record, ...placesOf(now), isAddressOwn: addresses.isOwn })
+      const formerAddress = now.advertise.host === record.advertise.host ? record.formerAddress : record.advertise.host
+      await membership.save({ ...record, ...placesOf(now), formerAddress, isAddressOwn: addresses.isOwn })
       membership.emit()
     },
     'start-manager': (record) => this.#components.supervisor.start(this.#components.configuration(record)),

@@ -26,6 +26,8 @@ export interface SwarmRecord {
    * versions.
    */
   readonly isAddressOwn?: boolean
+  /** The advertised address before its last change. If this machine is a copy, the original may return there. */
+  readonly formerAddress?: string | undefined
   /** Address of another machine that was found to run as this node. This machine then stays out of the cluster. */
   readonly twin?: string | undefined
   /** The last known managers. Their addresses are `host:port`. */

@@ -12,7 +12,7 @@
  *   next essaimd adopts it, so that an upgrade causes no election. After a SIGKILL, the manager is always adopted.
  *
  * Callers must pass each `CertificateNotice` of the agent's session to `noticeCertificate`, its managers to
- * `noticeManagers`, and a removal of the node to `noticeRemoval`.
+ * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
  */
 import type { Client } from '@grpc/grpc-js'
 import { sleep } from '../../base/clock.ts'
@@ -329,6 +329,12 @@ export class SwarmNode {
   /** Records that the cluster has removed this node. `status` shows it until the node leaves. */
   noticeRemoval(error: EssaimError): void {
     if (this.#membership.record) this.#removal = error.message
+  }
+
+  /** Looks for another machine that runs as this node, because a session of the agent was replaced. */
+  noticeRival(): void {
+    this.#addresses.noticeRival()
+    this.#loop.kick()
   }
 
   // ------------------------------------------------------------------------------------------ init

@@ -46,6 +46,7 @@ class TestNode implements AsyncDisposable {
           dialAddress: (address) => address,
           noticeManagers: () => undefined,
           noticeCertificate: () => undefined,
+          noticeRival: () => undefined,
           noticeRemoval: (error) => removed(error),
         },
         blobs: { become: () => Promise.resolve() },
