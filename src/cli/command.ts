@@ -1,7 +1,4 @@
-/**
- * Types of the client's commands. A command is a table, from which the command line is parsed and the help is written.
- * Also the environment in which commands run.
- */
+/** Types of the client's commands. A command is a table that drives parsing, help and completion. */
 import type { EngineClient } from './client.ts'
 import type { ConfiguredFormat } from './config-file.ts'
 

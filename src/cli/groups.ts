@@ -96,12 +96,9 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
 ])
 
 /** Docker's commands that Essaim does not support, each with the message that is shown. */
-export const UNSERVED: ReadonlyMap<string, string> = new Map([
+export const UNSUPPORTED: ReadonlyMap<string, string> = new Map([
   ['checkpoint', 'containers cannot be checkpointed and restored'],
-  [
-    'compose',
-    "run docker-compose, with DOCKER_HOST set to the engine's socket; for services on a cluster there is essaim stack deploy",
-  ],
+  ['compose', "run docker-compose, with DOCKER_HOST set to the engine's socket; on a cluster, use essaim stack deploy"],
   ['manifest', 'create manifest lists with skopeo or buildah; pulling multi-platform images works'],
   ['trust', 'there is no content trust; services are pinned to the digest of their image'],
 ])

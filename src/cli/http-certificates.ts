@@ -5,15 +5,21 @@ import type { DomainCertificate, HttpRoute, HttpStatus } from '../engine-api/htt
 import type { OptionValues } from './command.ts'
 
 export const CERTIFICATE_OPTIONS = [
-  { flags: '--acme-ca <file>', help: 'Private root of the TLS certificate of the authority or the DNS webhook' },
+  { flags: '--acme-ca <file>', help: 'Root certificate to trust when connecting to the authority or the DNS webhook' },
   { flags: '--acme-directory <url>', help: "Directory of the certificate authority (default: Let's Encrypt)" },
-  { flags: '--challenge <string>', help: 'How names other than wildcards are proved ("http", "dns") (default "http")' },
-  { flags: '--dns-provider <string>', help: 'What sets TXT records: rfc2136://HOST, a webhook URL, or a command path' },
+  {
+    flags: '--challenge <string>',
+    help: 'ACME challenge for names without a wildcard ("http", "dns") (default "http")',
+  },
+  {
+    flags: '--dns-provider <string>',
+    help: 'Provider that sets TXT records: rfc2136://HOST, a webhook URL, or a command path',
+  },
   { flags: '--dns-resolver <ip>', help: 'DNS server to ask whether a TXT record is visible' },
   { flags: '--dns-secret <secret>', help: 'Secret with the credentials for the DNS provider' },
   { flags: '--eab-key-id <string>', help: 'Key id of the external account binding' },
   { flags: '--eab-secret <secret>', help: 'Secret with the key of the external account binding' },
-  { flags: '--email <string>', help: 'Contact address for the certificate authority, whose terms you accept' },
+  { flags: '--email <string>', help: 'Your address for the certificate authority; setting it accepts the terms' },
 ]
 
 /** Returns the fields of `POST /http/enable` for these options. */
@@ -60,7 +66,7 @@ function validityOf({ State, Expires }: DomainCertificate): string {
   return Expires === null ? State : `${State === 'valid' ? 'until' : State} ${Expires.replace(/T.*/, '')}`
 }
 
-/** Returns the column of `essaim http ls`. For a route with several names, it shows the certificate that ends first. */
+/** Returns the certificate column of `essaim http ls`. A route with several names shows the earliest expiry. */
 export function expiryIn({ Certificates }: HttpStatus): (route: HttpRoute) => string {
   const byDomain = new Map(Certificates.map((certificate) => [certificate.Domain, certificate]))
   return ({ Domains }) => {

@@ -8,7 +8,7 @@ import { configFault, readConfigFile } from './config-file.ts'
 import { defaultConfigDir, endpointOf, type EngineEndpoint, type ConnectionFlags } from './endpoint.ts'
 import { flagOf, parseFlags, shown } from './flags/index.ts'
 import { FLAG_STATUS, helpOf, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
-import { GROUPS, loadGroups, sectionsOf, UNSERVED } from './groups.ts'
+import { GROUPS, loadGroups, sectionsOf, UNSUPPORTED } from './groups.ts'
 import { VERSION } from './version.ts'
 
 interface GlobalOptions {
@@ -32,7 +32,7 @@ const GLOBAL_OPTIONS: readonly OptionSpec[] = [
     flags: '-c, --context <string>',
     help: 'Context to use (overrides DOCKER_HOST and the context that "essaim context use" chose)',
   },
-  { flags: '-D, --debug', help: 'Show where an error came from' },
+  { flags: '-D, --debug', help: 'Print the stack trace of an error' },
   { flags: '-H, --host <string>', help: 'Socket of the engine to connect to' },
   {
     flags: '-l, --log-level <string>',
@@ -40,7 +40,7 @@ const GLOBAL_OPTIONS: readonly OptionSpec[] = [
     default: 'info',
   },
   { flags: '--tls', help: 'Use TLS; implied by --tlsverify' },
-  { flags: '--tlscacert <string>', help: 'Trust certificates signed by this CA alone' },
+  { flags: '--tlscacert <string>', help: 'Trust only certificates signed by this CA' },
   { flags: '--tlscert <string>', help: 'TLS certificate file' },
   { flags: '--tlskey <string>', help: 'TLS key file' },
   { flags: '--tlsverify', help: "Use TLS and verify the engine's certificate" },
@@ -122,8 +122,8 @@ async function main(argv: readonly string[]): Promise<number> {
   const words = help ? globals.args.slice(1) : globals.args
   const [name] = words
   if (name === undefined) return showProgramHelp()
-  const unserved = UNSERVED.get(name)
-  if (unserved !== undefined) return refuse(`${PROGRAM}: ${PROGRAM} ${name} is not supported: ${unserved}\n`, 1)
+  const unsupported = UNSUPPORTED.get(name)
+  if (unsupported !== undefined) return refuse(`${PROGRAM}: ${PROGRAM} ${name} is not supported: ${unsupported}\n`, 1)
   if (!GROUPS.has(name))
     return refuse(
       `${PROGRAM}: unknown command: ${PROGRAM} ${name}\n\nRun '${PROGRAM} --help' for more information\n`,

@@ -16,7 +16,7 @@ export async function writeOutput(source: Readable, path: string): Promise<void>
   try {
     const present = statSync(path, { throwIfNoEntry: false })
     await (present === undefined || present.isFile()
-      ? writeBeside(source, path)
+      ? writeAtomically(source, path)
       : pipeline(source, createWriteStream(path)))
   } catch (error) {
     const { errno, syscall } = error as NodeJS.ErrnoException
@@ -26,13 +26,13 @@ export async function writeOutput(source: Readable, path: string): Promise<void>
   }
 }
 
-async function writeBeside(source: Readable, path: string): Promise<void> {
-  const beside = `${path}.part-${process.pid}`
+async function writeAtomically(source: Readable, path: string): Promise<void> {
+  const temporary = `${path}.part-${process.pid}`
   try {
-    await pipeline(source, createWriteStream(beside, { flags: 'wx', mode: 0o600, flush: true }))
-    await rename(beside, path)
+    await pipeline(source, createWriteStream(temporary, { flags: 'wx', mode: 0o600, flush: true }))
+    await rename(temporary, path)
   } catch (error) {
-    await rm(beside, { force: true })
+    await rm(temporary, { force: true })
     throw error
   }
 }

@@ -18,13 +18,13 @@ function keyOf(options: OptionValues): string | undefined {
   try {
     return readFileSync(file, 'utf8').trim()
   } catch (error) {
-    throw invalidArgument('key-file', `the key of the backup cannot be read: ${messageOf(error)}`)
+    throw invalidArgument('key-file', `cannot read the key of the backup: ${messageOf(error)}`)
   }
 }
 
 export const snapshot: CommandSpec = {
   name: 'snapshot',
-  help: 'Save the whole state of the swarm, sealed with a key, to a file',
+  help: 'Save the state of the swarm in an encrypted file',
   options: [
     { flags: '-o, --output <file>', help: 'Write to a file, instead of STDOUT' },
     { ...KEY_OPTION, help: `${KEY_OPTION.help}; by default a new key is generated and printed` },
@@ -47,7 +47,7 @@ export const snapshot: CommandSpec = {
       : writeOutput(response, output))
     if (given === undefined) {
       cli.stderr.write(
-        `The backup is sealed with this key. Keep it apart from the file; without it nobody can restore the swarm:\n\n    ${key}\n`,
+        `The backup is encrypted with this key. You need it to restore the swarm. Store it separately from the file:\n\n    ${key}\n`,
       )
     }
     return 0
@@ -57,7 +57,7 @@ export const snapshot: CommandSpec = {
 export const restore: CommandSpec = {
   name: 'restore',
   arguments: '<file>',
-  help: 'Start a new cluster of this node from a backup of a swarm that is gone',
+  help: 'Restore a lost swarm from a backup, with this node as its only manager',
   options: [
     KEY_OPTION,
     { flags: '--advertise-addr <address>', help: 'Advertised address (format: "<ip|interface>[:port]")' },

@@ -92,7 +92,7 @@ function rotatedSpec(before: SwarmSpecObject, options: OptionValues): SwarmSpecO
   return { ...spec, CAConfig: { ...spec.CAConfig, SigningCACert: certificate, SigningCAKey: key, ...force } }
 }
 
-/** Resolves when the new root is in force and every node has a certificate of it. */
+/** Resolves when the rotation has ended and every node has a certificate from the new root. */
 async function converged(cli: Cli, quiet: boolean): Promise<void> {
   const client = cli.client()
   let shown = ''

@@ -44,7 +44,7 @@ export async function dial(endpoint: EngineEndpoint): Promise<Socket> {
       return tls.connect({ ...base, ...tlsOptions(endpoint.tls) })
     }
     case 'ssh':
-      throw failedPrecondition('dial', 'an ssh:// endpoint cannot be dialled through another')
+      throw failedPrecondition('dial', 'dial-stdio cannot connect to an ssh:// endpoint')
   }
 }
 
@@ -64,13 +64,13 @@ const SSH_CONNECT_SECONDS = 30
  * The command that runs on the remote machine, in any login shell. It connects standard input and output to the
  * engine's socket.
  */
-const FAR_COMMAND = `sh -c 'if command -v essaim >/dev/null; then exec essaim "$@"; else exec docker "$@"; fi' essaim`
+const REMOTE_COMMAND = `sh -c 'if command -v essaim >/dev/null; then exec essaim "$@"; else exec docker "$@"; fi' essaim`
 
 const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
 
 export function sshArguments({ user, host, port, socket }: SshDestination): readonly string[] {
-  const far = [
-    FAR_COMMAND,
+  const remote = [
+    REMOTE_COMMAND,
     ...(socket === undefined ? [] : ['--host', quoted(`unix://${socket}`)]),
     'system',
     'dial-stdio',
@@ -83,7 +83,7 @@ export function sshArguments({ user, host, port, socket }: SshDestination): read
     ...(port === undefined ? [] : ['-p', port]),
     '--',
     host,
-    far.join(' '),
+    remote.join(' '),
   ]
 }
 

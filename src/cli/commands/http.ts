@@ -12,7 +12,7 @@ const FORMAT = {
   help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
 }
 
-/** `enable` asks this often whether all proxies run, and then shows what it has. */
+/** `enable` checks up to this many times whether all proxies run. It then prints the status. */
 const START_CHECKS = 15
 const START_PAUSE_MS = 200
 
@@ -74,7 +74,7 @@ const disable: CommandSpec = {
 
 const status: CommandSpec = {
   name: 'status',
-  help: 'Show the settings of the HTTP ingress, and everything that needs attention',
+  help: 'Show the settings of the HTTP ingress, and its warnings',
   async run(cli) {
     cli.stdout.write(renderStatus(await readStatus(cli)))
     return 0

@@ -33,7 +33,7 @@ const KINDS: ReadonlyMap<string, Kind> = new Map<string, Kind>([
 ])
 
 /** Returns whether an error only means that no object of this kind has the name. The next kind is tried then. */
-function isElsewhere(error: unknown): boolean {
+function isOtherKind(error: unknown): boolean {
   if (!(error instanceof EssaimError)) return false
   return error.class === 'not-found' || error.class === 'not-implemented' || /not a swarm manager/i.test(error.message)
 }
@@ -51,7 +51,7 @@ async function find(client: EngineClient, reference: string, size: boolean): Pro
         query: { size: size && kind.sized === true, insertDefaults: kind.defaulted },
       })
     } catch (error) {
-      if (!isElsewhere(error)) throw error
+      if (!isOtherKind(error)) throw error
     }
   }
   throw notFound('object', `Error: No such object: ${reference}`)

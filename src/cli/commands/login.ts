@@ -10,7 +10,7 @@ import { renderListing } from '../output/listing.ts'
 import { parseFilters } from '../values.ts'
 
 /** Converts `https://host/v2/` to `host`. Docker Hub keeps its old name. */
-export function serverName(text: string): string {
+function serverName(text: string): string {
   if (
     text === '' ||
     text === 'docker.io' ||
@@ -25,7 +25,7 @@ export function serverName(text: string): string {
 const login: CommandSpec = {
   name: 'login',
   arguments: '[server]',
-  help: 'Authenticate to a registry\n\nDocker Hub, if no server is named.',
+  help: 'Authenticate to a registry\n\nThe default server is Docker Hub.',
   options: [
     { flags: '-p, --password <string>', help: 'Password or Personal Access Token (PAT)' },
     { flags: '--password-stdin', help: 'Take the Password or Personal Access Token (PAT) from stdin' },
@@ -45,7 +45,7 @@ const login: CommandSpec = {
         ? storedCredentials(cli.configDir, registry)
         : { username: '', password: '' }
     if (known.username !== '' && known.password !== '' && (await loggedInAgain(cli, registry, known))) return 0
-    await logIn(cli, registry, await completed(cli, known.username, username, given))
+    await logIn(cli, registry, await askForMissing(cli, known.username, username, given))
     return 0
   },
 }
@@ -112,7 +112,7 @@ interface Credentials {
 }
 
 /** Asks for the user name and password that were not given. Offers the stored user name as the default. */
-async function completed(
+async function askForMissing(
   cli: Cli,
   known: string,
   username: string | undefined,
@@ -145,7 +145,7 @@ async function ask({ stdin, stdout }: Cli, question: string, hidden: boolean): P
 const logout: CommandSpec = {
   name: 'logout',
   arguments: '[server]',
-  help: 'Log out from a registry\n\nDocker Hub, if no server is named.',
+  help: 'Log out from a registry\n\nThe default server is Docker Hub.',
   async run(cli, [server = '']) {
     const registry = serverName(server)
     const shown = server === '' ? HUB : registry

@@ -83,7 +83,7 @@ function checkSubnets(subnets: readonly string[]): void {
 const given = (key: string, value: string | undefined): Record<string, string> =>
   value === undefined ? {} : { [key]: value }
 
-/** Returns whether a subnet contains an address. This decides between several subnets. */
+/** Returns whether a subnet contains an address or the start of a range. */
 function contains(subnet: string, address: string): boolean {
   const [bare = ''] = address.split('/')
   if (!ipaddr.isValidCIDR(subnet) || !ipaddr.isValid(bare)) return false

@@ -33,11 +33,8 @@ function lookupOf(client: EngineClient): FileIdLookup {
   return { secret: (name) => find('secret', name), config: (name) => find('config', name) }
 }
 
-/**
- * Returns a service by its name or id.
- * @throws not-found with the message of Docker's client
- */
-export async function serviceOf(client: EngineClient, reference: string): Promise<ServiceObject> {
+/** Returns a service by its name or id. */
+async function serviceOf(client: EngineClient, reference: string): Promise<ServiceObject> {
   return client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`, {
     query: { insertDefaults: false },
   })
@@ -147,14 +144,14 @@ const rollback: CommandSpec = {
 }
 
 /** Returns a service's mode as lists show it: `replicated`, `global`, `replicated job` or `global job`. */
-export function modeOf({ Spec: { Mode } }: ServiceObject): string {
+function modeOf({ Spec: { Mode } }: ServiceObject): string {
   if (Mode?.Global !== undefined) return 'global'
   if (Mode?.ReplicatedJob !== undefined) return 'replicated job'
   if (Mode?.GlobalJob !== undefined) return 'global job'
   return 'replicated'
 }
 
-export function replicasOf(service: ServiceObject): string {
+function replicasOf(service: ServiceObject): string {
   const { RunningTasks = 0, DesiredTasks = 0, CompletedTasks = 0 } = service.ServiceStatus ?? {}
   const max = (service.Spec.TaskTemplate['Placement'] as { MaxReplicas?: number } | undefined)?.MaxReplicas ?? 0
   const job = service.Spec.Mode?.ReplicatedJob
@@ -166,7 +163,7 @@ export function replicasOf(service: ServiceObject): string {
 }
 
 /** Formats published ports. Consecutive ports are shown as a range: `*:8000-8002->80-82/tcp`. */
-export function portsText(ports: readonly PortConfigObject[]): string {
+function portsText(ports: readonly PortConfigObject[]): string {
   const sorted = ports
     .filter((port) => port.PublishMode !== 'host')
     .sort(

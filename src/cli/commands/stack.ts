@@ -227,7 +227,7 @@ async function deployService(
   cli.stdout.write(`Updating service ${name} (id: ${known.ID})\n`)
   const request = {
     query: { version: known.Version.Index },
-    body: withOwnFields(keepWhatStackLeaves(spec, known, options['resolveImage'] as string)),
+    body: withOwnFields(withKeptFields(spec, known, options['resolveImage'] as string)),
     headers,
   }
   const reply = await failing(
@@ -242,7 +242,7 @@ async function deployService(
  * Copies to the new spec what a deployment must not change: the counter of forced updates, and the image's digest if
  * the compose file still has the same image name.
  */
-function keepWhatStackLeaves(spec: Json, known: ServiceObject, resolveImage: string): Json {
+function withKeptFields(spec: Json, known: ServiceObject, resolveImage: string): Json {
   const template = spec['TaskTemplate'] as Json
   const before = known.Spec.TaskTemplate
   const sameImage =
@@ -365,19 +365,19 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
     ...configs.map((each) => ['config', each.Spec.Name, `/configs/${each.ID}`] as const),
     ...networks.map((each) => ['network', each.Name, `/networks/${each.Id}`] as const),
   ]
-  let whole = true
+  let succeeded = true
   for (const [kind, name, path] of targets) {
     cli.stdout.write(`Removing ${kind} ${name}\n`)
     try {
       await client.json('DELETE', path)
     } catch (error) {
       cli.stderr.write(`Failed to remove ${kind} ${name}: ${messageOf(error)}\n`)
-      whole = false
+      succeeded = false
     }
   }
   if (!detach) await untilGone(cli, namespace)
-  if (!whole) cli.stderr.write(`Failed to remove some resources from stack: ${namespace}\n`)
-  return whole
+  if (!succeeded) cli.stderr.write(`Failed to remove some resources from stack: ${namespace}\n`)
+  return succeeded
 }
 
 async function untilGone(cli: Cli, namespace: string): Promise<void> {

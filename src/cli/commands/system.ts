@@ -121,7 +121,7 @@ const df: CommandSpec = {
  */
 const dialStdio: CommandSpec = {
   name: 'dial-stdio',
-  help: "Join standard input and output to the engine's socket; ssh:// endpoints call it",
+  help: "Connect standard input and output to the engine's socket, for ssh:// endpoints",
   hidden: true,
   async run(cli) {
     const socket = await cli.client().dial()

@@ -4,11 +4,11 @@
  */
 
 const BASH = String.raw`# Completion of essaim for bash. For this shell: source <(essaim completion bash)
-# For all: essaim completion bash >/etc/bash_completion.d/essaim
+# Permanently: essaim completion bash >/etc/bash_completion.d/essaim
 _essaim() {
   local -a words
   local line text=${'$'}{COMP_LINE:0:COMP_POINT} directive=0 program=essaim
-  # bash takes words apart at = and :, which names have in them.
+  # bash splits words at = and :, but names may contain both.
   read -ra words <<<"$text"
   [[ $text == *[[:space:]] ]] && words+=('')
   local current=${'$'}{words[${'$'}{#words[@]}-1]}
@@ -31,7 +31,7 @@ complete -F _essaim essaim
 
 const ZSH = String.raw`#compdef essaim
 # Completion of essaim for zsh. For this shell: source <(essaim completion zsh)
-# For all: essaim completion zsh >/usr/local/share/zsh/site-functions/_essaim
+# Permanently: essaim completion zsh >/usr/local/share/zsh/site-functions/_essaim
 _essaim() {
   local -a found space
   local line word directive=0
@@ -56,7 +56,7 @@ if [[ $funcstack[1] == _essaim ]]; then _essaim "$@"; else compdef _essaim essai
 `
 
 const FISH = String.raw`# Completion of essaim for fish. For this shell: essaim completion fish | source
-# For all: essaim completion fish >~/.config/fish/completions/essaim.fish
+# Permanently: essaim completion fish >~/.config/fish/completions/essaim.fish
 function __essaim_complete
     set -l words (commandline -opc)
     set -e words[1]

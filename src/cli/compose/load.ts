@@ -22,7 +22,7 @@ export interface ComposeFile {
 
 export type ComposeLoadOptions = DocumentOptions
 
-/** Maximum depth of files that include or extend each other. A greater depth means a cycle. */
+/** Maximum depth of files that include or extend each other. A greater depth is reported as a cycle. */
 const MAX_DEPTH = 30
 
 export function loadComposeFiles(files: readonly string[], options: ComposeLoadOptions): ComposeFile {

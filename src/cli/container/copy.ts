@@ -183,12 +183,12 @@ async function unpackFile(archive: Readable, stat: PathStat, target: string, own
   checkParent(target)
   const into = kind === 'folder' ? join(target, stat.name) : target
   if (localKind(into) === 'folder') throw failedPrecondition('cp', `cannot overwrite directory ${into} with a file`)
-  const beside = mkdtempSync(join(dirname(resolve(into)), '.essaim-cp-'))
+  const temporary = mkdtempSync(join(dirname(resolve(into)), '.essaim-cp-'))
   try {
-    await tar(['-x', '-p', owner, '-C', beside, '-f', '-'], { input: archive })
-    renameSync(join(beside, stat.name), into)
+    await tar(['-x', '-p', owner, '-C', temporary, '-f', '-'], { input: archive })
+    renameSync(join(temporary, stat.name), into)
   } finally {
-    rmSync(beside, { recursive: true, force: true })
+    rmSync(temporary, { recursive: true, force: true })
   }
 }
 
@@ -230,8 +230,8 @@ interface Place {
 }
 
 function streamPlace(container: string, path: string, stat: PathStat | undefined): Place {
-  if (stat === undefined) throw failedPrecondition('cp', `destination "${container}:${path}" must be a directory`)
-  if (!isFolder(stat)) throw failedPrecondition('cp', `destination "${container}:${path}" must be a directory`)
+  if (stat === undefined || !isFolder(stat))
+    throw failedPrecondition('cp', `destination "${container}:${path}" must be a directory`)
   return { folder: path, tarArgs: undefined, size: 0 }
 }
 

@@ -3,7 +3,7 @@ import type { ExecInspect } from '../../engine-api/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { envEntry, readEnvFile } from '../service/values.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
-import { checkTty, consoleSize, converse, followWindowSize } from './conversation.ts'
+import { checkTty, consoleSize, copyStreams, followWindowSize } from './terminal.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { detachKeysOf } from './run.ts'
 
@@ -67,7 +67,7 @@ export const execCommand: CommandSpec = {
     })
     const stopFollowing = tty ? followWindowSize(cli, client, `/exec/${Id}`) : undefined
     try {
-      if ((await converse(cli, socket, { tty, stdin, detachKeys })) === 'detached') {
+      if ((await copyStreams(cli, socket, { tty, stdin, detachKeys })) === 'detached') {
         cli.stderr.write('read escape sequence\n')
         return 1
       }

@@ -18,7 +18,7 @@ import { given, Flags } from '../parse/given-flags.ts'
 import { parseFilters } from '../values.ts'
 import { limitsOf, restartPolicyOf } from './config.ts'
 import { UPDATE_OPTIONS } from './options.ts'
-import { attachContainer, detachKeysOf, startAndJoin } from './run.ts'
+import { attachContainer, detachKeysOf, attachAndStart } from './run.ts'
 
 const path = (reference: string): string => `/containers/${encodeURIComponent(reference)}`
 
@@ -104,7 +104,7 @@ async function startAttached(cli: Cli, args: readonly string[], options: OptionV
   if (container.State.Running)
     return attachContainer(cli, reference, { ...options, stdin: options['interactive'] === true })
   const { Tty: tty, OpenStdin } = container.Config
-  return startAndJoin(cli, container.Id, {
+  return attachAndStart(cli, container.Id, {
     streams: { stdin: options['interactive'] === true && OpenStdin, stdout: true, stderr: true },
     tty,
     keys: detachKeysOf(cli, options),

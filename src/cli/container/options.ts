@@ -5,20 +5,20 @@ const one = (flags: string, help: string): OptionSpec => ({ flags, help })
 const many = (flags: string, help: string): OptionSpec => ({ flags, help, list: true })
 
 const LIMITS: readonly OptionSpec[] = [
-  one('--blkio-weight <uint16>', 'Relative share of block I/O, 10 to 1000; 0 leaves it alone'),
+  one('--blkio-weight <uint16>', 'Relative share of block I/O, 10 to 1000; 0 keeps the default'),
   one('--cpu-period <int>', 'Period of the CPU limit (CFS), in microseconds'),
   one('--cpu-quota <int>', 'CPU time of each period (CFS), in microseconds'),
   one('--cpu-rt-period <int>', 'Period of the real-time CPU limit, in microseconds'),
   one('--cpu-rt-runtime <int>', 'Real-time CPU time of each period, in microseconds'),
   one('-c, --cpu-shares <int>', 'CPU shares (relative weight)'),
   one('--cpus <decimal>', 'Number of CPUs'),
-  one('--cpuset-cpus <string>', 'CPUs that it may run on (0-3, 0,1)'),
-  one('--cpuset-mems <string>', 'Memory nodes that it may use (0-3, 0,1)'),
+  one('--cpuset-cpus <string>', 'CPUs that the container may use (0-3, 0,1)'),
+  one('--cpuset-mems <string>', 'Memory nodes that the container may use (0-3, 0,1)'),
   { flags: '--kernel-memory <bytes>', help: 'Kernel memory limit', hidden: true },
   one('-m, --memory <bytes>', 'Memory limit'),
   one('--memory-reservation <bytes>', 'Memory soft limit'),
   one('--memory-swap <bytes>', 'Memory and swap together; -1 for unlimited swap'),
-  one('--pids-limit <int>', 'Number of processes; -1 for unlimited'),
+  one('--pids-limit <int>', 'Maximum number of processes; -1 for unlimited'),
 ]
 
 export const UPDATE_OPTIONS: readonly OptionSpec[] = [
@@ -36,14 +36,14 @@ const IDENTITY: readonly OptionSpec[] = [
   many('--annotation <map>', 'Annotation for the OCI runtime'),
   one('--cidfile <string>', 'Write the container ID to the file'),
   one('--domainname <string>', 'Container NIS domain name'),
-  one('--entrypoint <string>', "Run this in place of the image's ENTRYPOINT"),
+  one('--entrypoint <string>', "Overwrite the image's ENTRYPOINT"),
   many('-e, --env <list>', 'Set environment variables'),
   many('--env-file <list>', 'Read a file of environment variables'),
   many('--group-add <list>', 'Add groups to those of the user'),
   one('-h, --hostname <string>', 'Container host name'),
   { flags: '--init', help: 'Run an init inside the container that forwards signals and reaps processes' },
   many('-l, --label <list>', 'Set meta data on a container'),
-  many('--label-file <list>', 'Read a file of labels, one a line'),
+  many('--label-file <list>', 'Read a file of labels, one per line'),
   one('--name <string>', 'Assign a name to the container'),
   one('--platform <string>', 'Choose the platform of a multi-platform image'),
   {
@@ -63,7 +63,7 @@ const IDENTITY: readonly OptionSpec[] = [
   { flags: '--rm', help: 'Remove the container and its anonymous volumes when it exits' },
   one('--runtime <string>', 'Runtime to use for this container'),
   one('--stop-signal <string>', 'Signal to stop the container'),
-  one('--stop-timeout <int>', 'Seconds to wait for it to stop before it is killed'),
+  one('--stop-timeout <int>', 'Seconds to wait before killing the container when it is stopped'),
   one('-u, --user <string>', 'User name or UID (<name|uid>[:<group|gid>])'),
   one('-w, --workdir <string>', 'Working directory inside the container'),
 ]
@@ -138,7 +138,7 @@ const RESOURCES: readonly OptionSpec[] = [
   many('--device-write-bps <list>', 'Limit write rate of a device (path:bytes per second)'),
   many('--device-write-iops <list>', 'Limit write rate of a device (path:operations per second)'),
   one('--memory-swappiness <int>', 'How readily memory is swapped out (0 to 100)'),
-  { flags: '--oom-kill-disable', help: 'Never kill its processes for want of memory' },
+  { flags: '--oom-kill-disable', help: 'Disable the OOM killer for the container' },
   one('--oom-score-adj <int>', "Preference of the host's OOM killer (-1000 to 1000)"),
   many('--ulimit <ulimit>', 'Ulimit options'),
 ]

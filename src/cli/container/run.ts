@@ -10,7 +10,7 @@ import type { ExitStatus, OptionValues, Cli } from '../command.ts'
 import { readConfigFile } from '../config-file.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { createBodyOf, streamsOf, type Streams } from './config.ts'
-import { checkTty, consoleSize, converse, followWindowSize, forwardSignals } from './conversation.ts'
+import { checkTty, consoleSize, copyStreams, followWindowSize, forwardSignals } from './terminal.ts'
 import { createContainer } from './create.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 
@@ -40,7 +40,7 @@ export async function runContainer(
   const tty = options['tty'] === true
   const keys = detachKeysOf(cli, options)
   parseDetachKeys(keys)
-  const body = bodyOrRefusal(() => createBodyOf(image, command, options, cli.env, detached))
+  const body = withRunError(() => createBodyOf(image, command, options, cli.env, detached))
   if (!detached) checkTty(cli, tty, streams.stdin)
   const size = tty ? consoleSize(cli) : undefined
   if (size !== undefined) Object.assign(body['HostConfig'] as object, { ConsoleSize: size })
@@ -48,7 +48,7 @@ export async function runContainer(
     throw runError(error)
   })
   if (!streams.stdin && !streams.stdout && !streams.stderr) return await startInBackground(cli, id)
-  return await startAndJoin(cli, id, {
+  return await attachAndStart(cli, id, {
     streams,
     tty,
     keys,
@@ -83,7 +83,7 @@ function runError(error: unknown, status = startStatusOf(messageOf(error))): Err
   })
 }
 
-function bodyOrRefusal<T>(make: () => T): T {
+function withRunError<T>(make: () => T): T {
   try {
     return make()
   } catch (error) {
@@ -98,7 +98,7 @@ export function startStatusOf(message: string): number {
   return FAILED
 }
 
-export interface JoinOptions {
+export interface AttachAndStartOptions {
   readonly streams: Streams
   readonly tty: boolean
   readonly keys: string | undefined
@@ -108,27 +108,27 @@ export interface JoinOptions {
 }
 
 /** Attaches to a container, and then starts it. This order ensures that no output and no exit is missed. */
-export async function startAndJoin(cli: Cli, id: string, options: JoinOptions): Promise<ExitStatus> {
+export async function attachAndStart(cli: Cli, id: string, options: AttachAndStartOptions): Promise<ExitStatus> {
   const client = cli.client()
   const { streams, tty, keys } = options
   const detachKeys = parseDetachKeys(keys)
   const { socket } = await attachTo(client, id, streams, keys)
   const exit = await waitFor(client, id, options.condition)
-  const conversation = converse(cli, socket, { tty, stdin: streams.stdin, detachKeys })
+  const copying = copyStreams(cli, socket, { tty, stdin: streams.stdin, detachKeys })
   const stopProxy = options.proxy ? forwardSignals(cli, client, id) : undefined
   try {
     await client.json('POST', `/containers/${id}/start`, { query: { detachKeys: keys } })
   } catch (error) {
     socket.destroy()
     // The start has failed, and its error is reported. Ignore the error of the broken stream.
-    await conversation.catch(() => undefined)
+    await copying.catch(() => undefined)
     exit.abandon()
     stopProxy?.()
     throw options.failure(error)
   }
   const stopFollowing = tty ? followWindowSize(cli, client, `/containers/${id}`) : undefined
   try {
-    if ((await conversation) === 'detached') {
+    if ((await copying) === 'detached') {
       exit.abandon()
       return 0
     }
@@ -153,7 +153,8 @@ export async function attachContainer(cli: Cli, reference: string, options: Opti
   const stopProxy = options['sigProxy'] !== false && !tty ? forwardSignals(cli, client, container.Id) : undefined
   const stopFollowing = tty ? followWindowSize(cli, client, `/containers/${container.Id}`, true) : undefined
   try {
-    if ((await converse(cli, socket, { tty, stdin: streams.stdin, detachKeys })) === 'ended') return await exit.status()
+    if ((await copyStreams(cli, socket, { tty, stdin: streams.stdin, detachKeys })) === 'ended')
+      return await exit.status()
     exit.abandon()
     cli.stderr.write('read escape sequence\n')
     return 1
@@ -191,7 +192,7 @@ interface Exit {
  * Starts waiting for a container's exit. Resolves once the engine has registered the wait, so that no later exit is
  * missed.
  */
-async function waitFor(client: EngineClient, id: string, condition: JoinOptions['condition']): Promise<Exit> {
+async function waitFor(client: EngineClient, id: string, condition: AttachAndStartOptions['condition']): Promise<Exit> {
   const response = await client.raw('POST', `/containers/${id}/wait`, { query: { condition } })
   return {
     async status() {

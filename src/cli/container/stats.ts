@@ -32,7 +32,7 @@ export const stats: CommandSpec = {
       flags: '--format <string>',
       help: "Format output using a custom template ('table', 'table TEMPLATE', 'json', 'TEMPLATE')",
     },
-    { flags: '--no-stream', help: 'Print the first result and end' },
+    { flags: '--no-stream', help: 'Print the first result and exit' },
     { flags: '--no-trunc', help: 'Do not truncate output' },
   ],
   async run(cli, args, options) {
@@ -118,7 +118,7 @@ class LiveTable {
     this.#rows.delete(container)
   }
 
-  async #read(container: string, told: () => void): Promise<void> {
+  async #read(container: string, onSample: () => void): Promise<void> {
     const samples = this.#cli.client().messages<ContainerStats>('GET', statsPath(container), {
       query: { stream: '1' },
       signal: this.#cli.signal,
@@ -126,7 +126,7 @@ class LiveTable {
     for await (const sample of samples) {
       if (!this.#rows.has(container)) return
       this.#rows.set(container, { container, sample, atMs: this.#cli.now() })
-      told()
+      onSample()
     }
   }
 

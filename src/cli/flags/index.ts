@@ -110,7 +110,7 @@ class Reader {
   #switch(flag: Flag, text: string | undefined): void {
     if (text !== undefined && !TRUE.has(text) && !FALSE.has(text))
       throw new FlagError(invalid(flag, text, `strconv.ParseBool: parsing ${JSON.stringify(text)}: invalid syntax`))
-    this.#say(flag, text === undefined || TRUE.has(text))
+    this.#record(flag, text === undefined || TRUE.has(text))
   }
 
   #value(flag: Flag, text: string): void {
@@ -126,10 +126,10 @@ class Reader {
           ),
         )
     }
-    this.#say(flag, text)
+    this.#record(flag, text)
   }
 
-  #say(flag: Flag, value: string | boolean): void {
+  #record(flag: Flag, value: string | boolean): void {
     const givenValues = this.#givenValues.get(flag.long)
     if (givenValues === undefined) this.#givenValues.set(flag.long, [value])
     else givenValues.push(value)
@@ -156,8 +156,8 @@ export function parseFlags(
   interspersed: boolean,
 ): ParsedFlags {
   try {
-    const { givenValues: said, args } = new Reader(options.map(flagOf), argv).read(interspersed)
-    return { is: 'parsed', options: valuesOf(options, said), args }
+    const { givenValues, args } = new Reader(options.map(flagOf), argv).read(interspersed)
+    return { is: 'parsed', options: valuesOf(options, givenValues), args }
   } catch (error) {
     if (error instanceof HelpAsked) return { is: 'help' }
     if (error instanceof FlagError) return { is: 'error', message: error.message }

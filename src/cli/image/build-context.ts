@@ -58,10 +58,10 @@ function dockerfileIn(folder: string, file: string | undefined): string {
 /** Adds a Dockerfile from outside the context, under a random name. */
 function withExtra(folder: string, text: Buffer): PackedContext {
   const name = `.dockerfile.${randomBytes(10).toString('hex')}`
-  const beside = mkdtempSync(join(tmpdir(), 'essaim-build-'))
-  writeFileSync(join(beside, name), text)
-  const archive = packed(folder, name, beside)
-  archive.once('close', () => rmSync(beside, { recursive: true, force: true }))
+  const extraFolder = mkdtempSync(join(tmpdir(), 'essaim-build-'))
+  writeFileSync(join(extraFolder, name), text)
+  const archive = packed(folder, name, extraFolder)
+  archive.once('close', () => rmSync(extraFolder, { recursive: true, force: true }))
   return { archive, dockerfile: name }
 }
 
@@ -79,10 +79,10 @@ export async function contextOfInput(stdin: Readable, file: string | undefined):
     return { archive: Readable.from(joined(head, rest), { objectMode: false }), dockerfile: file ?? 'Dockerfile' }
   const parts = [head]
   for await (const chunk of rest) parts.push(chunk)
-  const beside = mkdtempSync(join(tmpdir(), 'essaim-build-'))
-  writeFileSync(join(beside, 'Dockerfile'), Buffer.concat(parts))
-  const archive = packed(beside, 'Dockerfile')
-  archive.once('close', () => rmSync(beside, { recursive: true, force: true }))
+  const extraFolder = mkdtempSync(join(tmpdir(), 'essaim-build-'))
+  writeFileSync(join(extraFolder, 'Dockerfile'), Buffer.concat(parts))
+  const archive = packed(extraFolder, 'Dockerfile')
+  archive.once('close', () => rmSync(extraFolder, { recursive: true, force: true }))
   return { archive, dockerfile: 'Dockerfile' }
 }
 
@@ -106,9 +106,9 @@ async function textOf(stdin: Readable): Promise<Buffer> {
 /**
  * Packs a folder.
  *
- * @param beside folder of the Dockerfile, if it is not in the context
+ * @param extraFolder folder of the Dockerfile, if it is not in the context
  */
-function packed(folder: string, dockerfile: string, beside?: string): Readable {
+function packed(folder: string, dockerfile: string, extraFolder?: string): Readable {
   const ignored = join(folder, '.dockerignore')
   const rules = new IgnoreRules(existsSync(ignored) ? readFileSync(ignored, 'utf8') : '')
   const own = [
@@ -130,7 +130,7 @@ function packed(folder: string, dockerfile: string, beside?: string): Readable {
     '-',
   ]
   const names = namesOf(folder, rules, new Set(['.dockerignore', dockerfile]))
-  return tarArchive([...own, ...(beside === undefined ? [] : ['-C', beside, dockerfile])], names)
+  return tarArchive([...own, ...(extraFolder === undefined ? [] : ['-C', extraFolder, dockerfile])], names)
 }
 
 /** Runs tar and returns its output. The stream fails if tar does. */

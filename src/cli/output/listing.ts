@@ -7,8 +7,8 @@ import { compileTemplate } from '../template/index.ts'
 import { renderTable } from './table.ts'
 
 /**
- * The value of a cell. A boolean or null is the same in JSON. A function is a method with one argument for templates,
- * and is omitted in JSON.
+ * The value of a cell. JSON shows booleans and null unquoted. A function is a method that templates can call with one
+ * argument; JSON omits it.
  */
 export type Cell = string | boolean | null | Stringer | ((argument: string) => string)
 
@@ -54,10 +54,7 @@ function cellsOf<Row>(row: Row, fields: Fields<Row>): Readonly<Record<string, Ce
   )
 }
 
-/**
- * Replaces `\t` and `
- * `, as Docker does. They reach the client unchanged in a shell's single quotes.
- */
+/** Replaces `\t` and `\n` by a tab and a line feed, as Docker does. A shell does not replace them. */
 function unescape(format: string): string {
   return format.replace(/\\t/g, '\t').replace(/\\n/g, '\n')
 }

@@ -10,7 +10,7 @@ export function renderNode(node: NodeObject): string {
     ...((spec.Name ?? '') === '' ? [] : [['Name:', spec.Name]]),
     ...labelLines('Labels:', spec.Labels),
     ['Hostname:', description.Hostname],
-    ['Joined at:', joinedAt(node.CreatedAt)],
+    ['Joined at:', goInstant(node.CreatedAt)],
     ['Status:'],
     [' State:', capitalised(status.State)],
     ...((status.Message ?? '') === '' ? [] : [[' Message:', capitalised(status.Message ?? '')]]),
@@ -51,10 +51,6 @@ function labelLines(
   return entries.length === 0
     ? []
     : [[title], ...entries.map(([key, value]) => [` - ${key}${value === '' ? '' : `=${value}`}`])]
-}
-
-function joinedAt(instant: string): string {
-  return goInstant(instant)
 }
 
 function managerLines({ ManagerStatus: manager }: NodeObject): readonly (readonly string[])[] {

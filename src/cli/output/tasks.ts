@@ -55,7 +55,7 @@ function sorted(tasks: readonly TaskObject[], options: TaskListOptions): readonl
   })
 }
 
-/** Compares texts with their numbers, so that `web.2` comes before `web.10`. */
+/** Compares numbers in texts by value, so that `web.2` comes before `web.10`. */
 function compare(a: string, b: string): number {
   return a.localeCompare(b, 'en', { numeric: true })
 }

@@ -1,4 +1,4 @@
-/** Shows what the cluster does to a service by itself: autoscaling, schedules and image updates. */
+/** Shows the status of a service's autoscaling, schedule and image updates. */
 import type { CommandSpec } from '../command.ts'
 import { humanDuration } from '../output/units.ts'
 import type { ServiceObject } from '../swarm-types.ts'

@@ -5,7 +5,7 @@ import type { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import type { FileIdLookup } from './values.ts'
 
-/** The command line, and the means to resolve what it refers to. */
+/** The command line, and functions that resolve the names in it. */
 export interface Input {
   readonly command: 'create' | 'update'
   readonly flags: Flags

@@ -100,13 +100,13 @@ async function current(
 ): Promise<ChosenFile> {
   const versions = versionsOf(file.name, found)
   for (const { object } of versions)
-    if (await holds(client, kind, file, object)) return { id: object.ID, name: object.Spec.Name }
+    if (await updateIfSameData(client, kind, file, object)) return { id: object.ID, name: object.Spec.Name }
   const number = (versions[0]?.number ?? 0) + 1
   const name = number === 1 ? file.name : `${file.name}_v${String(number)}`
   if (number > MAX_VERSIONS || (number > 1 && name.length > MAX_NAME))
     throw invalidArgument(
       'stack',
-      `${kind} ${file.name} cannot get another version: ${name} has more than ${String(MAX_NAME)} characters, or there are too many`,
+      `${kind} ${file.name} cannot get another version: the name ${name} is longer than ${String(MAX_NAME)} characters, or there are ${String(MAX_VERSIONS)} versions; rename it in the Compose file`,
     )
   cli.stdout.write(`Creating ${kind} ${name}\n`)
   const reply = await failing(
@@ -127,7 +127,7 @@ function specOf({ name: base, labels, data, templating, driver }: StackFile, nam
 }
 
 /** Updates an object's labels to those of the file. Returns false when the object has different data. */
-async function holds(
+async function updateIfSameData(
   client: EngineClient,
   kind: StackFileKind,
   file: StackFile,

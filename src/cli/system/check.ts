@@ -28,7 +28,7 @@ export function renderFindings(findings: readonly Finding[]): string {
 
 export const check: CommandSpec = {
   name: 'check',
-  help: 'Tell whether this machine is fit to be a node, and what to do where it is not',
+  help: 'Check whether this machine can be a node, and show how to fix problems',
   options: [
     { flags: '--format <string>', help: "'text' or 'json'", choices: ['text', 'json'], default: 'text' },
     { flags: '-q, --quiet', help: 'Print only what is missing' },

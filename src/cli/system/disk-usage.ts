@@ -1,4 +1,4 @@
-/** The command `system df`. Follows docker/cli, cli/command/formatter/disk_usage.go. */
+/** Formats the output of `system df`. Follows docker/cli, cli/command/formatter/disk_usage.go. */
 import type { ContainerSummary } from '../../engine-api/containers.ts'
 import { usageTotals, type DiskUsageReply } from '../../engine-api/disk-usage.ts'
 import type { ImageSummary } from '../../engine-api/images.ts'

@@ -171,19 +171,19 @@ const nanoseconds = (value: unknown): string => humanDuration(Number(value) / 1e
 
 function cluster(value: Json): readonly string[] {
   const { Cluster: raw, Managers, Nodes } = value
-  const object_ = object(raw)
-  const spec = object(object_['Spec'])
+  const details = object(raw)
+  const spec = object(details['Spec'])
   const raft = object(spec['Raft'])
   const ca = object(spec['CAConfig'])
-  const pools = list(object_['DefaultAddrPool']).map(text)
-  const port = Number(object_['DataPathPort'] ?? 0)
+  const pools = list(details['DefaultAddrPool']).map(text)
+  const port = Number(details['DataPathPort'] ?? 0)
   const external = list(ca['ExternalCAs']).map(object)
   return [
-    ` ClusterID: ${text(object_['ID'])}`,
+    ` ClusterID: ${text(details['ID'])}`,
     ` Managers: ${text(Managers)}`,
     ` Nodes: ${text(Nodes)}`,
     ...(pools.length > 0
-      ? [` Default Address Pool: ${pools.join(' ')}  `, ` SubnetSize: ${text(object_['SubnetSize'])}`]
+      ? [` Default Address Pool: ${pools.join(' ')}  `, ` SubnetSize: ${text(details['SubnetSize'])}`]
       : []),
     ...(port > 0 ? [` Data Path Port: ${port}`] : []),
     ' Orchestration:',
@@ -204,6 +204,6 @@ function cluster(value: Json): readonly string[] {
       ? ['  External CAs:', ...external.map((each) => `    ${text(each['Protocol'])}: ${text(each['URL'])}`)]
       : []),
     ` Autolock Managers: ${text(object(spec['EncryptionConfig'])['AutoLockManagers'] ?? false)}`,
-    ` Root Rotation In Progress: ${text(object_['RootRotationInProgress'] ?? false)}`,
+    ` Root Rotation In Progress: ${text(details['RootRotationInProgress'] ?? false)}`,
   ]
 }

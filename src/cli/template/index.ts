@@ -14,7 +14,7 @@ export interface Template {
   execute(data: unknown): string
 }
 
-/** Limit for `range`. No list has more items. */
+/** Limit for `range`. Further items are skipped. */
 const MAX_ITERATIONS = 1_000_000
 
 type Scope = Map<string, { value: unknown }>

@@ -10,7 +10,7 @@ import type { Cli } from '../command.ts'
 import { demultiplex } from '../streams.ts'
 import { createDetachScanner } from './detach-keys.ts'
 
-export interface ConversationOptions {
+export interface CopyStreamsOptions {
   readonly tty: boolean
   readonly stdin: boolean
   /** The parsed key sequence for detaching. It is only recognised with a terminal. */
@@ -30,7 +30,11 @@ export function consoleSize({ stdout }: Cli): readonly [number, number] | undefi
 /**
  * Copies data until the container's side ends or the user presses the detach keys. Always restores the terminal's mode.
  */
-export async function converse(cli: Cli, socket: Duplex, options: ConversationOptions): Promise<'ended' | 'detached'> {
+export async function copyStreams(
+  cli: Cli,
+  socket: Duplex,
+  options: CopyStreamsOptions,
+): Promise<'ended' | 'detached'> {
   const { stdin } = cli
   const raw = options.tty && options.stdin && stdin.isTTY
   if (raw) await makeRaw(stdin)
@@ -67,7 +71,7 @@ async function makeRaw(stdin: NodeJS.ReadStream): Promise<void> {
 function feedInput(
   stdin: NodeJS.ReadStream,
   socket: Duplex,
-  { tty, detachKeys }: ConversationOptions,
+  { tty, detachKeys }: CopyStreamsOptions,
 ): Promise<'detached'> {
   const scanner = createDetachScanner(detachKeys)
   return new Promise((resolve) => {
