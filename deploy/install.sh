@@ -11,10 +11,10 @@ usage: deploy/install.sh [--manager | --join TOKEN ADDRESS] [--advertise-addr AD
 
   --manager             make this machine the first manager of a new swarm
   --join TOKEN ADDRESS  join the swarm of the manager at ADDRESS (host:port); the token says whether as manager or worker
-  --advertise-addr A    address or interface that other nodes reach this one by; needed where there are several
-  --package FILE        install this package (of `npm run package`) instead of making one
-  --uninstall           end containers and networks, and remove the program; data stays
-  --purge               with --uninstall: images, volumes and the state of the cluster as well
+  --advertise-addr A    address or interface at which other nodes reach this one; needed if there are several
+  --package FILE        install this package (from `npm run package`) instead of building one
+  --uninstall           remove containers, networks and the program; keep the data
+  --purge               with --uninstall: also delete images, volumes and the state of the cluster
 EOF
 }
 step() { printf '\033[1m==>\033[0m %s\n' "$*"; }
@@ -39,8 +39,8 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-[ "$(id -u)" = 0 ] || fail 'it has to run as root'
-command -v apt-get >/dev/null || fail 'this machine has no apt-get: Debian 12 and 13 and Ubuntu 24.04 are served (elsewhere, run bin/essaimd)'
+[ "$(id -u)" = 0 ] || fail 'run this script as root'
+command -v apt-get >/dev/null || fail 'apt-get is missing: this script supports Debian 12, Debian 13 and Ubuntu 24.04; on other systems, run bin/essaimd'
 
 if [ $uninstall = yes ]; then
   action=remove
@@ -49,7 +49,7 @@ if [ $uninstall = yes ]; then
   apt-get "$action" -y -qq essaim
   exit
 fi
-[ $purge = no ] || fail '--purge goes with --uninstall'
+[ $purge = no ] || fail '--purge needs --uninstall'
 
 if [ -z "$package" ]; then
   folder=$(mktemp -d)
@@ -58,7 +58,7 @@ if [ -z "$package" ]; then
   chmod 755 "$folder"
   command -v npm >/dev/null || { step 'installing npm'; apt-get update -qq || true; DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends npm binutils >/dev/null; }
   scripts/install-modules.sh
-  step 'making the package'
+  step 'building the package'
   node_modules/node/bin/node scripts/build.ts
   node_modules/node/bin/node deploy/package/main.ts --compression none --out "$folder"
   package=$(echo "$folder"/essaim_*.deb)
@@ -68,13 +68,13 @@ step "installing $(basename "$package")"
 apt-get update -qq || true
 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --reinstall "$(readlink -f "$package")"
 
-step 'is this machine fit?'
-essaim system check || fail 'it is not: mend what is missing above, then run this again'
+step 'checking this machine'
+essaim system check || fail 'fix what is marked MISSING above, then run this script again'
 
 if ! essaim info >/dev/null 2>&1; then
-  [ -d /run/systemd/system ] && fail 'essaimd does not answer: journalctl -u essaimd'
-  [ -z "$role" ] || fail 'nobody starts essaimd here (no systemd): run /usr/sbin/essaimd, then this again'
-  step 'installed; nobody starts essaimd here (no systemd): run /usr/sbin/essaimd'
+  [ -d /run/systemd/system ] && fail 'essaimd does not respond: see journalctl -u essaimd'
+  [ -z "$role" ] || fail 'this machine has no systemd: start /usr/sbin/essaimd, then run this script again'
+  step 'installed; this machine has no systemd, so start /usr/sbin/essaimd yourself'
   exit
 fi
 state=$(essaim info --format '{{.Swarm.LocalNodeState}}')

@@ -8,7 +8,7 @@ cd "$(dirname "$(readlink -f "$0")")/.."
 step() { printf '\033[1m==>\033[0m %s\n' "$*"; }
 fail() { printf 'quickstart: %s\n' "$*" >&2; exit 1; }
 
-[ "$(id -u)" = 0 ] || fail 'it has to run as root (namespaces, mounts, nftables): sudo deploy/quickstart.sh'
+[ "$(id -u)" = 0 ] || fail 'run this script as root, because it creates namespaces and mounts: sudo deploy/quickstart.sh'
 
 # Maps each command to its Debian package.
 declare -A packages=([crun]=crun [conmon]=conmon [haproxy]=haproxy [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [tar]=tar [xz]=xz-utils [bzip2]=bzip2)
@@ -46,7 +46,7 @@ usage: deploy/quickstart.sh [up|down|status]
 
   up      install what is missing, start the cluster and the demo service (the default)
   status  show the nodes and the services
-  down    end everything and remove every trace
+  down    stop the cluster and remove all its data
 EOF
     ;;
   *) fail "unknown command '$1': up, down or status" ;;

@@ -51,7 +51,7 @@ done
 data_root=${data_root:-/var/lib/essaim} exec_root=${exec_root:-/run/essaim} cgroup=${cgroup:-essaim}
 case $data_root:$exec_root in
   /*:/*) ;;
-  *) fail 'folders have to be absolute' ;;
+  *) fail 'the data root and the exec root must be absolute paths' ;;
 esac
 # Processes have the configured paths in their arguments. The kernel lists mounts by their real paths.
 state=$data_root/swarm/manager.json bundles=$exec_root/containers/ holder=ESSAIM_HOLDER=$exec_root
@@ -59,17 +59,17 @@ data_root=$(readlink -m -- "$data_root") exec_root=$(readlink -m -- "$exec_root"
 for folder in "$data_root" "$exec_root"; do
   case $folder in
     /*/*) ;;
-    *) fail "$folder: a folder of the node, not of the machine" ;;
+    *) fail "$folder: refusing to clear a top-level folder" ;;
   esac
 done
 if [ $data = yes ] && [ "$data_root" != /var/lib/essaim ] && [ -d "$data_root" ] && [ ! -e "$data_root/engine-id" ]; then
-  fail "$data_root: no node had its data there"
+  fail "$data_root is not the data root of a node: it has no file engine-id"
 fi
 
 here=$(readlink /proc/self/ns/mnt)
 daemon=$(cat "${pid_file:-/run/essaim.pid}" 2>/dev/null || true)
 if [ -n "$daemon" ] && [ "$(readlink "/proc/$daemon/ns/mnt" 2>/dev/null)" = "$here" ] && grep -q essaimd "/proc/$daemon/cmdline"; then
-  fail "essaimd runs (process $daemon): stop it first"
+  fail "essaimd is running (process $daemon): stop it first"
 fi
 
 hierarchies() { sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \([^ ]*\) .* - cgroup2\{0,1\} .*/\1/p' /proc/self/mountinfo; }
@@ -84,11 +84,10 @@ cgroups() {
 
 words() { tr '\0' '\n' <"$1"; }
 
-# Finds processes outside these cgroups: conmon by its bundle folder, HAProxy by its root folder,
-# the manager by its state file, and the process
-# that holds the DNS sockets by an environment variable. A process in another mount namespace belongs to another node,
-# even if the paths are equal.
-companions() {
+# Finds the node's processes outside these cgroups. conmon is recognised by its bundle folder, HAProxy by its root
+# folder, the manager by its state file, and the holder of the DNS sockets by an environment variable. A process in
+# another mount namespace belongs to another node, even if the paths are equal.
+other_processes() {
   for each in $(find /proc -maxdepth 1 -name '[1-9]*'); do
     [ "$(readlink "$each/ns/mnt")" = "$here" ] || continue
     if [ "$(cat "$each/comm")" = conmon ]; then
@@ -107,7 +106,7 @@ $bundles"*) echo "${each#/proc/}" ;;
 members() {
   # Cgroup version 2 lists a process of another PID namespace as 0. `kill 0` would end this script's own process group.
   cgroups | while read -r folder; do find "$folder" -name cgroup.procs -exec cat {} + 2>/dev/null; done | grep -vx 0 | sort -un
-  companions
+  other_processes
 }
 
 # Repeat this, because a process may fork between listing and killing.

@@ -28,7 +28,7 @@ send \`Upgrade\`, with \`200 OK\` for others.
 
 The tables below list the fields of each request. Names are case-insensitive, and types are checked. As in dockerd, unknown fields and
 fields of later API versions are ignored. Setting a refused field causes an error that names it. The
-last column names the test that sees the effect.
+last column names the test that checks the effect.
 `
 
 function tableOf(name: string, { fields, test }: RequestTable): string {

@@ -3,7 +3,7 @@
 # folders, which are cached for the next run. All systems use this machine's kernel.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
-[ "$(id -u)" = 0 ] || { echo 'test:systems has to run as root (debootstrap, namespaces)' >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo 'test:systems must run as root (debootstrap, namespaces)' >&2; exit 1; }
 cache=${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}
 scripts/install-test-packages.sh systems
 scripts/install-modules.sh

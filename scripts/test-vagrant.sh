@@ -4,7 +4,7 @@
 # See docs/testing.md.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
-[ "$(id -u)" = 0 ] || { echo 'test:vagrant has to run as root (debootstrap, namespaces)' >&2; exit 1; }
+[ "$(id -u)" = 0 ] || { echo 'test:vagrant must run as root (debootstrap, namespaces)' >&2; exit 1; }
 cache=${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}
 
 scripts/install-test-packages.sh vagrant

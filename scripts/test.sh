@@ -35,11 +35,11 @@ run_apart() {
   mapfile -t failures < <(cat "$results"/*.failed)
   if [ ${#failures[@]} -le $RETRIES ]; then
     for each in "${failures[@]}"; do
-      printf '\n%s failed beside other files; it runs again, alone\n' "$each"
+      printf '\n%s failed in parallel with other files; running it again alone\n' "$each"
       if run_one "$each"; then unstable+=("$each"); fi
     done
   fi
-  for each in "${unstable[@]}"; do printf '\nUNSTABLE: %s failed beside other files and passed alone\n' "$each"; done
+  for each in "${unstable[@]}"; do printf '\nUNSTABLE: %s failed in parallel with other files and passed alone\n' "$each"; done
   if [ ${#unstable[@]} -eq ${#failures[@]} ]; then rm -r "$results"; return; fi
   printf '\n%d of %d files failed\n' $((${#failures[@]} - ${#unstable[@]})) ${#files[@]}
   for each in "$results"/*.failed; do sed -n '/^✖ failing tests:/,$p' "${each%.failed}"; done
@@ -71,7 +71,7 @@ part() {
     chaos) find_files test/chaos; run_apart ;;
     escape) find_files test/escape; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
-    # These tests take too long to run for every change. See HACKING.md.
+    # These tests take too long to run for every change. See docs/testing.md.
     long) find_files test/long; run_apart ;;
     *) echo "unknown part '$1'" >&2; exit 1 ;;
   esac

@@ -9,7 +9,7 @@
  * so that `removeLeftovers` finds them after a crash.
  */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
@@ -118,7 +118,7 @@ export class HostNetwork {
     const pid = await this.#hold(['--net', '--uts', '--mount', '--propagation', 'private'], name, cgroup)
     const address = `${this.options.prefix}.${lastOctet}`
     const host = this.#host(name, address, pid, stateDir, cgroup)
-    await this.#furnish(host)
+    await this.#setUp(host)
     await this.#plug(host)
     this.hosts.set(name, host)
     return host
@@ -139,7 +139,7 @@ export class HostNetwork {
 
   /** Starts the process that keeps a host's namespaces open, in the host's cgroup. */
   async #hold(namespaces: readonly string[], name: string, cgroup = `/${this.options.name}/${name}`): Promise<number> {
-    enterCgroup(cgroup)
+    createCgroup(cgroup)
     // The shell joins the cgroup before it creates the namespaces, so that all processes of the host are in the cgroup.
     const child = spawn('sh', ['-c', `${joinCgroup(cgroup)}; exec unshare ${namespaces.join(' ')} -- sleep infinity`], {
       detached: true,
@@ -147,24 +147,24 @@ export class HostNetwork {
     })
     child.unref()
     const { pid } = child
-    if (pid === undefined) throw internalError('host-holder', `could not start the holder of host ${name}`)
+    if (pid === undefined) throw internalError('host-holder', `cannot create the namespaces of host ${name}`)
     await until(`the namespaces of ${name}`, () => readFileSync(`/proc/${pid}/comm`, 'utf8').trim() === 'sleep')
     return pid
   }
 
   /** Gives the host its own hostname, /run, /etc/resolv.conf and /etc/hosts. The folder for sockets stays shared. */
-  async #furnish(host: Host): Promise<void> {
+  async #setUp(host: Host): Promise<void> {
     const etc = join(host.stateDir, 'etc')
     mkdirSync(etc, { recursive: true })
     writeFileSync(join(etc, 'hostname'), `${host.name}\n`)
     writeFileSync(join(etc, 'hosts'), `127.0.0.1 localhost\n${host.address} ${host.name}\n`)
     // No name server runs at this address. The time-out must be short, because the kernel limits how often it reports a
     // closed port.
-    const nobody = `nameserver ${this.gateway}\noptions timeout:1 attempts:1\n`
+    const unreachable = `nameserver ${this.gateway}\noptions timeout:1 attempts:1\n`
     const resolver =
       this.options.bridge === 'machine' && existsSync('/etc/resolv.conf')
         ? readFileSync('/etc/resolv.conf', 'utf8')
-        : nobody
+        : unreachable
     writeFileSync(join(etc, 'resolv.conf'), resolver)
     const shared = this.options.sharedRunDir
     const stage = join(host.stateDir, 'shared')
@@ -253,7 +253,7 @@ function everyHierarchy(): readonly string[] {
 }
 
 /** Returns a file's text, or '' when its process has ended. */
-function readIfThere(path: string): string {
+function readOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch {
@@ -267,7 +267,7 @@ function countingHierarchy(): string {
   return first
 }
 
-function enterCgroup(cgroup: string): void {
+function createCgroup(cgroup: string): void {
   mkdirSync(`${countingHierarchy()}${cgroup}`, { recursive: true })
 }
 
@@ -296,11 +296,11 @@ function pidsOfCgroup(cgroup: string): readonly number[] {
  * Returns the pids in a cgroup and all their descendants. With `docker run --cgroup-parent`, a container is in another
  * cgroup, but its conmon is in this one.
  */
-function pidsOfFamily(cgroup: string): readonly number[] {
+function pidsWithDescendants(cgroup: string): readonly number[] {
   const family = new Set(pidsOfCgroup(cgroup))
   if (family.size === 0) return []
   const parents = readdirSync('/proc').flatMap((name) => {
-    const parent = /^\d+$/.test(name) ? /^PPid:\t(\d+)$/m.exec(readIfThere(`/proc/${name}/status`))?.[1] : undefined
+    const parent = /^\d+$/.test(name) ? /^PPid:\t(\d+)$/m.exec(readOrEmpty(`/proc/${name}/status`))?.[1] : undefined
     return parent === undefined ? [] : [[Number(name), Number(parent)] as const]
   })
   for (let before = -1; before < family.size;) {
@@ -312,7 +312,7 @@ function pidsOfFamily(cgroup: string): readonly number[] {
 
 /** Returns the cgroups of a container that is outside the host's cgroup, in each hierarchy. */
 function ownCgroups(pid: number, host: string): readonly string[] {
-  const paths = readIfThere(`/proc/${pid}/cgroup`)
+  const paths = readOrEmpty(`/proc/${pid}/cgroup`)
     .split('\n')
     .flatMap((line) => /^\d+:[^:]*:(.*\/[0-9a-f]{64})(?:\/|$)/.exec(line)?.[1] ?? [])
   return paths
@@ -323,7 +323,7 @@ function ownCgroups(pid: number, host: string): readonly string[] {
 async function killCgroup(cgroup: string): Promise<void> {
   const elsewhere = new Set<string>()
   await until(`the processes of ${cgroup} to end`, () => {
-    const pids = pidsOfFamily(cgroup)
+    const pids = pidsWithDescendants(cgroup)
     for (const pid of pids) for (const folder of ownCgroups(pid, cgroup)) elsewhere.add(folder)
     for (const pid of pids) {
       try {
@@ -370,11 +370,6 @@ function removeFolder(folder: string): boolean {
     // The last process of the cgroup is still ending.
     return !existsSync(folder)
   }
-}
-
-/** Deletes a host's state from the disk. */
-export function removeState(stateDir: string): void {
-  rmSync(stateDir, { recursive: true, force: true })
 }
 
 /**

@@ -72,7 +72,7 @@ async function up(): Promise<void> {
       missing.map(({ name, purpose, detail, remedy }) => `${name} (for ${purpose}): ${detail}; ${remedy}`).join('\n'),
     )
   if (existsSync(FINISHED) && (await answers('manager1'))) {
-    step('the cluster is up already')
+    step('the cluster is already running')
     await show()
     return
   }
@@ -87,7 +87,7 @@ async function up(): Promise<void> {
   await importImage()
   step(`deploying ${STACK.slice(ROOT.length + 1)}`)
   say(await essaim('manager1', 'stack', 'deploy', '--compose-file', STACK, 'demo'))
-  await serviceStands()
+  await waitForService()
   writeFileSync(FINISHED, '')
   step('the service is running')
   await show()
@@ -218,7 +218,7 @@ async function importImage(): Promise<void> {
 }
 
 /** Waits until all replicas run and the port responds on every host. */
-async function serviceStands(): Promise<void> {
+async function waitForService(): Promise<void> {
   const deadline = performance.now() + SERVICE_DEADLINE_MS
   for (;;) {
     // This does not use the client, because starting a process every 0.1 s would slow down the service.
@@ -245,23 +245,23 @@ const ask = (address: string): Promise<string | undefined> => get({ host: addres
 async function show(): Promise<void> {
   say(`\n$ essaim node ls\n${await essaim('manager1', 'node', 'ls')}`)
   say(`\n$ essaim stack ps demo\n${await essaim('manager1', 'stack', 'ps', 'demo')}`)
-  say('\nThe port answers at every host, and the task sees the client’s own address:')
+  say('\nThe port is open on every host, and the task sees the client’s real address:')
   for (const [name, octet] of HOSTS)
     say(
       `  curl http://${PREFIX}.${octet}:${PORT}/  # ${name.padEnd(8)} → ${(await ask(`${PREFIX}.${octet}`)) ?? 'no answer'}`,
     )
   say(`
-Go on with docker, or with the client that comes along:
+Use the cluster with docker, or with bin/essaim:
   export DOCKER_HOST=unix://${socketOf('manager1')}
   docker node ls                                     # or: bin/essaim node ls
   docker service scale demo_web=10
   docker service logs -f demo_web
 
-A shell in a container of its own, on the stack’s network:
+Open a shell in a new container on the stack’s network:
   docker run -it --rm --network demo_front essaim/demo:1 sh
 
 Each host’s Engine API is at ${RUN_DIR}/<host>.sock, its log in ${STATE_DIR}/<host>/essaimd.log.
-Stop and remove every trace:
+Stop the cluster and remove all its data:
   deploy/quickstart.sh down`)
 }
 
@@ -281,7 +281,7 @@ async function down(): Promise<void> {
   await clean()
   rmSync(STATE_DIR, { recursive: true, force: true })
   rmSync(RUN_DIR, { recursive: true, force: true })
-  step('gone')
+  step('the cluster is removed')
 }
 
 const commands: Readonly<Record<string, () => Promise<void>>> = { up, down, status: show }

@@ -39,7 +39,7 @@ class EssaimSwarm
   end
 
   # Adds a machine to the swarm. Does not change a member. Removes nodes of an earlier machine with the same name.
-  def take_in(environment, machine)
+  def add(environment, machine)
     managers = @names.grep(/manager/).reject { |name| name == machine.name.to_s }.map { |name| environment.machine(name.to_sym, machine.provider_name) }
     wait_for_first(machine, managers)
     @turn.synchronize do

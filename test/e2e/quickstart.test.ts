@@ -61,7 +61,7 @@ test(
 
       const again = await runCommand(SCRIPT, [])
       assert.equal(again.status, 0, again.stderr)
-      assert.match(again.stdout, /the cluster is up already/)
+      assert.match(again.stdout, /the cluster is already running/)
       await essaim('run', '--detach', '--cgroup-parent', PARENT, 'essaim/demo:1')
       assert.notDeepEqual(cgroupsIn(PARENT), [])
       await eventually('the requests in the service’s log', async () =>

@@ -75,7 +75,7 @@ for (const [sentence, args] of [
 test('a node whose daemon runs is left alone', () => {
   const { status, output } = inside('sh -c "sleep 1000; : essaimd" & echo $! >pid; remove --data')
   assert.equal(status, 1)
-  assert.match(output, /essaimd runs \(process \d+\): stop it first/)
+  assert.match(output, /essaimd is running \(process \d+\): stop it first/)
   assert.ok(existsSync(join(folder, 'data/engine-id')))
 })
 
