@@ -1,14 +1,15 @@
 /**
- * A manager with a very large service: memory of its process, the peak while snapshots are taken included; whether a
- * snapshot holds up its event loop; how long it takes to start again from what is on the disk.
+ * Measures a manager with a very large service: its memory, how long a snapshot blocks its event loop, and how long a
+ * restart takes.
  *
- *   npm run bench -- capacity [--json] [--tasks 1000000]
+ *     npm run bench -- capacity [--json] [--tasks 1000000]
  *
- * The manager is the build's, with all its loops, as essaimd starts it. There are no nodes: each task is created by the
- * orchestrator, goes through the allocator, and waits with the scheduler's reason in its status. The peak of its memory
- * is the kernel's, which notes it by itself: whoever looks at the pages of so large a process holds it up for 30 ms.
- * Stalls are seen from within (kit/stall-watch.ts), and from outside as the time of a call that does nothing, over and
- * over, while a backup (which is such a snapshot, sealed) is read; beside it the same without one.
+ * The manager runs from dist/ with all its loops. There are no nodes, so each task stays pending after the
+ * orchestrator, the allocator and the scheduler have handled it.
+ *
+ * The memory peak comes from the kernel's counter, because reading the pages of such a large process stops it for 30
+ * ms. Stalls are measured inside the process (kit/stall-watch.ts). They are also measured from outside, as the time of
+ * an empty call during a backup and without one.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -28,7 +29,7 @@ const { values: options } = parseArgs({
 })
 const tasks = Number(options.tasks)
 
-/** The cluster is at rest when nothing was committed for so long. */
+/** The cluster counts as idle after this time without a commit. */
 const QUIET_MS = 5_000
 const PING_MS = 5
 const PINGS_AT_REST = 400
@@ -55,7 +56,7 @@ async function fill(managers: ManagerProcesses): Promise<void> {
   }
 }
 
-/** Times of a call that does nothing, one after another, until `until` says so. */
+/** Repeats an empty call until `until` returns true. Returns the time of each call in milliseconds. */
 async function pings(managers: ManagerProcesses, until: (count: number) => boolean): Promise<readonly number[]> {
   const times: number[] = []
   while (!until(times.length)) {
@@ -102,19 +103,13 @@ async function measure(managers: ManagerProcesses): Promise<readonly Row[]> {
     row(`${name}: written through orchestrator, allocator and scheduler`, filledMs / 1_000, 's'),
     row(`${name}: PSS at rest`, restMb, 'MB'),
     row(`${name}: resident memory, peak with all snapshots`, peakMb, 'MB'),
-    row(`${name}: a snapshot, sealed and streamed`, median(snapshots.map(({ takenMs }) => takenMs)) / 1_000, 's'),
+    row(`${name}: a snapshot, encrypted and streamed`, median(snapshots.map(({ takenMs }) => takenMs)) / 1_000, 's'),
     row(`${name}: its size`, (snapshots[0]?.bytes ?? 0) / 2 ** 20, 'MiB'),
-    row('a call that does nothing, at rest: median', median(rest), 'ms'),
-    row(
-      'a call that does nothing, during the snapshots: median',
-      median(snapshots.flatMap(({ callsMs }) => callsMs)),
-      'ms',
-    ),
-    row('longest time that the event loop stood still: while tasks are written', fillStallMs, 'ms'),
-    row('longest time that the event loop stood still: at rest', restStallMs, 'ms'),
-    ...snapshots.map(({ stallMs }, at) =>
-      row(`longest time that the event loop stood still: snapshot ${at + 1}`, stallMs, 'ms'),
-    ),
+    row('an empty call, at rest: median', median(rest), 'ms'),
+    row('an empty call, during the snapshots: median', median(snapshots.flatMap(({ callsMs }) => callsMs)), 'ms'),
+    row('longest stall of the event loop: while tasks are written', fillStallMs, 'ms'),
+    row('longest stall of the event loop: at rest', restStallMs, 'ms'),
+    ...snapshots.map(({ stallMs }, at) => row(`longest stall of the event loop: snapshot ${at + 1}`, stallMs, 'ms')),
     row(`${name}: killed, started again and serving`, (performance.now() - startMs) / 1_000, 's'),
   ]
 }

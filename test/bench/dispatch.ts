@@ -1,8 +1,9 @@
 /**
- * Dispatch: N agents with real sessions (gRPC, mutual TLS) against three managers in one process; no containers.
+ * Measures the dispatcher: N agents have real sessions (gRPC, mutual TLS) with three managers in one process. No
+ * containers run.
  *
- * Measures how long it takes until every agent has its first complete set, and from one transaction that assigns a task
- * to every agent until all their RUNNING statuses are back in the store; and what a session costs at rest.
+ * It reports the time until every agent has its first assignments, and the CPU use of idle sessions. It then assigns
+ * one task to each agent, and reports the time until the store shows all as RUNNING.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -25,7 +26,7 @@ interface SimulatedAgent {
   close(): void
 }
 
-/** An agent without a database or a data plane: it takes what comes and says RUNNING. */
+/** Starts an agent without a database or a data plane. It reports every assigned task as RUNNING. */
 function simulate(address: string, credentials: AgentCredentials): SimulatedAgent {
   const client = dispatcherClient(address, credentials)
   const stream = client.session()
@@ -99,7 +100,7 @@ async function fleet(count: number): Promise<readonly Row[]> {
   const runningMs = performance.now()
   for (const agent of agents) agent.close()
   return [
-    { name: `dispatch ${count} agents: all have their set`, value: connectedMs - startedMs, unit: 'ms' },
+    { name: `dispatch ${count} agents: all have their assignments`, value: connectedMs - startedMs, unit: 'ms' },
     {
       name: `dispatch ${count} agents: CPU of managers and agents together at rest`,
       value: (rest.user + rest.system) / 30_000,
@@ -109,7 +110,7 @@ async function fleet(count: number): Promise<readonly Row[]> {
   ]
 }
 
-/** One whole worker with a fake executor: the floor below which no container start can be. */
+/** Measures one real worker with a fake executor. No container can start faster than this. */
 async function oneWorker(tasks: number): Promise<readonly Row[]> {
   await using group = await ManagerGroup.start(1)
   await group.addNode('w1')

@@ -1,16 +1,15 @@
 /**
- * From a fault of the leading manager's host to the first write that another manager acknowledges: three managers on
- * one machine, whose hosts pull images all the time (kit/pull-load.ts).
+ * Measures the time from a fault of the leader's host until another manager acknowledges a write. The three managers
+ * run on one machine, and their hosts pull images all the time (kit/pull-load.ts).
  *
- *   npm run bench -- failover [--json] [--rounds 50] [--faults kill,freeze,cut,power-off,restart] [--without-pulls]
- *   npm run bench -- failover --quiet-minutes 60
+ *     npm run bench -- failover [--json] [--rounds 50] [--faults kill,freeze,cut,power-off,restart] [--without-pulls]
+ *     npm run bench -- failover --quiet-minutes 60
  *
- * A client writes through each of the two other managers, one write after another, from the moment of the fault on. The
- * time counts from before the fault is carried out. A round begins when all three managers have everything and all
- * nodes are ready. Each round is told of on stderr.
+ * The clock starts just before the fault. A client then tries to write through each of the two other managers. The next
+ * round starts when all managers have caught up and all nodes are ready. Each round prints a line on stderr.
  *
- * With `--quiet-minutes` nothing is done to the hosts: elections, nodes declared down and sessions of agents that broke
- * are counted, which should all be 0.
+ * With `--quiet-minutes` there are no faults. The benchmark counts elections, nodes declared down and broken sessions.
+ * All three should be 0.
  *
  * Docker 20.10 took 17.5 s after a kill on a machine of this kind.
  */
@@ -36,8 +35,8 @@ const { values: options } = parseArgs({
 })
 const PEER_MS = 17_500
 const PREFIX = '198.18.66'
-/** A host that starts anew while the others pull images takes many seconds. */
-const PATIENCE_MS = 120_000
+/** A host needs many seconds to restart while the others pull images. */
+const RECOVERY_TIMEOUT_MS = 120_000
 let writes = 0
 
 await using cluster = await TestCluster.start({
@@ -56,7 +55,7 @@ async function allFaults(): Promise<readonly Row[]> {
   for (const name of options.faults.split(',')) {
     const times: number[] = []
     for (let round = 1; round <= Number(options.rounds); round += 1) {
-      times.push(await struck(name))
+      times.push(await failoverMs(name))
       process.stderr.write(
         `${name} ${round}: ${Math.round(times.at(-1) ?? 0)} ms, load ${loadavg()[0]?.toFixed(1) ?? ''}, ${pulls?.count ?? 0} pulls\n`,
       )
@@ -70,19 +69,19 @@ async function allFaults(): Promise<readonly Row[]> {
   return rows
 }
 
-/** Milliseconds from the fault until a write is acknowledged. */
-async function struck(name: string): Promise<number> {
+/** Causes a fault. Returns the milliseconds until a write is acknowledged. */
+async function failoverMs(name: string): Promise<number> {
   const fault = FAULTS[name]
   if (fault === undefined) throw new Error(`no fault ${name}: ${Object.keys(FAULTS).join(', ')}`)
   const leader = await leaderAmong(hosts)
   const startMs = performance.now()
-  const mend = await fault(cluster, leader)
+  const recover = await fault(cluster, leader)
   const writers = hosts.filter((host) => host !== leader).map((host) => written(host))
   await Promise.any(writers)
   const tookMs = performance.now() - startMs
   await Promise.all(writers)
-  await mend()
-  await eventually('every manager to have everything', whole, PATIENCE_MS)
+  await recover()
+  await eventually('every manager to catch up', isHealthy, RECOVERY_TIMEOUT_MS)
   return tookMs
 }
 
@@ -93,8 +92,8 @@ function written(host: TestHost): Promise<unknown> {
   })
 }
 
-/** Every manager has applied what any of them knew to be committed, and every node is ready. */
-async function whole(): Promise<boolean> {
+/** Returns true when every manager has applied all committed entries and every node is ready. Throws otherwise. */
+async function isHealthy(): Promise<boolean> {
   const commits = (await Promise.all(hosts.map(metricsOf))).map(({ raftCommitIndex }) => raftCommitIndex)
   const applied = (await Promise.all(hosts.map(metricsOf))).map(({ raftAppliedIndex }) => raftAppliedIndex)
   if (Math.min(...applied) < Math.max(...commits))
@@ -114,14 +113,14 @@ async function metricsOf({ host }: TestHost): Promise<ManagerMetrics> {
 }
 
 async function quiet(minutes: number): Promise<readonly Row[]> {
-  const before = await troubles()
+  const before = await countIncidents()
   for (let minute = 1; minute <= minutes; minute += 1) {
     await delay(60_000)
     process.stderr.write(
-      `${minute} min: ${JSON.stringify(await troubles())}, load ${loadavg()[0]?.toFixed(1) ?? ''}, ${pulls?.count ?? 0} pulls\n`,
+      `${minute} min: ${JSON.stringify(await countIncidents())}, load ${loadavg()[0]?.toFixed(1) ?? ''}, ${pulls?.count ?? 0} pulls\n`,
     )
   }
-  const after = await troubles()
+  const after = await countIncidents()
   return [
     row('elections', after.term - before.term, ''),
     row('nodes declared down', after.down - before.down, ''),
@@ -130,7 +129,7 @@ async function quiet(minutes: number): Promise<readonly Row[]> {
   ]
 }
 
-async function troubles(): Promise<{ readonly term: number; readonly down: number; readonly sessions: number }> {
+async function countIncidents(): Promise<{ readonly term: number; readonly down: number; readonly sessions: number }> {
   const states = await Promise.all(hosts.map(managerState))
   const said = (words: string, file: (host: TestHost) => string): number =>
     hosts.flatMap((host) => logLines(host, file(host))).filter(({ msg }) => msg === words).length

@@ -55,7 +55,7 @@ for (let written = 0; written < megabytes; written += 1) appendFileSync(large, r
 const config = join(folder, 'docker-config')
 mkdirSync(config)
 if (existsSync(PLUGINS)) symlinkSync(PLUGINS, join(config, 'cli-plugins'))
-/** Receives what comes out of an engine. It is removed before each measurement. */
+/** Path for the output of `cp`, `export` and `save`. It is removed before each measurement. */
 const out = join(folder, 'out')
 
 async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic'): Promise<void> {

@@ -1,14 +1,12 @@
 /**
- * From a service to the RUNNING reports of all its tasks: three manager processes of the build with Raft, mutual TLS
- * and synced logs, and simulated agents with sessions over gRPC in processes of their own (kit/fleet.ts). No
+ * Measures the control plane, from the creation of a service until all its tasks are RUNNING. Three manager processes
+ * run with Raft, mutual TLS and synced logs. Simulated agents run in other processes (kit/fleet.ts), without
  * containers.
  *
- *   npm run bench -- fleet [--json] [--agents 1000] [--tasks 30000]
+ *     npm run bench -- fleet [--json] [--agents 1000] [--tasks 30000]
  *
- * What is measured: tasks a second through orchestration, scheduling, dispatch, status and Raft; CPU of the managers
- * and of the agents, which share the machine; how long the managers take until they use no more than they did before
- * (with the agents' heartbeats); and, with a second service of a tenth of the tasks that is watched through the API,
- * how many statuses a task has in the log.
+ * It reports tasks per second, the CPU time of managers and agents, and the time until the managers are idle again. A
+ * second service with a tenth of the tasks shows how many statuses each task writes to the log.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -35,9 +33,9 @@ const tasks = Number(options.tasks)
 
 const REST_MS = 5_000
 const STEP_MS = 500
-/** Beyond it the row says that they are not idle yet. */
+/** If the managers are not idle after this time, the result is NaN. */
 const IDLE_LIMIT_MS = 30_000
-/** How much above the time before counts as idle: scheduling noise, and garbage of the run. */
+/** The managers count as idle up to this multiple of their earlier load. This allows for garbage collection. */
 const IDLE_MARGIN = 1.25
 
 async function createService(managers: ManagerProcesses, name: string, replicas: number): Promise<void> {
@@ -53,12 +51,12 @@ async function createService(managers: ManagerProcesses, name: string, replicas:
   await callUnary(managers.first.local, ControlService.createService, { spec }, { timeoutMs: 30_000 })
 }
 
-/** Until the leader's store has so many RUNNING tasks. */
+/** Waits until the leader's store has `count` RUNNING tasks. */
 async function stored(managers: ManagerProcesses, count: number): Promise<void> {
   while (((await managers.first.metrics()).tasksByState['running'] ?? 0) < count) await sleep(200)
 }
 
-/** Share of a core over the time given. */
+/** Returns the managers' CPU use during the next `overMs`, in cores. */
 async function load(managers: ManagerProcesses, overMs: number): Promise<number> {
   const [before, startMs] = [managers.cpuSeconds(), performance.now()]
   await sleep(overMs)
@@ -74,7 +72,7 @@ async function untilIdle(managers: ManagerProcesses, restLoad: number): Promise<
   return Number.NaN
 }
 
-/** Statuses that reach the log for each task of a service, the scheduler's own among them or not. */
+/** Creates a service. Returns the log entries per task: those that agents reported, and all. */
 async function loggedStatuses(
   managers: ManagerProcesses,
   replicas: number,
@@ -102,7 +100,7 @@ async function loggedStatuses(
   return { reported: reported / replicas, all: all / replicas }
 }
 
-/** Each time that a node is called down until `stop`, though none of them is; NaN once the watch has broken. */
+/** Counts how often a node is wrongly declared down, until `stop` is called. The count is NaN if the watch fails. */
 function nodesDown(managers: ManagerProcesses): { count(): number; stop(): void } {
   const stop = new AbortController()
   let down = 0
@@ -142,16 +140,16 @@ async function measure(managers: ManagerProcesses, fleet: AgentProcesses): Promi
   down.stop()
   const name = `${agents} agents, ${tasks} tasks`
   return [
-    row(`${agents} agents: all have their first set`, connectedMs, 'ms'),
-    row(`${name}: RUNNING in the store, tasks a second`, tasks / seconds, '1/s'),
-    row(`${name}: CPU of the three managers, a task`, (1_000 * used) / tasks, 'ms'),
-    row(`${name}: cores that the managers had meanwhile`, used / seconds, 'cores'),
-    row(`${name}: CPU of the agents, a task`, (1_000 * usedByAgents) / tasks, 'ms'),
+    row(`${agents} agents: all have their first assignments`, connectedMs, 'ms'),
+    row(`${name}: RUNNING in the store, tasks per second`, tasks / seconds, '1/s'),
+    row(`${name}: CPU of the three managers per task`, (1_000 * used) / tasks, 'ms'),
+    row(`${name}: cores that the managers used`, used / seconds, 'cores'),
+    row(`${name}: CPU of the agents per task`, (1_000 * usedByAgents) / tasks, 'ms'),
     row(`${agents} agents: CPU of the three managers at rest`, 100 * rest, '% of a core'),
     row(`${name}: managers idle again after`, idleMs / 1_000, 's'),
-    row(`${few} tasks: statuses of the agent in the log, a task`, logged.reported, ''),
+    row(`${few} tasks: statuses of the agent in the log per task`, logged.reported, ''),
     row(`${few} tasks: changes of a task in the log, from its creation`, logged.all, ''),
-    row(`${agents} agents: times that one was called down`, down.count(), ''),
+    row(`${agents} agents: nodes declared down`, down.count(), ''),
     row(`${agents} agents: sessions that broke`, fleet.lostSessions, ''),
   ]
 }

@@ -1,9 +1,9 @@
 /**
- * `npm run bench -- NAME [--json]`: runs one benchmark, which prints a table, or with `--json` one object a row (name,
- * value, unit, peer, ratio).
+ * `npm run bench -- NAME [--json]` runs one benchmark and prints a table. With `--json`, it prints one object per row
+ * (name, value, unit, peer, ratio).
  *
- * A benchmark is a file of this folder; what it measures against, and how, stands at its top. docs/benchmarks.md has
- * the results.
+ * Each file of this folder is a benchmark, and its first comment describes the method. docs/benchmarks.md has the
+ * results.
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,9 +1,9 @@
 /**
- * Memory at rest: everything of ours on a node (essaimd, manager, conmon), without the containers' own processes.
+ * Measures the memory of an idle node: essaimd, manager and conmon, without the containers' own processes.
  *
- * Peer: dockerd 20.10 with its containerd and shims. Each node first does some work (50 containers come and go), so
- * that garbage collectors have had something to do, and then rests, longer than the minute in which essaimd's heap may
- * grow (src/daemon/heap-growth.ts). See `kit/memory-of.ts` for how pages are counted.
+ * Peer: dockerd 20.10 with its containerd and shims. Each node first starts and removes 50 containers. It then stays
+ * idle for longer than the minute in which essaimd's heap may grow (src/daemon/heap-growth.ts). `kit/memory-of.ts`
+ * explains how pages are counted.
  *
  *     npm run bench -- memory [--json] [--rest 75] [--containers 20]
  */
@@ -25,7 +25,7 @@ const { values: options } = parseArgs({
 const CONTAINERS = Number(options.containers)
 const WORK = 50
 
-/** Programs of the engines; everything else in their cgroup is a container's, or holds the host. */
+/** Programs of the engines. The other processes in their cgroup belong to containers or to the simulated host. */
 const OURS = /(essaimd\.js|manager\.js|conmon|dockerd|containerd)/
 
 function engineProcesses(engine: BenchEngine): readonly number[] {

@@ -1,11 +1,9 @@
 /**
- * How fast a change of the cluster is everywhere in the kernel: one node with 200 containers on an overlay with 100
- * services.
+ * Measures how fast a change of the cluster reaches the kernel, on one node with 200 containers and 100 services.
  *
- * The plane of production with its kernel thread, in a network namespace of its own; no traffic. A change takes one
- * backend out of a service's load balancer, or puts it back; the time runs from `applyCluster` until the plane says
- * that every namespace has it, including up to 50 ms for which changes are merged. The bars: 500 ms; p99 of the main
- * loop under 20 ms.
+ * The real data plane runs in its own network namespace, without traffic. A change removes one backend from a service's
+ * load balancer, or adds it again. The time runs from `applyCluster` until every namespace has the change. It includes
+ * up to 50 ms in which changes are merged. The goals are 500 ms, and an event loop delay below 20 ms (p99).
  *
  *     npm run bench -- overlay [--json] [--containers 200] [--services 100] [--changes 20]
  */
@@ -29,7 +27,7 @@ import { median, print, row, type Row } from './kit/rows.ts'
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
-    /** Set by itself: in the namespace already. */
+    /** Set when the benchmark starts itself again in a new namespace. */
     inside: { type: 'boolean' },
     containers: { type: 'string', default: '200' },
     services: { type: 'string', default: '100' },
@@ -129,9 +127,9 @@ async function measure(plane: NetworkPlane): Promise<readonly Row[]> {
   const label = `${CONTAINERS} containers, ${SERVICES} services`
   return [
     row(`${label}: namespace of a container with all its rules`, eachMs, 'ms'),
-    row(`${label}: CPU of it`, (making.user + making.system) / 1000 / CONTAINERS, 'ms'),
-    row(`${label}: a change is everywhere, median`, median(times), 'ms', 500),
-    row(`${label}: a change is everywhere, slowest of ${changes}`, Math.max(...times), 'ms', 500),
+    row(`${label}: CPU of a namespace`, (making.user + making.system) / 1000 / CONTAINERS, 'ms'),
+    row(`${label}: a change reaches all namespaces, median`, median(times), 'ms', 500),
+    row(`${label}: a change reaches all namespaces, slowest of ${changes}`, Math.max(...times), 'ms', 500),
     row(`${label}: CPU of a change`, (used.user + used.system) / 1000 / changes, 'ms'),
     row(`${label}: main loop, p99`, delay.percentile(99) / 1e6, 'ms', 20),
   ]

@@ -1,17 +1,18 @@
 /**
- * How many nodes the scheduler's strategies need, on 50 workloads made from seeds; no clock and no machine has a part
- * in it.
+ * Counts the nodes that the scheduler's strategies need for 50 seeded workloads. The result does not depend on the
+ * machine.
  *
- *   npm run bench -- packing [--json] [--workloads N]
+ *     npm run bench -- packing [--json] [--workloads N]
  *
- * Beside each other: best-fit-decreasing that knows every task beforehand, and the bound of the linear program in which
- * a task may be cut into pieces (on nodes that are all alike, the larger of the sums of CPU and of memory over one
- * node's). Half of the workloads have the shape of Google's traces (requests spread log-normally over three decades,
- * memory loosely tied to CPU: Reiss et al., SoCC 2012), half that of Azure's (a few sizes, four fifths of one or two
- * cores, 0.75 to 8 GiB a core: Cortez et al., SOSP 2017). Tasks belong to services of 1 to some 100 replicas, which
- * come all at once, or one service after another in the order of the generator.
+ * There are two peers. Best-fit-decreasing knows every task in advance. The linear bound allows splitting tasks: it is
+ * the total CPU or memory, divided by that of one node.
  *
- * With `spread`, a service's counts on the nodes that it may go to are compared: the largest less the smallest.
+ * Half of the workloads follow Google's traces: log-normal requests over three orders of magnitude, with memory loosely
+ * tied to CPU (Reiss et al., SoCC 2012). The others follow Azure's: a few sizes, mostly one or two cores, with 0.75 to
+ * 8 GiB per core (Cortez et al., SOSP 2017). Services have 1 to 100 replicas. They arrive all at once, or one after
+ * another.
+ *
+ * For `spread`, the result is the largest difference between a service's task counts on two eligible nodes.
  */
 import { parseArgs } from 'node:util'
 import { seededRandom, type Random } from '../../src/base/random.ts'
@@ -28,7 +29,7 @@ const GIB = 2 ** 30
 const NODE = { cpus: 64, memory: 256 * GIB }
 /** More than any workload needs, so that no task is refused. */
 const NODES = 700
-/** What the tasks of a workload reserve together, in nodes. */
+/** The total reservations of a workload, in nodes. */
 const NODES_WORTH = 120
 
 interface Size {
@@ -66,7 +67,7 @@ const azure: Shape = (random) => {
   return { cpus, memory: cpus * (AZURE_GIB_A_CORE[random.below(AZURE_GIB_A_CORE.length)] ?? 1) * GIB }
 }
 
-/** Services until their reservations fill so many nodes. */
+/** Returns services whose reservations add up to `NODES_WORTH`. */
 function workload(seed: number): readonly Replicated[] {
   const random = seededRandom(seed)
   const shape = seed % 2 === 0 ? azure : google
@@ -107,7 +108,7 @@ function linearBound(services: readonly Replicated[]): number {
 
 type Placement = ReadonlyMap<string, ReadonlyMap<string, number>>
 
-/** Service → node → how many. */
+/** Schedules the services. Returns the number of tasks by service and node. */
 function place(services: readonly Replicated[], strategy: string, atOnce: boolean, constraint?: string): Placement {
   const core = new SchedulerCore()
   core.setStrategy(strategy)
@@ -143,7 +144,7 @@ function nodesOf(placement: Placement): number {
   return new Set([...placement.values()].flatMap((counts) => [...counts.keys()])).size
 }
 
-/** The largest difference of a service's counts over the nodes that it may go to. */
+/** Returns the largest difference between a service's task counts on two eligible nodes. */
 function unevenness(placement: Placement, eligible: number): number {
   const differences = [...placement.values()].map(
     (counts) => Math.max(...counts.values()) - (counts.size < eligible ? 0 : Math.min(...counts.values())),
@@ -163,7 +164,7 @@ interface Compared {
 
 function compare(seed: number): Compared {
   const services = workload(seed)
-  // Light enough that no node is ever full: a full one is not eligible.
+  // These tasks never fill a node. A full node would not be eligible.
   const light = services.map((service) => ({
     ...service,
     cpus: 0.01,
@@ -186,7 +187,7 @@ function compare(seed: number): Compared {
 
 const compared = Array.from({ length: Number(options.workloads) }, (_, at) => compare(at + 1))
 const total = (of: (each: Compared) => number): number => compared.reduce((sum, each) => sum + of(each), 0)
-/** Per cent above best-fit-decreasing: of all workloads together, in the median, and in the worst. */
+/** Returns by how many per cent a strategy exceeds best-fit-decreasing: in total, in the median, and at worst. */
 function above(name: string, of: (each: Compared) => number): readonly Row[] {
   const percent = (ours: number, theirs: number): number => 100 * (ours / theirs - 1)
   const each = compared.map((one) => percent(of(one), one.decreasing))

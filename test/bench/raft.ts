@@ -1,7 +1,8 @@
 /**
- * Raft and its log alone: three members, each on a thread of its own, over loopback, entries of 1 KiB, every one
- * synced. `node test/bench/raft.ts [--json] [--seconds S] [--tls]`. Rows: commits/s and latency for 1, 64 and 512
- * concurrent proposers.
+ * Measures Raft and its log: commits per second and latency for 1, 64 and 512 concurrent proposers. Three members run
+ * in separate threads and connect over loopback. Each entry has 1 KiB and is synced.
+ *
+ *     npm run bench -- raft [--json] [--seconds S] [--tls]
  */
 import fs from 'node:fs/promises'
 import os from 'node:os'
@@ -97,7 +98,7 @@ async function load(node: RaftNode, proposers: number): Promise<readonly Row[]> 
   ]
 }
 
-/** The floor: one synced 1 KiB write after another, in a file of zeros. */
+/** Measures the lower bound: synced writes of 1 KiB, one after another, to a preallocated file. */
 async function syncFloor(folder: string): Promise<Row> {
   const file = await fs.open(path.join(folder, 'floor'), 'w')
   await file.write(Buffer.alloc(4 << 20))

@@ -1,16 +1,15 @@
 /**
- * Replicated writes through the public APIs: three manager processes of the build and three members of Debian's etcd
- * 3.4, on one machine and one disk, mutual TLS everywhere, every write synced on a majority before it is acknowledged.
+ * Compares replicated writes of three managers with those of three members of Debian's etcd 3.4. All run on one machine
+ * and one disk, with mutual TLS. Each write is synced on a majority before it is acknowledged.
  *
- *   npm run bench -- replicated [--json] [--rounds 5] [--seconds 3]
+ *     npm run bench -- replicated [--json] [--rounds 5] [--seconds 3]
  *
- * One client program drives both through gRPC on one connection to the leader: `CreateConfig` with 1 KiB of data
- * against `KV/Put` of 1 KiB, each under a name of its own. The sides alternate round by round; a ratio is the median of
- * the rounds' ratios, above 1 when Essaim is the better one. The client's own CPU stands beside: while it is well under
- * a core, it is not what limits either side.
+ * One client calls `CreateConfig` or `KV/Put` with 1 KiB and a new name, over one gRPC connection to the leader. The
+ * two systems take turns. A ratio above 1 means that Essaim is better. The client does not limit the result while its
+ * CPU use is well below one core.
  *
- * A single proposer is held against the floor: a synced write of 1 KiB in a file of zeros and a round trip of the same
- * call that writes nothing; so is etcd.
+ * The latency of a single proposer is also compared with its lower bound: one synced write plus one call that writes
+ * nothing.
  */
 import { mkdtemp, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -43,7 +42,7 @@ interface Load {
   readonly perSecond: number
   readonly medianMs: number
   readonly p99Ms: number
-  /** Cores that the client had, and the servers. */
+  /** CPU use of the client and of the servers, in cores. */
   readonly client: number
   readonly servers: number
 }
@@ -92,7 +91,7 @@ function compared(name: string, ours: readonly Load[], theirs: readonly Load[]):
   ]
 }
 
-/** Median of single synced writes. */
+/** Returns the median time of a synced write, in milliseconds. */
 async function syncMs(folder: string): Promise<number> {
   const file = await open(join(folder, 'floor'), 'w')
   await file.write(Buffer.alloc(4 << 20))
@@ -136,7 +135,7 @@ try {
   }
   const theirs: Side = { write: (name) => put(peer, name, VALUE), cpuSeconds: () => etcd.cpuSeconds() }
   const rows: Row[] = []
-  // V8 compiles, and both make their first files.
+  // Warm up: V8 compiles the code, and both systems create their first files.
   for (const side of [ours, theirs]) await load(side, 64)
   for (const proposers of [64, 1]) {
     const [own64, peer64]: [Load[], Load[]] = [[], []]
@@ -146,7 +145,7 @@ try {
     }
     rows.push(...compared(proposers === 1 ? 'one proposer' : `${proposers} proposers`, own64, peer64))
     if (proposers !== 1) continue
-    // A config or a key of no name is refused before anything is written.
+    // A config or key without a name is refused before anything is written.
     const sync = await syncMs(folder)
     const trips = [
       await roundTripMs(() =>

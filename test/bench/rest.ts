@@ -1,6 +1,6 @@
 /**
- * What a node costs while nothing happens: how often the threads of our processes wake up, and their CPU time, outside
- * of a swarm and as a swarm of one. A heartbeat is sent every 500 ms, one of Raft's every 100 ms.
+ * Measures the wake-ups and CPU time of an idle node, outside a swarm and as a swarm of one node. The agent sends a
+ * heartbeat every 500 ms, and Raft every 100 ms.
  *
  *     npm run bench -- rest [--json] [--seconds 12]
  */
@@ -14,7 +14,7 @@ const { values: options } = parseArgs({
   options: { json: { type: 'boolean' }, seconds: { type: 'string', default: '12' } },
 })
 
-/** What a start leaves to do is over by then. */
+/** The work that follows a start has ended after this time. */
 const SETTLE_MS = 8_000
 /** The bundles of essaimd and of its manager. */
 const OURS = /\/dist\/(essaimd|manager)\.js/
@@ -24,7 +24,7 @@ interface Usage {
   readonly cpuMs: number
 }
 
-/** Sums over the threads that live now. */
+/** Returns the totals of the threads that exist now. */
 function usage({ host }: BenchEngine): Usage {
   let [wakeups, cpuMs] = [0, 0]
   for (const pid of host.pids()) {
@@ -46,7 +46,7 @@ function threadsOf(pid: number): readonly string[] {
   }
 }
 
-/** '' for a process that has ended meanwhile. */
+/** Returns a file's text, or '' if its process has ended. */
 function readOf(file: string): string {
   try {
     return readFileSync(file, 'utf8')

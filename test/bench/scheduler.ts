@@ -1,11 +1,11 @@
 /**
- * How fast the scheduler places tasks, its decisions written through the store (in memory: an entry is applied as soon
- * as it is proposed, as in swarmkit's own benchmark, which has no Raft either).
+ * Measures how fast the scheduler places tasks and writes them to the store. As in swarmkit's own benchmark, there is
+ * no Raft: an entry is applied as soon as it is proposed.
  *
- *   npm run bench -- scheduler [--json] [--large] [--only TEXT] [--runs 3]
+ *     npm run bench -- scheduler [--json] [--large] [--only TEXT] [--runs 3]
  *
- * A figure is the median of `--runs` (3). Its peer is moby/swarmkit v2.0's benchmark of the same size on this kind of
- * machine, when quiet. `--large` adds the 1,000,000 tasks on 10,000 nodes.
+ * Each figure is the median of the runs. The peer is the benchmark of moby/swarmkit v2.0 with the same size, on an idle
+ * machine of this kind. `--large` adds 1,000,000 tasks on 10,000 nodes.
  */
 import { parseArgs } from 'node:util'
 import { silentLogger } from '../../src/base/logger.ts'
@@ -80,7 +80,7 @@ function memoryStore(): Store {
     proposer: {
       propose(data) {
         index += 1
-        // As it comes from the Raft thread: bytes of its own, in a plain array.
+        // Copy the data, because entries from the Raft thread are copies too.
         store.apply(index, new Uint8Array(data))
         return Promise.resolve({ index })
       },
@@ -127,7 +127,7 @@ function makeService(number: number, shape: Shape): Service {
   })
 }
 
-/** The orchestrator's own task, as the allocator leaves it. One service's tasks are made after another's. */
+/** Returns a task as the allocator leaves it. Consecutive numbers belong to the same service. */
 function makeTask(view: ReadView, number: number, shape: Shape): Task {
   const replicas = replicasOf(shape)
   const service = view.get('service', `s${Math.floor(number / replicas) % shape.services}`) as Service
@@ -166,9 +166,7 @@ function assigned(store: Store, count: number): Promise<void> {
 
 interface Measured {
   readonly allMs: number
-  /**
-   * Processor time of all threads: what wall time would be on a quiet machine, and some garbage collection beside it.
-   */
+  /** CPU time of all threads, including garbage collection. */
   readonly cpuMs: number
   readonly oneMs: number
 }
@@ -196,7 +194,7 @@ async function measure(shape: Shape): Promise<Measured> {
   return { allMs, cpuMs, oneMs }
 }
 
-/** From the commit of a task to that of its assignment; the median of 101. */
+/** Returns the median time from the commit of one more task to the commit of its assignment. */
 async function measureOneMore(store: Store, shape: Shape): Promise<number> {
   const times: number[] = []
   for (let extra = 0; extra < 101; extra += 1) {

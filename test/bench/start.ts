@@ -1,11 +1,10 @@
 /**
- * How long it takes until containers run: `service create --replicas N` to N running on one node, and `docker run
- * --rm`.
+ * Measures how long containers take to start: `service create --replicas N` on one node, and `docker run --rm`.
  *
- * Peer: dockerd 20.10, driven by the same client in the same run; the two alternate. The image is there. Time is taken
- * from the start of the client until the Engine API's task list shows N running tasks, which is asked for from the N-th
- * event of a start on: what is asked earlier costs the engine time. The service is then removed, and the clock stands
- * still until its containers are gone and both engines rest.
+ * Peer: dockerd 20.10, driven by the same client in the same run. The engines take turns, and both have the image. The
+ * time runs from the start of the client until the task list shows N running tasks. The list is polled only after the
+ * N-th start event, because polling slows the engine down. The next round waits until the containers are removed and
+ * both engines are idle.
  *
  *     npm run bench -- start [--json] [--rounds 5] [--replicas 1,10,50] [--runs 15] [--alone]
  */
@@ -23,7 +22,7 @@ interface ListedTask {
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
-    /** Ours only. */
+    /** Measures only essaimd. */
     alone: { type: 'boolean' },
     rounds: { type: 'string', default: '5' },
     runs: { type: 'string', default: '15' },
@@ -91,7 +90,7 @@ async function benchServices(pair: BenchPair): Promise<readonly Row[]> {
   return rows
 }
 
-/** The bar: the same bundles, started all at once from a shell with mounts and networks made beforehand. */
+/** Compares with the lower bound: a shell starts the same bundles at once, with mounts and networks prepared. */
 async function floorRows(pair: BenchPair, count: number, ours: readonly Measured[]): Promise<readonly Row[]> {
   await createService(pair.ours, pair.image, 1, 'pattern')
   const floor = await measureFloor(pair.ours, count, Number(options.rounds))

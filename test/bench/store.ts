@@ -1,10 +1,9 @@
 /**
- * The store in memory, without Raft, beside moby/swarmkit's own benchmark of its store (v2.0, on a machine of this
- * kind): create 16 µs, update in one transaction 28 µs, one transaction an update 41 µs, list of all nodes 16 ms (of
- * 100,000).
+ * Measures the store in memory, without Raft. The peer is the store benchmark of moby/swarmkit v2.0 on a machine of
+ * this kind.
  *
- * CPU time, of one thread and its garbage collector. Ours includes what swarmkit's leaves out: encoding the entry,
- * decoding it and checking it again as a follower does.
+ * The figures are CPU time, including garbage collection. Unlike swarmkit's, they include encoding each entry, and
+ * decoding and checking it as a follower does.
  */
 import { Node, Service, Task } from '../../proto/gen/objects.ts'
 import { systemClock } from '../../src/base/clock.ts'
@@ -34,13 +33,13 @@ function record(name: string, value: number, unit: string, peer: number | null =
   })
 }
 
-/** CPU time: the machines are shared, and the wall clock measures the neighbours. */
+/** Returns the process's CPU time. Wall time would depend on the other load of the machine. */
 function cpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1000
 }
 
-/** Of this thread alone: what a slice of work keeps the event loop from, whatever else runs. */
+/** Returns the CPU time of this thread. It shows how long a piece of work blocks the event loop. */
 function threadCpuMs(): number {
   const { user, system } = process.threadCpuUsage()
   return (user + system) / 1000
@@ -66,7 +65,7 @@ async function benchNodes(store: Store): Promise<void> {
   const createMs = await timed(async () => {
     await batch(store, nodes, (view, node) => view.create('node', node))
   })
-  record('create a node, 200 a transaction', (createMs / NODES) * 1000, 'µs', 16)
+  record('create a node, 200 per transaction', (createMs / NODES) * 1000, 'µs', 16)
   const updateMs = await timed(async () => {
     await batch(store, nodes, (view, { id }) => {
       const node = view.get('node', id)
@@ -74,7 +73,7 @@ async function benchNodes(store: Store): Promise<void> {
         view.update('node', { ...node, status: { state: 2, message: '', address: '10.0.0.1', restartGraceMs: 0 } })
     })
   })
-  record('update a node, 200 a transaction', (updateMs / NODES) * 1000, 'µs', 28)
+  record('update a node, 200 per transaction', (updateMs / NODES) * 1000, 'µs', 28)
   const some = nodes.slice(0, 10_000)
   const singleMs = await timed(async () => {
     for (const { id } of some) {
@@ -85,7 +84,7 @@ async function benchNodes(store: Store): Promise<void> {
       })
     }
   })
-  record('update a node, one a transaction', (singleMs / some.length) * 1000, 'µs', 41)
+  record('update a node, one per transaction', (singleMs / some.length) * 1000, 'µs', 41)
   const lists = Array.from({ length: 9 }, () => {
     const start = cpuMs()
     let seen = 0
@@ -131,7 +130,7 @@ async function benchTasks(store: Store): Promise<void> {
       view.create('task', { ...task, spec: stored?.spec?.task, serviceAnnotations: stored?.spec?.annotations })
     })
   })
-  record('create a task, 200 a transaction', (createMs / TASKS) * 1000, 'µs')
+  record('create a task, 200 per transaction', (createMs / TASKS) * 1000, 'µs')
   record('heap of a task', (heapBytes() - heapBefore) / TASKS, 'B', 2048)
   await benchSnapshot(store)
 }
@@ -150,7 +149,7 @@ async function benchSnapshot(store: Store): Promise<void> {
       last = threadCpuMs()
     }
   })
-  record('snapshot of it all', cutMs, 'ms')
+  record('snapshot of the store', cutMs, 'ms')
   record('snapshot, bytes', bytes / 1024 / 1024, 'MiB')
   record('snapshot, longest slice (CPU of its thread)', longestMs, 'ms')
   const restoreMs = await timed(async () => {
@@ -163,7 +162,7 @@ async function benchSnapshot(store: Store): Promise<void> {
       })(),
     )
   })
-  record('restore of it all', restoreMs, 'ms')
+  record('restore of the store', restoreMs, 'ms')
 }
 
 function heapBytes(): number {

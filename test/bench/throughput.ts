@@ -1,17 +1,16 @@
 /**
- * What load balancing costs on the way: through a VIP and through the mesh, against the same way without them, in the
- * same run.
+ * Measures the cost of load balancing, through a virtual IP and through the routing mesh.
  *
- * Two hosts as network namespaces, each with a plane of production; a client and a server in containers' namespaces on
- * different hosts, and a client outside. Beside them stands the floor: namespaces joined by a bridge and a VXLAN device
- * on either host, set up with `ip`.
+ * Two hosts are network namespaces with the real data plane. A client and a server run in containers' namespaces on
+ * different hosts, and another client runs outside. The baseline is a bridge and a VXLAN device on each host, set up by
+ * hand with `ip`.
  *
- *     address  client's container → VXLAN → server's container, by the task's own address     floor: the same through the VXLAN by hand
- *     VIP      the same, by the service's virtual address
- *     mesh     client outside → published port of the host without a task → VXLAN → container  floor: routed by that host into the VXLAN by hand
+ *     address  container → VXLAN → container, by the task's address; baseline: the VXLAN by hand
+ *     VIP      the same, by the service's virtual IP
+ *     mesh     outside → published port of the host without a task → container; baseline: routed into the VXLAN by hand
  *
- * All share the machine's cores, so that a rate falls with every instruction that a packet costs. The ways alternate;
- * ratios are medians of rounds.
+ * All share the machine's cores, so every cost per packet lowers the rate. The paths take turns, and ratios are medians
+ * of the rounds.
  *
  *     npm run bench -- throughput [--json] [--rounds 7] [--seconds 1]        (needs wrk and iperf3)
  */
@@ -35,7 +34,7 @@ const run = promisify(execFile)
 
 const VIP = '10.0.1.200'
 const TASK = '10.0.1.12'
-/** Of the VXLAN by hand: gateway on the first host, client, server. */
+/** Addresses in the baseline's VXLAN. The gateway is on the first host. */
 const BARE = { gateway: '10.99.0.1', client: '10.99.0.11', server: '10.99.0.12' }
 const PORTS = { requests: 80, connections: 81, bulk: 5201 }
 
@@ -94,7 +93,7 @@ async function container(host: Host, name: string, addresses: Readonly<Record<st
   return (await host.plane.createSandbox(sandboxRequest(name, [], { endpoints, taskId: name }))).netnsPath
 }
 
-/** One host's side of the VXLAN by hand, with a namespace on its bridge; answers the namespace's name. */
+/** Sets up the baseline's VXLAN on one host, with a namespace on its bridge. Returns the namespace's name. */
 function bareSide(lab: Lab, host: Host, index: number, address: string): string {
   const name = `${lab.prefix}-bare${index}`
   sh(`ip netns add ${name} && ip -n ${name} link set lo up`)
@@ -115,7 +114,7 @@ interface Way {
   readonly portBase: number
 }
 
-/** From wrk: requests in a second, and the median time of one in microseconds. */
+/** Runs wrk. Returns the requests per second, and their median time in microseconds. */
 async function ask(
   way: Way,
   port: number,
@@ -133,11 +132,11 @@ async function ask(
   ])
   const [, time = '', unit = ''] = /50%\s+([\d.]+)(us|ms|s)/.exec(stdout) ?? []
   const rate = Number(/Requests\/sec:\s+([\d.]+)/.exec(stdout)?.[1])
-  if (!(rate > 0)) throw new Error(`${way.name}: nobody answers at ${url}: ${stdout}`)
+  if (!(rate > 0)) throw new Error(`${way.name}: no response from ${url}: ${stdout}`)
   return { rate, medianUs: Number(time) * (unit === 'us' ? 1 : unit === 'ms' ? 1_000 : 1_000_000) }
 }
 
-/** Gbit/s of one TCP stream. */
+/** Returns the rate of one TCP stream in Gbit/s. */
 async function bulk(way: Way): Promise<number> {
   const { stdout } = await run('nsenter', [
     `--net=${way.netns}`,

@@ -132,7 +132,7 @@ const emptyFiles =
     for (const name of globSync(pattern, { cwd: machine.files })) writeFileSync(join(machine.files, name), '')
   }
 
-/** Boots a copy of the disk. The copy must step back and say why. Its owner then does what it says. */
+/** Boots a copy of the disk. The copy must give up the node's identity and say why. It then leaves the swarm. */
 const clone: Fault = async ({ world, machine, lastsMs }) => {
   const { spare, recoveryMs } = world.setting
   await machine.disk.copyTo(spare.disk)
@@ -182,7 +182,7 @@ export const PASSING_FAULTS: Readonly<Record<string, Fault>> = {
   'read-only-disk': readOnlyDisk,
 }
 
-/** Faults that strike one machine in a round. No cluster survives it if most of its managers lose their logs. */
+/** Faults that strike only one machine per round. No cluster survives if most of its managers lose their logs. */
 export const SINGLE_FAULTS: Readonly<Record<string, Fault>> = {
   'flip-bits': restart('SIGTERM', flipBits),
   'flip-bits-while-off': powerCut(flipBits),

@@ -1,4 +1,4 @@
-/** What the cluster has promised its users. */
+/** Records the changes that the cluster has acknowledged, and checks that none is lost. */
 import assert from 'node:assert/strict'
 
 /** Things that users change, such as `service web`, with their values, such as the number of replicas. */

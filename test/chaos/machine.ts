@@ -59,14 +59,14 @@ export class Machine extends TestHost {
     await super.killDaemon(name)
   }
 
-  /** True if essaimd has ended although nobody told it to. */
+  /** True if essaimd has ended although the test did not stop it. */
   get hasCrashed(): boolean {
     return (this.daemon?.exitCode ?? this.daemon?.signalCode ?? null) !== null
   }
 
   async powerOff(): Promise<void> {
     this.daemon = undefined
-    // The cable first: a process that is killed while it is connected still closes its connections.
+    // Disconnect first, because the kernel would close the connections of a killed process.
     await this.host.setLink(false)
     signal(this.host.pids(), 'SIGSTOP')
     await this.disk.fail()

@@ -1,4 +1,4 @@
-/** The course of a run: form the cluster, disturb it round after round, and empty it now and then to look for leaks. */
+/** Forms the cluster and disturbs it in rounds. From time to time, removes all services to look for leaks. */
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { seededRandom, type Random } from '../../src/base/random.ts'
@@ -13,7 +13,7 @@ import { join } from './operator.ts'
 import { containersOf, inventoryOf, namesIn, viewFrom } from './view.ts'
 import { deck, IMAGE, pick, WEB, type World } from './world.ts'
 
-/** Longer than the managers wait before they give a node up, and than the periods of the node's loops. */
+/** Longer than the managers wait before they declare a node down, and longer than the periods of the node's loops. */
 const LONGEST_FAULT_MS = 10_000
 const OPERATIONS_A_ROUND = 5
 const ROUNDS_BETWEEN_LEAK_CHECKS = 15
@@ -94,7 +94,7 @@ async function disturb(
   world.say(`recovered in ${((performance.now() - endedMs) / 1000).toFixed(1)} s`)
 }
 
-/** Returns a machine that is not struck yet. The leader and the managers suffer most, however many workers there are. */
+/** Returns a machine without a fault in this round. The leader and the other managers are chosen most often. */
 function claimVictim(world: World, random: Random, fault: string, struck: Set<Machine>): Machine {
   const anyone = fault.endsWith('-manager') ? world.managers : world.machines
   const group = pick(random, [[world.machine(world.settled.leader)], world.managers, anyone, anyone])

@@ -40,7 +40,7 @@ export interface View {
   readonly nodes: readonly ListedNode[]
   readonly services: readonly ListedService[]
   readonly tasks: readonly Task[]
-  /** The tasks that run and shall run. */
+  /** The tasks whose state and desired state are running. */
   readonly running: readonly Task[]
   readonly isRotating: boolean
   readonly facts: Facts
@@ -56,7 +56,7 @@ export const swarmInfo = async (machine: Machine): Promise<SwarmInfo> =>
 export const containersOf = (machine: Machine): Promise<readonly ListedContainer[]> =>
   machine.get('/containers/json?all=1')
 
-/** @throws if the machine is no manager, or has no leader */
+/** Reads the cluster's state. @throws if the machine is not a manager, or has no leader */
 export async function viewFrom(manager: Machine): Promise<View> {
   type Named = readonly { readonly Spec: { readonly Name: string } }[]
   const nodes = await manager.get<readonly ListedNode[]>('/nodes')

@@ -26,9 +26,9 @@ export interface Setting {
 export class World {
   readonly setting: Setting
   readonly machines: readonly Machine[]
-  /** Promises about the facts of a `View`. */
+  /** Acknowledged changes to the facts of a `View`. */
   readonly ledger = new Ledger()
-  /** Promises about the facts of `inventoryOf`. */
+  /** Acknowledged changes to the facts of `inventoryOf`. */
   readonly inventory = new Ledger()
   /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
   pinnedImage = ''

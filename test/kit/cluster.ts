@@ -1,11 +1,9 @@
 /**
- * A cluster of real `essaimd`s, each on a host made of namespaces, for tests that drive it from outside with docker's
- * own client.
+ * A cluster of real daemons on simulated hosts, for tests that drive it with Docker's own client.
  *
  *     await using cluster = await TestCluster.start({ name: 'e2a', hosts: ['m1', 'm2', 'w1'] })
  *
- * Everything is taken down at the end of the block, also when the test fails; what an earlier run left is removed
- * first.
+ * The end of the block removes everything, even if the test fails. The start removes what an earlier run has left.
  */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -19,9 +17,9 @@ import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/dem
 export const ROOT = join(import.meta.dirname, '../..')
 /** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
 export const PRODUCT = process.env['ESSAIM_TEST_PRODUCT'] ?? ROOT
-/** The client that ships with the machine, or the one on the path. */
+/** The newer client in /usr/local/bin, or else the one on the PATH. */
 export const DOCKER = existsSync('/usr/local/bin/docker') ? '/usr/local/bin/docker' : 'docker'
-/** Debian's docker.io brings 20.10. */
+/** The client of Debian 12's docker.io package. */
 export const DOCKER_20_10 = '/usr/bin/docker'
 
 const DAEMON_DEADLINE_MS = 120_000
@@ -197,7 +195,7 @@ export class TestHost {
     return result.stdout.trim()
   }
 
-  /** Starts the stock client and leaves it running. */
+  /** Starts the docker client without waiting for it. */
   spawnDocker(...args: readonly string[]): ChildProcess {
     return spawn(DOCKER, ['-H', `unix://${this.socket}`, ...args], {
       stdio: ['pipe', 'pipe', 'pipe'],
@@ -285,7 +283,7 @@ export class TestCluster implements AsyncDisposable {
     await host.startDaemon()
   }
 
-  /** The first host inits, those named as managers join as managers, the rest as workers. */
+  /** Forms a swarm. The first of `managers` initialises it. Hosts that are not in `managers` join as workers. */
   async formSwarm(managers: readonly string[]): Promise<void> {
     const first = this.host(managers[0] ?? '')
     await first.docker('swarm', 'init', '--advertise-addr', first.address)
@@ -305,7 +303,7 @@ export class TestCluster implements AsyncDisposable {
     await host.docker('swarm', 'join', '--advertise-addr', host.address, '--token', token, `${via.address}:2377`)
   }
 
-  /** Imports the demo image on the hosts given (all when none are). */
+  /** Imports the demo image on the given hosts, by default on all. */
   async importDemoImage(tag: string, hosts: readonly TestHost[] = this.hosts): Promise<void> {
     const { folder, archive } = await writeDemoRootfs()
     try {

@@ -25,7 +25,7 @@ const OVERRIDE = `services:
     command: ["sleep", "1000"]
 `
 
-/** @param name and `prefix` are the options of `TestCluster.start` */
+/** Starts the cluster. `name` and `prefix` are options of `TestCluster.start`. */
 export async function startCommandFixture(name: string, prefix: string): Promise<CommandFixture> {
   const folder = mkdtempSync(join(tmpdir(), `${name}-lines-`))
   const cluster = await TestCluster.start({ name, prefix, hosts: ['m1', 'w1'] })
@@ -43,7 +43,7 @@ export async function startCommandFixture(name: string, prefix: string): Promise
     writeFileSync(join(folder, 'override.yml'), OVERRIDE)
     mkdirSync(join(folder, 'config'))
     const host = cluster.host('m1')
-    await furnish(host, folder)
+    await createObjects(host, folder)
     const endRegistries = await startRegistries(host, folder)
     // A push prints other messages for layers that the registry already has.
     await host.docker('tag', 'demo:1', '127.0.0.1:5000/mine/demo')
@@ -83,7 +83,7 @@ function writeBuildContext(folder: string): void {
     writeFileSync(join(folder, name), text)
 }
 
-async function furnish(host: TestHost, folder: string): Promise<void> {
+async function createObjects(host: TestHost, folder: string): Promise<void> {
   const docker = async (line: string, ...more: readonly string[]): Promise<string> =>
     host.docker(...line.split(' '), ...more)
   await docker('network create --subnet 10.77.0.0/24 --label a=b mine')
@@ -118,12 +118,12 @@ async function furnish(host: TestHost, folder: string): Promise<void> {
     ['demo_web', 2],
   ] as const)
     await settledTasks(host, service, count)
-  await eventually('what the service says', async () =>
+  await eventually('the output of the service', async () =>
     (await host.docker('service', 'logs', '--raw', 'say')).includes('one'),
   )
 }
 
-/** The lines of a table of command lines, without its comments. */
+/** Returns the command lines in a file of test/e2e/command-lines, without comments. */
 export function linesOf(file: string, folder: string): readonly string[] {
   const text = readFileSync(join(import.meta.dirname, '../e2e/command-lines', file), 'utf8')
   return text

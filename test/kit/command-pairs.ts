@@ -42,7 +42,7 @@ function answer(file: string, args: readonly string[], env: NodeJS.ProcessEnv, i
       { env, maxBuffer: 64 * 1024 * 1024, timeout: LONGEST_RUN_MS, cwd: env['PAIR_FOLDER'] ?? '/' },
       (error, stdout, stderr) => {
         if (error !== null && typeof error.code !== 'number')
-          reject(new Error(`${file} ${args.join(' ')} was not run to its end: ${stdout}${stderr}`, { cause: error }))
+          reject(new Error(`${file} ${args.join(' ')} did not finish: ${stdout}${stderr}`, { cause: error }))
         else resolve({ status: error === null ? 0 : Number(error.code), stdout, stderr })
       },
     )
@@ -103,7 +103,7 @@ function inOrder(text: string): string {
   try {
     return JSON.stringify(sorted(JSON.parse(text)), undefined, 1)
   } catch {
-    // Several objects, one a line, or no JSON at all.
+    // The text has one object per line, or is not JSON.
     return text
   }
 }

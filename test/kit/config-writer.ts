@@ -49,7 +49,7 @@ export class ConfigWriter {
   }
 }
 
-/** Names of all configs, as `host` has them. */
+/** Returns the names of all configs, read through `host`. */
 export async function configNames(host: TestHost): Promise<readonly string[]> {
   const { status, body } = await host.api('GET', '/configs')
   if (status !== 200) throw new Error(`configs of ${host.name}: ${status} ${JSON.stringify(body)}`)

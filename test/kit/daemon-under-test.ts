@@ -122,7 +122,7 @@ export class Daemon {
     ]
   }
 
-  /** Starts it without waiting for anything. */
+  /** Starts the daemon without waiting until it is ready. */
   spawn({ env = {}, flags = [], passed = [] }: StartOptions = {}): ChildProcess {
     const host = [...this.#flags, ...flags].some((flag) => flag === '--host') ? [] : ['--host', `unix://${this.socket}`]
     const stdio: StdioOptions = ['ignore', 'pipe', 'pipe', ...passed]
@@ -169,7 +169,7 @@ export class Daemon {
     return { status, stderr: this.#stderr }
   }
 
-  /** @returns its exit status; null when a signal ended it */
+  /** Stops the daemon. Returns its exit status, or null if a signal ended it. */
   async end(signal: NodeJS.Signals = 'SIGTERM'): Promise<number | null> {
     const child = this.#process
     this.#process = undefined
@@ -182,9 +182,9 @@ export class Daemon {
 
   async destroy(): Promise<void> {
     const child = this.#process
-    const patience = setTimeout(() => child?.kill('SIGKILL'), STOP_TIMEOUT_MS)
+    const killTimer = setTimeout(() => child?.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await this.end('SIGTERM')
-    clearTimeout(patience)
+    clearTimeout(killTimer)
     // Tests may leave mounts behind.
     removeMountsBelow(this.folder)
   }

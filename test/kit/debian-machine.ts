@@ -26,7 +26,7 @@ export class DebianMachine {
     this.#options = `--cgroup-parent ${host.cgroup}/node`
   }
 
-  /** `system` is the folder of a whole system. */
+  /** Mounts the machine's root. `system` is the root folder of a Debian system. */
   static async make(host: Host, system: string): Promise<DebianMachine> {
     const machine = new DebianMachine(host, host.stateDir)
     await host.run([

@@ -20,7 +20,7 @@ interface Fake {
 }
 
 export class FakeExecutor implements Executor {
-  /** What was called, in order: `prepare t1`. */
+  /** The calls in order, such as `prepare t1`. */
   readonly calls: string[] = []
   readonly #behaviour: FakeBehaviour
   readonly #containers = new Map<string, Fake>()

@@ -20,27 +20,27 @@ const SERVER = `
 const { createServer } = require('node:http')
 const connections = new Set()
 let ending = false
-let lastNews = 0
+let lastConnectionMs = 0
 const server = createServer((request, response) => {
   if (ending) response.setHeader('Connection', 'close')
   response.end(process.env.VERSION)
 })
 server.keepAliveTimeout = 0
 server.on('connection', (connection) => {
-  lastNews = performance.now()
+  lastConnectionMs = performance.now()
   connections.add(connection)
   connection.on('close', () => connections.delete(connection))
 })
 server.listen(80)
-function lookAround() {
-  if (connections.size === 0 && performance.now() - lastNews > ${QUIET_MS}) server.close(() => process.exit(0))
-  else setTimeout(() => setImmediate(lookAround), ${QUIET_MS / 5})
+function exitWhenIdle() {
+  if (connections.size === 0 && performance.now() - lastConnectionMs > ${QUIET_MS}) server.close(() => process.exit(0))
+  else setTimeout(() => setImmediate(exitWhenIdle), ${QUIET_MS / 5})
 }
 process.on('SIGTERM', () => {
   if (ending) return
   ending = true
-  lastNews = performance.now()
-  setImmediate(lookAround)
+  lastConnectionMs = performance.now()
+  setImmediate(exitWhenIdle)
 })
 `
 

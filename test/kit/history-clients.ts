@@ -46,7 +46,7 @@ export class HistoryClients {
     }
   }
 
-  /** Reads through `host` until it gives a whole list. */
+  /** Reads through `host` until a read succeeds, and records it. */
   async observe(host: TestHost): Promise<void> {
     let startMs = 0
     const names = await eventually(`the configs of ${host.name}`, () => {

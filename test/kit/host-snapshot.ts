@@ -1,4 +1,4 @@
-/** Everything of a host that containers could leave behind, as sorted lines, so that two moments can be compared. */
+/** Lists everything that containers could leave behind on a host, as sorted lines that can be compared. */
 import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestHost } from './cluster.ts'

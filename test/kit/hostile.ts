@@ -1,6 +1,6 @@
 /**
- * Opens a hostile connection. Prints `closed <received text>` or `refused <reason>` when the peer ends it. Argument: a
- * `HostileRequest` as JSON.
+ * Opens a hostile connection. Prints `closed <received text>` when the peer ends it, or `open <received text>` after
+ * the time limit. Argument: a `HostileRequest` as JSON.
  */
 import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
@@ -21,7 +21,7 @@ export interface HostileRequest {
   readonly fillWith?: string
   /** After this time, the connection is reported as `open`. */
   readonly timeoutMs?: number
-  /** Connections, one after another. */
+  /** Number of connections, opened one after another. */
   readonly times?: number
 }
 
@@ -63,7 +63,7 @@ function attack(request: HostileRequest): Promise<string> {
   })
 }
 
-function shout({ host = '', port = 0, payload, times = 1 }: HostileRequest): Promise<string> {
+function sendDatagrams({ host = '', port = 0, payload, times = 1 }: HostileRequest): Promise<string> {
   return new Promise((resolve) => {
     const socket = createSocket('udp4')
     const bytes = Buffer.from(payload, 'base64')
@@ -79,7 +79,7 @@ function shout({ host = '', port = 0, payload, times = 1 }: HostileRequest): Pro
 
 if (import.meta.main) {
   const request = JSON.parse(process.argv[2] ?? '{}') as HostileRequest
-  if (request.transport === 'udp') process.stdout.write(`${await shout(request)}\n`)
+  if (request.transport === 'udp') process.stdout.write(`${await sendDatagrams(request)}\n`)
   else
     for (let each = 0; each < (request.times ?? 1); each += 1)
       process.stdout.write(`${JSON.stringify(await attack(request))}\n`)

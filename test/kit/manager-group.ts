@@ -155,7 +155,7 @@ export class ManagerGroup implements AsyncDisposable {
     return group
   }
 
-  /** Counted from 1. */
+  /** Returns a manager by its number, counted from 1. */
   manager(number: number): TestManager {
     const manager = this.managers[number - 1]
     if (manager === undefined) throw new Error(`there is no manager ${number}`)
@@ -163,7 +163,7 @@ export class ManagerGroup implements AsyncDisposable {
   }
 
   get leader(): TestManager {
-    if (this.#leader === undefined) throw new Error('nobody leads')
+    if (this.#leader === undefined) throw new Error('there is no leader')
     return this.#leader
   }
 
@@ -225,7 +225,7 @@ export class ManagerGroup implements AsyncDisposable {
   }
 }
 
-/** A task as the scheduler leaves it, with a container of busybox. */
+/** Returns a busybox task as the scheduler leaves it. */
 export function assignedTask(partial: Parameters<typeof Task.fromPartial>[0]): Task {
   return Task.fromPartial({
     serviceId: 'web',
@@ -240,7 +240,7 @@ export function assignedTask(partial: Parameters<typeof Task.fromPartial>[0]): T
 
 type View = Parameters<Parameters<Store['view']>[0]>[0]
 
-/** Waits for commits; the test's own time limit is the bound. */
+/** Waits until a value in the store meets the condition. Only the test's own time limit applies. */
 export function until<T>(store: Store, read: (view: View) => T, condition: (value: T) => boolean): Promise<T> {
   return new Promise((resolve) => {
     const check = (): boolean => {

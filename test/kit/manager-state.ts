@@ -6,7 +6,7 @@ import { eventually, type TestHost } from './cluster.ts'
 
 const CALL_TIMEOUT_MS = 2_000
 
-/** Rejects when there is no manager process, or none that answers. */
+/** Returns the manager's state. Rejects if no manager process responds. */
 export async function managerState({ host }: TestHost): Promise<ManagerState> {
   const channel = openLocalChannel(`/proc/${host.pid}/root/run/essaimd/manager.sock`)
   try {
@@ -36,7 +36,7 @@ export interface LogLine {
   readonly [fact: string]: unknown
 }
 
-/** What essaimd has logged, or its manager process with `file` set to its log. */
+/** Returns the log of essaimd. For the manager's log, pass `managerLogFile(host)`. */
 export function logLines(host: TestHost, file = host.logFile): readonly LogLine[] {
   return readFileSync(file, 'utf8')
     .split('\n')

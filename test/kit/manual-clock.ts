@@ -47,17 +47,9 @@ export class ManualClock implements Clock {
     return { clear: () => timer.clear() }
   }
 
-  /** Timers that are set. */
+  /** Number of timers that are set. */
   get pending(): number {
     return this.#alarms.length
-  }
-
-  /** When the next timer is due; undefined when there is none. */
-  get nextDueMs(): number | undefined {
-    return this.#alarms.reduce<number | undefined>(
-      (least, { dueMs }) => (least === undefined || dueMs < least ? dueMs : least),
-      undefined,
-    )
   }
 
   /** Advances the time, fires due timers in order, and lets promises settle after each. */

@@ -18,7 +18,7 @@ export class MemoryProposer implements Proposer {
     this.#stores.push(store)
   }
 
-  /** An entry that no store proposed. */
+  /** Commits an entry directly, without a proposal. Returns its index. */
   commit(data: Uint8Array): number {
     this.#index += 1
     if (this.#keepLog) this.log.push({ index: this.#index, data })

@@ -20,7 +20,7 @@ hierarchies() {
 
 # On a hybrid system, some controllers have no version 1 mount, and each essaimd mounts them itself
 # (adoptLeftControllers). Create a cgroup there too. Otherwise the containers of all tests would share one.
-enter_left_hierarchies() {
+mount_missing_hierarchies() {
   [ -e $groups/unified/cgroup.controllers ] || return 0
   for each in $(tr ' ' '\n' <$groups/unified/cgroup.controllers; awk 'NR > 1 && $2 != 0 { print $1 }' /proc/cgroups); do
     if mountpoint -q "$groups/$each" || [ -e "$state/groups/$each" ]; then continue; fi
@@ -46,7 +46,7 @@ leave() {
 }
 trap leave EXIT
 trap 'exit 143' TERM INT HUP
-enter_left_hierarchies
+mount_missing_hierarchies
 remove_groups
 for each in $(hierarchies); do
   mkdir -p "$each/$name"
@@ -61,7 +61,7 @@ enter='for each in $1; do echo 0 >"$each/$2/cgroup.procs"; done
   shift 2
   exec unshare --cgroup -- "$@"'
 
-furnish='groups=/sys/fs/cgroup
+set_up='groups=/sys/fs/cgroup
   for each in "$0"/groups/*; do if mountpoint -q "$each"; then umount "$each"; fi; done
   mounts=$(awk -v below="$groups" "\$2 == below || index(\$2, below \"/\") == 1 { print \$2, \$3, \$4 }" /proc/mounts)
   mount -t sysfs sysfs /sys
@@ -89,4 +89,4 @@ furnish='groups=/sys/fs/cgroup
   exit $?'
 
 unshare --mount --net --uts --ipc --pid --fork --kill-child --mount-proc --propagation private -- \
-  bash -ec "$enter" enter "$(hierarchies)" "$name" bash -ec "$furnish" "$state" "$@"
+  bash -ec "$enter" enter "$(hierarchies)" "$name" bash -ec "$set_up" "$state" "$@"

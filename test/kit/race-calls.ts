@@ -272,7 +272,7 @@ export function send(socket: string, call: RaceCall): Promise<RaceAnswer> {
       else
         reject(
           new Error(
-            `no end of the answer to ${call.what} (${call.method} ${call.path}) came within ${ANSWER_TIMEOUT_MS} ms`,
+            `the response to ${call.what} (${call.method} ${call.path}) did not end within ${ANSWER_TIMEOUT_MS} ms`,
           ),
         )
       sent.destroy()

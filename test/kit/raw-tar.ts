@@ -11,7 +11,7 @@ export interface RawMember {
   readonly size?: string | Buffer
   readonly mode?: number
   readonly uid?: number
-  /** A pax header before it. */
+  /** Records of a pax header that precedes the member. */
   readonly pax?: Readonly<Record<string, string>>
 }
 
@@ -61,7 +61,18 @@ function sign(header: Buffer): void {
   header.write(`${sum.toString(8).padStart(6, '0')}\0 `, 148, 'latin1')
 }
 
-const SPITEFUL = ['..', '/', '\0', '-1', '77777777777', '\u0080', 'ÿÿÿÿ', './.wh.', '.wh..wh..opq', '../outside/victim']
+const MALICIOUS = [
+  '..',
+  '/',
+  '\0',
+  '-1',
+  '77777777777',
+  '\u0080',
+  'ÿÿÿÿ',
+  './.wh.',
+  '.wh..wh..opq',
+  '../outside/victim',
+]
 
 /**
  * Changes bytes, and drops, duplicates or swaps blocks. Usually corrects the checksums, so that the parser reads
@@ -77,9 +88,9 @@ export function mutated(archive: Buffer, random: Random): Buffer {
         copy[at] = random.below(256)
         break
       case 1:
-        // A field's beginning: name, mode, size, type, link, prefix.
+        // The offsets of the fields name, mode, size, type, link and prefix.
         copy.write(
-          SPITEFUL[random.below(SPITEFUL.length)] ?? '',
+          MALICIOUS[random.below(MALICIOUS.length)] ?? '',
           block + ([0, 100, 124, 156, 157, 345][random.below(6)] ?? 0),
           'latin1',
         )

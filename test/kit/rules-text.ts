@@ -1,3 +1,3 @@
-/** Removes from the output of `nft list` the elements of sets that rules fill. They change with the traffic. */
+/** Removes the elements of dynamic sets from the output of `nft list`, because they change with the traffic. */
 export const withoutTraffic = (text: string): string =>
   text.replaceAll(/(?<=\ttimeout \w+\n)\s*elements = \{[^}]*\}\n/g, '')

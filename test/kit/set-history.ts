@@ -42,8 +42,8 @@ export class SetHistory {
     const refused = new Set(this.additions.filter(({ outcome }) => outcome === 'refused').map(({ value }) => value))
     return this.observations.flatMap(({ values }) =>
       [...values].flatMap((value) => {
-        if (!begun.has(value)) return [`${value} was seen, and nobody added it`]
-        return refused.has(value) ? [`${value} was refused, and was seen`] : []
+        if (!begun.has(value)) return [`${value} was read but never added`]
+        return refused.has(value) ? [`${value} was refused but appears in a read`] : []
       }),
     )
   }
@@ -54,7 +54,7 @@ export class SetHistory {
     return this.observations.flatMap(({ startMs, values }) =>
       acknowledged
         .filter(({ value, endMs }) => endMs < startMs && !values.has(value))
-        .map(({ value }) => `${value}, acknowledged, was missed by a read ${Math.round(startMs)} ms in`),
+        .map(({ value }) => `${value} was acknowledged but is missing in the read at ${Math.round(startMs)} ms`),
     )
   }
 
@@ -74,12 +74,12 @@ export class SetHistory {
     for (const [at, larger] of bySize.entries()) {
       const smaller = bySize[at - 1]
       for (const value of smaller?.values ?? [])
-        if (!larger.values.has(value)) found.push(`${value} was seen by one read and not by another that saw more`)
+        if (!larger.values.has(value)) found.push(`${value} is in one read but not in a larger one`)
       const later = bySize
         .slice(0, at)
         .find(({ values, startMs }) => values.size < larger.values.size && startMs > larger.endMs)
       if (later !== undefined)
-        found.push(`a read ${Math.round(later.startMs)} ms in went back behind one that had ended`)
+        found.push(`the read at ${Math.round(later.startMs)} ms has fewer values than an earlier one`)
     }
     return found
   }
@@ -92,7 +92,7 @@ export class SetHistory {
       const newest = Math.max(-Infinity, ...[...values].map((value) => startOf.get(value) ?? -Infinity))
       return settled
         .filter(({ value, endMs }) => endMs < newest && !values.has(value))
-        .map(({ value }) => `${value} was missed where something is seen that began after its end`)
+        .map(({ value }) => `${value} is missing in a read that has a later addition`)
     })
   }
 }

@@ -1,8 +1,4 @@
-/**
- * A reporter that fails the run for a skipped test that `test/skips.json` does not list with its reason.
- *
- * A test that skips where it should run proves nothing, and nobody would notice.
- */
+/** A reporter that lists skipped tests without an entry in `test/skips.json`. In CI, such a test fails the run. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestEvent } from 'node:test/reporters'

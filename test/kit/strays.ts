@@ -5,7 +5,7 @@ import { existsSync, readdirSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 
-/** Ends containers (with their conmon) and holders whose state lies in the folder, which is the test's own. */
+/** Kills the containers, conmons and holders of DNS sockets whose state is in the test's folder. */
 export function endStrays(folder: string): void {
   for (const pid of readdirSync('/proc').filter((entry) => /^\d+$/.test(entry))) {
     const isConmon = read(`/proc/${pid}/comm`).trim() === 'conmon' && read(`/proc/${pid}/cmdline`).includes(folder)
@@ -47,7 +47,7 @@ function removed(root: string): boolean {
   return true
 }
 
-/** Inner ones first. */
+/** Returns a folder and its subfolders, innermost first. */
 function foldersOf(folder: string): readonly string[] {
   if (!existsSync(folder)) return []
   const inner = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())

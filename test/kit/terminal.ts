@@ -33,9 +33,9 @@ export class Terminal implements Disposable {
   readonly #fd: number
   readonly #master: ReadStream
   readonly #child: ChildProcess
-  /** Status, or the signal's name. */
+  /** Resolves with the exit status, or the name of the signal. */
   readonly ended: Promise<number | string>
-  /** All that was shown, control sequences included. */
+  /** All output so far, including control sequences. */
   shown = ''
   #look: () => void = () => undefined
 
@@ -65,7 +65,7 @@ export class Terminal implements Disposable {
   ): Terminal {
     const [master, slave]: [[number], [number]] = [[-1], [-1]]
     if (cOpenpty(master, slave, null, null, sizeOf(rows, columns)) !== 0)
-      throw new Error('no pseudo-terminal is to be had')
+      throw new Error('cannot open a pseudo-terminal')
     for (const [fd] of [master, slave]) cFcntl(fd, F_SETFD, FD_CLOEXEC)
     const [fd] = slave
     // It must be the controlling terminal, or Ctrl-C and SIGWINCH would not arrive.
@@ -82,15 +82,14 @@ export class Terminal implements Disposable {
   }
 
   resize(rows: number, columns: number): void {
-    if (cIoctl(this.#fd, TIOCSWINSZ, sizeOf(rows, columns)) !== 0)
-      throw new Error('the terminal did not take its new size')
+    if (cIoctl(this.#fd, TIOCSWINSZ, sizeOf(rows, columns)) !== 0) throw new Error('cannot resize the terminal')
   }
 
   signal(name: NodeJS.Signals): void {
     this.#child.kill(name)
   }
 
-  /** Resolves with what was shown since `from`, once the pattern is in it. */
+  /** Waits until the output after offset `from` matches the pattern. Returns that output. */
   async until(pattern: RegExp, from = 0): Promise<string> {
     const { promise, resolve, reject } = Promise.withResolvers<string>()
     const timer = setTimeout(

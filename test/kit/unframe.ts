@@ -1,4 +1,4 @@
-/** Splits the stream of a container without a terminal: each piece has a header of 8 bytes, its stream and length. */
+/** Splits the output of a container without a terminal. Each chunk has an 8-byte header with its stream and length. */
 export function unframe(data: Buffer): { readonly stdout: string; readonly stderr: string } {
   const parts = { 1: [] as Buffer[], 2: [] as Buffer[] }
   for (let offset = 0; offset + 8 <= data.length;) {

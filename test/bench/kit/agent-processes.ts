@@ -1,15 +1,15 @@
-/** Simulated agents in several processes (`fleet.ts`), as one fleet. */
+/** Runs simulated agents in several processes (`fleet.ts`). */
 import { fork, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import type { FleetMessage } from './fleet.ts'
 import { cpuSecondsOf } from './managers.ts'
 
-/** Real agents have a machine each: one loop for all of them would be what is measured. */
+/** Real agents each have their own machine. With all agents in one process, that process would limit the result. */
 const AGENTS_PER_PROCESS = 125
 
 export class AgentProcesses {
   readonly #processes: readonly ChildProcess[]
-  readonly #heard = new Map<ChildProcess, FleetMessage>()
+  readonly #lastMessages = new Map<ChildProcess, FleetMessage>()
   readonly #waiting = new Set<() => void>()
   #failed: Error | undefined
 
@@ -24,7 +24,7 @@ export class AgentProcesses {
     const child = fork(join(import.meta.dirname, 'fleet.ts'), parameters)
     const wake = (): void => this.#waiting.forEach((look) => look())
     child.on('message', (message: FleetMessage) => {
-      this.#heard.set(child, message)
+      this.#lastMessages.set(child, message)
       wake()
     })
     child.once('exit', () => {
@@ -34,18 +34,20 @@ export class AgentProcesses {
     return child
   }
 
-  /** Until all have a certificate. */
+  /** Waits until all agents have a certificate. */
   joined(): Promise<void> {
-    return this.#until(() => this.#heard.size === this.#processes.length)
+    return this.#until(() => this.#lastMessages.size === this.#processes.length)
   }
 
-  /** Opens the sessions, and resolves when each agent has its first set. */
+  /** Opens the sessions. Resolves when each agent has its first assignments. */
   async connect(): Promise<void> {
     for (const child of this.#processes) child.send('connect')
-    await this.#until(() => this.#processes.every((child) => (this.#heard.get(child)?.kind ?? 'joined') !== 'joined'))
+    await this.#until(() =>
+      this.#processes.every((child) => (this.#lastMessages.get(child)?.kind ?? 'joined') !== 'joined'),
+    )
   }
 
-  /** Until so many tasks were reported as RUNNING. */
+  /** Waits until the agents have reported this number of tasks as RUNNING. */
   running(tasks: number): Promise<void> {
     return this.#until(() => this.#sum('tasks') >= tasks)
   }
@@ -63,7 +65,10 @@ export class AgentProcesses {
   }
 
   #sum(of: 'tasks' | 'lostSessions'): number {
-    return [...this.#heard.values()].reduce((sum, message) => sum + (message.kind === 'running' ? message[of] : 0), 0)
+    return [...this.#lastMessages.values()].reduce(
+      (sum, message) => sum + (message.kind === 'running' ? message[of] : 0),
+      0,
+    )
   }
 
   #until(holds: () => boolean): Promise<void> {

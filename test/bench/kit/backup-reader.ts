@@ -1,6 +1,6 @@
 /**
- * Reads a backup from a manager's own socket, in a process apart: who reads 200 MB has pauses of his own. Prints its
- * size in bytes.
+ * Reads a backup from a manager's socket and prints its size in bytes. This is a separate process, because reading 200
+ * MB would stall the benchmark's own event loop.
  */
 import { LocalManagerService } from '../../../proto/gen/local.ts'
 import { openLocalChannel, serverStream } from '../../../src/manager/rpc/index.ts'

@@ -1,9 +1,7 @@
 /**
- * essaimd and Debian's dockerd 20.10 beside each other, each alone on a host made of namespaces, driven by the same
- * docker client.
+ * Runs essaimd and dockerd side by side, each on its own simulated host. The same docker client drives them.
  *
- * The CPU time of an engine is that of everything in its cgroup: daemon, shims or conmon, runtime and the containers
- * themselves.
+ * An engine's CPU time includes everything in its cgroup: the daemon, shims or conmon, the runtime and the containers.
  */
 import type { ChildProcess } from 'node:child_process'
 import {
@@ -67,7 +65,7 @@ export class BenchEngine {
     ]
     const config = join(host.stateDir, 'daemon.json')
     writeFileSync(config, '{}')
-    // Nobody answers there: registries and their names are refused at once instead of waited for.
+    // No name server listens at this address, so registry lookups fail at once.
     writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
     const command = [
       ...COMMANDS[this.kind],
@@ -93,7 +91,7 @@ export class BenchEngine {
     return `${CPU_ROOT}${this.host.cgroup}`
   }
 
-  /** Seconds of user and system time so far. */
+  /** Returns the user and system time so far, in seconds. */
   cpuSeconds(): number {
     return Number(readFileSync(join(this.#cpuFolder, 'cpuacct.usage'), 'utf8')) / 1e9
   }
@@ -126,8 +124,8 @@ export class BenchEngine {
   }
 
   /**
-   * Listens from now on. @returns resolves once `count` containers have started; costs an engine less than to be asked
-   * again and again.
+   * Subscribes to start events. `all` resolves when `count` containers have started. Events cost the engine less than
+   * polling.
    */
   async containersStarted(count: number): Promise<{ readonly all: Promise<undefined>; close(): void }> {
     const filters = encodeURIComponent(JSON.stringify({ type: ['container'], event: ['start'] }))
@@ -143,7 +141,7 @@ export class BenchEngine {
     return { all: promise, close: () => call.destroy() }
   }
 
-  /** An image with nothing but a static busybox, imported; the same on both sides. */
+  /** Imports an image that contains only a static busybox. */
   async importImage(archive: string): Promise<void> {
     await this.docker('image', 'import', '--change', 'CMD ["sh"]', '--change', 'ENV PATH=/bin', archive, IMAGE)
   }
@@ -158,13 +156,13 @@ export interface BenchPair extends AsyncDisposable {
   readonly peer: BenchEngine
   readonly image: string
   readonly folder: string
-  /** A further essaimd, on a host of its own, with the image. */
+  /** Starts another essaimd on its own host, and imports the image. */
   addEssaimd(): Promise<BenchEngine>
-  /** The same with dockerd 26.1. */
+  /** Starts dockerd 26.1 on its own host, and imports the image. */
   addDockerd26(): Promise<BenchEngine>
 }
 
-/** Both engines, each with the image; everything goes at the end of the block. */
+/** Starts both engines and imports the image. Disposing the result removes everything. */
 export async function startPair(options: { readonly peer?: boolean } = {}): Promise<BenchPair> {
   const folder = mkdtempSync(join(tmpdir(), `${NAME}-`))
   const sharedRunDir = `/run/${NAME}`
@@ -200,7 +198,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     await network.start()
     const archive = await busyboxArchive(folder)
     const ours = await add('essaimd', archive)
-    // With ours alone nobody asks for the peer.
+    // Callers that pass `peer: false` do not use the peer.
     const peer = options.peer === false ? ours : await add(OTHER_BUILD === undefined ? 'dockerd' : 'other', archive)
     return {
       ours,

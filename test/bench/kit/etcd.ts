@@ -1,7 +1,4 @@
-/**
- * Debian's etcd 3.4, three members on loopback with mutual TLS on every port, and the two of its calls that a benchmark
- * needs.
- */
+/** Runs three members of Debian's etcd 3.4 on loopback, with mutual TLS on every port. */
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -68,7 +65,7 @@ export class Etcd implements AsyncDisposable {
     this.#children.push(spawn('etcd', flags, { stdio: 'ignore' }))
   }
 
-  /** A channel to the leader, as soon as there is one. */
+  /** Waits for a leader, and returns a channel to it. */
   async leader(): Promise<Client> {
     const deadline = Date.now() + START_LIMIT_MS
     for (;;) {
@@ -101,7 +98,7 @@ export class Etcd implements AsyncDisposable {
   }
 }
 
-/** etcdserverpb.KV/Put: key 1, value 2. */
+/** Calls etcdserverpb.KV/Put. The request has the fields key (1) and value (2). */
 export function put(channel: Client, key: string, value: Uint8Array): Promise<void> {
   const request = protobuf.Writer.create()
     .uint32((1 << 3) | STRING)
@@ -112,12 +109,14 @@ export function put(channel: Client, key: string, value: Uint8Array): Promise<vo
   return call(channel, '/etcdserverpb.KV/Put', request).then(() => undefined)
 }
 
-/** etcdserverpb.KV/Put of no key, which is refused before anything is written. */
+/** Calls etcdserverpb.KV/Put without a key. etcd refuses this before it writes anything. */
 export function putNothing(channel: Client): Promise<void> {
   return call(channel, '/etcdserverpb.KV/Put', new Uint8Array(0)).then(() => undefined)
 }
 
-/** etcdserverpb.Maintenance/Status: header 1 (member id 2), leader 4. */
+/**
+ * Returns whether the member is the leader. The reply has the fields header (1), with member id (2), and leader (4).
+ */
 async function leads(channel: Client): Promise<boolean> {
   const reader = protobuf.Reader.create(await call(channel, '/etcdserverpb.Maintenance/Status', new Uint8Array(0)))
   let [self, leader] = ['', '0']

@@ -1,17 +1,17 @@
-/** What may befall a manager and its host. Each strikes at once, and gives what brings the host back. */
+/** Faults of a manager and its host. Each starts at once, and returns a function that ends it. */
 import type { TestCluster, TestHost } from '../../kit/cluster.ts'
 import { killManager } from '../../kit/manager-state.ts'
 
 type Fault = (cluster: TestCluster, host: TestHost) => Promise<() => Promise<void> | void>
 
 export const FAULTS: Readonly<Record<string, Fault>> = {
-  /** SIGKILL to the manager process; essaimd starts it again. */
+  /** Kills the manager process. essaimd starts it again. */
   async kill(_cluster, host) {
     await killManager(host)
     return () => undefined
   },
 
-  /** SIGTERM to essaimd, as `systemctl restart` sends it: the manager hands its leadership over. */
+  /** Sends SIGTERM to essaimd, as `systemctl restart` does. The manager transfers its leadership. */
   async restart(_cluster, host) {
     const ended = host.killDaemon('SIGTERM')
     return async () => {
@@ -20,7 +20,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     }
   },
 
-  /** SIGSTOP to every process of the host: connections stand, and nobody answers. */
+  /** Stops every process of the host. Connections stay open, but get no response. */
   async freeze(_cluster, { host }) {
     const pids = host.pids()
     for (const pid of pids) process.kill(pid, 'SIGSTOP')
@@ -29,13 +29,13 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     }
   },
 
-  /** The cable is out. */
+  /** Disconnects the host from the network. */
   async cut(_cluster, { host }) {
     await host.setLink(false)
     return () => host.setLink(true)
   },
 
-  /** The cable first: a process that is killed while it is connected says goodbye. */
+  /** Disconnects the host first, because the kernel would close the connections of a killed process. */
   async 'power-off'(cluster, host) {
     await host.host.setLink(false)
     const ended = host.host.kill()

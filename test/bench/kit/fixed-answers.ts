@@ -1,7 +1,4 @@
-/**
- * A server that costs next to nothing: port 80 answers each request on its connection, port 81 ends the connection
- * after one.
- */
+/** A minimal HTTP server. Port 80 keeps connections open, and port 81 closes each after one response. */
 import { createServer, type Socket } from 'node:net'
 
 const KEPT = Buffer.from('HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok')

@@ -1,14 +1,11 @@
-/**
- * The heartbeats of all agents of a process, each over a connection of its own: the thread that a real agent has, for
- * many.
- */
+/** The thread that sends the heartbeats of all simulated agents of a process. Each agent has its own connection. */
 import { parentPort } from 'node:worker_threads'
 import { systemClock } from '../../../src/base/clock.ts'
 import { HeartbeatLoop, type HeartbeatReport, type HeartbeatTarget } from '../../../src/worker/agent/heartbeat-loop.ts'
 
 export interface FleetCommand {
   readonly nodeId: string
-  /** Undefined: none any more. */
+  /** Undefined stops the heartbeats. */
   readonly target: HeartbeatTarget | undefined
 }
 
@@ -17,7 +14,7 @@ export interface FleetReport {
   readonly report: HeartbeatReport
 }
 
-/** Nothing stands still behind a simulated node, and what it has programmed it says in its session. */
+/** A simulated node never stalls. It reports its programmed sequence in its session instead. */
 const FACTS = { takeStallMs: () => 0, programmedSequence: () => 0 }
 
 const loops = new Map<string, HeartbeatLoop>()

@@ -1,7 +1,6 @@
 /**
- * A process with many nodes: each with a certificate from the CA of its own, and with the agent of `src/worker`, its
- * sessions, its heartbeats and its status reporter; in place of containers there are timers. `fork`ed by
- * `agent-processes.ts`, it answers over IPC.
+ * A process that simulates many nodes. Each has its own certificate and runs the real agent of `src/worker`. Timers
+ * replace the containers. `agent-processes.ts` forks this process and reads its messages.
  *
  *     node fleet.ts <worker token> <how many> <manager address> …
  */
@@ -22,19 +21,19 @@ import { StatusReporter } from '../../../src/worker/agent/reporter.ts'
 import type { FleetCommand, FleetReport } from './fleet-heartbeats.ts'
 import { fromManyAddresses } from './many-addresses.ts'
 
-/** What the process says, in this order; `running` each time that it has grown. */
+/** Messages to the parent, in this order. `running` is sent again whenever its numbers change. */
 export type FleetMessage =
   | { readonly kind: 'joined' }
   | { readonly kind: 'ready' }
   | { readonly kind: 'running'; readonly tasks: number; readonly lostSessions: number }
 
-/** As the worker's own. */
+/** The same value as in the real worker. */
 const MERGE_MS = 20
-/** About what preparing and starting a container take when its image is there. */
+/** About the time to prepare or start a container whose image is present. */
 const STEP_MS = 60
-/** Certificates asked for at once. */
+/** Number of concurrent certificate requests. */
 const JOINING = 2
-/** Sessions opened at once. */
+/** Number of sessions that are opened concurrently. */
 const CONNECTING = 4
 const REPORT_MS = 100
 const JOIN_PAUSE_MS = 500
@@ -52,7 +51,7 @@ const DESCRIPTION = {
   featureLevel: 1,
 }
 
-/** As in essaimd, on a thread of their own: that this process is busy must not look like the death of its nodes. */
+/** As in essaimd, heartbeats have their own thread. Otherwise a busy process would look like failed nodes. */
 const thread = new Worker(new URL('fleet-heartbeats.ts', import.meta.url))
 const listeners = new Map<string, (report: HeartbeatReport) => void>()
 thread.on('message', ({ nodeId, report }: FleetReport) => listeners.get(nodeId)?.(report))
@@ -70,7 +69,7 @@ function heartbeatsOf(nodeId: string): Heartbeats {
   }
 }
 
-/** A node without containers: the worker of a real agent. */
+/** A worker without containers, driven by a real agent. */
 class SimulatedNode implements AgentWorker {
   readonly #nodeId: string
   readonly #agent: Agent
@@ -101,7 +100,7 @@ class SimulatedNode implements AgentWorker {
     )
   }
 
-  /** Resolves with its first complete set. */
+  /** Resolves when the node has its first assignments. */
   async connect(): Promise<void> {
     this.#agent.start()
     await this.#complete.promise
@@ -135,15 +134,15 @@ class SimulatedNode implements AgentWorker {
   }
 
   nodeChanged(): void {
-    // Nobody asks for it.
+    // The benchmark does not need the node object.
   }
 
   managersChanged(): void {
-    // The agent itself follows them.
+    // The agent keeps its own list of managers.
   }
 
   logsWanted(): void {
-    // There are none.
+    // Simulated tasks have no logs.
   }
 
   measure(): void {
@@ -155,7 +154,7 @@ class SimulatedNode implements AgentWorker {
   }
 
   sessionFailed(): void {
-    // The agent goes on.
+    // The agent retries by itself.
   }
 
   async #take(task: Task): Promise<void> {
@@ -191,7 +190,7 @@ async function join(address: string): Promise<IssuedIdentity> {
   }
 }
 
-/** Does it for each agent, so many at once. */
+/** Runs the action for each agent, with at most `atOnce` at the same time. */
 async function each(atOnce: number, action: (at: number) => Promise<void>): Promise<void> {
   let next = 0
   const worker = async (): Promise<void> => {
@@ -205,12 +204,12 @@ async function each(atOnce: number, action: (at: number) => Promise<void>): Prom
 
 process.once('disconnect', () => process.exit(0))
 const identities: IssuedIdentity[] = []
-// A manager lets one address join at a few nodes a second.
-const doors = await Promise.all(addresses.map(fromManyAddresses))
-await each(JOINING, async (at) => void identities.push(await join(doors[at % doors.length] ?? '')))
+// A manager allows only a few joins per second from one address.
+const proxies = await Promise.all(addresses.map(fromManyAddresses))
+await each(JOINING, async (at) => void identities.push(await join(proxies[at % proxies.length] ?? '')))
 tell({ kind: 'joined' })
 await new Promise<void>((resolve) => process.once('message', () => resolve()))
-// Few at a time: the handshakes of all at once would outlast their time-outs on a busy machine.
+// On a busy machine, all handshakes at once would time out.
 await each(CONNECTING, (at) => new SimulatedNode(identities[at] as IssuedIdentity).connect())
 tell({ kind: 'ready' })
 let told = ''

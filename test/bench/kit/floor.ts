@@ -1,6 +1,6 @@
 /**
- * The floor of a container start: the bundle of a running task, copied, started by conmon and crun from a shell, all at
- * once.
+ * Measures the lower bound for starting containers. A shell starts copies of a running task's bundle with conmon and
+ * crun, all at once.
  */
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ interface Bundle {
   linux: { cgroupsPath: string; namespaces: { type: string; path?: string }[] }
 }
 
-/** `engine` runs one container; its bundle is the pattern. */
+/** Returns the times of each round. `engine` must run exactly one container, whose bundle is copied. */
 export async function measureFloor(
   engine: BenchEngine,
   count: number,

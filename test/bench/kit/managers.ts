@@ -1,7 +1,4 @@
-/**
- * Manager processes of the build, on loopback: the whole control plane of a cluster with mutual TLS and logs on disk.
- * There are no agents but those that a benchmark brings.
- */
+/** Runs manager processes from dist/ on loopback, with mutual TLS and logs on disk. It starts no agents. */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -31,7 +28,7 @@ import {
 const run = promisify(execFile)
 const PROGRAM = join(import.meta.dirname, '../../../dist/manager.js')
 const CALL = { timeoutMs: 30_000 }
-/** One that has a large store to read again takes its time. */
+/** A manager with a large store needs a long time to read it. */
 const START_LIMIT_MS = 300_000
 const HOST = '127.0.0.1'
 
@@ -43,7 +40,7 @@ export class ManagerProcesses implements AsyncDisposable {
     this.#folder = folder
   }
 
-  /** @param folder for everything that they write; the caller removes it */
+  /** Starts a cluster of `count` managers. Their state is in `folder`, which the caller removes. */
   static async start(folder: string, count: number): Promise<ManagerProcesses> {
     const managers = new ManagerProcesses(folder)
     try {
@@ -91,7 +88,7 @@ export class ManagerProcesses implements AsyncDisposable {
     return this.#processes.map(({ pid }) => pid)
   }
 
-  /** The one that was started first, and that leads unless there was an election since. */
+  /** The manager that started first. It is the leader, unless there was an election. */
   get first(): ManagerProcess {
     const [first] = this.#processes
     if (first === undefined) throw new Error('there is no manager')
@@ -102,7 +99,7 @@ export class ManagerProcesses implements AsyncDisposable {
     return callUnary(this.first.local, ControlService.getCluster, { reference: '' }, CALL)
   }
 
-  /** User and system time of all of them so far, their threads included. */
+  /** Returns the user and system time of all managers so far, in seconds. */
   cpuSeconds(): number {
     return this.pids.reduce((sum, pid) => sum + cpuSecondsOf(pid), 0)
   }
@@ -149,25 +146,25 @@ export class ManagerProcess {
     return this.#child?.pid ?? 0
   }
 
-  /** To this manager alone, as root of its machine. */
+  /** A channel to this manager's local socket. */
   get local(): Client {
     this.#local ??= openLocalChannel(this.#socketPath)
     return this.#local
   }
 
-  /** With which its port lets others in as a manager. */
+  /** Returns the manager's certificate and key. */
   async credentials(): Promise<NodeCredentials> {
     const credentials = await new CertificateFiles(this.certificatesDir).read()
     if (credentials === undefined) throw new Error('this manager has no certificate')
     return credentials
   }
 
-  /** A channel of its own to the manager's port, with mutual TLS. */
+  /** Opens a new channel to the manager's TCP port, with mutual TLS. */
   async channel(): Promise<Client> {
     return openManagerChannel(this.address, await this.credentials())
   }
 
-  /** Until it serves. */
+  /** Starts the process, and waits until it serves calls. */
   async start(): Promise<void> {
     const file = join(this.#stateDir, 'manager.json')
     const flags = [...MANAGER_NODE_FLAGS, '--import', join(import.meta.dirname, 'stall-watch.ts')]
@@ -193,7 +190,7 @@ export class ManagerProcess {
     return callUnary(this.local, LocalManagerService.getMetrics, {}, CALL)
   }
 
-  /** The longest time that its event loop stood still since this was asked last, in milliseconds; 0 at first. */
+  /** Returns the longest stall of the event loop since the previous call, in milliseconds. The first call returns 0. */
   async longestStallMs(): Promise<number> {
     this.#child?.kill('SIGUSR2')
     for (;;) {
@@ -206,7 +203,7 @@ export class ManagerProcess {
     }
   }
 
-  /** Takes a backup, and gives its size in bytes. */
+  /** Takes a backup, and returns its size in bytes. */
   async takeBackup(): Promise<number> {
     const { stdout } = await run(process.execPath, [join(import.meta.dirname, 'backup-reader.ts'), this.#socketPath])
     return Number(stdout)
@@ -222,7 +219,7 @@ export class ManagerProcess {
   }
 }
 
-/** Of a port that nobody has at the moment. */
+/** Returns a TCP port that is free at the moment. */
 export async function freePort(): Promise<number> {
   const server = createServer().listen(0, HOST)
   await once(server, 'listening')
@@ -234,7 +231,7 @@ export async function freePort(): Promise<number> {
 
 const TICKS_PER_SECOND = 100
 
-/** User and system time of a process and its threads so far. */
+/** Returns the user and system time of a process and its threads so far, in seconds. */
 export function cpuSecondsOf(pid: number): number {
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')

@@ -1,14 +1,12 @@
-/**
- * A way to a server on loopback on which each connection comes from an address of its own, as from as many machines.
- */
+/** A TCP proxy on loopback that gives each connection another source address, to simulate many machines. */
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { randomInt } from 'node:crypto'
 
-/** Of 127.0.0.0/8; whether two connections share one by chance does not matter. */
+/** Returns a random address in 127.0.0.0/8. A rare duplicate does not matter. */
 const ownAddress = (): string => `127.${randomInt(1, 255)}.${randomInt(1, 255)}.${randomInt(1, 255)}`
 
-/** @returns `host:port` to connect to, for as long as the process lives */
+/** Starts the proxy, and returns its `host:port`. It runs until the process ends. */
 export async function fromManyAddresses(target: string): Promise<string> {
   const [host = '', port = ''] = target.split(':')
   const server = createServer((near) => {

@@ -4,11 +4,10 @@ import { readFileSync } from 'node:fs'
 const MAPPING = /^[0-9a-f]+-[0-9a-f]+ \S+ \S+ (\S+) (\d+) *(.*)$/
 
 /**
- * Sum of PSS in MB, with pages of files counted once for the whole group.
+ * Returns the memory of the processes in MB. Pages of files count once for the whole group.
  *
- * The kernel's own PSS of a page of a program or library is shared among everything on the machine that maps it: with
- * other Node processes about, it flatters. So private and anonymous pages are taken from `smaps` as they are, and of
- * each mapped file the largest resident part that one process of the group has.
+ * The kernel's PSS divides a file's pages among all processes that map it, so other Node processes would lower the
+ * result. This function adds up the anonymous pages, and the largest resident part of each mapped file.
  */
 export function memoryOf(pids: readonly number[]): number {
   let ownKb = 0
@@ -24,15 +23,12 @@ export function memoryOf(pids: readonly number[]): number {
   return (ownKb + [...files.values()].reduce((sum, kb) => sum + kb, 0)) / 1024
 }
 
-/**
- * The most that was ever resident of a process, in MB: somewhat more than its PSS, as pages that it shares count in
- * full.
- */
+/** Returns the peak resident memory of a process in MB. It exceeds the PSS, because shared pages count in full. */
 export function peakRssOf(pid: number): number {
   return Number(/^VmHWM:\s+(\d+)/m.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) / 1024
 }
 
-/** What the kernel says, summed. */
+/** Returns the sum of the kernel's PSS values in MB. */
 export function pssOf(pids: readonly number[]): number {
   return (
     pids.reduce((sum, pid) => sum + Number(/^Pss: +(\d+)/m.exec(read(`/proc/${pid}/smaps_rollup`))?.[1] ?? 0), 0) / 1024
@@ -60,7 +56,7 @@ function mappings(
   return found
 }
 
-/** A process may have gone since it was listed. */
+/** Returns a file's text, or '' if its process has ended. */
 function read(file: string): string {
   try {
     return readFileSync(file, 'utf8')

@@ -1,6 +1,6 @@
 /**
- * Other proxies, configured by hand for the job of Essaim's: end TLS, choose one of many routes by its host, set the
- * X-Forwarded-* headers, and keep connections to the task. None writes an access log.
+ * Other proxies, configured by hand for the same job as Essaim's. They terminate TLS, choose a route by its host, set
+ * the X-Forwarded-* headers, and keep connections to the task open. None writes an access log.
  */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { writeFileSync } from 'node:fs'

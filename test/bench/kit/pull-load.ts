@@ -1,9 +1,8 @@
 /**
- * Hosts that pull an image from a registry, remove it and pull it again, all the time: some 60 MB compressed, 170 MB
- * unpacked, in three layers, of which one is a single program and the others are thousands of small files, as the image
- * of a Node service has them.
+ * Makes the hosts pull and remove an image in a loop, from Debian's registry on their network.
  *
- * The registry is Debian's, beside the hosts. What a host pulled is gone from its disk before it pulls again.
+ * The image resembles that of a Node service: about 60 MB compressed and 170 MB unpacked. One of its three layers is a
+ * single program, and the others have thousands of small files.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -13,7 +12,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { ROOT, eventually, type TestCluster, type TestHost } from '../../kit/cluster.ts'
 
 const PORT = 5000
-/** Of a host that is down. */
+/** Pause after a failed pull. */
 const RETRY_MS = 200
 const LAYERS = [
   ['node', 'node_modules/node/bin'],
@@ -21,11 +20,11 @@ const LAYERS = [
   ['types', 'node_modules/@types'],
 ] as const
 
-/** For essaimd: the registry speaks plain HTTP. */
+/** Returns the flags that essaimd needs, because the registry uses plain HTTP. */
 export const registryFlags = (prefix: string): readonly string[] => ['--insecure-registry', `${prefix}.1:${PORT}`]
 
 export class PullLoad implements AsyncDisposable {
-  /** Pulls that brought the whole image. */
+  /** Number of complete pulls. */
   count = 0
   readonly #image: string
   readonly #registry: ChildProcess
@@ -83,13 +82,13 @@ export class PullLoad implements AsyncDisposable {
         else await delay(RETRY_MS)
         await host.api('DELETE', `/images/${this.#image}?force=1`)
       } catch {
-        // The host went away in the middle of it.
+        // The host failed during the pull.
         await delay(RETRY_MS)
       }
     }
   }
 
-  /** Hosts have to be up, or gone: one that stands still would be waited for. */
+  /** Waits for the pulls in progress, so no host may be frozen. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stopping = true
     await this.#running

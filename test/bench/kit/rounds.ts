@@ -1,4 +1,4 @@
-/** Rounds in which two engines take turns, and the rows that come of them. */
+/** Measures engines in alternating rounds, and converts the results to rows. */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BenchEngine } from './engines.ts'
 import { median, ratioOf, row, type Row } from './rows.ts'
@@ -8,7 +8,7 @@ export interface Measured {
   readonly cpuSeconds: number
 }
 
-/** What each engine took in each round. `peer` is empty if ours runs alone. */
+/** The measurements of each engine, one per round. `peer` is empty if essaimd runs alone. */
 export interface Rounds {
   readonly ours: readonly Measured[]
   readonly peer: readonly Measured[]
@@ -16,12 +16,12 @@ export interface Rounds {
 }
 
 const REST_MS = 100
-/** Of one processor, while nothing is asked of either engine. */
+/** The engines count as idle below this share of one processor. */
 const REST_SHARE = 0.05
 const LONGEST_REST_MS = 5_000
 
-/** What one engine still tidies up would be the other's loss. */
-async function untilAllRest(engines: readonly BenchEngine[]): Promise<void> {
+/** Waits until all engines are idle. Otherwise the clean-up of one would slow down the next. */
+async function untilAllIdle(engines: readonly BenchEngine[]): Promise<void> {
   const used = (): number => engines.reduce((sum, engine) => sum + engine.cpuSeconds(), 0)
   for (let waitedMs = 0; waitedMs < LONGEST_REST_MS; waitedMs += REST_MS) {
     const before = used()
@@ -49,7 +49,7 @@ export async function alternate(
   for (let round = 0; round < rounds; round += 1) {
     for (const [index, engine] of engines.entries()) {
       await prepare?.(engine)
-      await untilAllRest(engines)
+      await untilAllIdle(engines)
       measured[index]?.push(await measure(engine, round))
     }
   }

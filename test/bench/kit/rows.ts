@@ -6,7 +6,7 @@ export interface Row {
   readonly unit: string
   /** The peer's value in the same unit, measured in the same run; null when there is none. */
   readonly peer: number | null
-  /** Above 1: better than the peer. Medians of ratios, where rounds alternate. */
+  /** Above 1, Essaim is better than the peer. With alternating rounds, it is the median of the rounds' ratios. */
   readonly ratio: number | null
 }
 
@@ -26,7 +26,7 @@ export function row(
   }
 }
 
-/** Three digits that mean something. */
+/** Rounds to three significant digits, or four from 1,000 on. */
 function rounded(value: number): number {
   return Number(value.toPrecision(value >= 1000 ? 4 : 3))
 }
@@ -53,7 +53,7 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? upper : (upper + (sorted[middle - 1] ?? upper)) / 2
 }
 
-/** Median of each ratio of a pair of the same round, so that a busy minute of the machine counts for both sides. */
+/** Returns the median of the rounds' ratios. So a busy period of the machine affects both sides. */
 export function ratioOf(peer: readonly number[], ours: readonly number[]): number {
   return median(ours.map((value, at) => (peer[at] ?? Number.NaN) / value))
 }

@@ -1,10 +1,9 @@
 /**
- * Loaded into a manager before its program (`--import`): how long its event loop stood still, seen from within.
+ * Measures stalls of a manager's event loop. The manager loads this file with `--import`.
  *
- * At each SIGUSR2 the longest time since the last one goes to the file that ESSAIM_STALLS names, in milliseconds. The
- * first one begins it: until then nothing is watched, and it costs nothing. Time in which the thread was ready but had
- * no processor does not count: on a machine with two of them, on which the benchmark runs as well, it would say more
- * about the machine than about the manager.
+ * The first SIGUSR2 starts the measurement. Each SIGUSR2 writes the longest stall since the previous one to the file in
+ * ESSAIM_STALLS, in milliseconds. Time spent waiting for a processor does not count, because it depends on the
+ * machine's load.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 
@@ -13,7 +12,7 @@ const PERIOD_MS = 3
 let timer: NodeJS.Timeout | undefined
 let longestMs = 0
 
-/** Of the main thread so far (proc_pid_schedstat: time on a processor, time spent waiting for one, in ns). */
+/** Returns how long the main thread has waited for a processor. See proc_pid_schedstat(5). */
 const waitedMs = (): number =>
   Number(readFileSync(`/proc/self/task/${process.pid}/schedstat`, 'latin1').split(' ')[1]) / 1e6
 

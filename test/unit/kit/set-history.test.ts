@@ -55,9 +55,9 @@ test('linearizable histories have no violation', () => {
 })
 
 const BROKEN: readonly (readonly [what: string, calls: readonly Call[], reads: readonly Read[], found: RegExp])[] = [
-  ['an acknowledged write is lost', [A], [[11, 12]], /a, acknowledged, was missed/],
-  ['a value comes from nowhere', [A], [[11, 12, 'a', 'z']], /z was seen, and nobody added it/],
-  ['a refused write took place', [['r', 0, 5, 'refused']], [[11, 12, 'r']], /r was refused, and was seen/],
+  ['an acknowledged write is lost', [A], [[11, 12]], /a was acknowledged but is missing/],
+  ['a value comes from nowhere', [A], [[11, 12, 'a', 'z']], /z was read but never added/],
+  ['a refused write took place', [['r', 0, 5, 'refused']], [[11, 12, 'r']], /r was refused but appears in a read/],
   ['a read sees the future', [A, B], [[11, 12, 'a', 'b']], /b was seen before it was added/],
   [
     'a read goes back',
@@ -66,7 +66,7 @@ const BROKEN: readonly (readonly [what: string, calls: readonly Call[], reads: r
       [1, 2, 'x'],
       [3, 4],
     ],
-    /went back/,
+    /fewer values than an earlier one/,
   ],
   [
     'two reads see different halves',
@@ -78,7 +78,7 @@ const BROKEN: readonly (readonly [what: string, calls: readonly Call[], reads: r
       [10, 20, 'q'],
       [10, 20, 'p'],
     ],
-    /not by another/,
+    /not in a larger one/,
   ],
   [
     'writes change their order',
@@ -87,7 +87,7 @@ const BROKEN: readonly (readonly [what: string, calls: readonly Call[], reads: r
       ['q', 20, 60, 'acknowledged'],
     ],
     [[5, 30, 'q']],
-    /p was missed where/,
+    /p is missing in a read that has a later addition/,
   ],
 ]
 
