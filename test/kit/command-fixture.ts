@@ -1,6 +1,6 @@
 /** A cluster of two hosts with objects of every kind, for tests that compare the docker and essaim commands. */
 import { spawn, type ChildProcess } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { eventually, TestCluster, type TestHost } from './cluster.ts'
@@ -37,6 +37,7 @@ export async function startCommandFixture(name: string, prefix: string): Promise
     await cluster.formSwarm(['m1'])
     await cluster.importDemoImage('demo:1')
     writeFileSync(join(folder, 'vars.env'), 'V=1\n')
+    symlinkSync('vars.env', join(folder, 'link.env'))
     writeBuildContext(join(folder, 'built'))
     writeFileSync(join(folder, 'stack.yml'), STACK)
     writeFileSync(join(folder, 'pile.yml'), STACK.replace('8090', '8091'))

@@ -4,7 +4,7 @@
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, lstatSync, mkdirSync, mkdtempSync, renameSync, rmSync, statSync } from 'node:fs'
+import { chmodSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -257,22 +257,21 @@ function localPlace(
   if (stat === undefined && !folder && endsInSlash(path))
     throw failedPrecondition('cp', 'destination directory does not exist')
   const contents = endsInDot(source)
-  const absolute = resolve(source)
+  // Only the source itself is resolved. Links inside a folder stay links.
+  const absolute = how.followLink || endsInSlash(source) ? realpathSync(source) : resolve(source)
   const into = stat !== undefined && isFolder(stat)
   // The name of the archive's top entry in the container.
-  const name = into ? (contents ? '.' : basename(absolute)) : basename(path.replace(/\/+$/, ''))
+  const name = into ? (contents ? '.' : basename(resolve(source))) : basename(path.replace(/\/+$/, ''))
   const top = contents ? '.' : basename(absolute)
   const rename =
     name === top
       ? []
       : ['--transform', `s|^${top.replace(/[.[\]*^$|\\]/g, '\\$&')}|${name.replace(/[&|\\]/g, '\\$&')}|rSH`]
-  const follow = how.followLink ? ['-H'] : []
   const tarArgs = [
     '-c',
     '-f',
     '-',
     '--numeric-owner',
-    ...follow,
     ...rename,
     '-C',
     contents ? absolute : dirname(absolute),
