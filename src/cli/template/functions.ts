@@ -108,7 +108,7 @@ export const FUNCTIONS: Readonly<Record<string, TemplateFunction>> = {
       ? value.slice(Number(from ?? 0), to === undefined ? undefined : Number(to))
       : textOf(value).slice(Number(from ?? 0), to === undefined ? undefined : Number(to)),
   not: (value) => !truthOf(value),
-  and: (...values) => values.find((value) => !truthOf(value)) ?? values.at(-1),
+  and: (...values) => values.at(values.findIndex((value) => !truthOf(value))),
   or: (...values) => values.find(truthOf) ?? values.at(-1),
   eq: (first, ...others) => others.some((other) => compare(first, other) === 0),
   ne: (a, b) => compare(a, b) !== 0,

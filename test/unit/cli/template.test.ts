@@ -40,6 +40,7 @@ describe('templates print what Go prints', () => {
     ['{{$x := 1}}{{if true}}{{$x = 2}}{{end}}{{$x}}', '2'],
     ['{{and .Name .Count}} {{or .Empty "d"}} {{not .Empty}}', '3 d true'],
     ['{{range .Ports}}{{if .Public}}{{continue}}{{end}}{{.Port}}{{end}}', '443'],
+    ['{{if and .Missing .Name}}yes{{else}}no{{end}}', 'no'],
     ['{{.Missing}}', '<no value>'],
     ['{{"}}"}}', '}}'],
     ['{{range $i, $p := .Ports}}{{$i}}{{end}}', '01'],
