@@ -11,7 +11,7 @@ import { hostsOf, pairsOf } from './merge.ts'
 import { hostPath, shortVolume } from './mounts.ts'
 import { isRecord } from './schema.ts'
 import { shortPort } from './service.ts'
-import { bytesOf, durationOf, given, labelsOf, listOf, tree, type Tree } from './values.ts'
+import { boolOf, bytesOf, durationOf, given, labelsOf, listOf, tree, type Tree } from './values.ts'
 import { variablesOf } from './variables.ts'
 
 type Change = (value: unknown, place: string) => unknown
@@ -63,7 +63,7 @@ const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 
  */
 function withExternal(name: string, value: Tree): Tree {
   const { external, ...rest } = value
-  if (external === undefined || external === false) return rest
+  if (!isRecord(external) && boolOf(external) !== true) return rest
   return { ...rest, external: true, name: value['name'] ?? tree(external)['name'] ?? name }
 }
 

@@ -1,7 +1,7 @@
 /** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
 import { invalidArgument } from '../../base/errors.ts'
 import { isRecord } from './schema.ts'
-import { textOf, type Tree } from './values.ts'
+import { boolOf, textOf, type Tree } from './values.ts'
 
 export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
 export const IMAGE_LABEL = 'com.docker.stack.image'
@@ -35,7 +35,7 @@ export function nameOf(
   const { external } = value
   const named = textOf(value['name'])
   if (isRecord(external)) return { name: textOf(external['name']) ?? named ?? key, external: true }
-  if (external === true) return { name: named ?? key, external: true }
+  if (boolOf(external) === true) return { name: named ?? key, external: true }
   if (named !== undefined && named === '')
     throw invalidArgument('compose-file', `${kind}.${key}.name must not be empty`)
   return { name: named ?? `${namespace}_${key}`, external: false }

@@ -210,7 +210,7 @@ function health(place: string, value: unknown): Record<string, unknown> | undefi
   if (value === undefined || value === null) return undefined
   const check = tree(value)
   const { test } = check
-  if (check['disable'] === true) {
+  if (boolOf(check['disable']) === true) {
     if (test !== undefined)
       throw invalidArgument('compose-file', `${place}.healthcheck: test and disable can't be set at the same time`)
     return { Test: ['NONE'] }

@@ -5,7 +5,7 @@ import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { serviceSpec } from './service.ts'
-import { filled, given, labelsOf, listOf, textOf, tree, type Tree } from './values.ts'
+import { boolOf, filled, given, labelsOf, listOf, textOf, tree, type Tree } from './values.ts'
 import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
 
 /** An entry of `depends_on`. */
@@ -109,7 +109,7 @@ function dependenciesOf(
     ? value.map((each): [string, Tree | undefined] => [String(each), undefined])
     : Object.entries(tree(value)).map(([key, each]): [string, Tree] => [key, tree(each)])
   return entries.flatMap(([other, settings]) => {
-    const required = settings?.['required'] !== false
+    const required = boolOf(settings?.['required']) !== false
     if (!enabled.has(other)) {
       if (!required) return []
       const why =
@@ -163,9 +163,9 @@ function stackNetwork(key: string, value: Tree, namespace: string): StackNetwork
       Name: name,
       Driver: textOf(value['driver']) ?? 'overlay',
       Options: value['driver_opts'] === undefined ? undefined : labelsOf(value['driver_opts']),
-      Internal: value['internal'] === true ? true : undefined,
-      Attachable: value['attachable'] === true ? true : undefined,
-      EnableIPv6: value['enable_ipv6'] === true ? true : undefined,
+      Internal: boolOf(value['internal']) === true ? true : undefined,
+      Attachable: boolOf(value['attachable']) === true ? true : undefined,
+      EnableIPv6: boolOf(value['enable_ipv6']) === true ? true : undefined,
       Labels: { ...labelsOf(value['labels']), [NAMESPACE_LABEL]: namespace },
       IPAM: filled({
         Driver: textOf(ipam['driver']),

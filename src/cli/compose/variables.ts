@@ -8,7 +8,7 @@ import { readEnvFile } from '../service/values.ts'
 import type { Environment } from './interpolate.ts'
 import { pairsOf } from './merge.ts'
 import { isRecord } from './schema.ts'
-import type { Tree } from './values.ts'
+import { boolOf, type Tree } from './values.ts'
 
 /**
  * Returns the variables by name. The value null removes the image's variable. A variable without a value, or with an
@@ -22,7 +22,7 @@ export function variablesOf(
   const listed: readonly unknown[] = Array.isArray(files) ? files : files === undefined || files === null ? [] : [files]
   const fromFiles = listed.flatMap((entry) => {
     const path = resolve(workingDir, String(isRecord(entry) ? entry['path'] : entry))
-    return isRecord(entry) && entry['required'] === false && !existsSync(path) ? [] : readEnvFile(path, client)
+    return isRecord(entry) && boolOf(entry['required']) === false && !existsSync(path) ? [] : readEnvFile(path, client)
   })
   const all = [...Object.entries(pairsOf(fromFiles)), ...Object.entries(pairsOf(environment))]
   return new Map(all.map(([name, value]) => [name, value === null || value === '' ? (client[name] ?? value) : value]))

@@ -684,3 +684,17 @@ describe('extends and include', () => {
     assert.deepEqual(chosen('*'), ['s_debug', 's_web'])
   })
 })
+
+test('a boolean can come from a variable', () => {
+  const { networks, services } = stack(`
+services:
+  web: { image: x, networks: [closed, shared], healthcheck: { disable: "\${UNSET:-true}" } }
+networks:
+  closed: { internal: "\${UNSET:-true}", attachable: "\${UNSET:-false}" }
+  shared: { external: "\${UNSET:-true}" }
+`)
+  const [closed, shared] = networks
+  assert.deepEqual([at(closed, 'request.Internal'), at(closed, 'request.Attachable')], [true, undefined])
+  assert.equal(shared?.external, true)
+  assert.deepEqual(at(services[0], 'TaskTemplate.ContainerSpec.Healthcheck'), { Test: ['NONE'] })
+})
