@@ -30,13 +30,8 @@ export interface SwarmObject {
 
 /** Returns the spec with the changes that the flags request. */
 export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): SwarmSpecObject {
-  const integer = (name: string): number | undefined => {
-    const text = options[name]
-    if (text === undefined) return undefined
-    if (typeof text !== 'string' || !/^\d+$/.test(text))
-      throw invalidArgument('flag', `invalid argument "${String(text)}" for "--${name}" flag: an integer is expected`)
-    return Number(text)
-  }
+  // `parseFlags` has checked the numbers.
+  const integer = (name: string): number | undefined => (name in options ? Number(options[name]) : undefined)
   const duration = (name: string, flag: string): number | undefined =>
     typeof options[name] === 'string' ? parseDuration(flag, options[name]) : undefined
   const history = integer('taskHistoryLimit')
