@@ -63,19 +63,23 @@ export function single(field: string, usage: string, help: string, { parse, ...m
   })
 }
 
-/** Returns `--name` for `create`, and `--name-add` and `--name-rm` for `update`. */
-function repeatable(field: string, usage: string): Omit<OptionRow, 'value'> & { readonly name: string } {
+/**
+ * Returns `--name` for `create`, and `--name-add` and `--name-rm` for `update`.
+ *
+ * @param what completes the help texts "Add …" and "Remove …". A format in parentheses is shown only for adding
+ */
+function repeatable(field: string, usage: string, what: string): Omit<OptionRow, 'value'> & { readonly name: string } {
   const name = flagOf({ flags: usage, help: '' }).long
-  const option = (flag: string, verb: string): OptionSpec => ({
+  const option = (flag: string, help: string): OptionSpec => ({
     flags: `${flag} <${name}>`,
     list: true,
-    help: `${verb} ${name.replaceAll('-', ' ')}`,
+    help,
   })
   return {
     name,
     path: field.split('.'),
-    create: [option(usage, 'Set')],
-    update: [option(`--${name}-add`, 'Add or update'), option(`--${name}-rm`, 'Remove')],
+    create: [option(usage, `Add ${what}`)],
+    update: [option(`--${name}-add`, `Add or update ${what}`), option(`--${name}-rm`, `Remove ${what.replace(/ \(.*/, '')}`)],
   }
 }
 
@@ -87,8 +91,8 @@ export const keyOfPair = (text: string): string => text.replace(/=.*/s, '')
  *
  * @param parseKey converts a value of `-rm` to a key
  */
-export function pairs(field: string, usage: string, parseKey = (text: string): string => text): OptionRow {
-  const { name, ...row } = repeatable(field, usage)
+export function pairs(field: string, usage: string, what: string, parseKey = (text: string): string => text): OptionRow {
+  const { name, ...row } = repeatable(field, usage, what)
   return {
     ...row,
     value({ command, flags }, before) {
@@ -121,8 +125,8 @@ export interface Items<T> {
 export const TEXTS: Items<string> = { parse: (text) => text }
 
 /** A repeatable flag that fills a list. */
-export function list<T>(field: string, usage: string, items: Items<T>): OptionRow {
-  const { name, ...row } = repeatable(field, usage)
+export function list<T>(field: string, usage: string, what: string, items: Items<T>): OptionRow {
+  const { name, ...row } = repeatable(field, usage, what)
   const { parse, key = String, addKey = key, parseKey = TEXTS.parse, order = () => 0 } = items
   const without: Items<T>['without'] = items.without ?? ((all, text) => all.filter((item) => key(item) !== text))
   return {

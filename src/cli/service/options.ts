@@ -87,7 +87,7 @@ const nanoCpus = (_text: string, flag: string, flags: Flags): number => Math.rou
 
 const SERVICE = [
   only('create', single('Name', '--name <string>', 'Service name')),
-  pairs('Labels', '-l, --label'),
+  pairs('Labels', '-l, --label', 'a service label (key=value)'),
   ROUTES,
   only(
     'create',
@@ -118,7 +118,7 @@ const SERVICE = [
   ),
   single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)'),
   single('EndpointSpec.Mode', '--endpoint-mode <mode>', 'Endpoint mode (vip or dnsrr)', { choices: ['vip', 'dnsrr'] }),
-  list('EndpointSpec.Ports', '-p, --publish', PORTS),
+  list('EndpointSpec.Ports', '-p, --publish', 'a published port (8080:80)', PORTS),
 ]
 
 /** These flags write labels, which the managers validate. */
@@ -145,13 +145,13 @@ const CONTAINER = [
   only('update', single('Image', '--image <string>', 'Service image tag', { parse: taggedImage })),
   only('update', single('Args', '--args <command>', 'Service command args', { parse: splitWords })),
   single('Command', '--entrypoint <command>', 'Overwrite the default ENTRYPOINT of the image', { parse: splitWords }),
-  only('create', list('Env', '--env-file', { parse: (file, _flag, { env }) => readEnvFile(file, env) })),
-  list('Env', '-e, --env', ENV),
-  pairs('Labels', '--container-label'),
+  only('create', list('Env', '--env-file', 'environment variables from a file', { parse: (file, _flag, { env }) => readEnvFile(file, env) })),
+  list('Env', '-e, --env', 'an environment variable (NAME=value)', ENV),
+  pairs('Labels', '--container-label', 'a container label (key=value)'),
   single('Hostname', '--hostname <string>', 'Container hostname'),
   single('Dir', '-w, --workdir <string>', 'Working directory inside the container'),
   single('User', '-u, --user <string>', 'Username or UID (format: <name|uid>[:<group|gid>])'),
-  list('Groups', '--group', TEXTS),
+  list('Groups', '--group', 'a supplementary user group', TEXTS),
   single('StopSignal', '--stop-signal <string>', 'Signal to stop the container'),
   single(
     'StopGracePeriod',
@@ -169,15 +169,15 @@ const CONTAINER = [
     'Credential spec for managed service account (Windows only)',
     { parse: credentialSpecOf },
   ),
-  list('Mounts', '--mount', { parse: parseMount, key: (mount) => mount.Target }),
-  list('Secrets', '--secret', files('secret', 'Secret')),
-  list('Configs', '--config', files('config', 'Config')),
-  list('DNSConfig.Nameservers', '--dns', TEXTS),
-  list('DNSConfig.Search', '--dns-search', TEXTS),
-  list('DNSConfig.Options', '--dns-option', TEXTS),
-  list('Hosts', '--host', { parse: hostEntry, without: withoutHost }),
-  pairs('Sysctls', '--sysctl', keyOfPair),
-  list('Ulimits', '--ulimit', {
+  list('Mounts', '--mount', 'a mount (type=volume,source=NAME,target=PATH)', { parse: parseMount, key: (mount) => mount.Target }),
+  list('Secrets', '--secret', 'a secret', files('secret', 'Secret')),
+  list('Configs', '--config', 'a config', files('config', 'Config')),
+  list('DNSConfig.Nameservers', '--dns', 'a DNS server', TEXTS),
+  list('DNSConfig.Search', '--dns-search', 'a DNS search domain', TEXTS),
+  list('DNSConfig.Options', '--dns-option', 'a DNS option', TEXTS),
+  list('Hosts', '--host', 'an entry of /etc/hosts (host:ip)', { parse: hostEntry, without: withoutHost }),
+  pairs('Sysctls', '--sysctl', 'a kernel parameter (name=value)', keyOfPair),
+  list('Ulimits', '--ulimit', 'a ulimit (name=soft[:hard])', {
     parse: parseUlimit,
     key: ({ Name }) => Name,
     parseKey: keyOfPair,
@@ -218,8 +218,8 @@ const CONTAINER = [
   single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
   single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
   single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
-  list('Devices', '--device', { parse: parseDevice, key: (device) => device.PathInContainer }),
-  list('SecurityOpt', '--security-opt', { parse: securityOption }),
+  list('Devices', '--device', 'a device of the host (Essaim only)', { parse: parseDevice, key: (device) => device.PathInContainer }),
+  list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption }),
 ]
 
 const RESOURCES = [
@@ -228,7 +228,7 @@ const RESOURCES = [
   single('Limits.Pids', '--limit-pids <int>', 'Limit maximum number of processes (default 0 = unlimited)'),
   single('Reservations.NanoCPUs', '--reserve-cpu <decimal>', 'Reserve CPUs', { parse: nanoCpus }),
   single('Reservations.MemoryBytes', '--reserve-memory <bytes>', 'Reserve Memory'),
-  list<Json>('Reservations.GenericResources', '--generic-resource', {
+  list<Json>('Reservations.GenericResources', '--generic-resource', 'a generic resource (kind=count)', {
     parse: parseGenericResource,
     key: (resource) => ((resource['DiscreteResourceSpec'] ?? resource['NamedResourceSpec']) as Json)['Kind'],
   }),
@@ -257,8 +257,8 @@ const RESTART = [
 ]
 
 const PLACEMENT = [
-  list('Constraints', '--constraint', TEXTS),
-  list('Preferences', '--placement-pref', {
+  list('Constraints', '--constraint', 'a placement constraint (node.labels.disk==ssd)', TEXTS),
+  list('Preferences', '--placement-pref', 'a placement preference (spread=node.labels.zone)', {
     parse: preferenceOf,
     key: (preference) => JSON.stringify(preference),
     parseKey: (text) => JSON.stringify(preferenceOf(text)),
@@ -277,7 +277,7 @@ const TASK = [
   ...under('Resources', RESOURCES),
   ...under('RestartPolicy', RESTART),
   ...under('Placement', PLACEMENT),
-  list('Networks', '--network', NETWORKS),
+  list('Networks', '--network', 'a network', NETWORKS),
   computed(
     'LogDriver',
     [
