@@ -6,7 +6,7 @@ import { CHECKS, examine, type Finding } from '../../../src/preflight/index.ts'
 import type { Machine } from '../../../src/preflight/contract.ts'
 import { judgeClock, judgeOpenFiles, judgeReversePath, judgeTracking } from '../../../src/preflight/limits.ts'
 import { boundSocket, judgeDocker, judgePort } from '../../../src/preflight/ports.ts'
-import { renderFindings } from '../../../src/cli/system/check.ts'
+import { renderFindings } from '../../../src/cli/commands/system.ts'
 
 const V1 = ['cpu,cpuacct', 'memory', 'pids', 'devices', 'freezer', 'cpuset', 'blkio'].map(
   (options) => `30 25 0:26 / /sys/fs/cgroup/x rw - cgroup cgroup rw,${options}`,
