@@ -1,6 +1,6 @@
 /** Fills in the default values of a service spec, for `inspect` with `insertDefaults`. */
 import {
-  FailureAction,
+  DnsConfig, Placement, ResourceRequirements, FailureAction,
   RestartCondition,
   UpdateOrder,
   type ServiceSpec,
@@ -37,24 +37,18 @@ function taskDefaults(task: TaskSpec): TaskSpec {
   const { runtime, restart } = task
   return {
     ...task,
-    resources: task.resources ?? { limits: undefined, reservations: undefined, devices: [] },
+    resources: task.resources ?? ResourceRequirements.create(),
     restart: restart
       ? { ...restart, delayNs: restart.delayNs ?? 5 * SECOND_NS }
       : { condition: RestartCondition.ANY, delayNs: 5 * SECOND_NS, maxAttempts: 0 },
-    placement: task.placement ?? {
-      constraints: [],
-      preferences: [],
-      maxReplicasPerNode: 0,
-      platforms: [],
-      strategy: '',
-    },
+    placement: task.placement ?? Placement.create(),
     ...(runtime?.$case === 'container' && {
       runtime: {
         $case: 'container',
         value: {
           ...runtime.value,
           stopGracePeriodNs: runtime.value.stopGracePeriodNs ?? 10 * SECOND_NS,
-          dns: runtime.value.dns ?? { nameservers: [], search: [], options: [] },
+          dns: runtime.value.dns ?? DnsConfig.create(),
         },
       },
     }),

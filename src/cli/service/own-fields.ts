@@ -4,21 +4,28 @@
  */
 type Json = Readonly<Record<string, unknown>>
 
-const OF_CONTAINER: Json = { Privileged: false, Devices: [], ShmSize: 0, PidMode: '', IpcMode: '', SecurityOpt: [] }
-
-export function withOwnFields(spec: Json): Json {
-  const template = spec['TaskTemplate'] as Json
-  const placement = template['Placement'] as Json | null | undefined
-  const resources = template['Resources'] as Json | null | undefined
-  const reservations = resources?.['Reservations'] as Json | null | undefined
-  return {
-    Rebalance: false,
-    ...spec,
-    TaskTemplate: {
-      ...template,
-      ...(placement && { Placement: { Strategy: '', ...placement } }),
-      ...(reservations && { Resources: { ...resources, Reservations: { Devices: [], ...reservations } } }),
-      ContainerSpec: { ...OF_CONTAINER, ...(template['ContainerSpec'] as Json) },
-    },
-  }
+/** The zero values of these fields, by the path of the object that has them. */
+const OWN_FIELDS: Readonly<Record<string, Json>> = {
+  Spec: { Rebalance: false },
+  'Spec.TaskTemplate.Placement': { Strategy: '' },
+  'Spec.TaskTemplate.Resources.Reservations': { Devices: [] },
+  'Spec.TaskTemplate.ContainerSpec': {
+    Privileged: false,
+    Devices: [],
+    ShmSize: 0,
+    PidMode: '',
+    IpcMode: '',
+    SecurityOpt: [],
+  },
 }
+
+/** Returns the spec with zero values for the missing fields. It adds no object that the spec does not have. */
+export function withOwnFields(object: Json, path = 'Spec'): Json {
+  const entries = Object.entries(object).map(([name, value]): [string, unknown] => [
+    name,
+    isRecord(value) ? withOwnFields(value, `${path}.${name}`) : value,
+  ])
+  return { ...OWN_FIELDS[path], ...Object.fromEntries(entries) }
+}
+
+const isRecord = (value: unknown): value is Json => typeof value === 'object' && value !== null && !Array.isArray(value)

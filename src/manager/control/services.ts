@@ -150,11 +150,12 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
   return accepted
 }
 
+/** Refuses fields that an older manager would drop, until all managers know them. */
 function checkTaskLevel(view: ReadView, { resources, runtime }: TaskSpec): void {
-  const mounts = runtime?.$case === 'container' ? runtime.value.mounts : []
-  if ((resources?.devices ?? []).length === 0 && mounts.every((mount) => mount.imageSubpath === undefined)) return
   const inForce = view.cluster()?.featureLevel ?? 0
-  requireLevel(inForce, DEVICES_AND_IMAGE_MOUNTS_LEVEL, 'services may reserve devices and mount parts of images')
+  const container = runtime?.$case === 'container' ? runtime.value : undefined
+  if ((resources?.devices ?? []).length > 0 || container?.mounts.some((mount) => mount.imageSubpath !== undefined))
+    requireLevel(inForce, DEVICES_AND_IMAGE_MOUNTS_LEVEL, 'services may reserve devices and mount parts of images')
 }
 
 /** Validates the labels that the cluster acts on. Returns warnings. */

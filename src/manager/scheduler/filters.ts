@@ -55,7 +55,7 @@ const disk: Filter = () => [
 ]
 
 /** Refuses nodes without enough free CPU, memory or generic resources for the task's reservations. */
-export const resources: Filter = ({ cpu, memory, generic }) => {
+const resources: Filter = ({ cpu, memory, generic }) => {
   const checks: NodeCheck[] = []
   if (cpu > 0)
     checks.push({ passes: (node) => node.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
