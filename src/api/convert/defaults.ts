@@ -1,6 +1,9 @@
 /** Fills in the default values of a service spec, for `inspect` with `insertDefaults`. */
 import {
-  DnsConfig, Placement, ResourceRequirements, FailureAction,
+  DnsConfig,
+  Placement,
+  ResourceRequirements,
+  FailureAction,
   RestartCondition,
   UpdateOrder,
   type ServiceSpec,

@@ -79,7 +79,10 @@ function repeatable(field: string, usage: string, what: string): Omit<OptionRow,
     name,
     path: field.split('.'),
     create: [option(usage, `Add ${what}`)],
-    update: [option(`--${name}-add`, `Add or update ${what}`), option(`--${name}-rm`, `Remove ${what.replace(/ \(.*/, '')}`)],
+    update: [
+      option(`--${name}-add`, `Add or update ${what}`),
+      option(`--${name}-rm`, `Remove ${what.replace(/ \(.*/, '')}`),
+    ],
   }
 }
 
@@ -91,7 +94,12 @@ export const keyOfPair = (text: string): string => text.replace(/=.*/s, '')
  *
  * @param parseKey converts a value of `-rm` to a key
  */
-export function pairs(field: string, usage: string, what: string, parseKey = (text: string): string => text): OptionRow {
+export function pairs(
+  field: string,
+  usage: string,
+  what: string,
+  parseKey = (text: string): string => text,
+): OptionRow {
   const { name, ...row } = repeatable(field, usage, what)
   return {
     ...row,

@@ -145,7 +145,12 @@ const CONTAINER = [
   only('update', single('Image', '--image <string>', 'Service image tag', { parse: taggedImage })),
   only('update', single('Args', '--args <command>', 'Service command args', { parse: splitWords })),
   single('Command', '--entrypoint <command>', 'Overwrite the default ENTRYPOINT of the image', { parse: splitWords }),
-  only('create', list('Env', '--env-file', 'environment variables from a file', { parse: (file, _flag, { env }) => readEnvFile(file, env) })),
+  only(
+    'create',
+    list('Env', '--env-file', 'environment variables from a file', {
+      parse: (file, _flag, { env }) => readEnvFile(file, env),
+    }),
+  ),
   list('Env', '-e, --env', 'an environment variable (NAME=value)', ENV),
   pairs('Labels', '--container-label', 'a container label (key=value)'),
   single('Hostname', '--hostname <string>', 'Container hostname'),
@@ -169,7 +174,10 @@ const CONTAINER = [
     'Credential spec for managed service account (Windows only)',
     { parse: credentialSpecOf },
   ),
-  list('Mounts', '--mount', 'a mount (type=volume,source=NAME,target=PATH)', { parse: parseMount, key: (mount) => mount.Target }),
+  list('Mounts', '--mount', 'a mount (type=volume,source=NAME,target=PATH)', {
+    parse: parseMount,
+    key: (mount) => mount.Target,
+  }),
   list('Secrets', '--secret', 'a secret', files('secret', 'Secret')),
   list('Configs', '--config', 'a config', files('config', 'Config')),
   list('DNSConfig.Nameservers', '--dns', 'a DNS server', TEXTS),
@@ -218,7 +226,10 @@ const CONTAINER = [
   single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
   single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
   single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
-  list('Devices', '--device', 'a device of the host (Essaim only)', { parse: parseDevice, key: (device) => device.PathInContainer }),
+  list('Devices', '--device', 'a device of the host (Essaim only)', {
+    parse: parseDevice,
+    key: (device) => device.PathInContainer,
+  }),
   list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption }),
 ]
 

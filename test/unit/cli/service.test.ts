@@ -74,7 +74,9 @@ test('every option sets a field that the API reads', () => {
 })
 
 test('an update sends every Essaim-only field, so that a stack file can unset it', () => {
-  const sent = withOwnFields({ TaskTemplate: { ContainerSpec: {}, Placement: {}, Resources: { Limits: {}, Reservations: {} } } })
+  const sent = withOwnFields({
+    TaskTemplate: { ContainerSpec: {}, Placement: {}, Resources: { Limits: {}, Reservations: {} } },
+  })
   for (const { path } of SERVICE_FIELDS.filter(({ own }) => own)) {
     const value = path.split('.').reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
     assert.notEqual(value, undefined, `${path} needs its zero value in src/cli/service/own-fields.ts`)
