@@ -11,6 +11,7 @@ import { importEdited } from '../kit/edited-source.ts'
 import { OLD_BUGS } from '../kit/old-bugs.ts'
 import type { Plant } from './plants.ts'
 import type { RunResult } from './raft-run.ts'
+import { useCollectableSignals } from './signals.ts'
 import { startWatchdog } from './watchdog.ts'
 
 /** These counters are results of a run. All others count faults. */
@@ -43,6 +44,7 @@ const { values } = parseArgs({
   },
 })
 
+useCollectableSignals()
 // An old bug changes the source, so nothing of the product may be imported before this.
 const oldBug = OLD_BUGS[values.plant ?? '']
 if (oldBug) importEdited(oldBug)
