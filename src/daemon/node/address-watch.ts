@@ -1,6 +1,6 @@
 /** Compares the addresses in the node's record with the machine's current ones. */
 import { hostOf } from '../../manager/rpc/handler-adapter.ts'
-import { currentAddresses, hasAddress } from './own-addresses.ts'
+import { canBindAll, currentAddresses, hasAddress } from './own-addresses.ts'
 import { addressesOf } from './identity-store.ts'
 import type { NodeAddresses } from './addresses.ts'
 import type { SwarmComponents, SwarmOptions } from './contract.ts'
@@ -37,11 +37,13 @@ export class AddressWatch {
   }
 
   /**
-   * Returns whether the record must be updated. @param managers addresses of the other managers; the node advertises
-   * the address from which it reaches them
+   * Returns whether the record must be updated.
+   * @param managers addresses of the other managers; the node advertises the address from which it reaches them
    */
   async hasMoved(record: SwarmRecord, managers: readonly string[]): Promise<boolean> {
     const before = addressesOf(record)
+    const isSettled = this.#isOwn && record.isAddressOwn === true && this.#found?.text === JSON.stringify(before)
+    if (isSettled && (await canBindAll(before))) return false
     const addresses = record.asked ? await currentAddresses(before, record.asked, managers, this.#options) : before
     const text = JSON.stringify(addresses)
     const nowMs = this.#components.clock.monotonicMs()

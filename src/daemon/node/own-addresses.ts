@@ -1,9 +1,10 @@
 /** Applies the rules of addresses.ts to the interfaces of this machine and the daemon's settings. */
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
-import { networkInterfaces } from 'node:os'
+import { networkInterfaces, type NetworkInterfaceInfo } from 'node:os'
+import { WIREGUARD_LINK } from '../../overlay/index.ts'
 import {
   addressesNow,
   areAllHere,
@@ -48,28 +49,35 @@ export async function currentAddresses(
   managers: readonly string[],
   options: AddressOptions,
 ): Promise<NodeAddresses> {
+  if (await canBindAll(before)) return before
   const interfaces = interfacesOf(options)
-  // Node leaves out interfaces whose link is down, though they keep their address.
-  const hosts = [before.listen.host, before.advertise.host, before.dataPath].filter((host) => !isUnspecified(host))
-  if (areAllHere(before, interfaces) || (await Promise.all(hosts.map(canBind))).every(Boolean)) return before
+  if (areAllHere(before, interfaces)) return before
   const towards = await addressTowards(managers).catch(() => undefined)
   return addressesNow(before, requestOf(asked, options, towards), interfaces)
 }
 
-/**
- * Returns whether an interface of this machine has the address. The device for encrypted networks does not count: it has
- * the advertised address even if that belongs to a router in front of this machine.
- */
+/** Returns whether an interface of this machine has the address. */
 export function hasAddress(address: string): boolean {
-  return Object.entries(networkInterfaces()).some(
-    ([name, each]) => name !== 'essaim-wg' && each?.some((found) => found.address === address),
-  )
+  return machineInterfaces().some(([, each]) => each?.some((found) => found.address === address))
 }
 
-/** Returns whether the kernel has the address, also on an interface whose link is down. */
+/** Leaves out the device for encrypted networks. It has a copy of the node's address, even if the machine has lost it. */
+function machineInterfaces(): readonly (readonly [name: string, addresses: NetworkInterfaceInfo[] | undefined])[] {
+  return Object.entries(networkInterfaces()).filter(([name]) => name !== WIREGUARD_LINK)
+}
+
+/**
+ * Returns true if binding proves that the machine has all addresses. This also sees interfaces whose link is down. And
+ * it is much cheaper than a list of all interfaces, which grows with the containers and waits for each change of a link.
+ */
+export async function canBindAll({ listen, advertise, dataPath }: NodeAddresses): Promise<boolean> {
+  const acceptsAnyAddress = readFileSync('/proc/sys/net/ipv4/ip_nonlocal_bind', 'utf8').trim() === '1'
+  if (acceptsAnyAddress || existsSync(`/proc/sys/net/ipv4/conf/${WIREGUARD_LINK}`)) return false
+  const hosts = new Set([listen.host, advertise.host, dataPath].filter((host) => !isUnspecified(host)))
+  return (await Promise.all([...hosts].map(canBind))).every(Boolean)
+}
+
 function canBind(address: string): Promise<boolean> {
-  // With this setting, the kernel accepts any address.
-  if (readFileSync('/proc/sys/net/ipv4/ip_nonlocal_bind', 'utf8').trim() === '1') return Promise.resolve(false)
   return new Promise((resolve) => {
     const socket = createSocket(isIP(address) === 6 ? 'udp6' : 'udp4')
     const finish = (can: boolean): void => {
@@ -85,7 +93,7 @@ function requestOf(asked: AskedAddresses, { defaultAdvertiseAddr }: AddressOptio
 
 function interfacesOf({ containerInterfaces = CONTAINER_INTERFACES }: AddressOptions): readonly InterfaceAddress[] {
   const ofContainers = new Set(containerInterfaces)
-  return Object.entries(networkInterfaces()).flatMap(([interfaceName, addresses]) =>
+  return machineInterfaces().flatMap(([interfaceName, addresses]) =>
     (addresses ?? []).map(({ address, family, internal }) => ({
       interfaceName,
       address,

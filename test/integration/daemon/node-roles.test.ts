@@ -7,6 +7,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { ClusterSpec, NodeRole, NodeState } from '../../../proto/gen/objects.ts'
+import { WIREGUARD_LINK } from '../../../src/overlay/index.ts'
 import { flipBit } from '../../kit/bit-rot.ts'
 import { TestSwarm, until, type TestNode } from '../manager/swarm-nodes.ts'
 
@@ -186,12 +187,13 @@ test('a manager that cannot reach its own advertised address runs tasks anyway',
   assert.equal(status?.address, '198.18.91.1')
 })
 
-test('a node uses and reports a changed address', LIMIT, async () => {
-  const [device, peer] = ['essaimtest0', 'essaimtest1']
+test('a node uses and reports a changed address, although an encrypted network keeps the old one', LIMIT, async () => {
+  const [device, peer] = ['essaimtest0', WIREGUARD_LINK]
   execFileSync('ip', ['link', 'add', device, 'type', 'veth', 'peer', 'name', peer])
   for (const each of [device, peer]) execFileSync('ip', ['link', 'set', each, 'up'])
   try {
     setAddress(device, '198.18.90.1')
+    execFileSync('ip', ['address', 'add', '198.18.90.1/32', 'dev', peer])
     const [found, given] = [await swarm.add(), await swarm.add()]
     const { worker } = await one.tokens()
     await found.joinAt(`${one.address}:2377`, worker, device)
