@@ -29,7 +29,7 @@ interface Assigned {
 }
 
 export interface AddressRequest {
-  /** From an external IPAM driver, which keeps its own book. */
+  /** Addresses that an external IPAM driver has assigned. This book does not track them. */
   readonly assigned?: Assigned
   readonly address?: string | undefined
   readonly address6?: string | undefined
@@ -43,7 +43,7 @@ export class AddressBook {
   readonly #used6 = new Map<string, Set<string>>()
   readonly #spaces = new Map<string, readonly { readonly space: AddressSpace; readonly gateway: string }[]>()
 
-  #of(network: NetworkDefinition): readonly { readonly space: AddressSpace; readonly gateway: string }[] {
+  #spacesOf(network: NetworkDefinition): readonly { readonly space: AddressSpace; readonly gateway: string }[] {
     let spaces = this.#spaces.get(network.id)
     if (spaces === undefined) {
       spaces = network.subnets.flatMap((definition) => {
@@ -85,12 +85,12 @@ export class AddressBook {
     this.#used6.set(network.id, used)
     const exact = address6 ? requested6(network, address6, used) : undefined
     const pair = pairOf(network.subnets)
-    const partner = pair && exact && !address ? pairedAddress4(pair.subnet, pair.subnet6, exact.address) : undefined
+    const paired4 = pair && exact && !address ? pairedAddress4(pair.subnet, pair.subnet6, exact.address) : undefined
     const isFree =
-      partner !== undefined &&
+      paired4 !== undefined &&
       !network.subnets[0]?.range &&
-      this.#of(network).some(({ space }) => space.isFree(partner))
-    const assigned = this.#assign4(network, isFree ? partner : address)
+      this.#spacesOf(network).some(({ space }) => space.isFree(paired4))
+    const assigned = this.#assign4(network, isFree ? paired4 : address)
     const ipv6 = exact ?? free6(network, assigned.address, used)
     if (ipv6 === undefined) {
       this.release(network, assigned.address)
@@ -101,7 +101,7 @@ export class AddressBook {
   }
 
   #assign4(network: NetworkDefinition, asked: string | undefined): Assigned {
-    const spaces = this.#of(network)
+    const spaces = this.#spacesOf(network)
     for (const { space, gateway } of spaces) {
       const prefixLength = space.subnet.prefixLength
       if (asked === undefined || asked === '') {
@@ -123,7 +123,7 @@ export class AddressBook {
   release(network: NetworkDefinition, address: string, address6?: string): void {
     if (network.ipam !== undefined) return
     if (address6 !== undefined) this.#used6.get(network.id)?.delete(address6)
-    for (const { space } of this.#of(network)) space.release(address)
+    for (const { space } of this.#spacesOf(network)) space.release(address)
   }
 
   /** Forgets a network that was removed. */
@@ -162,7 +162,7 @@ function free6(network: NetworkDefinition, address4: string, used: ReadonlySet<s
   const pair = pairOf(network.subnets)
   const paired = pair && pairedAddress(pair.subnet, pair.subnet6, address4)
   for (const { subnet, range, gateway } of subnets6(network)) {
-    // The first address of a subnet stands for all its routers (RFC 4291, 2.6.1).
+    // The first address of a subnet is the anycast address of its routers (RFC 4291, 2.6.1).
     const isFree = (address: string): boolean => !used.has(address) && (subnet.size <= 2n || address !== subnet.at(0n))
     const found = (address: string): Ipv6State => ({ address, prefixLength: subnet.length, gateway })
     if (paired && range.member(paired) && isFree(paired)) return found(paired)

@@ -11,7 +11,7 @@ import type { SandboxRepair } from './sandbox-repair.ts'
  * Number of containers that are checked in one task of the plane's queue. Each takes about 0.3 ms, so that other
  * changes do not wait long.
  */
-const TURN = 16
+const CONTAINERS_AT_ONCE = 16
 
 export interface AuditOptions {
   readonly state: PlaneState
@@ -22,7 +22,7 @@ export interface AuditOptions {
   readonly clock: Clock
   readonly logger: Logger
   /** Runs a task in the plane's queue, without other tasks at the same time. Throws when the plane has stopped. */
-  readonly alone: <T>(task: () => Promise<T>) => Promise<T>
+  readonly inQueue: <T>(task: () => Promise<T>) => Promise<T>
 }
 
 export class Audit {
@@ -39,24 +39,24 @@ export class Audit {
     if (this.#running) return
     this.#running = true
     try {
-      await this.#o.alone(() => this.#host())
+      await this.#o.inQueue(() => this.#host())
       const ids = this.#o.state.sandboxes().map((record) => record.containerId)
-      for (let start = 0; start < ids.length; start += TURN)
-        await this.#o.alone(() => this.#containers(ids.slice(start, start + TURN)))
+      for (let start = 0; start < ids.length; start += CONTAINERS_AT_ONCE)
+        await this.#o.inQueue(() => this.#containers(ids.slice(start, start + CONTAINERS_AT_ONCE)))
     } finally {
       this.#running = false
     }
   }
 
   /**
-   * Checks what breaks connections at once: the host's rules, which other programs may delete, and its connection
-   * table. Does nothing while another check runs.
+   * Checks the host's rules, which other programs may delete, and its connection table. A fault in either breaks
+   * connections at once. Does nothing while another check runs.
    */
   async watchRules(): Promise<void> {
     if (this.#watching) return
     this.#watching = true
     try {
-      await this.#o.alone(async () => {
+      await this.#o.inQueue(async () => {
         await this.#hostRules()
         await this.#o.connections.check()
       })
@@ -67,7 +67,7 @@ export class Audit {
 
   async #hostRules(): Promise<void> {
     if (await this.#o.programmer.repairHostRules())
-      this.#o.logger.warn({}, 'another program changed our rules: repaired')
+      this.#o.logger.warn({}, "another program has changed the host's nftables rules: repaired")
   }
 
   async #host(): Promise<void> {

@@ -23,8 +23,8 @@ const RETRY_MS = 2_000
  */
 const CONTAINER_RETRY_MS = 500
 /**
- * Maximum number of attempts for a container's namespace (2 s, as long as a drain waits for a node). After that, it
- * waits for the next change or audit, and a notice is shown.
+ * Maximum number of attempts for a container's namespace. They take 2 s, as long as a drain waits for a node. After
+ * that, the state is acknowledged, and the next change or audit tries again.
  */
 const CONTAINER_TRIES = 5
 /** Maximum number of addresses whose flows could not be ended. The oldest are dropped. */
@@ -38,7 +38,7 @@ export interface ClusterProgrammerOptions {
   readonly clock: Clock
   readonly logger: Logger
   /** Runs a task in the plane's queue, without other tasks at the same time. */
-  readonly alone: <T>(task: () => Promise<T>) => Promise<T>
+  readonly inQueue: <T>(task: () => Promise<T>) => Promise<T>
 }
 
 export class ClusterProgrammer {
@@ -72,7 +72,7 @@ export class ClusterProgrammer {
     const { state, clock } = this.#o
     const before = state.cluster
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
-    for (const address of state.noteDeaths(before, next, clock.monotonicMs())) this.#ended.add(address)
+    for (const address of state.noteEndedEndpoints(before, next, clock.monotonicMs())) this.#ended.add(address)
     this.#noteMoves(before, next)
     if (this.#ended.size > 0)
       for (const endpoint of next?.endpoints ?? [])
@@ -119,7 +119,7 @@ export class ClusterProgrammer {
       this.#idleSinceMs = Infinity
       this.#isQueued = true
       void this.#o
-        .alone(async () => {
+        .inQueue(async () => {
           this.#isQueued = false
           if (!this.#closed) await this.programNow()
         })
@@ -131,7 +131,7 @@ export class ClusterProgrammer {
     })
   }
 
-  /** Programs at once what is scheduled. Must run in the plane's queue. */
+  /** Runs the scheduled programming at once. Must run in the plane's queue. */
   async flush(): Promise<void> {
     if (this.#timer === undefined && !this.#isQueued) return
     this.#isQueued = false
@@ -156,7 +156,7 @@ export class ClusterProgrammer {
     const flows = { dead: [...this.#ended], moved: [...this.#moved], silent: [...this.#silent] }
     const failures = await programmer.program(state.model(), repair === undefined ? {} : { repair })
     // Save the flows before the state: the next process could not find them from the new state.
-    if (isAny(flows)) state.store.saveFlowsToEnd(flows)
+    if (hasFlows(flows)) state.store.saveFlowsToEnd(flows)
     state.store.saveCluster(cluster)
     if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
     else this.#acknowledge(cluster)
@@ -192,7 +192,7 @@ export class ClusterProgrammer {
    * process.
    */
   async #endFlows(flows: FlowsToEnd): Promise<void> {
-    if (!isAny(flows)) return
+    if (!hasFlows(flows)) return
     const { state, programmer, logger } = this.#o
     try {
       await programmer.endFlows(state.model(), flows)
@@ -249,7 +249,7 @@ export class ClusterProgrammer {
   }
 }
 
-const isAny = ({ dead, moved, silent = [] }: FlowsToEnd): boolean => dead.length + moved.length + silent.length > 0
+const hasFlows = ({ dead, moved, silent = [] }: FlowsToEnd): boolean => dead.length + moved.length + silent.length > 0
 
 function binding(protocol: HostPortBinding['protocol'], port: number): HostPortBinding {
   return { protocol, containerPort: port, hostAddress: '', hostPort: port }

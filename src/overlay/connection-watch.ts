@@ -1,4 +1,4 @@
-/** Finds a container that fills the host's connection table, takes entries from it, and throttles it for a while. */
+/** Finds a container that fills the host's connection table, deletes some of its entries, and throttles it. */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
@@ -8,7 +8,7 @@ import type { PlaneState } from './plane-state.ts'
 
 /** How long a container stays throttled. After that, it can fill the table again, for a few seconds. */
 const THROTTLE_MS = 10 * 60_000
-/** Pause when no container was the reason. Reading a full table occupies the kernel thread for about a second. */
+/** Pause when no container caused the full table. Reading it occupies the kernel thread for about a second. */
 const PAUSE_MS = 15_000
 
 export interface ConnectionWatchOptions {
@@ -17,7 +17,7 @@ export interface ConnectionWatchOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly kernel: Kernel
-  /** Undefined for the kernel's maximum. */
+  /** Entries that containers share. `nf_conntrack_max` by default. */
   readonly tableSize: number | undefined
 }
 

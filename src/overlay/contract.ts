@@ -18,7 +18,7 @@ export interface SubnetDefinition {
   readonly reserved?: Readonly<Record<string, string>>
 }
 
-/** An IPAM driver other than the plane's own. The plane only stores this; callers bring the addresses. */
+/** An IPAM driver other than the plane's own. The plane only stores this; callers pass the addresses. */
 export interface ExternalIpam {
   readonly driver: string
   readonly options: Readonly<Record<string, string>>
@@ -38,7 +38,7 @@ export interface NetworkDefinition {
   readonly internal: boolean
   readonly attachable: boolean
   readonly ingress: boolean
-  /** True by default. Only local networks can do without IPv4. */
+  /** True by default. Only local networks can turn IPv4 off. */
   readonly ipv4?: boolean
   readonly ipv6: boolean
   readonly labels: Readonly<Record<string, string>>
@@ -74,7 +74,7 @@ export interface HostPortBinding {
 
 export interface EndpointRequest {
   readonly networkId: string
-  /** A new one by default. */
+  /** By default, the plane creates an id. */
   readonly endpointId?: string
   /** The addresses on a network with an external IPAM driver. */
   readonly assigned?: PluginLink['assigned']
@@ -122,9 +122,9 @@ export interface EndpointState {
 /** An interface that a network plugin has created on the host. */
 export interface PluginLink {
   readonly hostName: string
-  /** Its name in the container is this prefix and a number. */
+  /** The interface's name in the container is this prefix and a number. */
   readonly prefix: string
-  /** '' keeps the one that it has. */
+  /** '' keeps the interface's MAC address. */
   readonly macAddress: string
   readonly assigned: Pick<EndpointState, 'address' | 'prefixLength' | 'gateway' | 'ipv6'>
   /** `gateway` is '' for a destination that is directly on the link. */
@@ -190,7 +190,7 @@ export interface ClusterNetworkState {
   readonly proxyPorts?: readonly number[]
   /** The overlays. */
   readonly networks: readonly NetworkDefinition[]
-  /** The cluster's other networks. The plane has its own instance of one while containers use it, with the same id. */
+  /** The cluster's networks that are not overlays. While containers use one, the plane has a local copy with its id. */
   readonly templates?: readonly NetworkDefinition[]
   readonly peers: readonly {
     readonly nodeId: string
@@ -232,16 +232,14 @@ export interface ClusterNetworkState {
      */
     readonly serving: boolean
     /**
-     * Set when the endpoint's node does not answer. New connections that it has not answered yet are moved to other
-     * endpoints.
+     * Set when the endpoint's node does not answer. Connections that still wait for their first answer are moved to
+     * other endpoints.
      */
     readonly silent?: true
   }[]
 }
 
-/**
- * A message for the user, for example that a firewall drops packets or that this node cannot serve a port of the mesh.
- */
+/** A message for the user, for example that a firewall drops packets. */
 export interface PlaneNotice {
   readonly code: string
   readonly message: string
@@ -255,15 +253,19 @@ export interface NetworkPlane {
   /** Stops the plane. Does not change the kernel's state. */
   stop(): Promise<void>
 
-  /**
-   * Creates a local network, which the plane stores. Overlays are set by `applyCluster`. They are also listed while
-   * containers of this node use them.
-   */
+  /** Creates and stores a local network. Overlays are set by `applyCluster`. */
   createNetwork(
     request: Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'> & { readonly id?: string },
   ): Promise<NetworkDefinition>
+  /** @throws `network-not-found`, `network-predefined`, `network-in-use`, `network-of-cluster` */
   removeNetwork(id: string): Promise<void>
+  /** Returns the local networks, and the overlays that this node uses. */
   networks(): readonly NetworkDefinition[]
+  /**
+   * Finds a network by id, by name, or by the start of an id.
+   *
+   * @throws invalid-argument `network-ambiguous`
+   */
   network(reference: string): NetworkDefinition | undefined
 
   /**
@@ -273,11 +275,13 @@ export interface NetworkPlane {
   createSandbox(request: SandboxRequest): Promise<SandboxState>
   sandbox(containerId: string): SandboxState | undefined
   sandboxes(): readonly SandboxState[]
+  /** @throws `sandbox-not-found`, `network-not-found`, `endpoint-exists`, `host-network`, `address-in-use` */
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState>
+  /** @throws not-found `sandbox-not-found`, `endpoint-not-found` */
   disconnect(containerId: string, networkId: string): Promise<void>
   /**
-   * Gives an endpoint on a plugin's network its interface; until then it has none. The interface returns to the host when
-   * the endpoint is removed. After a failure, the caller must remove the endpoint.
+   * Moves a plugin's interface into the sandbox. Until then, the endpoint has no interface. The interface returns to
+   * the host when the endpoint is removed. After a failure, the caller must remove the endpoint.
    */
   adoptLink(containerId: string, networkId: string, link: PluginLink): Promise<void>
   /** Replaces the passages of a container. Ignores unknown ids. */
@@ -305,8 +309,8 @@ export interface NetworkPlane {
    */
   tunnelKey(): string
   /**
-   * Returns the subnets that this host uses or has routes to, without those of the plane, in CIDR notation. The
-   * allocator avoids them.
+   * Returns the IPv4 subnets that this host uses or has routes to, in CIDR notation. Those of the cluster's overlays
+   * are left out. The allocator avoids the returned subnets.
    */
   localSubnets(): Promise<readonly string[]>
 }

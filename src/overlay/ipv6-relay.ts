@@ -100,7 +100,7 @@ function join(client: Socket, server: Socket, sockets: Set<Socket>): void {
     socket.on('close', () => {
       sockets.delete(socket)
       if (socket.readableEnded && socket.writableFinished) return
-      // A reset fails while the end is being sent, and Node.js then never closes the descriptor.
+      // A reset fails while the FIN is being sent, and Node.js then never closes the descriptor.
       if (other.writableEnded || other.connecting) other.destroy()
       else if (!other.destroyed) other.resetAndDestroy()
     })
@@ -111,14 +111,14 @@ interface Flow {
   readonly socket: DatagramSocket
   readonly to: RelayTarget
   /** Whether there was traffic since the last check. */
-  spoke: boolean
+  active: boolean
 }
 
 /** Relays datagrams. Each client gets its own socket, so that answers can be assigned to it. */
 class DatagramRelay implements Served {
   readonly #target: Target
   readonly #socket = createSocket('udp6')
-  /** Flows by the client's address and port, least recently active first. */
+  /** Flows by the client's socket address, least recently active first. */
   readonly #flows = new Map<string, Flow>()
   readonly #timer: { clear(): void }
 
@@ -127,16 +127,16 @@ class DatagramRelay implements Served {
     this.#socket.on('error', onError).on('message', (data, client) => this.#pass(data, client))
     this.#socket.bind({ fd })
     this.#socket.unref()
-    this.#timer = clock.every(CHECK_MS, () => this.#forgetSilent())
+    this.#timer = clock.every(CHECK_MS, () => this.#forgetInactive())
   }
 
   #pass(data: Buffer, client: RemoteInfo): void {
     // Port 0 cannot receive an answer (RFC 768), but a client can send from it.
     if (client.port === 0) return
-    const key = `${client.address} ${client.port}`
+    const key = `[${client.address}]:${client.port}`
     const flow = this.#flows.get(key) ?? this.#open(client)
     if (flow === undefined) return
-    flow.spoke = true
+    flow.active = true
     this.#flows.delete(key)
     this.#flows.set(key, flow)
     for (const [oldest] of this.#flows) {
@@ -151,9 +151,9 @@ class DatagramRelay implements Served {
     if (to === undefined) return undefined
     // A datagram that cannot be sent is lost, as usual for UDP.
     const socket = createSocket(to.host.includes(':') ? 'udp6' : 'udp4').on('error', () => undefined)
-    const flow = { socket, to, spoke: true }
+    const flow = { socket, to, active: true }
     socket.on('message', (data, server) => {
-      flow.spoke = true
+      flow.active = true
       // Others could send to this socket, too.
       if (server.port === to.port && server.address === to.host) this.#socket.send(data, port, address, () => undefined)
     })
@@ -166,10 +166,10 @@ class DatagramRelay implements Served {
     this.#flows.delete(key)
   }
 
-  #forgetSilent(): void {
+  #forgetInactive(): void {
     for (const [key, flow] of [...this.#flows]) {
-      if (!flow.spoke) this.#forget(key)
-      flow.spoke = false
+      if (!flow.active) this.#forget(key)
+      flow.active = false
     }
   }
 

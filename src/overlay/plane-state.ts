@@ -168,7 +168,7 @@ export class PlaneState {
    *
    * @returns the addresses of the newly ended endpoints, whose flows must end
    */
-  noteDeaths(
+  noteEndedEndpoints(
     before: ClusterNetworkState | undefined,
     after: ClusterNetworkState | undefined,
     nowMs: number,

@@ -48,7 +48,7 @@ import { PlaneState } from './plane-state.ts'
 import { PortHolder } from './port-holder.ts'
 import { Programmer } from './programmer.ts'
 import { NEIGHBOUR_TABLE_SIZE } from './rules/limits.ts'
-import { explained, isNamespace, upstreamsFor } from './sandbox-parts.ts'
+import { explainKernelError, isNamespace, upstreamsFor } from './sandbox-parts.ts'
 import { recoverSandboxes, type SandboxRecoveryOptions } from './sandbox-recovery.ts'
 import { SandboxResolvers } from './sandbox-resolvers.ts'
 import { SandboxRepair } from './sandbox-repair.ts'
@@ -68,7 +68,7 @@ const RULES_MS = 1_000
  */
 const SWEEP_MS = 1_000
 const DEFAULT_MTU = 1500
-/** Containers cannot reach systemd-resolved at this address. The file lists the servers that it asks. */
+/** Containers cannot reach systemd-resolved at this address. They get the servers that it asks, from this file. */
 const RESOLVED_STUB = '127.0.0.53'
 const RESOLVED_UPSTREAMS = '/run/systemd/resolve/resolv.conf'
 
@@ -80,7 +80,7 @@ export class Plane implements NetworkPlane {
   #parts: Parts | undefined
   #timers: Timer[] = []
   #sweep: Timer | undefined
-  readonly #early: ((sequence: number) => void)[] = []
+  readonly #listenersBeforeStart: ((sequence: number) => void)[] = []
 
   constructor(options: NetworkPlaneOptions) {
     this.#options = options
@@ -108,7 +108,7 @@ export class Plane implements NetworkPlane {
         await parts.kernel.close()
         throw thrown
       }
-      for (const listener of this.#early.splice(0)) parts.cluster.onProgrammed(listener)
+      for (const listener of this.#listenersBeforeStart.splice(0)) parts.cluster.onProgrammed(listener)
       const { clock } = this.#options
       this.#timers = [
         clock.every(AUDIT_MS, () => void this.#runAudit((audit) => audit.run())),
@@ -182,7 +182,7 @@ export class Plane implements NetworkPlane {
       ports,
       clock,
       logger,
-      alone: (task) => this.#queue.run(task),
+      inQueue: (task) => this.#queue.run(task),
     })
     const tableSize = this.#options.connectionTableSize
     const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
@@ -194,7 +194,7 @@ export class Plane implements NetworkPlane {
       connections,
       clock,
       logger,
-      alone: (task) => this.#run(task),
+      inQueue: (task) => this.#run(task),
     })
     return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
   }
@@ -227,7 +227,7 @@ export class Plane implements NetworkPlane {
       parts.cluster.close()
       await parts.sandboxes
         .sweep()
-        .catch((error: unknown) => this.#options.logger.warn({ error }, 'unused network links remain'))
+        .catch((error: unknown) => this.#options.logger.warn({ error }, 'cannot remove unused network links'))
       parts.dns.close()
       parts.relay.close()
       await parts.kernel.close()
@@ -263,7 +263,7 @@ export class Plane implements NetworkPlane {
         await parts.programmer.program(this.#state.model())
       } catch (thrown) {
         this.#state.dropNetwork(network.id)
-        throw explained(thrown)
+        throw explainKernelError(thrown)
       }
       return network
     })
@@ -287,24 +287,26 @@ export class Plane implements NetworkPlane {
   }
 
   createSandbox(request: SandboxRequest): Promise<SandboxState> {
-    return this.#changeEndpoints(request.endpoints, async (parts) => this.#shown(await parts.sandboxes.create(request)))
+    return this.#changeEndpoints(request.endpoints, async (parts) =>
+      this.#stateOf(await parts.sandboxes.create(request)),
+    )
   }
 
   sandbox(containerId: string): SandboxState | undefined {
     const record = this.#state.sandbox(containerId)
-    return record === undefined || !record.ready ? undefined : this.#shown(record)
+    return record === undefined || !record.ready ? undefined : this.#stateOf(record)
   }
 
   sandboxes(): readonly SandboxState[] {
     return this.#state
       .sandboxes()
       .filter((record) => record.ready)
-      .map((record) => this.#shown(record))
+      .map((record) => this.#stateOf(record))
   }
 
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState> {
     return this.#changeEndpoints([endpoint], async (parts) =>
-      shownEndpoint(await parts.sandboxes.connect(containerId, endpoint)),
+      endpointStateOf(await parts.sandboxes.connect(containerId, endpoint)),
     )
   }
 
@@ -350,7 +352,7 @@ export class Plane implements NetworkPlane {
   }
 
   onProgrammed(listener: (sequence: number) => void): void {
-    if (this.#parts === undefined) this.#early.push(listener)
+    if (this.#parts === undefined) this.#listenersBeforeStart.push(listener)
     else this.#parts.cluster.onProgrammed(listener)
   }
 
@@ -399,11 +401,11 @@ export class Plane implements NetworkPlane {
     return resolvConfOfDefaultBridge(isStub ? this.#hostResolver(RESOLVED_UPSTREAMS) : host, dns)
   }
 
-  #shown(record: SandboxRecord): SandboxState {
+  #stateOf(record: SandboxRecord): SandboxState {
     return {
       containerId: record.containerId,
       netnsPath: record.netnsPath,
-      endpoints: record.endpoints.map(shownEndpoint),
+      endpoints: record.endpoints.map(endpointStateOf),
       ports: this.#parts?.ports.withRelayed(record.ports) ?? record.ports,
       resolvConf: this.#resolvConfOf(record),
     }
@@ -447,7 +449,7 @@ interface Parts {
   readonly audit: Audit
 }
 
-function shownEndpoint(record: EndpointRecord): EndpointState {
+function endpointStateOf(record: EndpointRecord): EndpointState {
   const { networkId, endpointId, interfaceName, macAddress, address, prefixLength, gateway, ipv6, aliases, dnsNames } =
     record
   return {

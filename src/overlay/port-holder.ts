@@ -8,6 +8,7 @@ import { conflict, EssaimError, invalidArgument } from '../base/errors.ts'
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { HostPortBinding, PortProtocol } from './contract.ts'
+import { RecordSet } from './plan/record-set.ts'
 
 const WILDCARD = '0.0.0.0'
 const WILDCARD6 = '::'
@@ -20,12 +21,11 @@ interface Held {
   readonly port: number
   readonly fd: number
   /** Whether the socket was opened only to relay IPv6 clients. It is closed when the port is requested explicitly. */
-  readonly silent: boolean
+  readonly relayOnly: boolean
 }
 
-const normal = (address: string): string => (address === '' ? WILDCARD : address)
-const portKey = (protocol: PortProtocol, port: number): string => `${port}/${protocol}`
-const clash = (held: Held, protocol: PortProtocol, address: string, port: number): boolean =>
+const orWildcard = (address: string): string => (address === '' ? WILDCARD : address)
+const clashesWith = (held: Held, protocol: PortProtocol, address: string, port: number): boolean =>
   held.protocol === protocol &&
   held.port === port &&
   held.address.includes(':') === address.includes(':') &&
@@ -35,8 +35,8 @@ export class PortHolder {
   readonly #kernel: Kernel
   readonly #relay: Ipv6Relay
   readonly #held = new Set<Held>()
-  /** The silent sockets, by `portKey`. */
-  readonly #relayed = new Set<string>()
+  /** The sockets with `relayOnly`. */
+  readonly #relayed = new RecordSet<Pick<Held, 'protocol' | 'port'>>(['protocol', 'port'])
 
   constructor(kernel: Kernel, relay: Ipv6Relay) {
     this.#kernel = kernel
@@ -46,19 +46,19 @@ export class PortHolder {
   /**
    * Opens sockets for all ports, or for none if one fails.
    *
-   * @param both whether bindings for all addresses are opened for IPv6, too
+   * @param withIpv6 whether bindings for all addresses are opened for IPv6, too
    * @returns the bindings with the chosen ports
    */
-  async hold(bindings: readonly HostPortBinding[], both = false): Promise<readonly HostPortBinding[]> {
+  async hold(bindings: readonly HostPortBinding[], withIpv6 = false): Promise<readonly HostPortBinding[]> {
     const done: HostPortBinding[] = []
     try {
       for (const binding of bindings) {
         if (binding.routed) done.push(binding)
-        else if (both && binding.hostAddress === '') done.push(...(await this.#holdBoth(binding)))
+        else if (withIpv6 && binding.hostAddress === '') done.push(...(await this.#holdBoth(binding)))
         else {
           const one = await this.#holdOne(binding)
           done.push(one)
-          if (one.protocol !== 'sctp' && one.hostAddress === '') await this.#relayOne(one.protocol, one.hostPort)
+          if (one.protocol !== 'sctp' && one.hostAddress === '') await this.#openRelay(one.protocol, one.hostPort)
         }
       }
     } catch (thrown) {
@@ -71,18 +71,18 @@ export class PortHolder {
   /** Returns the bindings, and another one for each that also answers IPv6 clients through the relay. */
   withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
     const relayed = bindings.filter(
-      ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has(portKey(protocol, hostPort)),
+      ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has({ protocol, port: hostPort }),
     )
     return [...bindings, ...relayed.map((binding) => ({ ...binding, hostAddress: WILDCARD6 }))]
   }
 
-  /** Releases the ports. */
+  /** Closes the sockets of these bindings. Ignores ports that are not held. */
   async release(bindings: readonly HostPortBinding[]): Promise<void> {
     for (const binding of bindings) {
-      const address = normal(binding.hostAddress)
+      const address = orWildcard(binding.hostAddress)
       const held = [...this.#held].find(
         (entry) =>
-          !entry.silent &&
+          !entry.relayOnly &&
           entry.protocol === binding.protocol &&
           entry.address === address &&
           entry.port === binding.hostPort,
@@ -90,20 +90,20 @@ export class PortHolder {
       if (held === undefined) continue
       await this.#close(held)
       // Also close the additional socket for IPv6 clients.
-      const beside = [...this.#held].find(
+      const relaySocket = [...this.#held].find(
         (entry) =>
-          entry.silent &&
+          entry.relayOnly &&
           address === WILDCARD &&
           entry.protocol === binding.protocol &&
           entry.port === binding.hostPort,
       )
-      if (beside !== undefined) await this.#close(beside)
+      if (relaySocket !== undefined) await this.#close(relaySocket)
     }
   }
 
   async #close(held: Held): Promise<void> {
     this.#held.delete(held)
-    if (held.silent) this.#relayed.delete(portKey(held.protocol, held.port))
+    if (held.relayOnly) this.#relayed.delete(held)
     if (!this.#relay.end(held.fd)) await this.#kernel.run([{ do: 'socket.close', fd: held.fd }])
   }
 
@@ -111,12 +111,12 @@ export class PortHolder {
    * Opens a socket for IPv6 clients of a container without IPv6. Ignores errors, for example when another program uses
    * the port. Clients then try IPv4 themselves.
    */
-  async #relayOne(protocol: 'tcp' | 'udp', port: number): Promise<void> {
+  async #openRelay(protocol: 'tcp' | 'udp', port: number): Promise<void> {
     try {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address: WILDCARD6, port }])
       const { fd } = result as OpenedSocket
-      this.#held.add({ protocol, address: WILDCARD6, port, fd, silent: true })
-      this.#relayed.add(portKey(protocol, port))
+      this.#held.add({ protocol, address: WILDCARD6, port, fd, relayOnly: true })
+      this.#relayed.add({ protocol, port })
       this.#relay.serve(fd, { protocol, hostAddress: WILDCARD6, hostPort: port })
     } catch (thrown) {
       if (!(thrown instanceof EssaimError)) throw thrown
@@ -140,7 +140,7 @@ export class PortHolder {
   }
 
   async #holdOne(binding: HostPortBinding): Promise<HostPortBinding> {
-    const address = normal(binding.hostAddress)
+    const address = orWildcard(binding.hostAddress)
     const last = binding.hostPortEnd ?? binding.hostPort
     if (binding.hostPort < 0 || last > 65_535 || last < binding.hostPort) {
       throw invalidArgument('port-invalid', `invalid port range ${binding.hostPort}-${last}`)
@@ -157,8 +157,8 @@ export class PortHolder {
   }
 
   async #open(protocol: PortProtocol, address: string, port: number): Promise<OpenedSocket> {
-    const clashes = port === 0 ? [] : [...this.#held].filter((held) => clash(held, protocol, address, port))
-    if (clashes.some((held) => !held.silent)) {
+    const clashes = port === 0 ? [] : [...this.#held].filter((held) => clashesWith(held, protocol, address, port))
+    if (clashes.some((held) => !held.relayOnly)) {
       throw conflict('port-allocated', `Bind for ${address}:${port} failed: port is already allocated`, {
         facts: { address, port, protocol },
       })
@@ -167,7 +167,7 @@ export class PortHolder {
     try {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address, port }])
       const opened = result as OpenedSocket
-      this.#held.add({ protocol, address, port: opened.port, fd: opened.fd, silent: false })
+      this.#held.add({ protocol, address, port: opened.port, fd: opened.fd, relayOnly: false })
       if (protocol !== 'sctp' && address.includes(':'))
         this.#relay.serve(opened.fd, { protocol, hostAddress: address, hostPort: opened.port })
       return opened

@@ -159,7 +159,7 @@ export class Programmer {
     )
     await this.#kernel.run(
       unfinished.map((link) => ({ do: 'link.delete', ns: '', name: link.name, tolerate: ['ENODEV'] })),
-      { carryOn: true },
+      { continueAfterFailure: true },
     )
   }
 
@@ -170,12 +170,12 @@ export class Programmer {
     const observed = await this.#observeLinks()
     for (const [name, bridge] of applied.links.bridges) {
       if (bridge.external) continue
-      const there = observed.bridges.get(name)
+      const found = observed.bridges.get(name)
       if (
-        there?.address !== bridge.address ||
+        found?.address !== bridge.address ||
         // Link-local addresses are not observed.
-        (there.address6 ?? '') !== (bridge.address6 ?? '').replace(/^fe80::.*/, '') ||
-        there.alias !== bridge.alias
+        (found.address6 ?? '') !== (bridge.address6 ?? '').replace(/^fe80::.*/, '') ||
+        found.alias !== bridge.alias
       )
         return true
     }
@@ -406,10 +406,10 @@ export class Programmer {
   }
 
   async #programEach(model: Model, records: readonly SandboxRecord[]): Promise<ContainerFailures> {
-    const share = sharing()
+    const deduplicate = changeDeduplicator()
     const plans = records.flatMap((record) => {
       const { steps, commit } = this.planContainer(model, record)
-      return steps.length === 0 ? [] : [{ record, commit, steps: steps.map(share) }]
+      return steps.length === 0 ? [] : [{ record, commit, steps: steps.map(deduplicate) }]
     })
     const errors = await this.#kernel.runGroups(plans.map(({ steps }) => steps))
     const failures = new Map<string, EssaimError>()
@@ -433,7 +433,7 @@ export class Programmer {
     ]
     await this.#kernel.run(
       places.map((ns) => ({ do: 'flows.reset', ns, ...flows, ...(ns === '' ? { probeMark: PROBE_MARK } : {}) })),
-      { carryOn: true },
+      { continueAfterFailure: true },
     )
   }
 
@@ -464,8 +464,8 @@ function rulesSteps(ns: string, changes: readonly TableChange[], whole: boolean)
   return changes.length === 0 ? [] : [{ do: 'nft', ns, changes, whole }]
 }
 
-/** Replaces equal changes with one object. It is sent to the kernel thread only once and encoded only once. */
-function sharing(): (step: KernelStep) => KernelStep {
+/** Returns a function that replaces equal changes with one object, which is then sent and encoded only once. */
+function changeDeduplicator(): (step: KernelStep) => KernelStep {
   const known = new Map<string, readonly TableChange[]>()
   return (step) => {
     if (step.do !== 'nft') return step

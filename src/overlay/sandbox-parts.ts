@@ -1,4 +1,4 @@
-/** Helper functions for a single sandbox. */
+/** Chooses the interface names, DNS settings and gateways of a sandbox, and explains the kernel's errors. */
 import { statfsSync } from 'node:fs'
 import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/errors.ts'
 import { systemRandom } from '../base/ids.ts'
@@ -20,14 +20,14 @@ const LAST_PORT = 60_999
 /**
  * Returns the name that the request has chosen, or the first free one with the prefix.
  *
- * @param coming the requests of a new sandbox, whose chosen names are not free either
+ * @param others all requests of a new sandbox; the names that they have chosen are not free either
  * @throws conflict `interface-name-taken`
  */
 export function interfaceNameFor(
   request: EndpointRequest,
   prefix: string,
   endpoints: readonly EndpointRecord[],
-  coming: readonly EndpointRequest[],
+  others: readonly EndpointRequest[],
 ): string {
   const chosenBy = ({ driverOptions }: EndpointRequest): string | undefined =>
     endpointOptions(driverOptions).interfaceName
@@ -40,7 +40,7 @@ export function interfaceNameFor(
       `error renaming interface: file exists: the container already has an interface named ${chosen}`,
     )
   }
-  const taken = new Set([...present, ...coming.map(chosenBy)])
+  const taken = new Set([...present, ...others.map(chosenBy)])
   let index = 0
   // This ends after at most as many steps as there are endpoints.
   while (taken.has(`${prefix}${index}`)) index += 1
@@ -103,10 +103,10 @@ export function overlayIpv6(network: NetworkDefinition, address: string): Ipv6St
   return { address: paired, prefixLength: pair.subnet6.prefixLength, gateway }
 }
 
-/** Returns the DNS servers that may be asked for a sandbox. On internal networks, these are only its neighbours. */
+/** Returns the DNS servers that may be asked for a sandbox. On internal networks, only containers there count. */
 export function upstreamsFor(record: SandboxRecord, servers: readonly string[], state: PlaneState): readonly string[] {
   if (record.endpoints.some((endpoint) => !endpoint.internal && !endpoint.ingress)) return servers
-  // On other networks than these, the host would send the query to its own router.
+  // Only bridges with a gateway count. For other networks, the host would send the query to its own router.
   const networks = new Set(
     record.endpoints.filter((each) => each.driver === 'bridge' && each.gateway !== '').map((each) => each.networkId),
   )
@@ -154,7 +154,7 @@ export async function learnEncryption(kernel: Kernel, state: PlaneState): Promis
   }
 }
 
-export function prefixed(thrown: unknown, prefix: string): unknown {
+export function withMessagePrefix(thrown: unknown, prefix: string): unknown {
   if (!(thrown instanceof EssaimError)) return thrown
   return new EssaimError({
     class: thrown.class,
@@ -166,7 +166,7 @@ export function prefixed(thrown: unknown, prefix: string): unknown {
 }
 
 /** Converts errors of the kernel to ones that tell users what they can do. */
-export function explained(thrown: unknown): unknown {
+export function explainKernelError(thrown: unknown): unknown {
   if (
     hasCode(thrown, 'sysctl-refused') &&
     thrown.facts['errno'] === 'ENOENT' &&

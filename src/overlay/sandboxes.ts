@@ -31,11 +31,11 @@ import type { Programmer } from './programmer.ts'
 import type { SandboxResolvers } from './sandbox-resolvers.ts'
 import {
   checkEncryption,
-  explained,
+  explainKernelError,
   interfaceNameFor,
   nodeGateway,
   overlayIpv6,
-  prefixed,
+  withMessagePrefix,
   randomResolver,
   resolverSteps,
   wantsResolver,
@@ -74,10 +74,10 @@ export class Sandboxes {
       this.#o.kernel,
       request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId)),
     )
-    const draft = this.#draft(request)
+    const draft = this.#newRecord(request)
     let record: SandboxRecord = draft
     try {
-      record = { ...draft, ports: await this.#hold(request, draft) }
+      record = { ...draft, ports: await this.#holdPorts(request, draft) }
       this.#o.state.putSandbox(record)
       await this.#build(record, { sysctls: request.sysctls ?? {}, userNamespace: request.userNamespace })
       record = { ...record, ready: true }
@@ -85,12 +85,12 @@ export class Sandboxes {
       return record
     } catch (thrown) {
       await this.#abandon(record)
-      throw explained(thrown)
+      throw explainKernelError(thrown)
     }
   }
 
   /** Returns the record of a new sandbox and assigns its addresses. */
-  #draft(request: SandboxRequest): SandboxRecord {
+  #newRecord(request: SandboxRequest): SandboxRecord {
     const networks = request.endpoints.map((endpoint) => this.#o.state.require(endpoint.networkId))
     const shared = networks.some((network) => network.driver === 'host')
     const base: SandboxRecord = {
@@ -131,7 +131,7 @@ export class Sandboxes {
     record: SandboxRecord,
     network: NetworkDefinition,
     request: EndpointRequest,
-    coming: readonly EndpointRequest[] = [],
+    others: readonly EndpointRequest[] = [],
   ): EndpointRecord {
     if (network.configOnly === true)
       throw permissionDenied(
@@ -141,7 +141,7 @@ export class Sandboxes {
     const bridged = network.driver === 'bridge' || network.driver === 'overlay'
     const hasInterface = bridged || network.driver === 'macvlan' || network.driver === 'ipvlan'
     const interfaceName = hasInterface
-      ? interfaceNameFor(request, interfacePrefix(network), record.endpoints, coming)
+      ? interfaceNameFor(request, interfacePrefix(network), record.endpoints, others)
       : ''
     const assigned = hasInterface
       ? this.#assign(record, network, request)
@@ -191,7 +191,7 @@ export class Sandboxes {
     }
   }
 
-  async #hold(request: SandboxRequest, record: SandboxRecord): Promise<readonly HostPortBinding[]> {
+  async #holdPorts(request: SandboxRequest, record: SandboxRecord): Promise<readonly HostPortBinding[]> {
     if (record.netnsPath === '' || !record.endpoints.some((endpoint) => endpoint.hostInterface !== '')) return []
     const all = (request.publishAll ?? [])
       .filter(
@@ -215,7 +215,7 @@ export class Sandboxes {
       return await this.#o.ports.hold(planned, networks[6] !== undefined)
     } catch (thrown) {
       const prefix = `failed to set up container networking: driver failed programming external connectivity on endpoint ${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
-      throw prefixed(thrown, prefix)
+      throw withMessagePrefix(thrown, prefix)
     }
   }
 
@@ -255,8 +255,8 @@ export class Sandboxes {
     try {
       await this.#serveDns(record, results)
     } catch (thrown) {
-      // A failed step was not done before, or the next audit repairs it.
-      await this.#o.kernel.run(undo, { carryOn: true }).catch(() => undefined)
+      // If an undo step fails, either there was nothing to undo, or the next audit repairs the rest.
+      await this.#o.kernel.run(undo, { continueAfterFailure: true }).catch(() => undefined)
       throw thrown
     }
   }
@@ -340,7 +340,7 @@ export class Sandboxes {
       if (record.resolver === undefined) await this.#o.resolvers.stop(containerId)
       this.#releaseAddress(endpoint)
       this.#o.programmer.invalidate()
-      throw explained(thrown)
+      throw explainKernelError(thrown)
     }
   }
 
@@ -407,7 +407,7 @@ export class Sandboxes {
       await this.#change(record, after, [])
     } catch (thrown) {
       this.#o.programmer.invalidate()
-      throw explained(thrown)
+      throw explainKernelError(thrown)
     }
     this.#releaseAddress(endpoint)
   }
@@ -474,7 +474,7 @@ export class Sandboxes {
     this.#vanishing.clear()
     await this.#o.kernel.run(
       names.map((name) => ({ do: 'link.delete', ns: '', name, tolerate: ['ENODEV'] })),
-      { carryOn: true },
+      { continueAfterFailure: true },
     )
   }
 

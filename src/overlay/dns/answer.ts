@@ -60,7 +60,7 @@ export function answerLocally(
   if (question === undefined || ((query.flags ?? 0) & OPCODE_MASK) !== 0) return reply(query, [], NOTIMP)
   const name = question.name.endsWith('.') ? question.name.slice(0, -1) : question.name
   if (question.type === 'PTR' && /\.(in-addr|ip6)\.arpa$/i.test(name)) {
-    const address = reversed(name.toLowerCase())
+    const address = addressOfReverseName(name.toLowerCase())
     const target = address === undefined ? undefined : table.pointer(sandbox, address)
     return target === undefined
       ? 'forward'
@@ -115,7 +115,7 @@ export function encodeAnswer(packet: Packet, query: DecodedPacket, transport: 'u
  * Converts a reverse name such as `3.0.1.10.in-addr.arpa` to an address. IPv6 names have one label per hexadecimal
  * digit (RFC 3596, 2.5).
  */
-function reversed(name: string): string | undefined {
+function addressOfReverseName(name: string): string | undefined {
   if (name.endsWith(REVERSE)) {
     const value = parseAddress(name.slice(0, -REVERSE.length).split('.').toReversed().join('.'))
     return value === undefined ? undefined : formatAddress(value)

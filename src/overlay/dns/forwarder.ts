@@ -14,8 +14,8 @@ const SERVER_LIMIT = 3
  */
 const CONCURRENCY_LIMIT = 1_024
 /**
- * Queries of one container. Beyond the rate, they are answered with SERVFAIL. Each takes an entry of the host's connection
- * table for 30 s, in the host's name, so that the limits for containers do not apply to it.
+ * Rate limit for one container. Further queries are answered with SERVFAIL. Each query uses an entry of the host's
+ * connection table for 30 s. It comes from the host's address, so the connection limits for containers do not apply.
  */
 const RATE = { perSecond: 1_000, burst: 3_000, maxKeys: 4_096 }
 const DNS_PORT = 53
@@ -48,39 +48,39 @@ export class Forwarder {
   ): Promise<Buffer | undefined> {
     if (!this.#rate.take(client)) return undefined
     if (this.#active >= CONCURRENCY_LIMIT && !this.#makeRoom(client)) return undefined
-    const ending = this.#enter(client)
+    const controller = this.#enter(client)
     try {
       for (const server of servers.slice(0, SERVER_LIMIT)) {
-        const answer = await this.#ask(query, server, transport, ending.signal)
-        if (ending.signal.aborted) return undefined
+        const answer = await this.#ask(query, server, transport, controller.signal)
+        if (controller.signal.aborted) return undefined
         if (answer !== undefined && answer.length >= 12 && answer.readUInt16BE(0) === query.readUInt16BE(0))
           return answer
       }
       return undefined
     } finally {
-      this.#leave(client, ending)
+      this.#leave(client, controller)
     }
   }
 
   #enter(client: string): AbortController {
-    const ending = new AbortController()
+    const controller = new AbortController()
     const queries = this.#queries.get(client) ?? new Set()
-    this.#queries.set(client, queries.add(ending))
+    this.#queries.set(client, queries.add(controller))
     this.#active += 1
-    return ending
+    return controller
   }
 
   /** Removes a query. Does nothing when it was removed before. */
-  #leave(client: string, ending: AbortController): void {
+  #leave(client: string, controller: AbortController): void {
     const queries = this.#queries.get(client)
-    if (queries?.delete(ending) !== true) return
+    if (queries?.delete(controller) !== true) return
     this.#active -= 1
     if (queries.size === 0) this.#queries.delete(client)
   }
 
   /**
-   * Ends the oldest query of the client with the most queries. Returns false when the asking client would then have as
-   * many queries itself.
+   * Ends the oldest query of the client with the most queries. Returns false and ends nothing unless that client has at
+   * least two queries more than the asking one.
    */
   #makeRoom(client: string): boolean {
     const [most, queries] = [...this.#queries].reduce((left, right) => (right[1].size > left[1].size ? right : left))

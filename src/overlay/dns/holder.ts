@@ -48,7 +48,7 @@ export class SocketHolder {
    * `drop` for unknown names.
    */
   async adopt(): Promise<ReadonlyMap<string, HeldSockets>> {
-    const holder = this.#written()
+    const holder = this.#storedIdentity()
     if (holder === undefined || !isAlive(holder)) return new Map()
     this.#holder = holder
     try {
@@ -62,11 +62,8 @@ export class SocketHolder {
     }
   }
 
-  /**
-   * Returns the stored identity of a holder. An incomplete file belongs to a holder that has exited, because it was
-   * never confirmed.
-   */
-  #written(): ProcessIdentity | undefined {
+  /** Returns undefined for a missing or incomplete file. Its holder was never confirmed, so it has exited. */
+  #storedIdentity(): ProcessIdentity | undefined {
     try {
       return JSON.parse(readFileSync(this.#file, 'utf8')) as ProcessIdentity
     } catch {

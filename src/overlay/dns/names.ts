@@ -19,7 +19,7 @@ export interface NameEntry {
 
 interface NetworkNames {
   readonly name: string
-  /** The addresses are of both families, except those that `partnerOf` returns. */
+  /** Entries by name, with IPv4 and IPv6 addresses. The IPv6 addresses that `partnerOf` computes are not stored. */
   readonly entries: Map<string, Omit<NameEntry, 'addresses6'>>
   /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
   readonly partnerOf: (address: string) => string | undefined
@@ -30,7 +30,7 @@ interface NetworkNames {
 /** The names on all networks of this node, for one version of the model. */
 export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
-  readonly #single = new Set<string>()
+  readonly #allNames = new Set<string>()
 
   constructor(model: Model) {
     for (const network of [...model.networks, ...(model.cluster?.networks ?? [])]) {
@@ -46,7 +46,7 @@ export class NameTable {
     }
     for (const sandbox of model.sandboxes) this.#addSandbox(model, sandbox)
     this.#addCluster(model)
-    for (const network of this.#networks.values()) for (const name of network.entries.keys()) this.#single.add(name)
+    for (const network of this.#networks.values()) for (const name of network.entries.keys()) this.#allNames.add(name)
   }
 
   #put(networkId: string, names: readonly string[], addresses: readonly string[], ttlS: number): void {
@@ -62,7 +62,7 @@ export class NameTable {
     }
   }
 
-  #point(networkId: string, address: string, name: string): void {
+  #putPointer(networkId: string, address: string, name: string): void {
     const network = this.#networks.get(networkId)
     for (const each of [address, network?.partnerOf(address)]) {
       if (network !== undefined && each !== undefined && !network.pointers.has(each)) network.pointers.set(each, name)
@@ -79,7 +79,7 @@ export class NameTable {
       }
       const addresses = endpoint.driver === 'overlay' ? [endpoint.address] : endpointAddresses(endpoint)
       this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), addresses, BRIEF_TTL_S)
-      for (const address of addresses) this.#point(endpoint.networkId, address, sandbox.containerName)
+      for (const address of addresses) this.#putPointer(endpoint.networkId, address, sandbox.containerName)
     }
   }
 
@@ -92,7 +92,7 @@ export class NameTable {
       const names = [service.name, ...service.aliases]
       if (service.mode === 'vip' && service.virtualAddress !== undefined) {
         this.#put(service.networkId, names, [service.virtualAddress], STABLE_TTL_S)
-        this.#point(service.networkId, service.virtualAddress, service.name)
+        this.#putPointer(service.networkId, service.virtualAddress, service.name)
       } else this.#put(service.networkId, names, tasks, BRIEF_TTL_S)
       this.#put(
         service.networkId,
@@ -106,7 +106,7 @@ export class NameTable {
       const address = addressPart(endpoint.address)
       const own = endpoint.serviceId === '' ? [endpoint.name, ...endpoint.aliases] : [endpoint.name]
       this.#put(endpoint.networkId, own, [address], BRIEF_TTL_S)
-      this.#point(endpoint.networkId, address, endpoint.name)
+      this.#putPointer(endpoint.networkId, address, endpoint.name)
     }
   }
 
@@ -161,13 +161,13 @@ export class NameTable {
    */
   isPrivate(asked: string): boolean {
     const name = asked.toLowerCase()
-    if (name.startsWith('tasks.') && this.#single.has(name)) return true
-    if (!name.includes('.')) return this.#single.has(name)
+    if (name.startsWith('tasks.') && this.#allNames.has(name)) return true
+    if (!name.includes('.')) return this.#allNames.has(name)
     for (const network of this.#networks.values()) {
       if (
         !network.name.includes('.') &&
         name.endsWith(`.${network.name}`) &&
-        this.#single.has(name.slice(0, -network.name.length - 1))
+        this.#allNames.has(name.slice(0, -network.name.length - 1))
       )
         return true
     }

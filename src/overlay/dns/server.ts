@@ -2,7 +2,7 @@
  * Serves DNS at 127.0.0.11 in the network namespaces of containers. One object serves two sockets for each sandbox.
  *
  * The kernel thread creates the sockets in the namespaces. An open socket keeps its namespace alive, so `detach` must
- * be called before a namespace is removed. Malformed packets are dropped and counted.
+ * be called before a namespace is removed. Malformed packets are dropped.
  */
 import { once } from 'node:events'
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
@@ -33,22 +33,16 @@ export class DnsServer {
   readonly #source: DnsSource
   readonly #logger: Logger
   readonly #forwarder: Forwarder
-  readonly #sites = new Map<
+  readonly #sockets = new Map<
     string,
     { readonly udp: UdpSocket; readonly tcp: Server; readonly connections: Set<TcpSocket> }
   >()
   #turn = 0
-  #malformed = 0
 
   constructor(options: { readonly source: DnsSource; readonly clock: Clock; readonly logger: Logger }) {
     this.#source = options.source
     this.#logger = options.logger
     this.#forwarder = new Forwarder(options.clock)
-  }
-
-  /** Number of packets that were not valid queries. */
-  get malformed(): number {
-    return this.#malformed
   }
 
   /**
@@ -65,7 +59,7 @@ export class DnsServer {
       if (peer.port === 0) return
       void this.#answer(containerId, message, 'udp', (answer) => {
         // The sockets may have been closed while the query was running.
-        if (this.#sites.get(containerId)?.udp === udp) udp.send(answer, peer.port, peer.address, () => undefined)
+        if (this.#sockets.get(containerId)?.udp === udp) udp.send(answer, peer.port, peer.address, () => undefined)
       })
     })
     udp.on('error', (error) => this.#logger.warn({ error, container: containerId }, 'error on a DNS socket'))
@@ -83,21 +77,21 @@ export class DnsServer {
     udp.unref()
     tcp.unref()
     this.detach(containerId)
-    this.#sites.set(containerId, { udp, tcp, connections })
+    this.#sockets.set(containerId, { udp, tcp, connections })
   }
 
   /** Closes the sockets of a container. */
   detach(containerId: string): void {
-    const site = this.#sites.get(containerId)
-    if (site === undefined) return
-    this.#sites.delete(containerId)
-    site.udp.close()
-    site.tcp.close()
-    for (const socket of site.connections) socket.destroy()
+    const sockets = this.#sockets.get(containerId)
+    if (sockets === undefined) return
+    this.#sockets.delete(containerId)
+    sockets.udp.close()
+    sockets.tcp.close()
+    for (const socket of sockets.connections) socket.destroy()
   }
 
   close(): void {
-    for (const containerId of [...this.#sites.keys()]) this.detach(containerId)
+    for (const containerId of [...this.#sockets.keys()]) this.detach(containerId)
   }
 
   #accept(containerId: string, socket: TcpSocket, connections: Set<TcpSocket>): void {
@@ -137,7 +131,6 @@ export class DnsServer {
     try {
       const sandbox = this.#source.sandbox(containerId)
       const query = parseQuery(message)
-      if (query === undefined) this.#malformed += 1
       if (sandbox === undefined || query === undefined) return
       const answer = answerLocally(query, this.#source.names(), sandbox, {
         next: () => (this.#turn = (this.#turn + 1) % 65_536),
@@ -167,12 +160,12 @@ function drainedOrClosed(socket: TcpSocket): Promise<void> {
 
 /** Calls `open` and resolves when the socket listens. Rejects with the socket's error. */
 async function opened(socket: UdpSocket | Server, open: () => void): Promise<void> {
-  const given = new AbortController()
-  const listening = once(socket, 'listening', { signal: given.signal })
+  const failed = new AbortController()
+  const listening = once(socket, 'listening', { signal: failed.signal })
   try {
     open()
   } catch (thrown) {
-    given.abort(thrown)
+    failed.abort(thrown)
   }
   await listening
 }

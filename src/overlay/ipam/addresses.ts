@@ -10,8 +10,6 @@ export interface AddressSpaceOptions {
   readonly range?: Cidr
   /** Addresses that are in use from the start: gateways, auxiliary addresses and assigned ones. */
   readonly used?: Iterable<string>
-  /** Addresses that were released earlier, least recently first (`freed()` of an earlier instance). */
-  readonly freed?: Iterable<string>
 }
 
 export type TakeResult = 'taken' | 'in-use' | 'outside'
@@ -41,23 +39,11 @@ export class AddressSpace {
     this.#last = Math.min(lastAddress(range), lastAddress(options.subnet) - trim)
     this.#cursor = this.#first
     for (const text of options.used ?? []) this.take(text)
-    for (const text of options.freed ?? []) {
-      const address = parseAddress(text)
-      if (address !== undefined && containsAddress(this.#subnet, address) && !this.#used.has(address))
-        this.#freed.add(address)
-    }
     this.#cursor = this.#afterHighest(this.#used)
   }
 
   get subnet(): Cidr {
     return this.#subnet
-  }
-
-  /** Number of addresses that `allocate` can still assign. */
-  get free(): number {
-    let usedInRange = 0
-    for (const address of this.#used) if (this.#inRange(address)) usedInRange += 1
-    return Math.max(0, this.#last - this.#first + 1 - usedInRange)
   }
 
   /** Returns the next address, or undefined when the range is full. */
@@ -70,9 +56,10 @@ export class AddressSpace {
   }
 
   /**
-   * Continues a space whose addresses were taken one by one. New addresses then start after all used and released ones.
+   * Restores the order of released addresses after `take` has restored the used ones. New addresses then start after
+   * all used and released ones.
    *
-   * @param freed released addresses, least recently first
+   * @param freed released addresses, least recently released first
    */
   resume(freed: Iterable<string>): void {
     for (const text of freed) {
@@ -113,19 +100,9 @@ export class AddressSpace {
     return address !== undefined && containsAddress(this.#subnet, address) && !this.#used.has(address)
   }
 
-  has(text: string): boolean {
-    const address = parseAddress(text)
-    return address !== undefined && this.#used.has(address)
-  }
-
   /** Returns the used addresses in ascending order. */
   used(): readonly string[] {
     return [...this.#used].sort((left, right) => left - right).map(formatAddress)
-  }
-
-  /** Returns the released addresses, least recently released first. */
-  freed(): readonly string[] {
-    return [...this.#freed].map(formatAddress)
   }
 
   #inRange(address: number): boolean {

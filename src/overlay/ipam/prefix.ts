@@ -62,7 +62,7 @@ export class Prefix {
     return this.contains(other) || other.contains(this)
   }
 
-  /** Returns the first part with this length that overlaps none of `avoid`. Each step skips one of them. */
+  /** Returns the first subnet of this prefix length that overlaps none of `avoid`. Each step skips one of them. */
   firstFree(length: number, avoid: readonly Prefix[]): Prefix | undefined {
     let part = new Prefix(this.family, this.first, length)
     while (this.contains(part)) {

@@ -35,7 +35,9 @@ export function hostInterfaceName(random: Uint8Array): string {
     .slice(0, 7)}`
 }
 
-/** The largest prime of 40 bits. Two IPv6 addresses have the same remainder only if they are at least this far apart. */
+/**
+ * The largest prime of 40 bits. Two IPv6 addresses get the same MAC address only if they are at least this far apart.
+ */
 const MAC_MODULUS = 2n ** 40n - 87n
 
 /**
@@ -52,7 +54,7 @@ export function macOfAddress(address: string): string {
 
 /**
  * Returns the MAC address of a tunnel device, which sends no packets itself. No container has the same one, because no
- * host address contains 255.255 at this position.
+ * container's address starts with 255.255.
  */
 export function macOfTunnel(vni: number): string {
   const octets = [0x02, 0x42, 0xff, 0xff, (vni >>> 8) & 255, vni & 255]
@@ -64,6 +66,7 @@ export function isOfTunnel(macAddress: string): boolean {
   return macAddress.startsWith('02:42:ff:ff:')
 }
 
+/** Returns the alias of a link: `essaim <owner> <what>`, where `what` is usually the id of a network or endpoint. */
 export function aliasOf(owner: string, what: string): string {
   return `${ALIAS_PREFIX} ${owner} ${what}`
 }

@@ -80,8 +80,8 @@ export function planRemoval(family: Ruleset['family'], table = TABLE): TableChan
 }
 
 interface ElementChanges {
-  readonly gone: readonly RuleCommand[]
-  readonly come: readonly RuleCommand[]
+  readonly deletions: readonly RuleCommand[]
+  readonly additions: readonly RuleCommand[]
 }
 
 /** Cached changes from one state of a set to the next. Many namespaces need the same change. */
@@ -95,13 +95,13 @@ function elementChanges(set: string, before: RuleSetObject | undefined, after: R
   if (known?.after === after) return known.changes
   const old = before?.elements ?? new Map<string, string>()
   const { declaration } = after
-  const unlike = (left: ReadonlyMap<string, string>, right: ReadonlyMap<string, string>): readonly SetElement[] =>
+  const missingIn = (left: ReadonlyMap<string, string>, right: ReadonlyMap<string, string>): readonly SetElement[] =>
     sorted([...left].filter(([key, value]) => right.get(key) !== value))
   const command = (verb: 'add elements' | 'delete elements', elements: readonly SetElement[]): RuleCommand[] =>
     elements.length === 0 ? [] : [{ do: verb, set, declaration, elements }]
   const changes = {
-    gone: command('delete elements', unlike(old, after.elements)),
-    come: command('add elements', unlike(after.elements, old)),
+    deletions: command('delete elements', missingIn(old, after.elements)),
+    additions: command('add elements', missingIn(after.elements, old)),
   }
   if (before !== undefined) elementChangesFrom.set(before, { after, changes })
   return changes
@@ -130,7 +130,7 @@ function differing<T>(
   return sorted(found)
 }
 
-const never = (): boolean => false
+const neverSame = (): boolean => false
 
 /** Returns true when a hook or declaration has changed. Such a change needs a new table. */
 function needsWhole(before: Ruleset, after: Ruleset): boolean {
@@ -153,16 +153,16 @@ export function planChange(before: Ruleset | undefined, after: Ruleset): TableCh
   if (before === undefined || needsWhole(before, after)) return planWhole(after)
   if (before === after) return undefined
   const opening: RuleCommand[] = []
-  const gone: RuleCommand[] = []
+  const deletions: RuleCommand[] = []
   const rules: RuleCommand[] = []
-  const come: RuleCommand[] = []
+  const additions: RuleCommand[] = []
   const closing: RuleCommand[] = []
-  for (const [set, object] of differing(after.sets, before.sets, never)) {
+  for (const [set, object] of differing(after.sets, before.sets, neverSame)) {
     const old = before.sets.get(set)
     if (old === undefined) opening.push({ do: 'add set', set, kind: object.kind, declaration: object.declaration })
     const changes = elementChanges(set, old, object)
-    gone.push(...changes.gone)
-    come.push(...changes.come)
+    deletions.push(...changes.deletions)
+    additions.push(...changes.additions)
   }
   for (const [chain, object] of differing(after.chains, before.chains, sameRules)) {
     if (before.chains.has(chain)) rules.push({ do: 'flush chain', chain })
@@ -175,7 +175,7 @@ export function planChange(before: Ruleset | undefined, after: Ruleset): TableCh
   for (const [chain] of removed) closing.push({ do: 'delete chain', chain })
   for (const [set, { kind }] of sorted([...before.sets].filter(([name]) => !after.sets.has(name))))
     closing.push({ do: 'delete set', set, kind })
-  const commands = [...opening, ...gone, ...rules, ...come, ...closing]
+  const commands = [...opening, ...deletions, ...rules, ...additions, ...closing]
   return commands.length === 0 ? undefined : { family: after.family, table: after.table, commands }
 }
 

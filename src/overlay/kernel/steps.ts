@@ -105,7 +105,7 @@ export type KernelStep = Tolerant &
         readonly link: string
         readonly address: string
         readonly prefixLength: number
-        /** Fails with EEXIST instead of replacing the address, which would reset the lifetime that DHCP has set. */
+        /** Fails with EEXIST if the address exists. Replacing it would reset the lifetime that DHCP has set. */
         readonly exclusive?: boolean
       }
     | {
@@ -208,7 +208,7 @@ export type KernelStep = Tolerant &
          */
         readonly probeMark?: number
       }
-    /** Makes room in the host's connection table. Returns the id of the container that has lost flows, if any. */
+    /** Makes room in the host's connection table. Returns the id of the container whose flows were deleted, if any. */
     | { readonly do: 'flows.trim'; readonly size: number; readonly owners: ReadonlyMap<string, string> }
     | { readonly do: 'neighbours.enlarge'; readonly entries: number }
     | { readonly do: 'observe'; readonly ns: string; readonly depth: ObservationDepth }

@@ -149,7 +149,7 @@ export function destroyTcpSocket(socket: NetlinkSocket, original: Tuple): boolea
   return ignoringAbsence(() => socket.change(message, 'close a socket'))
 }
 
-/** Returns false when the object did not exist. */
+/** Returns false when the object does not exist, or the kernel does not support the call. */
 function ignoringAbsence(action: () => void): boolean {
   try {
     action()

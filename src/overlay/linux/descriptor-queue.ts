@@ -1,6 +1,6 @@
 /**
  * Stores open files in the queue of a socket pair, as messages with descriptors (unix(7), SCM_RIGHTS) that are never
- * received. A process that keeps both ends of the pair open also keeps these files open. It needs no code for this.
+ * received. A process that keeps both ends of the pair open also keeps these files open, without running any code.
  */
 import koffi from 'koffi'
 import {
@@ -71,7 +71,7 @@ class Message {
   }
 }
 
-function rights(fds: readonly number[]): Buffer {
+function rightsMessage(fds: readonly number[]): Buffer {
   if (fds.length === 0) return Buffer.alloc(0)
   const control = Buffer.alloc(HEADER_BYTES + ((4 * fds.length + 7) & ~7))
   control.writeBigUInt64LE(BigInt(HEADER_BYTES + 4 * fds.length), 0)
@@ -120,8 +120,8 @@ export class DescriptorQueue {
    * @throws `kernel-refused` with errno EAGAIN when the queue is full
    */
   put(parked: Parked): void {
-    const message = new Message(Buffer.from(parked.name), rights(parked.fds))
-    check(libc.sendmsg(this.#in, message.header, MSG_DONTWAIT), `park ${parked.name}`)
+    const message = new Message(Buffer.from(parked.name), rightsMessage(parked.fds))
+    check(libc.sendmsg(this.#in, message.header, MSG_DONTWAIT), `queue the descriptors of ${parked.name}`)
   }
 
   #next(flags: number, descriptors: boolean): Parked | undefined {

@@ -8,7 +8,7 @@ import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type F
 import { familyOf } from './addresses.ts'
 import { AF_INET, libc } from './libc.ts'
 import { openForward } from './host-firewall.ts'
-import { HOME, type Namespaces } from './namespaces.ts'
+import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { openBoundSocket } from './sockets.ts'
 import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from '../kernel/steps.ts'
@@ -33,8 +33,8 @@ const executors: Executors = {
   },
   'link.sub': (spaces, step) =>
     spaces.route(step.ns).addSubinterface({ ...step, namespaceFd: spaces.descriptor(step.peerNs) }),
-  'link.parent': (spaces, step) => spaces.route(HOME).addParent(step.name, step.alias, step.vlan),
-  'link.wireguard': (spaces, step) => spaces.route(HOME).addWireguard(step.name, step.mtu),
+  'link.parent': (spaces, step) => spaces.route(HOST_NAMESPACE).addParent(step.name, step.alias, step.vlan),
+  'link.wireguard': (spaces, step) => spaces.route(HOST_NAMESPACE).addWireguard(step.name, step.mtu),
   'wireguard.check': (spaces) => spaces.withWireguard(() => undefined),
   'wireguard.keys': (spaces, step) =>
     spaces.withWireguard((socket) => socket.setDevice(step.name, step.privateKey, step.port)),
@@ -69,22 +69,22 @@ const executors: Executors = {
   'nft.describe': (spaces, step) => spaces.describeRules(step.ns, step.family, step.table),
   'firewall.open': (spaces, step) =>
     openForward(
-      spaces.tablesThatDropForwarded(HOME).filter((name) => name !== `ip ${TABLE}`),
+      spaces.tablesThatDropForwarded(HOST_NAMESPACE).filter((name) => name !== `ip ${TABLE}`),
       step.bridges,
-      spaces.route(HOME).observe('brief').links,
+      spaces.route(HOST_NAMESPACE).observe('brief').links,
     ),
   'socket.open': (spaces, step) =>
     spaces.within(step.ns, () => openBoundSocket(step.protocol, step.address, step.port)),
-  'socket.close': (_, step) => closed(step.fd),
+  'socket.close': (_, step) => closeDescriptor(step.fd),
   'holder.open': (spaces) => spaces.held.open(),
   'holder.adopt': (spaces, step) => spaces.held.adopt(step.holder),
   'holder.put': (spaces, step) => spaces.held.put(step),
   'holder.drop': (spaces, step) => spaces.held.drop(step.name),
   'holder.close': (spaces) => spaces.held.close(),
   'flows.reset': (spaces, step) => resetFlows(spaces, step),
-  'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOME), step.size, step.owners),
+  'flows.trim': (spaces, step) => trimConnectionTable(spaces.netfilter(HOST_NAMESPACE), step.size, step.owners),
   'neighbours.enlarge': (_, step) => enlargeNeighbourTables(step.entries),
-  observe: (spaces, step) => observed(spaces, step),
+  observe: (spaces, step) => observe(spaces, step),
   'nft.check': (spaces, step) => spaces.checkRules(step.ns),
   'nft.generation': (spaces, step) => spaces.rulesGeneration(step.ns),
   'nft.settle': (spaces, step) => spaces.settleRules(step.ns, step.generation),
@@ -92,7 +92,7 @@ const executors: Executors = {
   close: (spaces) => spaces.close(),
 }
 
-function observed(spaces: Namespaces, step: StepOf<'observe'>): Observation {
+function observe(spaces: Namespaces, step: StepOf<'observe'>): Observation {
   const observation = spaces.route(step.ns).observe(step.depth)
   const link =
     step.depth === 'host'
@@ -104,7 +104,7 @@ function observed(spaces: Namespaces, step: StepOf<'observe'>): Observation {
 }
 
 /** Closes a descriptor that libc has opened. Node's `fs` tracks the descriptors of a worker and would not know it. */
-function closed(fd: number): undefined {
+function closeDescriptor(fd: number): undefined {
   libc.close(fd)
   return undefined
 }
@@ -114,7 +114,7 @@ function closed(fd: number): undefined {
  * opening thread, and finding it is slow when there are many namespaces.
  */
 function writeSysctl(step: StepOf<'sysctl'>): void {
-  // Our own keys are paths already, and may have a dot in the name of an interface. Users' keys start with `net.`.
+  // The plane's own keys are paths already, and an interface name may contain a dot. Users' keys start with `net.`.
   const path = `/proc/sys/${step.key.startsWith('net/') ? step.key : step.key.replaceAll('.', '/')}`
   try {
     const fd = openSync(path, 'r+')
@@ -162,17 +162,17 @@ function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   const netfilter = spaces.netfilter(step.ns)
   const dead = new Set(step.dead)
   const silent = new Set(step.silent)
-  const elsewhere: Flow[] = []
+  const remote: Flow[] = []
   for (const flow of flowsTo(netfilter, new Set([...dead, ...silent, ...step.moved]))) {
     const target = flow.reply.source
     if (flow.original.protocol === IPPROTO_UDP || (!flow.answered && silent.has(target))) deleteFlow(netfilter, flow)
     if (flow.original.protocol !== IPPROTO_TCP || !dead.has(target)) continue
     // Clients on other hosts come through the mesh, which only supports IPv4.
     if (!destroyTcpSocket(spaces.diagnostics(step.ns), flow.original) && familyOf(flow.original.source) === AF_INET)
-      elsewhere.push(flow)
+      remote.push(flow)
   }
   const mark = step.probeMark
-  if (mark !== undefined && elsewhere.length > 0) spaces.within(step.ns, () => probeClients(mark, elsewhere))
+  if (mark !== undefined && remote.length > 0) spaces.within(step.ns, () => probeClients(mark, remote))
 }
 
 function probeClients(mark: number, flows: readonly Flow[]): void {
@@ -185,8 +185,8 @@ function probeClients(mark: number, flows: readonly Flow[]): void {
 }
 
 /**
- * Returns whether the namespace has flows. Listing them is slow, because it reads the table of the whole machine (tens
- * of ms with 262,144 buckets). The counter belongs to the namespace.
+ * Returns whether the namespace has flows, by its own counter. Listing them is slow, because it reads the table of the
+ * whole machine (tens of ms with 262,144 buckets).
  */
 function hasFlows(spaces: Namespaces, ns: string): boolean {
   try {
@@ -245,7 +245,8 @@ export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
       failures.push(failureOf(thrown, group, done.length))
       for (const [index, result] of done.entries()) {
         // The caller does not receive these descriptors, so close them.
-        if (steps[index]?.do === 'socket.open' && typeof result === 'object' && 'fd' in result) closed(result.fd)
+        if (steps[index]?.do === 'socket.open' && typeof result === 'object' && 'fd' in result)
+          closeDescriptor(result.fd)
       }
       done.splice(0, done.length, ...steps.map(() => undefined))
     }
@@ -259,6 +260,6 @@ function attempt(namespaces: Namespaces, step: KernelStep): void {
   try {
     execute(namespaces, step)
   } catch {
-    // The step was not done, or the next audit repairs it.
+    // Either there was nothing to undo, or the next audit repairs the rest.
   }
 }

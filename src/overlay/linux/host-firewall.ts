@@ -49,7 +49,7 @@ export function openForward(
   links: readonly ObservedLink[],
 ): readonly string[] {
   const rules = forwardRules(bridges, links)
-  return [...dropping, ...legacyTablesThatDrop()].filter((table) => !accepts(PROGRAMS[table], rules))
+  return [...dropping, ...legacyTablesThatDrop()].filter((table) => !addRules(PROGRAMS[table], rules))
 }
 
 /**
@@ -58,7 +58,7 @@ export function openForward(
  */
 export function forwardRules(bridges: readonly string[], links: readonly ObservedLink[]): readonly string[] {
   const others = links.filter(
-    ({ name, kind, alias }) => kind === 'bridge' && !alias.startsWith(`${ALIAS_PREFIX} `) && OF_DOCKER.test(name),
+    ({ name, kind, alias }) => kind === 'bridge' && !alias.startsWith(`${ALIAS_PREFIX} `) && DOCKER_BRIDGE.test(name),
   )
   return [
     ...bridges.map((name) => `-A ${CHAIN} -o ${name} -j ACCEPT`),
@@ -67,18 +67,18 @@ export function forwardRules(bridges: readonly string[], links: readonly Observe
   ]
 }
 
-const OF_DOCKER = /^(docker0|docker_gwbridge|br-[0-9a-f]{12})$/
+const DOCKER_BRIDGE = /^(docker0|docker_gwbridge|br-[0-9a-f]{12})$/
 
 /**
  * Adds the rules to a table. Returns false when the table cannot be changed: its program is missing, or it has rules
  * that only nft understands.
  */
-function accepts(program: string | undefined, rules: readonly string[]): boolean {
+function addRules(program: string | undefined, rules: readonly string[]): boolean {
   if (program === undefined) return false
   try {
-    const there = run(program, ['-w', String(WAIT_SECONDS), '-S']).split('\n')
-    const isCalled = there.includes(CALL)
-    const known = there.filter((line) => line.startsWith(`-A ${CHAIN} `))
+    const present = run(program, ['-w', String(WAIT_SECONDS), '-S']).split('\n')
+    const isCalled = present.includes(CALL)
+    const known = present.filter((line) => line.startsWith(`-A ${CHAIN} `))
     if (isCalled && known.join('\n') === rules.join('\n')) return true
     // Declaring the chain creates or empties it. All lines are one transaction.
     const lines = ['*filter', `:${CHAIN} - [0:0]`, ...rules, ...(isCalled ? [] : [CALL]), 'COMMIT', '']

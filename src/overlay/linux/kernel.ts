@@ -14,8 +14,8 @@ import type {
 export interface KernelBatchOptions {
   /** Steps to run in order after a failure. Their own failures are ignored. */
   readonly undo?: readonly KernelStep[]
-  /** Continue after a failure. The first failure is thrown at the end. */
-  readonly carryOn?: boolean
+  /** The first failure is then thrown at the end. */
+  readonly continueAfterFailure?: boolean
 }
 
 interface Waiting {
@@ -44,7 +44,7 @@ export class Kernel {
   async run(steps: readonly KernelStep[], options: KernelBatchOptions = {}): Promise<readonly StepResult[]> {
     if (steps.length === 0) return []
     const answer = await this.#send(
-      options.carryOn === true ? steps.map((step) => [step]) : [steps],
+      options.continueAfterFailure === true ? steps.map((step) => [step]) : [steps],
       options.undo ?? [],
     )
     const [failure] = answer.failures

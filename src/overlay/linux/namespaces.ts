@@ -44,12 +44,12 @@ const OPEN_LIMIT = 1_024
 const RETIRED_LIMIT = 256
 
 /**
- * Maximum number of retries while another program keeps changing rules. After that, its changes cannot be distinguished
- * from those of the plane.
+ * Maximum number of attempts while another program keeps changing rules. After that, the change is made without
+ * checking the generation, and the next check reports the rules as changed.
  */
 const GENERATION_TRIES = 5
 
-/** Errors for a table with an owner on kernels before 6.9 and before 5.12. */
+/** Errors of kernels that do not know the table flags `persist` (Linux 6.9) or `owner` (Linux 5.12). */
 const UNKNOWN_FLAG: readonly string[] = ['EOPNOTSUPP', 'EINVAL']
 
 /** `untouched`: there was never a transaction. `same`: there was none since the plane's last one. */
@@ -59,7 +59,7 @@ export type RulesState = 'untouched' | 'same' | 'changed'
 const FIRST_GENERATION = 1
 
 /** The namespace in which the thread has started. */
-export const HOME = ''
+export const HOST_NAMESPACE = ''
 
 class Entry {
   readonly fd: number
@@ -81,7 +81,7 @@ class Entry {
 }
 
 export class Namespaces {
-  readonly #home = new Entry('/proc/thread-self/ns/net')
+  readonly #host = new Entry('/proc/thread-self/ns/net')
   /**
    * Netfilter sockets that wait to be closed. Closing one waits for an RCU grace period (15 to 30 ms) while the kernel
    * frees removed rules. Closing many together waits only once.
@@ -102,7 +102,7 @@ export class Namespaces {
   readonly #used = new Set<RouteSocket>()
 
   #entry(path: string): Entry {
-    if (path === HOME) return this.#home
+    if (path === HOST_NAMESPACE) return this.#host
     let entry = this.#open.get(path)
     if (entry) this.#open.delete(path)
     else entry = new Entry(path)
@@ -129,7 +129,7 @@ export class Namespaces {
 
   /** Runs `action` in the namespace. */
   within<T>(path: string, action: () => T): T {
-    if (path === HOME) return action()
+    if (path === HOST_NAMESPACE) return action()
     return this.#enter(this.#entry(path).fd, action)
   }
 
@@ -138,7 +138,7 @@ export class Namespaces {
     try {
       return action()
     } finally {
-      if (libc.setns(this.#home.fd, CLONE_NEWNET) < 0) process.abort()
+      if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
     }
   }
 
@@ -224,7 +224,7 @@ export class Namespaces {
       runTransaction(socket, [planFresh(ruleset)])
       return describeTable(socket, FAMILY_NUMBERS[ruleset.family], ruleset.table).join('\n')
     } finally {
-      if (libc.setns(this.#home.fd, CLONE_NEWNET) < 0) process.abort()
+      if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
     }
   }
 
@@ -242,7 +242,7 @@ export class Namespaces {
    * the generation.
    */
   checkRules(path: string): RulesState {
-    if (path === HOME && this.#owning) return 'same'
+    if (path === HOST_NAMESPACE && this.#owning) return 'same'
     const generation = rulesGeneration(this.netfilter(path))
     if (this.#generations.get(path) === generation) return 'same'
     return generation <= FIRST_GENERATION ? 'untouched' : 'changed'
@@ -266,7 +266,7 @@ export class Namespaces {
       try {
         check(libc.mount('/proc/thread-self/ns/net', path, null, MS_BIND, null), `pin a network namespace at ${path}`)
       } finally {
-        if (libc.setns(this.#home.fd, CLONE_NEWNET) < 0) process.abort()
+        if (libc.setns(this.#host.fd, CLONE_NEWNET) < 0) process.abort()
       }
     } catch (thrown) {
       rmSync(path, { force: true })
@@ -302,7 +302,7 @@ export class Namespaces {
   close(): void {
     for (const path of [...this.#open.keys()]) this.forget(path)
     this.closeRetired()
-    this.#home.close()?.close()
+    this.#host.close()?.close()
     this.#owning = false
   }
 

@@ -119,7 +119,7 @@ export class RouteSocket {
     if (index !== 0) return index
     const message = linkMessage(RTM_GETLINK, 0, 0).attrString(IFLA_IFNAME, name)
     try {
-      this.#socket.query(endAfterAnswer(message), `look up ${name}`, (type, payload) => {
+      this.#socket.query(withAcknowledgement(message), `look up ${name}`, (type, payload) => {
         if (type === RTM_NEWLINK) index = payload.readInt32LE(4)
       })
     } catch {
@@ -491,7 +491,7 @@ export class RouteSocket {
 }
 
 /** Requests an acknowledgement, because a single answer has no end mark. */
-function endAfterAnswer(message: MessageWriter): MessageWriter {
+function withAcknowledgement(message: MessageWriter): MessageWriter {
   return message.addFlags(NLM_F_ACK)
 }
 

@@ -8,7 +8,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { deleteFlow, visitFlows, type Flow } from './conntrack.ts'
 import type { NetlinkSocket } from './netlink.ts'
 
-/** Shares of the connection table. A crowded table is trimmed to `TRIMMED`. Every container may keep `GUARANTEED`. */
+/** Fractions of the connection table. Above `CROWDED`, it is trimmed to `TRIMMED`. A container keeps `GUARANTEED`. */
 const CROWDED = 0.9
 const TRIMMED = 0.75
 const GUARANTEED = 0.125
@@ -27,7 +27,7 @@ export function enlargeNeighbourTables(entries: number): void {
     }
 }
 
-/** Returns the maximum number of tracked connections. For the kernel, 0 means that there is none. */
+/** Returns the maximum number of tracked connections. The kernel's value 0 means no limit. */
 export const connectionTableSize = (): number => numberIn('/proc/sys/net/netfilter/nf_conntrack_max') || Infinity
 
 export const isConnectionTableCrowded = (size: number): boolean =>
@@ -38,7 +38,7 @@ export const isConnectionTableCrowded = (size: number): boolean =>
  * connections, then the ones that have been idle longest.
  *
  * @param owners container ids by address
- * @returns the id of that container; undefined when no container is the reason for the crowded table
+ * @returns the id of that container; undefined when no container has caused the crowded table
  */
 export function trimConnectionTable(
   socket: NetlinkSocket,

@@ -135,7 +135,7 @@ function holdsRange(address: string, { range = '' }: BridgeAddressing): boolean 
   return range === '' || (inner !== undefined && Prefix.parse(address)?.contains(inner) === true)
 }
 
-/** Chooses among the addresses of the user's bridge. */
+/** Returns the address of the user's bridge that fits the settings. Refuses a `--bip` that the bridge does not have. */
 function externalAddress(asked: BridgeAddressing, family: Family, own: readonly string[]): string | undefined {
   if (!asked.address) return own.find((address) => holdsRange(address, asked)) ?? own[0]
   if (own.length === 0 || own.includes(asked.address)) return asked.address
@@ -166,7 +166,7 @@ function planSubnet(
   if (address !== undefined && !holdsRange(address, asked)) {
     throw failedPrecondition(
       'fixed-cidr-invalid',
-      `invalid ${FLAGS[family].range} ${asked.range ?? ''}: it is no part of the default bridge's subnet ${address}`,
+      `invalid ${FLAGS[family].range} ${asked.range ?? ''}: it is not inside the default bridge's subnet ${address}`,
     )
   }
   const subnet = address ?? (asked.range || freeSubnet('bridge', family, context))

@@ -50,8 +50,8 @@ export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['pee
 }
 
 /**
- * Returns the overlays that this node needs: those of its containers, and the ingress network. The managers assign that
- * one only while there are published ports or HTTP routes.
+ * Returns the overlays that this node needs: those of its containers, and the ingress network. The managers assign the
+ * ingress network only while there are published ports or HTTP routes.
  */
 export function overlaysInUse(model: Model): readonly NetworkDefinition[] {
   const { cluster } = model
@@ -205,8 +205,8 @@ interface RemoteEntries {
 const remoteEntriesOf = new WeakMap<ClusterNetworkState, Map<string, RemoteEntries>>()
 
 /**
- * Returns the entries for endpoints on other nodes. Each needs three. On the ingress network, the other nodes' gateways
- * need them, too.
+ * Returns the entries for endpoints on other nodes: two forwarding entries and a neighbour each. On the ingress
+ * network, the other nodes' gateways need them, too.
  */
 function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition, bridge: string): RemoteEntries {
   const known = remoteEntriesOf.get(cluster)
@@ -312,9 +312,9 @@ export function hostRulesInput(model: Model): HostRulesInput {
       }
     }
     const ingress = sandbox.endpoints.find((endpoint) => endpoint.ingress)
-    const home = gatewayEndpoint(sandbox.endpoints)
+    const gateway = gatewayEndpoint(sandbox.endpoints)
     if (ingress === undefined) continue
-    if (home !== undefined) selfPairs.push([home.address, ingress.address])
+    if (gateway !== undefined) selfPairs.push([gateway.address, ingress.address])
     else selfPairs.push([ingress.address, ingress.address])
   }
   return {
@@ -377,7 +377,7 @@ const endpointsApart = (model: Model): readonly EndpointRecord[] =>
     .flatMap((sandbox) => sandbox.endpoints)
     .filter((endpoint) => isApart(networkOf(model, endpoint.networkId)))
 
-/** Returns the other nodes' VXLAN addresses. A node reports its own, and a set with an invalid one could not be loaded. */
+/** Returns the other nodes' VXLAN addresses. Each node reports its own, and one invalid address would break the set. */
 const otherVteps = (cluster: ClusterNetworkState | undefined): readonly string[] =>
   (cluster?.peers ?? [])
     .filter((peer) => peer.nodeId !== cluster?.nodeId && isIpv4Text(peer.vtepAddress))

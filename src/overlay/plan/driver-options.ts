@@ -54,7 +54,11 @@ const RULES: Readonly<Record<string, Rule>> = {
   ipvlan_mode: oneOf(['l2', 'l3', 'l3s']),
 }
 
-/** As in Docker, unknown options are kept and have no effect. @throws invalid-argument `network-option-invalid` */
+/**
+ * Validates the known options. As in Docker, unknown ones are kept and have no effect.
+ *
+ * @throws invalid-argument `network-option-invalid`
+ */
 export function checkDriverOptions(network: Network): void {
   for (const [name, [allowed, accepts]] of Object.entries(RULES)) {
     const value = network.options[name]

@@ -45,7 +45,7 @@ export function wireguardPlan(model: Model, overlays: readonly NetworkDefinition
     cluster.endpoints.filter((endpoint) => encrypted.has(endpoint.networkId)).map((endpoint) => endpoint.nodeId),
   )
   const isIngress = overlays.some((network) => network.ingress && encrypted.has(network.id))
-  const peers = withoutRivals(
+  const peers = withoutFalseClaims(
     cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && (isIngress || nodes.has(peer.nodeId))),
     nodes,
   )
@@ -65,10 +65,11 @@ export function wireguardPlan(model: Model, overlays: readonly NetworkDefinition
 }
 
 /**
- * Leaves out the peers that claim the address of a node with endpoints, but have another key. WireGuard gives an address
- * to the key that claimed it last, and follows that key to any machine. So a hostile node could read the other's packets.
+ * Leaves out the peers that claim the address of a node with endpoints, but have another key. WireGuard routes an
+ * address to the key that claimed it last, on whichever machine that key is. A hostile node could otherwise read the
+ * packets for the real one.
  */
-function withoutRivals(peers: readonly Peer[], withEndpoints: ReadonlySet<string>): readonly Peer[] {
+function withoutFalseClaims(peers: readonly Peer[], withEndpoints: ReadonlySet<string>): readonly Peer[] {
   const holders = Map.groupBy(
     peers.filter(({ nodeId }) => withEndpoints.has(nodeId)),
     ({ vtepAddress }) => vtepAddress,

@@ -100,8 +100,8 @@ function addressOf(cidr: string): { address: string; prefixLength: number } {
 }
 
 /**
- * Returns the steps for the user's own bridge. They only add what is missing. The bridge may not exist yet after a boot,
- * which must not keep the other networks from working.
+ * Returns the steps for the user's own bridge. They only add what is missing. The bridge may not exist yet after a
+ * boot. The other networks must still work then.
  */
 function externalBridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
   const steps: KernelStep[] = []
@@ -299,9 +299,9 @@ export function planLinks(
     const next = after.tunnels.get(name)
     return next === undefined || !sameTunnel(tunnel, next)
   })
-  const dead = new Set<string>(removedTunnels.map(([name]) => name))
-  for (const name of before.bridges.keys()) if (!after.bridges.has(name)) dead.add(name)
-  for (const name of before.ports.keys()) if (!after.ports.has(name)) dead.add(name)
+  const removedLinks = new Set<string>(removedTunnels.map(([name]) => name))
+  for (const name of before.bridges.keys()) if (!after.bridges.has(name)) removedLinks.add(name)
+  for (const name of before.ports.keys()) if (!after.ports.has(name)) removedLinks.add(name)
   const removals: KernelStep[] = []
   const remove = (name: string): void => {
     removals.push({ do: 'link.delete', ns: NS, name, tolerate: GONE })
@@ -324,14 +324,14 @@ export function planLinks(
   return {
     removals,
     links,
-    entries: entryAdditions(before, after, dead),
-    retractions: entryRemovals(before, after, dead),
+    entries: entryAdditions(before, after, removedLinks),
+    retractions: entryRemovals(before, after, removedLinks),
   }
 }
 
-function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
+function entryRemovals(before: HostLinks, after: HostLinks, removedLinks: ReadonlySet<string>): KernelStep[] {
   const steps: KernelStep[] = []
-  const linkRemains = ({ link }: Forward): boolean => !dead.has(link)
+  const linkRemains = ({ link }: Forward): boolean => !removedLinks.has(link)
   for (const forward of before.forwards.difference(after.forwards).filter(linkRemains))
     steps.push({ do: 'forward.bridge.delete', ns: NS, ...forward, tolerate: GONE })
   for (const forward of before.tunnelForwards.difference(after.tunnelForwards).filter(linkRemains))
@@ -349,10 +349,10 @@ function entryRemovals(before: HostLinks, after: HostLinks, dead: ReadonlySet<st
 }
 
 /** Returns the steps that add entries. All entries of a newly created link are written. */
-function entryAdditions(before: HostLinks, after: HostLinks, dead: ReadonlySet<string>): KernelStep[] {
+function entryAdditions(before: HostLinks, after: HostLinks, removedLinks: ReadonlySet<string>): KernelStep[] {
   const steps: KernelStep[] = []
   const added = <T extends Forward, K extends keyof T>(wanted: RecordSet<T, K>, old: RecordSet<T, K>): T[] =>
-    wanted.difference(dead.size === 0 ? old : old.filter(({ link }) => !dead.has(link)))
+    wanted.difference(removedLinks.size === 0 ? old : old.filter(({ link }) => !removedLinks.has(link)))
   for (const forward of added(after.forwards, before.forwards)) {
     // The port's namespace may have been removed in the meantime. The next audit handles that, and the other entries
     // must still be written.

@@ -24,9 +24,9 @@ export interface LocalContext extends SubnetContext {
  */
 export function planLocalNetwork(request: NetworkRequest, context: LocalContext): NetworkRequest {
   checkName(request, context)
-  if (request.configOnly === true) return configuration(request)
+  if (request.configOnly === true) return checkedConfiguration(request)
   if (request.ipv4 === false && !request.ipv6) throw invalidArgument('no-family', 'IPv4 or IPv6 must be enabled')
-  // Both the addresses and the interfaces are then a matter of the plugins.
+  // The plugins then provide both the addresses and the interfaces.
   if (request.driver === 'plugin' && request.ipam !== undefined) return request
   if (request.driver !== 'plugin') checkDriverOptions(request)
   const network = withHostLink(request, context)
@@ -106,8 +106,8 @@ function subnetsOfBridge(
   )
 }
 
-/** Does not check the settings. Errors are reported when a network is created from this configuration. */
-function configuration(request: NetworkRequest): NetworkRequest {
+/** Checks the flags of a `--config-only` network. Its settings are checked when a network is created from it. */
+function checkedConfiguration(request: NetworkRequest): NetworkRequest {
   if (request.internal || request.attachable || request.ingress) {
     throw permissionDenied(
       'config-only-flags',
@@ -186,7 +186,11 @@ function withBridge(request: NetworkRequest, { existing, host }: LocalContext): 
   return link === undefined ? request : onExternalBridge(request, link)
 }
 
-/** Puts a network on the user's own bridge. @throws invalid-argument `bridge-unusable` */
+/**
+ * Puts a network on the user's own bridge.
+ *
+ * @throws invalid-argument `bridge-unusable`
+ */
 export function onExternalBridge(request: NetworkRequest, link: ObservedLink): NetworkRequest {
   if (link.kind !== 'bridge')
     throw invalidArgument('bridge-unusable', `existing interface ${link.name} is not a bridge`)

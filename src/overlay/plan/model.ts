@@ -15,11 +15,11 @@ import type { RecordSet } from './record-set.ts'
 export const WIREGUARD_OVERHEAD = 80
 
 /** Values that disable encryption. All others enable it, including an empty one. */
-const NO: readonly string[] = ['false', 'False', 'FALSE', 'f', 'F', '0']
+const FALSE_VALUES: readonly string[] = ['false', 'False', 'FALSE', 'f', 'F', '0']
 
 export function isEncrypted(network: Pick<NetworkDefinition, 'driver' | 'options'>): boolean {
   const { encrypted } = network.options
-  return network.driver === 'overlay' && encrypted !== undefined && !NO.includes(encrypted)
+  return network.driver === 'overlay' && encrypted !== undefined && !FALSE_VALUES.includes(encrypted)
 }
 
 /** An endpoint with the data that is needed to remove it. */
@@ -101,14 +101,15 @@ export interface Model {
 }
 
 /**
- * Names of the links that the host had when the plane found forwarding disabled. The plane enables it for containers.
- * That must not make the host a router between its own networks, such as a public and a private one.
+ * Names of the links that the host had when the plane found forwarding disabled. The plane enables forwarding for
+ * containers. That must not make the host a router between its own networks, such as a public and a private one.
  */
 export type UnroutedLinks = Readonly<Record<'ip' | 'ip6', readonly string[]>>
 
 /**
- * Returns the size of the table from which a container's limit of neighbours follows. Returns undefined for a container
- * without a limit. A router could delete the rules, and with ipvlan each destination can be its own next hop.
+ * Returns the table size from which a container's neighbour limit is computed, or undefined for no limit. Containers
+ * with CAP_NET_ADMIN have none, because they could delete the rules. Neither have those on ipvlan, where each
+ * destination can be its own next hop.
  */
 export function neighbourLimitOf(model: Model, sandbox: SandboxRecord, family: 'ip' | 'ip6'): number | undefined {
   const endpoints = sandbox.endpoints.filter((endpoint) => family === 'ip' || endpoint.ipv6 !== undefined)

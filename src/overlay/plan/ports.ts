@@ -39,14 +39,14 @@ function rulesPort(model: Model, sandbox: SandboxRecord, endpoint: EndpointRecor
   const { networkId, hostInterface: name, macAddress, driver, ingress } = endpoint
   const isLocal = driver === 'bridge'
   // A reply leaves by the default route, even if the request came from another network.
-  const speaking = isLocal ? sandbox.endpoints : [endpoint]
+  const sources = isLocal ? sandbox.endpoints : [endpoint]
   return {
     name,
     networkId,
     macAddress,
-    addresses: speaking.flatMap((each) => each.address || []),
+    addresses: sources.flatMap((each) => each.address || []),
     addresses6: [
-      ...speaking.flatMap((each) => each.ipv6?.address ?? []),
+      ...sources.flatMap((each) => each.ipv6?.address ?? []),
       ...(isLocal && endpoint.ipv6 !== undefined ? [linkLocalAddress(macAddress)] : []),
     ],
     routes: isLocal && sandbox.routes !== false,

@@ -1,4 +1,4 @@
-/** Decides how clients reach the published ports of a container, and linked containers its exposed ports. */
+/** Decides how clients reach the published ports of a container, and how linked containers reach its exposed ports. */
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
 import { familyOf, type Family } from '../ipam/index.ts'
 import type { DirectAccess } from '../rules/host.ts'
@@ -77,8 +77,9 @@ export interface RelayTarget {
 }
 
 /**
- * Returns where essaimd forwards the clients of an IPv6 socket (ipv6-relay.ts), or undefined to refuse them. A socket that
- * no container has asked for accompanies an IPv4 port, for example of the mesh, and the rules for that port apply.
+ * Returns where essaimd forwards the clients of an IPv6 socket (ipv6-relay.ts), or undefined to refuse them. If no
+ * container has requested the socket, it belongs to an IPv4 port, for example of the mesh. Clients are then sent to
+ * that port on the loopback.
  */
 export function relayTarget(sandboxes: readonly SandboxRecord[], socket: HostPort): RelayTarget | undefined {
   for (const { ports, endpoints } of sandboxes) {

@@ -153,8 +153,8 @@ export function defaultRouteSteps(
     if (now6 !== undefined) steps.push({ do: 'route.add', ns: path, route: route(now6) })
   }
   const ingress = after.find((endpoint) => endpoint.ingress)
-  // A reply needs a default route before its mark can select another table. Other packets get nowhere by this route,
-  // because nothing masquerades them.
+  // A reply needs a default route before its mark can select another table. The host forwards new connections on this
+  // route only for tasks that are on no other network (`e_outgoing` in rules/host.ts).
   if (ingress !== undefined && nodeGateway !== '' && !before.some((endpoint) => endpoint.ingress)) {
     const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC }
     steps.push({ do: 'route.add', ns: path, route })

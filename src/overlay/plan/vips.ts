@@ -12,17 +12,23 @@ interface Vips {
   readonly vips6: readonly RulesVip[]
 }
 
-interface Known {
-  readonly backends: string
+interface VipRules {
+  readonly backends: readonly string[]
   readonly vip: RulesVip
   readonly vip6: RulesVip | undefined
 }
 
-type RulesByVip = RecordSet<{ networkId: string; virtualAddress: string; known: Known }, 'networkId' | 'virtualAddress'>
+type RulesByVip = RecordSet<
+  { networkId: string; virtualAddress: string; known: VipRules },
+  'networkId' | 'virtualAddress'
+>
 
 const NO_VIPS: Vips = { vips: [], vips6: [] }
 
 const byAddress = (left: RulesVip, right: RulesVip): number => (left.address < right.address ? -1 : 1)
+
+const isSameList = (left: readonly string[], right: readonly string[]): boolean =>
+  left.length === right.length && left.every((each, index) => each === right[index])
 
 export class VipTable {
   #cluster: ClusterNetworkState | undefined
@@ -50,13 +56,16 @@ export class VipTable {
     const pairs = new Map(
       cluster.networks.map((network) => [network.id, network.ipv6 ? pairOf(network.subnets) : undefined]),
     )
-    const found = new Map<string, Known[]>()
+    const found = new Map<string, VipRules[]>()
     const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
     for (const { mode, virtualAddress, serviceId, networkId } of cluster.services) {
       if (mode !== 'vip' || virtualAddress === undefined || virtualAddress === '') continue
       const list = backends.get({ networkId, serviceId })?.addresses ?? []
       const before = this.#rules.get({ networkId, virtualAddress })?.known
-      const known = before?.backends === list.join(' ') ? before : balanced(virtualAddress, list, pairs.get(networkId))
+      const known =
+        before !== undefined && isSameList(before.backends, list)
+          ? before
+          : vipRules(virtualAddress, list, pairs.get(networkId))
       rules.add({ networkId, virtualAddress, known })
       const others = found.get(networkId)
       if (others === undefined) found.set(networkId, [known])
@@ -77,12 +86,12 @@ export class VipTable {
   }
 }
 
-function balanced(address: string, backends: readonly string[], pair: SubnetPair | undefined): Known {
+function vipRules(address: string, backends: readonly string[], pair: SubnetPair | undefined): VipRules {
   const vip = { address, chain: { rules: balanceRules(backends) } }
-  if (pair === undefined) return { backends: backends.join(' '), vip, vip6: undefined }
+  if (pair === undefined) return { backends, vip, vip6: undefined }
   const paired = (each: string): string => pairedAddress(pair.subnet, pair.subnet6, each) ?? each
   return {
-    backends: backends.join(' '),
+    backends,
     vip,
     vip6: { address: paired(address), chain: { rules: balanceRules(backends.map(paired)) } },
   }

@@ -94,8 +94,8 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['drop', (rule) => rule.put(x.verdict('drop'))],
   ['jump', (rule) => rule.put(x.verdict('jump', rule.next()))],
   ['goto', (rule) => rule.put(x.verdict('goto', rule.next()))],
-  ['add', (rule) => rule.remember(x.DYNSET.add)],
-  ['update', (rule) => rule.remember(x.DYNSET.update)],
+  ['add', (rule) => rule.addToSet(x.DYNSET.add)],
+  ['update', (rule) => rule.addToSet(x.DYNSET.update)],
   ['limit rate over', (rule) => rule.put(x.overRate(rule.rate()))],
   ['masquerade', (rule) => rule.put(x.masquerade)],
   ['notrack', (rule) => rule.put(x.notrack)],
@@ -126,7 +126,7 @@ class Compiler {
   readonly #expressions: x.Expression[] = []
   readonly #sets: AnonymousSet[] = []
   /** Conditions that are known to hold at the current position. */
-  readonly #holding = new Set<string>()
+  readonly #satisfied = new Set<string>()
 
   constructor(family: RulesFamily, text: string) {
     this.#family = family
@@ -189,7 +189,7 @@ class Compiler {
   }
 
   #condition(): void {
-    const parts = this.#loadedBy('.')
+    const parts = this.#selectors('.')
     const [[words, selector]] = parts
     if (this.#accepts('vmap')) {
       this.put(...loads(parts), x.lookupMap(this.#setName(), 'verdict'))
@@ -203,12 +203,12 @@ class Compiler {
     else if (token.includes('/')) this.#comparePrefix(selector, token, inverted)
     else {
       this.put(...loads(parts), x.compare(selector.type.parse(token), inverted))
-      if (!inverted) this.#holding.add(`${words} ${token}`)
+      if (!inverted) this.#satisfied.add(`${words} ${token}`)
     }
   }
 
   /** Parses one selector, or several with `separator` in between, and adds the conditions that they require. */
-  #loadedBy(separator: string): readonly [readonly [string, Selector], ...(readonly [string, Selector])[]] {
+  #selectors(separator: string): readonly [readonly [string, Selector], ...(readonly [string, Selector])[]] {
     const first = this.#selector()
     const others: (readonly [string, Selector])[] = []
     while (this.#accepts(separator)) others.push(this.#selector())
@@ -217,9 +217,9 @@ class Compiler {
   }
 
   #require(condition: string | undefined): void {
-    if (condition === undefined || this.#holding.has(condition)) return
+    if (condition === undefined || this.#satisfied.has(condition)) return
     this.put(...new Compiler(this.#family, condition).expressions())
-    this.#holding.add(condition)
+    this.#satisfied.add(condition)
   }
 
   #setName(): string {
@@ -267,7 +267,7 @@ class Compiler {
 
   /** Parses `KEY map @name`. The value is loaded into the register that the expression reads. */
   putFromMap(expression: x.Expression): void {
-    const parts = this.#loadedBy('.')
+    const parts = this.#selectors('.')
     this.#expect('map')
     this.put(...loads(parts), x.lookupMap(this.#setName(), 'value'), expression)
   }
@@ -283,13 +283,13 @@ class Compiler {
   }
 
   /** Parses `@name { KEY }` or `@name { KEY limit rate over RATE }`. */
-  remember(operation: number): void {
+  addToSet(operation: number): void {
     const set = this.#setName()
     this.#expect('{')
-    const parts = this.#loadedBy('.')
+    const parts = this.#selectors('.')
     const rate = this.#accepts('limit rate over') ? this.rate() : undefined
     this.#expect('}')
-    this.put(...loads(parts), x.remember(operation, set, rate))
+    this.put(...loads(parts), x.addToSet(operation, set, rate))
   }
 
   get #address(): DataType {
@@ -342,9 +342,13 @@ function loads(parts: readonly (readonly [string, Selector])[]): readonly x.Expr
   })
 }
 
-/** Maximum number of cached rules. Most rules are the same in every namespace. The cache is cleared when it is full. */
-const REMEMBERED = 2_048
-const remembered = new Map<string, CompiledRule>()
+/** Maximum number of cached rules per family. Most rules are the same in every namespace. A full cache is cleared. */
+const CACHE_LIMIT = 2_048
+const caches: Readonly<Record<RulesFamily, Map<string, CompiledRule>>> = {
+  ip: new Map(),
+  ip6: new Map(),
+  bridge: new Map(),
+}
 
 /**
  * Compiles a rule, or returns it from the cache.
@@ -352,11 +356,11 @@ const remembered = new Map<string, CompiledRule>()
  * @throws AssertionError for a rule with an unknown word
  */
 export function compileRule(family: RulesFamily, text: string): CompiledRule {
-  const key = `${family} ${text}`
-  const known = remembered.get(key)
+  const cache = caches[family]
+  const known = cache.get(text)
   if (known !== undefined) return known
   const compiled = new Compiler(family, text).compile()
-  if (remembered.size >= REMEMBERED) remembered.clear()
-  remembered.set(key, compiled)
+  if (cache.size >= CACHE_LIMIT) cache.clear()
+  cache.set(text, compiled)
   return compiled
 }

@@ -183,7 +183,7 @@ export const overRate = (rate: Rate): Expression => expression('limit', (w) => w
 export const DYNSET = { add: 0, update: 1 } as const
 
 /** Puts the register's value into a set. With `rate`, ends the rule unless the packets with this value exceed it. */
-export const remember = (operation: number, set: string, rate: Rate | undefined): Expression =>
+export const addToSet = (operation: number, set: string, rate: Rate | undefined): Expression =>
   expression('dynset', (w) => {
     w.attrString(1, set).attrU32BE(3, operation).attrU32BE(4, registerAt(0))
     if (rate !== undefined) w.nest(7, (inner) => writeExpression(inner, 'limit', (data) => writeRate(data, rate)))

@@ -1,8 +1,8 @@
 /**
  * Changes nftables rules without libnftables: one message to the kernel and one answer per transaction.
  *
- * libnftables reads all tables, chains and sets of the namespace before each transaction. With 100 services, this took
- * nine tenths of the 2 ms for changing one rule. This code computes the messages from the change alone.
+ * libnftables reads all tables, chains and sets of the namespace before each transaction. With 100 services, that is
+ * nine tenths of the 2 ms that it needs to change one rule. This code computes the messages from the change alone.
  */
 import { EssaimError } from '../../../base/errors.ts'
 import type { TableChange } from '../../kernel/ruleset.ts'
@@ -27,7 +27,7 @@ export interface TransactionOptions {
 }
 
 function transactionOf(changes: readonly TableChange[], owned: boolean): Transaction {
-  // These are changes of the host's tables, which no other namespace uses.
+  // Only the host's tables are owned. No other namespace gets their changes, so caching would not help.
   if (owned) return encodeTransaction(changes, true)
   const known = encoded.get(changes)
   if (known !== undefined) return known

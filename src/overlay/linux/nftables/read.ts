@@ -114,7 +114,7 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
     // The elements of a dynamic set change with the traffic.
     if (((set.get(NFTA_SET_FLAGS)?.readUInt32BE(0) ?? 0) & NFT_SET_DYNAMIC) === 0) sets.push(name)
     lines.push(
-      `set ${lastingName(name)} ${[NFTA_SET_FLAGS, NFTA_SET_KEY_LEN, NFTA_SET_DATA_LEN].map((each) => hexOf(set.get(each))).join(' ')}`,
+      `set ${stableName(name)} ${[NFTA_SET_FLAGS, NFTA_SET_KEY_LEN, NFTA_SET_DATA_LEN].map((each) => hexOf(set.get(each))).join(' ')}`,
     )
   })
   lines.push(...sets.flatMap((set) => elementLines(socket, family, table, set)))
@@ -138,12 +138,13 @@ function elementLines(socket: NetlinkSocket, family: number, table: string, set:
   socket.query(message, `list ${set}`, (type, payload) => {
     if (type !== messageType(NFT_MSG_NEWSETELEM)) return
     for (const element of parseList(attributesOf(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)))
-      lines.push(`element ${lastingName(set)} ${hexOf(element)}`)
+      lines.push(`element ${stableName(set)} ${hexOf(element)}`)
   })
   return lines
 }
 
-const lastingName = (set: string): string => set.replace(/^__(set|map)\d+$/, '__$1')
+/** Removes the number from the name of an anonymous set. */
+const stableName = (set: string): string => set.replace(/^__(set|map)\d+$/, '__$1')
 
 const hexOf = (data: Buffer | undefined): string => data?.toString('hex') ?? '-'
 
@@ -153,7 +154,7 @@ function expressionText(expression: Buffer): string {
   const data = attributes.get(NFTA_EXPR_DATA)
   if (name !== 'lookup' || data === undefined) return `${name} ${hexOf(data)}`
   const parts = [...parseAttributes(data)].map(([type, value]) =>
-    type === NFTA_LOOKUP_SET ? lastingName(attributeString(value)) : hexOf(value),
+    type === NFTA_LOOKUP_SET ? stableName(attributeString(value)) : hexOf(value),
   )
   return `${name} ${parts.join(' ')}`
 }

@@ -101,7 +101,7 @@ export interface Transaction {
   readonly commandOf: (sequence: number) => string
 }
 
-interface Place {
+interface SourceCommand {
   readonly name: string
   readonly command: RuleCommand
 }
@@ -109,7 +109,7 @@ interface Place {
 class Batch {
   readonly #writer = new AttributeWriter(BATCH_BYTES)
   /** Commands by sequence number. Numbers 0 and 1 have none: 1 is the start of the batch. */
-  readonly #places: (Place | undefined)[] = [undefined, undefined]
+  readonly #sources: (SourceCommand | undefined)[] = [undefined, undefined]
   #lastStart = 0
   #setId = 0
 
@@ -125,11 +125,11 @@ class Batch {
   }
 
   finish(): Transaction {
-    const last = this.#places.length - 1
+    const last = this.#sources.length - 1
     const flags = this.#writer.written.readUInt16LE(this.#lastStart + 6)
     this.#writer.written.writeUInt16LE(flags | NLM_F_ACK, this.#lastStart + 6)
     this.#message(NFNL_MSG_BATCH_END, 0, last + 1, 0, () => undefined, NFNL_SUBSYS_NFTABLES)
-    return { data: this.#writer.written, last, commandOf: (sequence) => textOf(this.#places[sequence]) }
+    return { data: this.#writer.written, last, commandOf: (sequence) => textOf(this.#sources[sequence]) }
   }
 
   /** Writes one message with its header (netlink(7), nfnetlink). */
@@ -165,7 +165,7 @@ class Batch {
     flags: number,
     fill: (writer: AttributeWriter) => void,
   ): void {
-    const sequence = this.#places.push({ name: `${change.family} ${change.table}`, command }) - 1
+    const sequence = this.#sources.push({ name: `${change.family} ${change.table}`, command }) - 1
     this.#message(messageType(message), flags, sequence, FAMILIES[change.family], (writer) =>
       fill(writer.attrString(NFTA_TABLE, change.table)),
     )
@@ -177,7 +177,8 @@ class Batch {
   }
 }
 
-const textOf = (place: Place | undefined): string => (place === undefined ? '' : commandText(place.name, place.command))
+const textOf = (place: SourceCommand | undefined): string =>
+  place === undefined ? '' : commandText(place.name, place.command)
 
 /**
  * Encodes changes as a batch that the kernel accepts at any generation of the rules.

@@ -170,20 +170,20 @@ function ofExpressions(key: string, value: string | undefined): Declaration {
   const [left, right] = [EXPRESSIONS[key], EXPRESSIONS[value ?? '']]
   if (left === undefined || right === undefined)
     throw new Error(`nftables: no such expression: ${key} : ${value ?? ''}`)
-  const note = (entry: typeof left): Buffer =>
-    noted([
+  const encodeExpression = (entry: typeof left): Buffer =>
+    encodeEntries([
       [0, u32(entry.kind)],
       [
         1,
-        noted([
+        encodeEntries([
           [0, u32(entry.of[0])],
           [1, u32(entry.of[1] >>> 0)],
         ]),
       ],
     ])
   const extra = [
-    [3, note(left)],
-    [4, note(right)],
+    [3, encodeExpression(left)],
+    [4, encodeExpression(right)],
   ] as const
   return { key: [left.type], value: [right.type], userData: userData([left.type], [right.type], extra) }
 }
@@ -201,11 +201,15 @@ export function userData(
     const [only] = typeof types === 'object' ? types : []
     return only === undefined || types?.length !== 1 ? 0 : only.hostOrder ? 1 : 2
   }
-  return noted([[0, u32(order(key))], ...(value === undefined ? [] : [[1, u32(order(value))] as const]), ...extra])
+  return encodeEntries([
+    [0, u32(order(key))],
+    ...(value === undefined ? [] : [[1, u32(order(value))] as const]),
+    ...extra,
+  ])
 }
 
 /** Encodes entries, each with one byte for its type and one for its length. */
-function noted(entries: readonly (readonly [number, Buffer])[]): Buffer {
+function encodeEntries(entries: readonly (readonly [number, Buffer])[]): Buffer {
   const writer = new AttributeWriter(64)
   for (const [type, data] of entries) writer.u8(type).u8(data.length).bytes(data)
   return Buffer.from(writer.written)
