@@ -1,4 +1,4 @@
-/** Knows the devices that the CDI files of this node describe. */
+/** Lists the devices that the CDI files of this node describe. */
 import { readdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import pLimit from 'p-limit'
@@ -103,7 +103,7 @@ export class DeviceCatalog {
           cache.set(path, file)
           files.set(path, await file.content)
         } catch (error) {
-          // An error of the system may pass, so the file is read again next time.
+          // A system error may be temporary, so the file is read again next time.
           if (error instanceof Error && 'errno' in error) cache.delete(path)
           note(path, error)
         }

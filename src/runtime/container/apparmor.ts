@@ -59,19 +59,19 @@ profile ${DEFAULT_APPARMOR_PROFILE} flags=(attach_disconnected,mediate_deleted) 
   umount,
   deny mount,
 
-  # Who may stop and watch whom: the engine and the runtimes the containers, and these one another.
+  # The engine and the runtimes may send signals to containers. Containers may signal and trace each other.
   signal (receive) peer=unconfined,
   signal (receive) peer=crun,
   signal (receive) peer=runc,
   signal (send, receive) peer=${DEFAULT_APPARMOR_PROFILE},
   ptrace (trace, tracedby, read, readby) peer=${DEFAULT_APPARMOR_PROFILE},
 
-  # Of /proc, only the folders of processes can be written to.
+  # In /proc, only the folders of processes are writable.
   deny /proc/* w,
   deny /proc/{acpi,asound,bus,driver,fs,irq,scsi,sys,sysvipc,tty}/** w,
   deny /proc/{kcore,sysrq-trigger} rwklx,
 
-  # Of /sys, only cgroups.
+  # In /sys, only cgroups are writable.
   deny /sys/{block,bus,class,dev,devices,firmware,hypervisor,kernel,module,power}/** wklx,
   deny /sys/fs/{[^c],c[^g]}*/** wklx,
   deny /sys/{firmware,devices/virtual/powercap,kernel/security}/** rwklx,

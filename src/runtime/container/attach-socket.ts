@@ -24,7 +24,7 @@ export interface AttachListener {
 }
 
 /** Passes socket options that Node's types do not declare. */
-const adopted = (options: object): ConstructorParameters<typeof Socket>[0] => options
+const socketOptions = (options: object): ConstructorParameters<typeof Socket>[0] => options
 
 /**
  * Reads packets from conmon. When conmon closes the socket before it has read all input, the kernel reports ECONNRESET
@@ -36,7 +36,7 @@ class OutputSocket extends Socket {
 
   constructor(fd: number) {
     // A paused socket may hold one packet at most: an error discards the packets that Node has buffered.
-    super(adopted({ fd, readable: true, writable: false, pauseOnCreate: true, readableHighWaterMark: 1 }))
+    super(socketOptions({ fd, readable: true, writable: false, pauseOnCreate: true, readableHighWaterMark: 1 }))
     this.#fd = fd
   }
 
@@ -82,7 +82,11 @@ export class AttachSocket {
     input.on('error', () => undefined)
   }
 
-  /** @throws the system's error (ENOENT, ECONNREFUSED) when no conmon listens in `folder` */
+  /**
+   * Connects to the socket in conmon's folder.
+   *
+   * @throws the system's error (ENOENT, ECONNREFUSED) when no conmon listens in `folder`
+   */
   static connect(folder: string, listener: AttachListener): AttachSocket {
     // The folder's path can be longer than a socket address allows. The path through its descriptor is short.
     const folderFd = openSync(folder, constants.O_RDONLY | constants.O_DIRECTORY)
@@ -90,7 +94,10 @@ export class AttachSocket {
       const [output, input] = connectSeqpacket(
         `/proc/self/fd/${folderFd}/attach`,
         (reading, writing) =>
-          [new OutputSocket(reading), new Socket(adopted({ fd: writing, readable: false, writable: true }))] as const,
+          [
+            new OutputSocket(reading),
+            new Socket(socketOptions({ fd: writing, readable: false, writable: true })),
+          ] as const,
       )
       const attached = new AttachSocket(output, input, listener)
       output.resume()

@@ -9,7 +9,7 @@ import { open, type FileHandle } from 'node:fs/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import type { WayOut } from './cgroups.ts'
+import type { CgroupMove } from './cgroups.ts'
 
 /** Delay after the last process was added. Moving processes earlier would slow down containers that are starting. */
 const QUIET_MS = 500
@@ -21,7 +21,7 @@ const COMM_LENGTH = 15
 const HAS_ENDED = ['ENOENT', 'ESRCH']
 
 export class CgroupLeaving {
-  readonly #ways: readonly WayOut[]
+  readonly #moves: readonly CgroupMove[]
   readonly #program: string
   readonly #clock: Clock
   readonly #logger: Logger
@@ -32,11 +32,11 @@ export class CgroupLeaving {
   #timer: Timer | undefined
 
   /**
-   * @param ways the cgroups to leave, one for each hierarchy; empty when there is nothing to do
+   * @param moves the cgroups to leave, one for each hierarchy; empty when there is nothing to do
    * @param program name of the processes. A process with another name has reused the pid and is not moved.
    */
-  constructor(ways: readonly WayOut[], program: string, clock: Clock, logger: Logger) {
-    this.#ways = ways
+  constructor(moves: readonly CgroupMove[], program: string, clock: Clock, logger: Logger) {
+    this.#moves = moves
     this.#program = program.slice(0, COMM_LENGTH)
     this.#clock = clock
     this.#logger = logger
@@ -44,21 +44,21 @@ export class CgroupLeaving {
 
   /** Adds the processes that an earlier daemon left in the same cgroup. */
   start(): void {
-    const [way] = this.#ways
-    if (way === undefined) return
+    const [move] = this.#moves
+    if (move === undefined) return
     try {
-      for (const pid of readFileSync(way.inside, 'utf8').split('\n').map(Number))
+      for (const pid of readFileSync(move.inside, 'utf8').split('\n').map(Number))
         if (pid > 0 && this.#isOurs(pid)) this.add(pid)
     } catch (error) {
       this.#logger.debug(
-        { procsFile: way.inside, reason: messageOf(error) },
+        { procsFile: move.inside, reason: messageOf(error) },
         'cannot list the processes of an earlier daemon',
       )
     }
   }
 
   add(pid: number): void {
-    if (this.#ways.length === 0) return
+    if (this.#moves.length === 0) return
     const nowMs = this.#clock.monotonicMs()
     if (this.#waiting.length === 0) this.#firstAtMs = nowMs
     this.#waiting.push(pid)
@@ -79,10 +79,10 @@ export class CgroupLeaving {
   }
 
   async #move(added: readonly number[]): Promise<void> {
-    // One check for all hierarchies is enough: the pid could be reused right after any check.
+    // A check for each hierarchy would not be safer: the pid could be reused right after any check.
     const pids = added.filter((pid) => this.#isOurs(pid))
     if (pids.length === 0) return
-    for (const { outside } of this.#ways) {
+    for (const { outside } of this.#moves) {
       let procs: FileHandle | undefined
       try {
         procs = await open(outside, 'w')

@@ -19,7 +19,7 @@ import { mountFilesystem } from './libc.ts'
 /**
  * `cgroup.procs` files of one hierarchy: `inside` is the daemon's own cgroup, `outside` the one that processes move to.
  */
-export interface WayOut {
+export interface CgroupMove {
   readonly inside: string
   readonly outside: string
 }
@@ -65,7 +65,7 @@ export class Cgroups {
         version: 2,
         controllers,
         swapLimit: existsSync('/proc/swaps') && controllers.has('memory'),
-        blkioWeight: controllers.has('io') && this.#weighsInputOutput(),
+        blkioWeight: controllers.has('io') && this.#hasIoWeights(),
         realtime: false,
         kernelTcpMemory: false,
       }
@@ -93,7 +93,7 @@ export class Cgroups {
    * Returns whether the kernel supports I/O weights (bfq or the cost model). The root cgroup has no weight file, so
    * this looks at its children.
    */
-  #weighsInputOutput(): boolean {
+  #hasIoWeights(): boolean {
     const root = this.#folder('io')
     if (root === undefined) return false
     return childrenOf(root).some(
@@ -107,6 +107,7 @@ export class Cgroups {
     return this.#hierarchies.find((each) => each.controllers.includes(controller))?.mountPoint
   }
 
+  /** Returns the text of a cgroup's file, or undefined when it cannot be read. */
   read(controller: string, cgroup: string, file: string): string | undefined {
     const folder = this.path(controller, cgroup)
     if (folder === undefined) return undefined
@@ -117,7 +118,7 @@ export class Cgroups {
     }
   }
 
-  /** @throws the system's error */
+  /** Writes a cgroup's file. Does nothing without that controller. @throws the system's error */
   write(controller: string, cgroup: string, file: string, value: string): void {
     const folder = this.path(controller, cgroup)
     if (folder !== undefined) writeFileSync(join(folder, file), value)
@@ -131,8 +132,8 @@ export class Cgroups {
   }
 
   /**
-   * Reserves a tenth of the machine's process ids for the host. Without this, containers that have no limit could
-   * together use all process ids: nobody could log in and the engine could start nothing.
+   * Reserves a tenth of the machine's process ids for the host. Otherwise containers without a limit could together use
+   * all process ids. Nobody could log in then, and the engine could start nothing.
    *
    * Sets no limit when the pids controller is missing.
    *
@@ -155,9 +156,9 @@ export class Cgroups {
    * returned hierarchy. Hierarchies where the daemon is in the root cgroup are left out: the root has no limits and is
    * never stopped.
    */
-  prepareOutside(cgroup: string, membership = readFileSync('/proc/self/cgroup', 'utf8')): readonly WayOut[] {
+  prepareOutside(cgroup: string, membership = readFileSync('/proc/self/cgroup', 'utf8')): readonly CgroupMove[] {
     const own = ownCgroups(membership)
-    const ways: WayOut[] = []
+    const moves: CgroupMove[] = []
     for (const hierarchy of this.#hierarchies) {
       const key = hierarchy.version === 2 ? '' : hierarchy.controllers.join(',')
       const path = own.get(key) ?? own.get(`name=${key}`)
@@ -167,12 +168,12 @@ export class Cgroups {
       const folder = join(hierarchy.mountPoint, cgroup)
       try {
         mkdirSync(folder, { recursive: true })
-        ways.push({ inside: join(hierarchy.mountPoint, path, 'cgroup.procs'), outside: join(folder, 'cgroup.procs') })
+        moves.push({ inside: join(hierarchy.mountPoint, path, 'cgroup.procs'), outside: join(folder, 'cgroup.procs') })
       } catch {
         continue
       }
     }
-    return ways
+    return moves
   }
 
   /**
@@ -237,10 +238,10 @@ export function controllersToMount(mountinfo: string, unified: readonly string[]
   const versionOne = readHierarchies(mountinfo).filter((each) => each.version === 1)
   const seen = new Set(versionOne.flatMap((each) => each.controllers))
   if (!seen.has('memory')) return []
-  const standing = [...ownCgroups(own).keys()]
+  const entered = [...ownCgroups(own).keys()]
     .flatMap((controllers) => controllers.split(','))
     .filter((name) => name !== '' && !name.startsWith('name='))
-  return [...new Set([...unified, ...standing])].filter((controller) => !seen.has(controller))
+  return [...new Set([...unified, ...entered])].filter((controller) => !seen.has(controller))
 }
 
 /**

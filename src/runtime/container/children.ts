@@ -3,31 +3,31 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { reap } from './libc.ts'
 
 /** Children that end within this time are reaped together, because each pass checks every living child. */
-const GATHER_MS = 100
+const REAP_DELAY_MS = 100
 
 const running = new Set<number>()
 let timer: NodeJS.Timeout | undefined
 
 export function reapWhenEnded(pid: number): void {
   running.add(pid)
-  if (running.size === 1) process.on('SIGCHLD', gather)
+  if (running.size === 1) process.on('SIGCHLD', scheduleReaping)
   // The child may have ended before the signal handler was installed.
   reapAll([pid])
 }
 
-function gather(): void {
+function scheduleReaping(): void {
   timer ??= setTimeout(() => {
     timer = undefined
     reapAll(running)
-  }, GATHER_MS).unref()
+  }, REAP_DELAY_MS).unref()
 }
 
 function reapAll(pids: Iterable<number>): void {
   for (const pid of pids) if (reap(pid)) running.delete(pid)
-  if (running.size === 0) process.off('SIGCHLD', gather)
+  if (running.size === 0) process.off('SIGCHLD', scheduleReaping)
 }
 
-/** Kills all processes below a child, but not the child. Does nothing after it was reaped: its pid may be in use again. */
+/** Kills the descendants of a child. Does nothing after the child was reaped, because its pid may be in use again. */
 export function killDescendants(child: number): void {
   if (running.has(child)) for (const pid of descendantsOf(child)) killQuietly(pid)
 }

@@ -41,10 +41,11 @@ const ATTACH_FD = 5
 
 let devNull = -1
 
+/** Starts conmon. `started` rejects with internal `runtime-refused` or `conmon-died`. */
 export function launchConmon(request: ConmonRequest): ConmonLaunch {
   if (devNull < 0) devNull = openSync('/dev/null', 'r+')
   const sync = makePipe()
-  const held = request.attachFirst ? { start: makePipe(), attach: makePipe() } : undefined
+  const pipes = request.attachFirst ? { start: makePipe(), attach: makePipe() } : undefined
   const descriptors: [number, number][] = [
     [devNull, 0],
     [devNull, 1],
@@ -52,8 +53,8 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
     [sync.writeEnd, SYNC_FD],
   ]
   const env = [`PATH=${process.env['PATH'] ?? '/usr/sbin:/usr/bin:/sbin:/bin'}`, `_OCI_SYNCPIPE=${SYNC_FD}`, 'TZ=UTC']
-  if (held) {
-    descriptors.push([held.start.readEnd, START_FD], [held.attach.writeEnd, ATTACH_FD])
+  if (pipes) {
+    descriptors.push([pipes.start.readEnd, START_FD], [pipes.attach.writeEnd, ATTACH_FD])
     env.push(`_OCI_STARTPIPE=${START_FD}`, `_OCI_ATTACHPIPE=${ATTACH_FD}`)
   }
   const monitor = spawnProcess({
@@ -65,19 +66,19 @@ export function launchConmon(request: ConmonRequest): ConmonLaunch {
   }).finally(() => {
     // These ends belong to conmon. While they are open here too, the end of the pipe cannot be detected.
     closeSync(sync.writeEnd)
-    if (held) {
-      closeSync(held.start.readEnd)
-      closeSync(held.attach.writeEnd)
+    if (pipes) {
+      closeSync(pipes.start.readEnd)
+      closeSync(pipes.attach.writeEnd)
     }
   })
   monitor.then(reapWhenEnded, () => undefined)
   const started = readOutcome(sync.readEnd, monitor, request.onExecExit)
-  if (!held) return { monitor, started, attachable: Promise.resolve(), release: () => undefined }
+  if (!pipes) return { monitor, started, attachable: Promise.resolve(), release: () => undefined }
   // conmon waits twice: before it does anything, and before it runs the command. This ends the first wait.
-  writeSync(held.start.writeEnd, '0')
-  const release = releaser(held.start.writeEnd)
+  writeSync(pipes.start.writeEnd, '0')
+  const release = releaser(pipes.start.writeEnd)
   started.catch(release)
-  return { monitor, started, attachable: readOnce(held.attach.readEnd), release }
+  return { monitor, started, attachable: readOnce(pipes.attach.readEnd), release }
 }
 
 function releaser(startFd: number): () => void {

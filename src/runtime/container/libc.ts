@@ -1,8 +1,8 @@
 /**
- * System calls that Node lacks and containers need. All except `spawnProcess` are short and synchronous.
+ * Provides system calls that Node lacks and containers need. All except `spawnProcess` are short and synchronous.
  *
- * `posix_spawn` shares the parent's memory until exec and takes 0.4 ms here. Node's own spawn copies the page tables of
- * a large heap and blocks the main thread for 2–6 ms. The calling thread waits for the exec, so `posix_spawn` runs on a
+ * `posix_spawn` shares the parent's memory until exec and takes 0.4 ms. Node's own spawn copies the page tables of a
+ * large heap and blocks the main thread for 2–6 ms. The calling thread waits for the exec, so `posix_spawn` runs on a
  * thread of libuv's pool.
  */
 import { closeSync } from 'node:fs'
@@ -71,7 +71,7 @@ export interface SpawnRequest {
   readonly args: readonly string[]
   readonly env: readonly string[]
   readonly cwd: string
-  /** Descriptor here → descriptor in the child. All other descriptors that Node opened are closed on exec. */
+  /** Pairs of a descriptor in this process and its number in the child. All others are closed on exec. */
   readonly descriptors: readonly (readonly [from: number, to: number])[]
 }
 

@@ -74,7 +74,7 @@ export interface ExecRequest {
   readonly terminal: boolean
   readonly stdin: boolean
   readonly onExit: (exitCode: number | undefined) => void
-  /** Gives up the start. It has no effect on a command that runs. */
+  /** Cancels the start. It has no effect once the command runs. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -118,7 +118,7 @@ export class OciRuntime {
     const spec = this.name === 'crun' ? this.#filters.apply(request.spec) : request.spec
     writeFileSync(join(request.bundle, 'config.json'), specJson(spec), { mode: 0o600 })
     const args = [
-      ...this.#common(request.id, request.bundle, join(request.bundle, 'pid')),
+      ...this.#commonArguments(request.id, request.bundle, join(request.bundle, 'pid')),
       ...['-n', request.name, '-l', `k8s-file:${request.logPath}`, '--exit-dir', request.exitFolder],
       ...(request.terminal ? ['-t'] : []),
       ...(request.stdin ? ['-i'] : []),
@@ -132,7 +132,10 @@ export class OciRuntime {
     return { pid, monitorPid: await launch.monitor }
   }
 
-  /** Returns the file that marks a container with hooks which only the runtime's commands `start` and `delete` run. */
+  /**
+   * Returns the file that marks a container with `poststart` or `poststop` hooks. Only the runtime's own `start` and
+   * `delete` commands run them.
+   */
   #lateHooksMark(id: string): string {
     return join(this.#stateRoot, id, 'late-hooks')
   }
@@ -140,7 +143,7 @@ export class OciRuntime {
   exec(request: ExecRequest): ConmonLaunch {
     const errorLog = join(request.folder, 'complaints')
     const args = [
-      ...this.#common(request.containerId, request.folder, join(request.folder, 'pid')),
+      ...this.#commonArguments(request.containerId, request.folder, join(request.folder, 'pid')),
       // With a terminal, crun's child may already use it as standard error when it fails. conmon cannot read an error
       // message from there, so crun also writes its errors to a log file.
       ...(request.terminal && this.name === 'crun' ? ['--runtime-arg', '--log', '--runtime-arg', errorLog] : []),
@@ -164,34 +167,36 @@ export class OciRuntime {
     return { ...launch, started }
   }
 
-  /** Waits for the new process. If it does not come in time, kills the runtime, and conmon then ends by itself. */
+  /** Waits for the pid of the new process. After the time limit, kills the runtime. conmon then ends by itself. */
   async #awaitStart(started: Promise<number>, monitor: Promise<number>, signal?: AbortSignal): Promise<number> {
-    const late = new AbortController()
+    const timeout = new AbortController()
     const timer = this.#clock.after(LAUNCH_TIMEOUT_MS, () => {
       const seconds = LAUNCH_TIMEOUT_MS / 1_000
-      late.abort(internalError('runtime-blocked', `${this.name} did not start the process within ${seconds} seconds`))
+      timeout.abort(
+        internalError('runtime-blocked', `${this.name} did not start the process within ${seconds} seconds`),
+      )
     })
-    const givenUp = signal === undefined ? late.signal : AbortSignal.any([late.signal, signal])
+    const cancelled = signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, signal])
     try {
-      const pid = await untilAborted(started, givenUp)
+      const pid = await untilAborted(started, cancelled)
       this.#leaving.add(await monitor)
       return pid
     } catch (error) {
-      if (givenUp.aborted) this.#killLaunch(started, await monitor)
+      if (cancelled.aborted) this.#killLaunch(started, await monitor)
       throw error
     } finally {
       timer.clear()
     }
   }
 
-  /** Kills until conmon reports a result, because it may not have started the runtime yet. */
+  /** Kills conmon's descendants again and again until it reports: it may not have started the runtime yet. */
   #killLaunch(started: Promise<number>, monitor: number): void {
     const timer = this.#clock.every(KILL_AGAIN_MS, () => killDescendants(monitor))
     void started.then(killQuietly, () => undefined).finally(() => timer.clear())
     killDescendants(monitor)
   }
 
-  #common(id: string, bundle: string, pidFile: string): string[] {
+  #commonArguments(id: string, bundle: string, pidFile: string): string[] {
     return [
       '--api-version',
       '1',
@@ -214,6 +219,7 @@ export class OciRuntime {
     ]
   }
 
+  /** Lets the first process of a created container run. */
   async start(id: string): Promise<void> {
     const fifo = join(this.#stateRoot, id, 'exec.fifo')
     if (!existsSync(fifo) || existsSync(this.#lateHooksMark(id))) {
@@ -262,7 +268,10 @@ export class OciRuntime {
   }
 }
 
-/** A link can direct a mount to `/`. Its files would then replace the system folders, which the runtime trusts. */
+/**
+ * Refuses a container in which a link has directed a mount to `/`. The mounted files would replace the system folders,
+ * which the runtime trusts.
+ */
 function requireOwnRoot(pid: number, rootfs: string): void {
   const wanted = statSync(rootfs, { bigint: true })
   // eslint-disable-next-line no-restricted-syntax -- no path below the root is resolved

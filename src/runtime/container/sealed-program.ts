@@ -20,7 +20,7 @@ const TRIAL_TIMEOUT_MS = 5_000
 
 export class SealedProgram {
   readonly #path: string
-  #copy: { readonly path: string; readonly of: string } | undefined
+  #copy: { readonly path: string; readonly identity: string } | undefined
 
   constructor(path: string) {
     this.#path = path
@@ -31,8 +31,8 @@ export class SealedProgram {
    */
   async prepare(logger: Logger): Promise<void> {
     if (this.#copy !== undefined) return
-    const of = identityOf(this.#path)
-    if (of === undefined) return
+    const identity = identityOf(this.#path)
+    if (identity === undefined) return
     let fd: number | undefined
     try {
       fd = makeMemoryFile(this.#path)
@@ -42,7 +42,7 @@ export class SealedProgram {
       // only until its exec.
       const path = `/proc/${process.pid}/fd/${fd}`
       await run(path, ['--version'], { timeout: TRIAL_TIMEOUT_MS })
-      this.#copy = { path, of }
+      this.#copy = { path, identity }
     } catch (error) {
       if (fd !== undefined) closeSync(fd)
       logger.debug({ program: this.#path, reason: messageOf(error) }, 'programs cannot be run from memory here')
@@ -51,7 +51,7 @@ export class SealedProgram {
 
   /** Path of the copy. Without a copy, or after the program was replaced (upgraded), the program's own path. */
   get path(): string {
-    return this.#copy !== undefined && identityOf(this.#path) === this.#copy.of ? this.#copy.path : this.#path
+    return this.#copy !== undefined && identityOf(this.#path) === this.#copy.identity ? this.#copy.path : this.#path
   }
 }
 

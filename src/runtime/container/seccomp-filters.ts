@@ -11,7 +11,7 @@ import type { OciSeccomp, OciSpec } from '../oci/runtime-spec.ts'
 
 const FILTER = 'run.oci.seccomp_bpf_data'
 /** Prefix of the annotations with which users change how crun makes the filter. The cache ignores such containers. */
-const USERS_OWN = 'run.oci.seccomp'
+const USER_ANNOTATIONS = 'run.oci.seccomp'
 /** Profiles differ by capabilities and by what users supply. Beyond this number, the oldest filter is dropped. */
 const FILTER_LIMIT = 64
 
@@ -29,7 +29,7 @@ export class SeccompFilters {
     return {
       ...spec,
       annotations: { ...spec.annotations, [FILTER]: filter },
-      linux: { ...spec.linux, seccomp: closed(profile) },
+      linux: { ...spec.linux, seccomp: denyAll(profile) },
     }
   }
 
@@ -59,13 +59,13 @@ export class SeccompFilters {
 
 /** Returns the profile, or undefined when annotations also influence the filter. */
 function sharedProfile({ annotations, linux }: OciSpec): OciSeccomp | undefined {
-  return Object.keys(annotations ?? {}).some((name) => name.startsWith(USERS_OWN)) ? undefined : linux.seccomp
+  return Object.keys(annotations ?? {}).some((name) => name.startsWith(USER_ANNOTATIONS)) ? undefined : linux.seccomp
 }
 
 /**
  * Returns a profile that allows nothing. It keeps the flags, because they apply when the filter is loaded and are not
  * part of it.
  */
-function closed({ flags }: OciSeccomp): OciSeccomp {
+function denyAll({ flags }: OciSeccomp): OciSeccomp {
   return { defaultAction: 'SCMP_ACT_ERRNO', ...(flags === undefined ? {} : { flags }), syscalls: [] }
 }

@@ -1,4 +1,4 @@
-/** Converts signal names and numbers of the Engine API. */
+/** Parses the signals of the Engine API, and checks whether a process would receive one. */
 import { readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { invalidArgument } from '../../base/errors.ts'
@@ -28,8 +28,7 @@ export function signalNumber(text: string): number {
   throw invalidArgument('bad-signal', `invalid signal: ${text}`)
 }
 
-// Checks whether a signal has an effect on a process.
-
+/** The kernel always delivers these. */
 const FORCED: readonly number[] = [constants.signals.SIGKILL, constants.signals.SIGSTOP]
 
 /**

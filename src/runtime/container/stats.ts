@@ -46,7 +46,10 @@ export function idleSample(id: string, name: string): ContainerStats {
 }
 
 /**
+ * Returns a container's current usage for `GET /containers/{id}/stats`. The fields of the previous sample are empty.
+ *
  * @param identity `pid` is a process in the container's network namespace; undefined when the container uses the host's
+ * @param readAt current time in RFC 3339
  */
 export function sample(
   cgroups: Cgroups,

@@ -116,7 +116,7 @@ export class StreamHub {
     this.#early.length = 0
     this.#earlyBytes = 0
     this.#earlyEnd = false
-    for (const go of this.#waiting) go()
+    for (const resume of this.#waiting) resume()
     this.#waiting.clear()
   }
 
@@ -130,14 +130,14 @@ export class StreamHub {
       this.#maybeResume()
     })
     this.#subscribers.add(subscriber)
-    let left = false
+    let isClosed = false
     const close = (): void => {
-      left = true
+      isClosed = true
       subscriber.end()
       this.#subscribers.delete(subscriber)
       this.#maybeResume()
     }
-    return { output: { [Symbol.asyncIterator]: () => subscriber }, close, closed: () => left }
+    return { output: { [Symbol.asyncIterator]: () => subscriber }, close, closed: () => isClosed }
   }
 
   async write(data: Buffer): Promise<void> {

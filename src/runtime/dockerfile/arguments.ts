@@ -64,8 +64,8 @@ export class BuildArguments {
   }
 
   /**
-   * Returns the arguments that have a value and are not overridden by ENV, sorted by name. `hidden` arguments are not
-   * part of the cache key or the history.
+   * Returns the arguments that have a value and are not overridden by ENV, sorted by name. `hidden` has the predefined
+   * proxy arguments, which are not part of the cache key or the history.
    */
   visible(env: readonly string[]): { readonly shown: readonly Pair[]; readonly hidden: readonly Pair[] } {
     const set = new Set(env.map((entry) => entry.split('=', 1)[0]))

@@ -21,7 +21,7 @@ const MAX_WORK = 8 << 20
 /** Preparing a pattern costs this much for each of its characters. */
 const PATTERN_WORK = 64
 
-/** Returns the allowance that all expansions of one instruction share. */
+/** Returns the limit for the work of all expansions in one instruction. */
 export function instructionAllowance(): Allowance {
   return new Allowance(MAX_WORK, () => bad('the instruction is too large after variable substitution'))
 }
@@ -86,8 +86,8 @@ class Expansion {
     let result = ''
     while (this.#at < this.#text.length) {
       const character = this.#text[this.#at] ?? ''
-      if (character === "'") result += this.#single()
-      else if (character === '"') result += this.#double()
+      if (character === "'") result += this.#singleQuoted()
+      else if (character === '"') result += this.#doubleQuoted()
       else if (character === '$') result += this.#dollar()
       else if (character === this.#escape) result += this.#escaped()
       else {
@@ -106,7 +106,7 @@ class Expansion {
     return next ?? this.#escape
   }
 
-  #single(): string {
+  #singleQuoted(): string {
     const end = this.#text.indexOf("'", this.#at + 1)
     if (end === -1) throw bad('unexpected end of statement while looking for matching single-quote')
     const inner = this.#text.slice(this.#at + 1, end)
@@ -114,7 +114,7 @@ class Expansion {
     return inner
   }
 
-  #double(): string {
+  #doubleQuoted(): string {
     let result = ''
     this.#at += 1
     while (this.#at < this.#text.length) {
@@ -152,14 +152,14 @@ class Expansion {
   }
 
   #braces(): string {
-    const inner = this.#matching()
+    const inner = this.#betweenBraces()
     const [name = ''] = /^(?:[A-Za-z_]\w*|[0-9@*#])/.exec(inner) ?? []
     if (name === '') throw bad(`syntax error: bad substitution: \${${inner}}`)
     return this.#modified(name, inner.slice(name.length), inner)
   }
 
   /** Returns the text between the braces. Inner braces are matched in pairs. */
-  #matching(): string {
+  #betweenBraces(): string {
     const start = this.#at + 2
     let open = 1
     for (let at = start; at < this.#text.length; at += 1) {
@@ -187,14 +187,14 @@ class Expansion {
         `${name}: ${this.#inner(word) || (colon === ':' ? 'is not allowed to be empty' : 'is not allowed to be unset')}`,
       )
     }
-    return this.#cut(value ?? '', modifier, inner)
+    return this.#applyPattern(value ?? '', modifier, inner)
   }
 
   #inner(word: string): string {
     return new Expansion(word, this.#escape, this.#lookup, this.#work, this.#depth + 1).whole()
   }
 
-  #cut(value: string, modifier: string, inner: string): string {
+  #applyPattern(value: string, modifier: string, inner: string): string {
     const [, trim = '', pattern = ''] = /^(##?|%%?)([\s\S]*)$/.exec(modifier) ?? []
     if (trim !== '') return trimmed(value, trim, this.#pattern(pattern), this.#work)
     const [, all = '', from = '', to = ''] = /^\/(\/?)((?:\\.|[^/\\])+)(?:\/([\s\S]*))?$/.exec(modifier) ?? []

@@ -17,7 +17,11 @@ const MAX_FLAGS = 256
 
 const bad = (message: string): Error => invalidArgument('bad-instruction', message)
 
-/** @throws invalid-argument `bad-instruction` for a flag that the instruction does not have */
+/**
+ * Splits the text after an instruction's name into its flags and the rest.
+ *
+ * @throws invalid-argument `bad-instruction` for a flag that the instruction does not have
+ */
 export function takeFlags(
   instruction: string,
   text: string,

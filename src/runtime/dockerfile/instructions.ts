@@ -162,16 +162,20 @@ function isInstruction(name: string): name is InstructionName {
   return Object.hasOwn(RULES, name)
 }
 
-/** @throws invalid-argument `bad-instruction`; the message does not contain the line number */
+/**
+ * Parses one instruction. Variables are not expanded yet.
+ *
+ * @throws invalid-argument `bad-instruction`; the message does not contain the line number
+ */
 export function readInstruction(line: Line, escape: Escape): Instruction {
   const [, word = '', rest = ''] = /^(\S+)\s*([\s\S]*)$/.exec(line.text) ?? []
   const name = word.toUpperCase()
   if (!isInstruction(name)) throw bad(`unknown instruction: ${word}${suggestion(name)}`)
   const rule = RULES[name]
-  const { flags, rest: behind } = takeFlags(name, rest, rule.flags ?? {}, escape)
-  if (behind === '' && rule.bare !== true) throw bad(`${name} requires at least one argument`)
+  const { flags, rest: afterFlags } = takeFlags(name, rest, rule.flags ?? {}, escape)
+  if (afterFlags === '' && rule.bare !== true) throw bad(`${name} requires at least one argument`)
   return {
-    ...rule.read({ name, rest: behind, flags, line, escape }),
+    ...rule.read({ name, rest: afterFlags, flags, line, escape }),
     line: line.number,
     shown: `${name} ${rest}`.trimEnd(),
   }
@@ -231,18 +235,18 @@ function run({ rest, flags, line, escape }: Body): Action {
 }
 
 function copy({ name, rest, flags, line, escape }: Body): Action {
-  const isHere = (word: string): boolean =>
+  const isHereDocument = (word: string): boolean =>
     line.documents.some((document) => word.endsWith(document.name) && /^\d*<<-?["']?/.test(word))
   const words = jsonList(rest) ?? rawWords(rest, escape)
   const destination = words.at(-1)
   if (destination === undefined || words.length < 2)
     throw bad(`${name} requires at least two arguments, but only one was provided. Destination could not be determined`)
-  if (isHere(destination)) throw bad(`${name} cannot accept a heredoc as a destination`)
+  if (isHereDocument(destination)) throw bad(`${name} cannot accept a heredoc as a destination`)
   const path = line.documents.find((document) => document.name.includes('/') || /^\.{1,2}$/.test(document.name))
   if (path !== undefined) throw bad(`the name of a heredoc of ${name} must be a file name without a path: ${path.name}`)
   return {
     is: name === 'ADD' ? 'ADD' : 'COPY',
-    sources: words.slice(0, -1).filter((word) => !isHere(word)),
+    sources: words.slice(0, -1).filter((word) => !isHereDocument(word)),
     documents: line.documents,
     destination,
     from: flags.text('from'),

@@ -25,6 +25,7 @@ export interface Line {
 export interface DockerfileText {
   readonly escape: Escape
   readonly lines: readonly Line[]
+  /** Instructions that contain an empty line. */
   readonly warnings: readonly string[]
 }
 
@@ -38,7 +39,7 @@ export const MAX_INSTRUCTIONS = 5_000
 const MAX_DOCUMENTS = 100
 
 /** Returns an error that names the line. */
-export function faultAt(line: number, message: string): Error {
+export function errorAtLine(line: number, message: string): Error {
   return invalidArgument('bad-dockerfile', `dockerfile parse error on line ${line}: ${message}`, { facts: { line } })
 }
 
@@ -59,7 +60,7 @@ export function readLines(text: string): DockerfileText {
     const source = [joined.text, ...physical.slice(joined.next, documents.next)].join('\n')
     if (joined.text.trim() !== '')
       lines.push({ number: joined.first, text: joined.text, documents: documents.found, source })
-    if (lines.length > MAX_INSTRUCTIONS) throw faultAt(joined.first, `more than ${MAX_INSTRUCTIONS} instructions`)
+    if (lines.length > MAX_INSTRUCTIONS) throw errorAtLine(joined.first, `more than ${MAX_INSTRUCTIONS} instructions`)
     if (joined.hasGap) warnings.push(joined.text)
     at = documents.next
   }
@@ -77,11 +78,11 @@ function readDirectives(physical: readonly string[]): Escape {
     const [, name = '', value = ''] = /^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(\S.*)$/.exec(line.trim()) ?? []
     const directive = name.toLowerCase()
     if (!DIRECTIVES.includes(directive)) break
-    if (seen.has(directive)) throw faultAt(index + 1, `only one ${directive} parser directive can be used`)
+    if (seen.has(directive)) throw errorAtLine(index + 1, `only one ${directive} parser directive can be used`)
     seen.add(directive)
     if (directive !== 'escape') continue
     if (value !== '\\' && value !== '`')
-      throw faultAt(index + 1, `invalid escape token '${value}' does not match \` or \\`)
+      throw errorAtLine(index + 1, `invalid escape token '${value}' does not match \` or \\`)
     escape = value
   }
   return escape
@@ -130,16 +131,17 @@ function readDocuments(
   for (const word of words) {
     const [whole, dash = '', quote = '', name = ''] = DOCUMENT_WORD.exec(word) ?? []
     if (whole === undefined) continue
-    const shown = (text: string): string => (dash === '-' ? text.replace(/^\t+/, '') : text)
-    if (found.length === MAX_DOCUMENTS) throw faultAt(line, `more than ${MAX_DOCUMENTS} heredocs in one instruction`)
+    const stripTabs = (text: string): string => (dash === '-' ? text.replace(/^\t+/, '') : text)
+    if (found.length === MAX_DOCUMENTS)
+      throw errorAtLine(line, `more than ${MAX_DOCUMENTS} heredocs in one instruction`)
     let end = at
-    while (end < physical.length && shown(physical[end] ?? '') !== name) end += 1
-    if (end === physical.length) throw faultAt(line, `unterminated heredoc: missing the closing line ${name}`)
+    while (end < physical.length && stripTabs(physical[end] ?? '') !== name) end += 1
+    if (end === physical.length) throw errorAtLine(line, `unterminated heredoc: missing the closing line ${name}`)
     found.push({
       name,
       content: physical
         .slice(at, end)
-        .map((text) => `${shown(text)}\n`)
+        .map((text) => `${stripTabs(text)}\n`)
         .join(''),
       expands: quote === '',
     })

@@ -2,7 +2,7 @@
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { expandWord, instructionAllowance, type VariableLookup } from './expand.ts'
 import { readInstruction, type Action, type Instruction } from './instructions.ts'
-import { faultAt, MAX_INSTRUCTIONS, readLines } from './lines.ts'
+import { errorAtLine, MAX_INSTRUCTIONS, readLines } from './lines.ts'
 import type { Escape } from './words.ts'
 
 type Of<Name extends Action['is']> = Extract<Instruction, { readonly is: Name }>
@@ -30,14 +30,15 @@ export function parseDockerfile(text: string): Dockerfile {
   const globals: Of<'ARG'>[] = []
   const stages: { from: Of<'FROM'>; instructions: Instruction[] }[] = []
   for (const line of lines) {
-    const instruction = located(line.number, () => readInstruction(line, escape))
+    const instruction = withLineNumber(line.number, () => readInstruction(line, escape))
     const stage = stages.at(-1)
     if (instruction.is === 'FROM' && stages.length === MAX_STAGES)
-      throw faultAt(line.number, `more than ${MAX_STAGES} stages`)
+      throw errorAtLine(line.number, `more than ${MAX_STAGES} stages`)
     if (instruction.is === 'FROM') stages.push({ from: instruction, instructions: [] })
     else if (stage !== undefined) stage.instructions.push(instruction)
     else if (instruction.is === 'ARG') globals.push(instruction)
-    else throw faultAt(line.number, 'no build stage in current context: the first instruction has to be FROM, or ARG')
+    else
+      throw errorAtLine(line.number, 'no build stage in current context: the first instruction has to be FROM, or ARG')
   }
   if (stages.length === 0) throw invalidArgument('bad-dockerfile', 'file with no instructions: there is no FROM')
   return { escape, globals, stages, gaps: warnings }
@@ -55,11 +56,11 @@ export function parseTriggers(triggers: readonly string[]): readonly Instruction
   return instructions
 }
 
-function located<T>(line: number, read: () => T): T {
+function withLineNumber<T>(line: number, read: () => T): T {
   try {
     return read()
   } catch (error) {
-    throw faultAt(line, messageOf(error))
+    throw errorAtLine(line, messageOf(error))
   }
 }
 
@@ -81,7 +82,11 @@ export function stageNamed(
   return numbers && /^\d+$/.test(name) && Number(name) < before ? Number(name) : undefined
 }
 
-/** @throws invalid-argument `no-such-target` */
+/**
+ * Returns the index of the stage for `--target`; '' selects the last stage.
+ *
+ * @throws invalid-argument `no-such-target`
+ */
 export function targetOf(stages: readonly Stage[], target: string): number {
   if (target === '') return stages.length - 1
   const found = stageNamed(stages, target, stages.length, true)

@@ -2,12 +2,12 @@
 
 export type Escape = '\\' | '`'
 
-/** Returns the words as written, with quotes and escapes. Expansion removes them later. Stops after `most` words. */
-export function rawWords(text: string, escape: Escape, most = Infinity): readonly string[] {
+/** Returns the words as written, with quotes and escapes. Expansion removes them later. Stops after `maxWords` words. */
+export function rawWords(text: string, escape: Escape, maxWords = Infinity): readonly string[] {
   const words: string[] = []
   let word = ''
   let quote = ''
-  for (let at = 0; at < text.length && words.length < most; at += 1) {
+  for (let at = 0; at < text.length && words.length < maxWords; at += 1) {
     const character = text[at] ?? ''
     if (quote === '' && /\s/.test(character)) {
       if (word !== '') words.push(word)

@@ -83,24 +83,24 @@ function openRoot({ root, isOfProcess, subpath, base }: FilesView): number {
   }
 }
 
-function missing(path: string, reference: string, cause: unknown): never {
+function throwMissing(path: string, reference: string, cause: unknown): never {
   const code = systemErrorCode(cause)
   if (code !== 'ENOENT' && code !== 'ENOTDIR' && code !== 'ELOOP') throw cause
   throw notFound('no-such-path', `Could not find the file ${path} in container ${reference}`, { cause })
 }
 
-/** Returns whether a link at the end of the path is followed. It is for `/a/b/` and `/a/b/.`, but not for `/a/b`. */
-function follows(path: string): boolean {
+/** Returns whether a link at the end of the path is followed: true for `/a/b/` and `/a/b/.`, false for `/a/b`. */
+function followsLink(path: string): boolean {
   return path.endsWith('/') || path.endsWith('/.') || path === '.'
 }
 
-function openAsked(seen: OpenView, asked: string, reference: string): number {
+function openAsked(opened: OpenView, asked: string, reference: string): number {
   try {
-    return openInRoot(seen.rootFd, seen.path, follows(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
+    return openInRoot(opened.rootFd, opened.path, followsLink(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
   } catch (cause) {
-    if (follows(asked) && systemErrorCode(cause) === 'ENOTDIR')
+    if (followsLink(asked) && systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', `${asked}: not a directory`, { cause })
-    return missing(asked, reference, cause)
+    return throwMissing(asked, reference, cause)
   }
 }
 
@@ -108,15 +108,15 @@ function openAsked(seen: OpenView, asked: string, reference: string): number {
  * Returns the path to which a link finally leads in the container. If that does not exist, returns the text of the
  * link.
  */
-function targetOf(seen: OpenView, link: number): string {
+function targetOf(opened: OpenView, link: number): string {
   let fd: number
   try {
-    fd = openInRoot(seen.rootFd, seen.path, OPEN_PATH)
+    fd = openInRoot(opened.rootFd, opened.path, OPEN_PATH)
   } catch {
     return readLink(link).toString()
   }
   try {
-    return pathInContainer(seen, fd)
+    return pathInContainer(opened, fd)
   } finally {
     closeSync(fd)
   }
@@ -129,23 +129,23 @@ function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
 }
 
 export function statArchive({ view, path, reference }: CopyRequest): PathStat {
-  using seen = open(view)
-  const fd = openAsked(seen, path, reference)
+  using opened = open(view)
+  const fd = openAsked(opened, path, reference)
   try {
-    return statOf(seen, path, fd)
+    return statOf(opened, path, fd)
   } finally {
     closeSync(fd)
   }
 }
 
-function statOf(seen: OpenView, path: string, fd: number): PathStat {
+function statOf(opened: OpenView, path: string, fd: number): PathStat {
   const facts = fstatSync(fd)
   return {
     name: posix.basename(posix.join('/', path)) || '/',
     size: facts.size,
     mode: goMode(facts),
     mtime: facts.mtime.toISOString(),
-    linkTarget: facts.isSymbolicLink() ? targetOf(seen, fd) : '',
+    linkTarget: facts.isSymbolicLink() ? targetOf(opened, fd) : '',
   }
 }
 
@@ -169,12 +169,12 @@ export function getArchive({ view, path, reference, ids }: CopyRequest): {
   readonly stat: PathStat
   readonly archive: Readable
 } {
-  using seen = open(view)
+  using opened = open(view)
   // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
-  const fd = openAsked(seen, path, reference)
+  const fd = openAsked(opened, path, reference)
   try {
-    const stat = statOf(seen, path, fd)
-    const skipped = kernelDevices(seen)
+    const stat = statOf(opened, path, fd)
+    const skipped = kernelDevices(opened)
     const archive = entryTar(fd, toBytes(nameInArchive(path)), {
       owner: ids && ((owner) => ownerInside(owner, ids)),
       enters: ({ dev }) => !skipped.includes(dev),
@@ -199,7 +199,7 @@ function kernelDevices({ rootFd }: OpenView): readonly number[] {
 
 interface PutRequest extends CopyRequest {
   readonly noOverwriteDirNonDir: boolean
-  /** Owns all new files, as the container sees them. By default, the owners in the archive apply. */
+  /** Owner of all new files, as the container sees it. By default, the owners in the archive apply. */
   readonly owner: Owner | undefined
 }
 
@@ -207,10 +207,10 @@ export async function putArchive(
   { view, path, reference, ids, owner, noOverwriteDirNonDir }: PutRequest,
   { upload, signal }: { readonly upload?: Readable | undefined; readonly signal?: AbortSignal | undefined },
 ): Promise<void> {
-  using seen = open(view)
+  using opened = open(view)
   try {
-    closeSync(openTarget(seen, path, reference))
-    await extractInto(upload ?? Readable.from([]), seen.rootFd, toBytes(seen.path), {
+    closeSync(openTarget(opened, path, reference))
+    await extractInto(upload ?? Readable.from([]), opened.rootFd, toBytes(opened.path), {
       noOverwriteDirNonDir,
       owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
       signal,
@@ -222,12 +222,12 @@ export async function putArchive(
   }
 }
 
-function openTarget(seen: OpenView, path: string, reference: string): number {
+function openTarget(opened: OpenView, path: string, reference: string): number {
   try {
-    return openInRoot(seen.rootFd, seen.path, constants.O_RDONLY | constants.O_DIRECTORY)
+    return openInRoot(opened.rootFd, opened.path, constants.O_RDONLY | constants.O_DIRECTORY)
   } catch (cause) {
     if (systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', 'extraction point is not a directory', { cause })
-    return missing(path, reference, cause)
+    return throwMissing(path, reference, cause)
   }
 }

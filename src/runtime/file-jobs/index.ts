@@ -17,7 +17,11 @@ export interface JobOptions extends JobProcessOptions {
   readonly mayHang: boolean
 }
 
-/** @throws the job's error; deadline-exceeded `file-system-hangs`; the signal's reason */
+/**
+ * Runs a job of table.ts, in its own process if `options.mayHang` is set.
+ *
+ * @throws the job's error; deadline-exceeded `file-system-hangs`; the signal's reason
+ */
 export async function runFileJob<Name extends JobName>(
   name: Name,
   request: JobRequest<Name>,

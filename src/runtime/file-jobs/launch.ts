@@ -9,16 +9,17 @@ import { untilAborted } from '../../base/lifecycle.ts'
 import type { JobName, JobStreams } from './table.ts'
 
 const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ? 'process.ts' : 'file-job.js')
-/** A job fails when one system call, or its wait for a turn, takes this long. */
-const SILENCE_MS = 60_000
-/** A process needs some 50 MB. It keeps its turn until it has ended, because a FUSE server can delay even SIGKILL. */
-const turns = pLimit(32)
+/** A job fails when one system call, or its wait for a free slot, takes this long. */
+const REPORT_TIMEOUT_MS = 60_000
+/** A process needs some 50 MB. It keeps its slot until it has ended, because a FUSE server can delay even SIGKILL. */
+const slots = pLimit(32)
 
 export interface JobProcessOptions extends JobStreams {
   readonly clock: Clock
 }
 
-export interface Order {
+/** What the process receives. */
+export interface FileJobMessage {
   readonly name: JobName
   readonly request: unknown
 }
@@ -32,7 +33,7 @@ export type Report =
 
 export function runInProcess(name: JobName, request: unknown, options: JobProcessOptions): Promise<unknown> {
   const job = new JobProcess(options)
-  void turns(() => job.run({ name, request }))
+  void slots(() => job.run({ name, request }))
   return untilAborted(job.result.promise, job.failed)
 }
 
@@ -51,12 +52,12 @@ class JobProcess {
   }
 
   /** Resolves when the process has ended. Never rejects. */
-  async run(order: Order): Promise<void> {
+  async run(job: FileJobMessage): Promise<void> {
     try {
       this.failed.throwIfAborted()
-      const child = this.#start(order)
+      const child = this.#start(job)
       const status = await new Promise((resolve, reject) => child.on('close', resolve).on('error', reject))
-      if (status !== 0) throw internalError('file-job-lost', `the process for ${order.name} has ended unexpectedly`)
+      if (status !== 0) throw internalError('file-job-lost', `the process for ${job.name} has ended unexpectedly`)
       this.#archive?.end()
     } catch (error) {
       this.#failure.abort(error)
@@ -65,7 +66,7 @@ class JobProcess {
     }
   }
 
-  #start(order: Order): ChildProcess {
+  #start(job: FileJobMessage): ChildProcess {
     // With one thread in the pool, a call that hangs there also stops the reports.
     const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
     const child = fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] })
@@ -79,7 +80,7 @@ class JobProcess {
       this.#archive?.destroy(this.failed.reason as Error)
     })
     child.on('message', (report: Report) => this.#receive(report, bytes))
-    child.send(order)
+    child.send(job)
     return child
   }
 
@@ -98,8 +99,8 @@ class JobProcess {
 
   #expectReport(): void {
     this.#timer?.clear()
-    this.#timer = this.#options.clock.after(SILENCE_MS, () => {
-      const message = `the file system of a volume has not answered for ${SILENCE_MS / 1_000} seconds`
+    this.#timer = this.#options.clock.after(REPORT_TIMEOUT_MS, () => {
+      const message = `the file system of a volume has not answered for ${REPORT_TIMEOUT_MS / 1_000} seconds`
       this.#failure.abort(deadlineExceeded('file-system-hangs', message, { hint: 'check its server or plugin' }))
     })
   }

@@ -6,7 +6,7 @@ import { PassThrough, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { systemClock } from '../../base/clock.ts'
 import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { Order, Report } from './launch.ts'
+import type { FileJobMessage, Report } from './launch.ts'
 import { perform } from './table.ts'
 
 const BYTES_FD = 4
@@ -16,7 +16,7 @@ function send(report: Report): Promise<unknown> {
   return new Promise((resolve) => process.send?.(report, resolve))
 }
 
-async function work({ name, request }: Order): Promise<void> {
+async function work({ name, request }: FileJobMessage): Promise<void> {
   const bytes = new Socket({ fd: BYTES_FD, allowHalfOpen: true })
   const result = await perform(name, request, { upload: bytes.pipe(new PassThrough()) })
   if (result instanceof Object && 'archive' in result && result.archive instanceof Readable) {
@@ -37,7 +37,7 @@ if (process.connected) {
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
   // The report passes through the main thread and the pool, so it shows that neither of them hangs.
   systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
-  const [order] = (await once(process, 'message')) as [Order]
-  await work(order).catch((error: unknown) => send(reportOf(error)))
+  const [job] = (await once(process, 'message')) as [FileJobMessage]
+  await work(job).catch((error: unknown) => send(reportOf(error)))
   process.exit(0)
 }

@@ -1,4 +1,4 @@
-/** Finds file systems that wait for a server or a program. Reads only the mount table, which never waits for them. */
+/** Finds remote file systems, which wait for a server or a FUSE program. Makes no system call on them. */
 import { readlinkSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { mountTable } from '../snapshot/overlay-mount.ts'
@@ -12,18 +12,18 @@ function remotePoints(pid?: number): readonly string[] {
   return mountTable(pid).flatMap(({ path, type }) => (REMOTE_TYPE.test(type) ? path : []))
 }
 
-/** Returns whether a process sees such a file system. */
+/** Returns whether the mount namespace of a process has a remote file system. */
 export function hasRemoteMount(pid: number): boolean {
   return remotePoints(pid).length > 0
 }
 
-/** Returns whether such a file system is on the way to a path of the host, or is mounted below it. */
+/** Returns whether a path of the host leads through a remote file system, or has one mounted below it. */
 export function mayHang(path: string): boolean {
   const points = remotePoints()
-  return points.length > 0 && meets(path, points, MAX_LINKS)
+  return points.length > 0 && touchesRemote(path, points, MAX_LINKS)
 }
 
-function meets(path: string, points: readonly string[], linksLeft: number): boolean {
+function touchesRemote(path: string, points: readonly string[], linksLeft: number): boolean {
   const names = path.split('/')
   let here = '/'
   for (const [index, name] of names.entries()) {
@@ -31,7 +31,9 @@ function meets(path: string, points: readonly string[], linksLeft: number): bool
     if (points.includes(here)) return true
     const target = targetOf(here)
     if (target !== undefined)
-      return linksLeft > 0 && meets(resolve(dirname(here), target, ...names.slice(index + 1)), points, linksLeft - 1)
+      return (
+        linksLeft > 0 && touchesRemote(resolve(dirname(here), target, ...names.slice(index + 1)), points, linksLeft - 1)
+      )
   }
   return points.some((point) => point.startsWith(join(here, '/')))
 }

@@ -22,7 +22,7 @@ export interface ImageArchive {
   document(name: string): Buffer | undefined
   /** Returns the file at a path, or undefined. Follows links. */
   file(path: string): ArchivedFile | undefined
-  /** Hands over the layer with this diff id, if it is unpacked already. */
+  /** Returns the layer with this diff id if it is unpacked already. The caller then owns it. */
   takeLayer(diffId: string): PreparedLayer | undefined
   /** Deletes the layers that were not taken. */
   close(): Promise<void>
@@ -37,7 +37,7 @@ const MOST_NAME_CHARACTERS = 16 << 20
 /** Maximum number of links that are followed to find a file. */
 const LONGEST_LINK_CHAIN = 16
 
-/** Files from this size on are probably layers. The manifest that says so comes last. */
+/** Files of at least this size are probably layers. Only the manifest can tell, and it comes last in the archive. */
 const LAYER_BYTES = 1 << 20
 
 const DOCUMENTS = new Set(['manifest.json', 'index.json', 'oci-layout', 'repositories'])

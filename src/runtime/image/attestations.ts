@@ -17,7 +17,7 @@ const PREDICATE_TYPE = 'in-toto.io/predicate-type'
 /** Limits for one image. Further manifests and statements are not kept. BuildKit writes one manifest. */
 const MOST_MANIFESTS = 4
 const MOST_STATEMENTS = 16
-/** For all statements together. They are parsed on the main thread. */
+/** Limit for all statements together, because they are parsed on the main thread. */
 const MOST_BYTES = 16 * 1024 * 1024
 
 /** Returns the digest of the manifest that an entry of an index attests, or undefined for other entries. */
@@ -75,7 +75,7 @@ export function blobsOfAttestation({ manifest, statements, config }: Attestation
   return [manifest, ...statements, ...(config ? [config] : [])]
 }
 
-/** Returns the attestations that `save` and `push` can pass on. */
+/** Returns the attestations whose blobs are all on this node. Only those can be saved and pushed. */
 export const wholeAttestations = ({ attestations = [] }: ImageForm): readonly Attestation[] =>
   attestations.filter(({ config }) => config !== undefined)
 

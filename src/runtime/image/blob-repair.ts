@@ -57,7 +57,7 @@ export class BlobRepair {
       if (signal.aborted) return true
       const facts = { image: familiarString(name) }
       try {
-        // This keeps an image of a user as it is, and lets one that only services use be cleaned up again.
+        // With `ofTask`, the pull does not change whether the image may be cleaned up automatically.
         const context = { auth: {}, progress: () => undefined, signal, ofTask: true as const }
         await transfers.pull({ ...name, tag: undefined, digest: target }, platformOf(image.document), context)
         logger.info(facts, 'an image was repaired from the registry')

@@ -25,7 +25,7 @@ export interface BuildStep {
   readonly config: ImageConfig
   /** Text in the image's history. */
   readonly createdBy: string
-  /** What else decides the result, as a value of JSON. Different instructions can have the same text in the history. */
+  /** Other inputs of the step, as a JSON value. Different instructions can have the same text in the history. */
   readonly inputs?: unknown
   /** '' keeps the parent's author. */
   readonly author: string
@@ -35,7 +35,11 @@ export interface BuildStep {
 
 /** Image operations that `docker build` needs. */
 export interface BuildImages {
-  /** @returns the new image's id. @throws resource-exhausted `no-space`; not-found `no-such-image` */
+  /**
+   * Creates the image of a step and returns its id.
+   *
+   * @throws resource-exhausted `no-space`; not-found `no-such-image`
+   */
   addStep(step: BuildStep, layer: ChangedFolder | undefined, signal: AbortSignal): Promise<string>
   /**
    * Finds the newest image that this step would create again. Searches the steps built on this node from the same

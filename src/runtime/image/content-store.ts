@@ -154,7 +154,7 @@ export class ContentStore {
    */
   async collect(used: ReadonlySet<string>): Promise<number> {
     let freed = 0
-    const away: string[] = []
+    const moved: string[] = []
     // Nothing is awaited between the check and the rename. A transfer that starts later does not find the blob and
     // downloads it.
     for (const name of readdirSync(this.#blobs)) {
@@ -164,9 +164,9 @@ export class ContentStore {
       const gone = join(this.#ingest, `gone-${process.pid}-${this.#serial}`)
       freed += statSync(join(this.#blobs, name)).size
       renameSync(join(this.#blobs, name), gone)
-      away.push(gone)
+      moved.push(gone)
     }
-    for (const path of away) await unlink(path).catch(() => undefined)
+    for (const path of moved) await unlink(path).catch(() => undefined)
     return freed
   }
 
@@ -246,7 +246,7 @@ export class Ingest {
     this.#written = size
     this.#progress.resolve(undefined)
     this.#progress = Promise.withResolvers()
-    // Only complete parts: a page that is still filled would be written twice.
+    // Only complete parts are written back. A page that is still being filled would be written twice.
     const [start, end] = [this.#writtenBack, size - (size % WRITEBACK_BYTES)]
     this.#writtenBack = end
     if (end > start) await startWriteback(this.#file.fd, start, end - start)

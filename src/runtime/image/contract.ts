@@ -151,6 +151,8 @@ export interface ImageService {
   stop(): Promise<void>
 
   /**
+   * Loads the images of an archive (`docker load`).
+   *
    * @returns the loaded references (or ids)
    * @throws invalid-argument `bad-archive`
    */
@@ -175,7 +177,7 @@ export interface ImageService {
   ): Promise<Readable>
   /** Emits the event that a build has created an image. */
   announceBuilt(id: string): void
-  /** @returns the new image's id */
+  /** Creates an image from a container (`docker commit`) and returns its id. */
   commit(options: CommitOptions): Promise<string>
 
   tag(source: string, target: string): Promise<void>
@@ -198,7 +200,11 @@ export interface ImageService {
    */
   removeOldestOfTasks(beforeMs: number): Promise<string | undefined>
 
-  /** @throws not-found `no-such-image` (`No such image: name:tag`) */
+  /**
+   * Finds an image by name, id or start of an id.
+   *
+   * @throws not-found `no-such-image`
+   */
   resolve(reference: string): ResolvedImage
   /**
    * Returns the image, and pulls it first if the policy requires it. Concurrent calls for one reference share one
@@ -215,7 +221,7 @@ export interface ImageService {
   variant(reference: string, platform: string): string
   /** Returns the entries of an image's index, or its only manifest. Empty if the image does not exist. */
   manifests(reference: string, options: { readonly identity: boolean }): Promise<readonly ManifestSummary[]>
-  /** @throws not-found `no-such-image` */
+  /** Returns the in-toto statements of an image. @throws not-found `no-such-image` */
   attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]>
 
   inspect(reference: string): ImageInspect

@@ -1,9 +1,8 @@
 /**
  * Fetches a task's image: first from other nodes, then from the registry.
  *
- * Only when every node has answered is it certain that none has the image. A node that did not answer may be busy, or
- * may have joined so recently that its address is not known yet. Therefore the nodes are asked again after the registry
- * has failed.
+ * A node that does not answer may still have the image. It may be busy, or it may have joined so recently that its
+ * address is not known yet. Therefore the nodes are asked again after the registry has failed.
  */
 import { sleep, type Clock } from '../../base/clock.ts'
 import { EssaimError, dataLoss, hasCode, messageOf, permissionDenied, unavailable } from '../../base/errors.ts'
@@ -46,26 +45,26 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
   const registry = await attempt(fromRegistry, signal)
   if ('image' in registry) return registry.image
   const deadlineMs = clock.monotonicMs() + RETRY_FOR_MS
-  let silence = nodes.error
-  if (isSilence(silence))
+  let nodesError = nodes.error
+  if (isUnavailable(nodesError))
     logger.info(
-      { registry: messageOf(registry.error), reason: messageOf(silence) },
+      { registry: messageOf(registry.error), reason: messageOf(nodesError) },
       'no node has provided the image; retrying',
     )
-  for (let pauseMs = FIRST_PAUSE_MS; isSilence(silence); pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+  for (let pauseMs = FIRST_PAUSE_MS; isUnavailable(nodesError); pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
     if (clock.monotonicMs() + pauseMs > deadlineMs)
-      throw unavailable('image-not-found-yet', `${messageOf(registry.error)}; ${messageOf(silence)}`, {
+      throw unavailable('image-not-found-yet', `${messageOf(registry.error)}; ${messageOf(nodesError)}`, {
         cause: registry.error,
       })
     await sleep(clock, pauseMs, signal)
     const again = await attempt(fromNodes, signal)
     if ('image' in again) return again.image
-    silence = again.error
+    nodesError = again.error
   }
-  throw failureOf(silence, registry.error)
+  throw failureOf(nodesError, registry.error)
 }
 
-/** Returns the registry's error, unless a node may have the image and has not given it. */
+/** Returns the registry's error, unless a node had a damaged copy or refused the ticket. */
 function failureOf(ofNodes: unknown, cause: unknown): unknown {
   const message = `${messageOf(ofNodes)}; from the registry: ${messageOf(cause)}`
   if (hasCode(ofNodes, 'peer-damaged')) return dataLoss('image-damaged', message, { cause })
@@ -84,6 +83,6 @@ async function attempt<T>(
   }
 }
 
-function isSilence(error: unknown): boolean {
+function isUnavailable(error: unknown): boolean {
   return error instanceof EssaimError && error.class === 'unavailable'
 }

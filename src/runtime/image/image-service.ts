@@ -54,7 +54,7 @@ import {
   withDefaultTag,
   type ImageReference,
 } from './reference.ts'
-import { pruneImages, removeImage } from './remove.ts'
+import { layerBytes, pruneImages, removeImage } from './remove.ts'
 import { saveImages } from './save.ts'
 import type { ImageTransfers, TransferContext } from './transfers.ts'
 import { manifestSummaries, variantFor } from './variants.ts'
@@ -70,7 +70,7 @@ export interface ImageServiceParts {
   readonly usersOf: (imageId: string) => readonly ImageUser[]
 }
 
-const nobody = (_message: ProgressMessage): void => undefined
+const ignoreProgress = (_message: ProgressMessage): void => undefined
 
 const HOUR_MS = 3_600_000
 
@@ -141,10 +141,10 @@ export class Images implements ImageService {
       readonly quiet?: boolean
     },
   ): Promise<readonly string[]> {
-    const progress = options.progress ?? nobody
+    const progress = options.progress ?? ignoreProgress
     const loaded = await loadImages(this.#store, {
       archive,
-      progress: options.quiet === true ? nobody : progress,
+      progress: options.quiet === true ? ignoreProgress : progress,
       hostPlatform: this.#hostPlatform,
       platforms: (options.platforms ?? []).map((text) => parsePlatform(text, this.#hostPlatform)),
       signal: options.signal,
@@ -292,7 +292,7 @@ export class Images implements ImageService {
     const usedMs = (id: string): number => this.#ensuredMs.get(id) ?? 0
     const [oldest] = unused.filter(({ id }) => usedMs(id) < beforeMs).sort((a, b) => usedMs(a.id) - usedMs(b.id))
     if (oldest === undefined) return undefined
-    // Forced, because the image may have several names. A container that was created in the meantime still protects it.
+    // Forced, because the image may have several names. A container that was created meanwhile keeps its layers.
     await removeImage(this.#store, oldest.id, { force: true, prune: true, ...this.#removal() })
     this.#ensuredMs.delete(oldest.id)
     return oldest.id
@@ -377,9 +377,7 @@ export class Images implements ImageService {
   }
 
   layersSize(): number {
-    let total = 0
-    for (const layer of this.#store.layers.all()) total += layer.size
-    return total
+    return layerBytes(this.#store)
   }
 
   contentBlob(digest: string): ContentBlob {
@@ -449,7 +447,7 @@ export class Images implements ImageService {
     readonly progress?: ProgressSink
     readonly signal?: AbortSignal
   }): TransferContext {
-    return { auth: options.auth ?? {}, progress: options.progress ?? nobody, signal: options.signal }
+    return { auth: options.auth ?? {}, progress: options.progress ?? ignoreProgress, signal: options.signal }
   }
 
   #platform(text: string | undefined): OciPlatform | undefined {

@@ -85,11 +85,11 @@ export class ImageStore {
    * @throws the last other error, such as `no-space`. These images stay, and a later call can repair them.
    */
   async repair(signal?: AbortSignal): Promise<void> {
-    const harmed = [...this.records.images()].filter(({ chainIds }) => chainIds.some((id) => !this.layers.get(id)))
-    // The old copies of the layers still take their space.
-    if (harmed.length > 0) await this.layers.deletions()
+    const incomplete = [...this.records.images()].filter(({ chainIds }) => chainIds.some((id) => !this.layers.get(id)))
+    // Wait until the old copies of the layers are deleted, because they still use disk space.
+    if (incomplete.length > 0) await this.layers.deletions()
     const failures: unknown[] = []
-    for (const image of harmed) {
+    for (const image of incomplete) {
       try {
         await this.#unpackMissing(image, signal)
       } catch (error) {

@@ -1,8 +1,9 @@
 /**
  * Checks what a manifest says about the blobs of its layers.
  *
- * Anybody can write a manifest for the config of another image. Both are then one image, and its blobs are saved, pushed
- * and sent to other nodes, also as part of the images that are built from it. So no claim about a blob is kept unchecked.
+ * Anybody can write a manifest for the config of another image, and both are then one image. Its blobs are saved,
+ * pushed and sent to other nodes, also as part of images that are built from it. So every claim about a blob is
+ * checked.
  */
 import { createHash } from 'node:crypto'
 import { dataLoss } from '../../base/errors.ts'

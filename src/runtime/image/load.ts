@@ -37,13 +37,13 @@ export interface LoadOptions {
 interface Selection {
   readonly hostPlatform: OciPlatform
   readonly platform: OciPlatform | undefined
-  /** Pays for each document that is read, in bytes. */
+  /** Remaining bytes for the documents that are read. */
   readonly memory: Allowance
 }
 
-/** Limit for the parsed documents of an archive, whose lists can name one document many times. Enough for 2,000 images. */
+/** Limit for the parsed documents of an archive, which can list one document many times. Enough for 2,000 images. */
 const MAX_DOCUMENT_BYTES = 256 << 20
-/** Cost of a name. Each is a file that is synced while other changes of images wait. */
+/** What each name counts against that limit. A name is a file that is synced while other changes of images wait. */
 const NAME_BYTES = 32 << 10
 
 export interface LoadedImage {
@@ -121,7 +121,7 @@ async function loadOne(
     await loadLayer(store, archive, { blob, diffId: diffIds[index] ?? '', parent: chains[index - 1] ?? '' }, options)
   }
   const form = await formOf(store, candidate, lease)
-  for (const name of candidate.names) sayRenamed(store, name, candidate.config.digest, options.progress)
+  for (const name of candidate.names) reportRenaming(store, name, candidate.config.digest, options.progress)
   await store.add({ id: candidate.config.digest, form, names: candidate.names, tagged: true })
   return { id: candidate.config.digest, names: candidate.names }
 }
@@ -147,7 +147,7 @@ async function loadLayer(
   if (opened === undefined) await checkLayerBlob(store, blob.digest, diffId, signal)
 }
 
-function sayRenamed(store: ImageStore, name: ImageReference, id: string, progress: ProgressSink): void {
+function reportRenaming(store: ImageStore, name: ImageReference, id: string, progress: ProgressSink): void {
   const before = store.find(familiarString(name))
   if (before === undefined || before.id === id) return
   progress({
@@ -264,7 +264,11 @@ function namesOf(form: ImageForm): readonly ImageReference[] {
   return text === undefined ? [] : [nameOf(text, form)]
 }
 
-/** Parses a name. Users rely on a digest to identify the content, so it must be true. @throws invalid-argument */
+/**
+ * Parses a name. A digest in it must be that of the image, because users rely on it to identify the content.
+ *
+ * @throws invalid-argument `bad-archive`, `bad-reference`
+ */
 function nameOf(text: string, form: ImageForm | undefined): ImageReference {
   const name = withDefaultTag(parseReference(text))
   if (name.digest === undefined || name.digest === form?.target.digest) return name

@@ -21,7 +21,7 @@ export interface ImportRequest {
   readonly signal: AbortSignal | undefined
 }
 
-/** @returns the new image's id */
+/** Creates an image from an archive of a root file system, and returns its id. */
 export async function importImage(store: ImageStore, request: ImportRequest): Promise<string> {
   // Check the request before the archive is read.
   if (request.platform.os !== 'linux')
@@ -55,7 +55,7 @@ export interface CommitRequest extends CommitOptions {
   readonly platform: OciPlatform
 }
 
-/** @returns the new image's id */
+/** Creates an image from a container's changes, and returns its id. */
 export async function commitImage(store: ImageStore, request: CommitRequest): Promise<string> {
   return await commitLayer(store, {
     ...request,
@@ -99,7 +99,7 @@ interface TopLayer {
 export async function commitLayer(store: ImageStore, request: LayerRequest): Promise<string> {
   const parent = request.parentId === '' ? undefined : store.need(request.parentId)
   const lease = store.lease()
-  let isWhole = false
+  let keepsAll = false
   try {
     for (const chainId of parent?.chainIds ?? []) lease.chain(chainId)
     const below = parent?.forms[0]?.layers ?? []
@@ -111,12 +111,12 @@ export async function commitLayer(store: ImageStore, request: LayerRequest): Pro
       parent: parent?.id ?? '',
       stepKey: request.stepKey ?? '',
     })
-    isWhole = top !== undefined || request.layer === undefined
+    keepsAll = top !== undefined || request.layer === undefined
     return id
   } finally {
     lease.release()
     // An empty layer, or what a failed commit has stored, is not needed.
-    if (!isWhole) await store.collect()
+    if (!keepsAll) await store.collect()
   }
 }
 
@@ -168,7 +168,7 @@ function committedDocument(
   }
 }
 
-/** Stores the config and a manifest, and makes the image visible. @returns its id */
+/** Stores the config and a manifest, makes the image visible, and returns its id. */
 export async function recordImage(
   store: ImageStore,
   lease: Lease,
@@ -194,19 +194,21 @@ export function nowText(store: ImageStore): string {
   return new Date(store.clock.wallMs()).toISOString()
 }
 
-// Applies `--change` of import and commit: Dockerfile instructions that change an image's config. Pure.
-
 /** Instructions that Docker refuses in `--change`, because they only have a meaning in a build. */
-const NOT_HERE = ['ARG', 'MAINTAINER', 'SHELL']
+const BUILD_ONLY = ['ARG', 'MAINTAINER', 'SHELL']
 
-/** @throws invalid-argument `bad-change`, `bad-instruction` */
+/**
+ * Applies `--change` of import and commit: Dockerfile instructions that change an image's config.
+ *
+ * @throws invalid-argument `bad-change`, `bad-instruction`
+ */
 export function applyChanges(config: ImageConfig, changes: readonly string[]): ImageConfig {
   let changed = config
   let commandSet = false
   const { lines, escape } = readLines(changes.join('\n'))
   for (const line of lines) {
     const instruction = readInstruction(line, escape)
-    if (!configures(instruction) || NOT_HERE.includes(instruction.is))
+    if (!configures(instruction) || BUILD_ONLY.includes(instruction.is))
       throw invalidArgument('bad-change', `${instruction.is} is not a valid change command`)
     commandSet ||= instruction.is === 'CMD'
     const variables = new Map((changed.Env ?? []).map((entry) => entry.split(/=(.*)/s, 2) as [string, string]))

@@ -82,7 +82,7 @@ async function adopt(
   return undefined
 }
 
-/** Archives have no access control lists, and some names mean a deletion in them. */
+/** Returns false for an entry that an archive cannot represent: it has an access control list, or a whiteout's name. */
 function survivesPacking({ path, fd }: TreeEntry): boolean {
   return (
     !posix.basename(path).startsWith(WHITEOUT_PREFIX) && !attributeNames(fd).some((name) => name.startsWith('system.'))

@@ -52,8 +52,8 @@ export interface ImageRecord {
    */
   readonly ofTasks?: boolean
   /**
-   * Hash of the build step that created the image on this node, or ''. Only then may a later build reuse it for the same
-   * step: an image from elsewhere can claim any history.
+   * Hash of the build step that created the image on this node, or ''. Later builds find cached steps by it, because an
+   * image from elsewhere can claim any history.
    */
   readonly stepKey?: string
 }

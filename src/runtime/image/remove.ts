@@ -87,7 +87,7 @@ class Removal {
       )
     }
     await this.#untag(image, name)
-    await this.#untagLeftDigests(image, name)
+    await this.#untagRemainingDigests(image, name)
     if (this.#store.records.namesOf(image.id).length > 0) return
     // An image that a child or container still needs stays, without a name.
     await this.#delete(image, this.#options.force, true)
@@ -102,7 +102,7 @@ class Removal {
   }
 
   /** When the last tag of a repository is removed, its digests are removed, too. */
-  async #untagLeftDigests(image: StoredImage, removed: ImageReference): Promise<void> {
+  async #untagRemainingDigests(image: StoredImage, removed: ImageReference): Promise<void> {
     if (removed.digest !== undefined) return
     const same = this.#store.records.namesOf(image.id).filter((name) => canonicalName(name) === canonicalName(removed))
     if (same.some((name) => name.digest === undefined)) return
@@ -134,9 +134,9 @@ class Removal {
     this.#options.onEvent('delete', image.id)
     const { chains } = await this.#store.collect()
     for (const chainId of chains) this.items.push({ Deleted: chainId })
-    const above = this.#options.prune ? this.#store.records.image(parent) : undefined
-    if (above !== undefined && this.#store.records.namesOf(above.id).length === 0)
-      await this.#delete(above, false, true)
+    const parentImage = this.#options.prune ? this.#store.records.image(parent) : undefined
+    if (parentImage !== undefined && this.#store.records.namesOf(parentImage.id).length === 0)
+      await this.#delete(parentImage, false, true)
   }
 
   #check(image: StoredImage, force: boolean, alsoNames: boolean): void {

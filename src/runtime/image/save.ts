@@ -16,7 +16,11 @@ interface SavedImage {
   readonly names: ImageReference[]
 }
 
-/** @throws not-found `no-such-image` before anything is written */
+/**
+ * Returns the archive. Its blobs are protected from collection until the stream closes.
+ *
+ * @throws not-found `no-such-image` before anything is written
+ */
 export function saveImages(store: ImageStore, references: readonly string[]): Readable {
   const selected = selectImages(store, references)
   const lease = store.lease()
@@ -30,7 +34,7 @@ export function saveImages(store: ImageStore, references: readonly string[]): Re
 function selectImages(store: ImageStore, references: readonly string[]): readonly SavedImage[] {
   const selected = new Map<string, SavedImage>()
   const add = (image: StoredImage, text: string, names: readonly ImageReference[]): void => {
-    // Only the form that the name points to: anybody may have written the manifests and attestations of the others.
+    // Only the form that the name points to is saved. Anybody may have written the manifests of the other forms.
     const forms = [store.formOf(text, image) ?? []].flat()
     const key = `${image.id} ${forms[0]?.target.digest ?? ''}`
     const entry = selected.get(key) ?? { image: { ...image, forms }, names: [] }

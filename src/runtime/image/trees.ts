@@ -18,7 +18,7 @@ export interface ImageTree {
   close(): void
 }
 
-const HERE: MapFolder = (path) => path
+const SAME_PATH: MapFolder = (path) => path
 
 /**
  * Mounts the files of an image.
@@ -31,17 +31,17 @@ export async function openImageTree(
   store: ImageStore,
   imageId: string,
   writable: boolean,
-  place = HERE,
+  place = SAME_PATH,
 ): Promise<ImageTree> {
   return await openLayers(store, imageId === '' ? [] : store.need(imageId).chainIds, writable, place)
 }
 
-/** Mounts layers, which need not start with the lowest of an image. */
+/** Mounts layers, given lowest first. They can be the upper part of an image. */
 export async function openLayers(
   store: ImageStore,
   chainIds: readonly string[],
   writable: boolean,
-  place = HERE,
+  place = SAME_PATH,
 ): Promise<ImageTree> {
   const lease = store.lease()
   for (const chainId of chainIds) lease.chain(chainId)
@@ -64,8 +64,8 @@ export async function openTree(
   store: ImageStore,
   lower: readonly string[],
   writable: boolean,
-  place = HERE,
-  closed: () => void = () => undefined,
+  place = SAME_PATH,
+  onClosed: () => void = () => undefined,
 ): Promise<ImageTree> {
   const { layers } = store
   const scratch = await layers.scratchFolder()
@@ -103,7 +103,7 @@ export async function openTree(
       open = false
       unmountOverlay(folder)
       layers.moveAway(scratch)
-      closed()
+      onClosed()
     },
   }
 }

@@ -109,8 +109,6 @@ function graphDriver(store: ImageStore, image: StoredImage): GraphDriverData {
   }
 }
 
-const EMPTY_LAYER_HISTORY = { Size: 0 } as const
-
 /** Returns the history, newest entry first. Only this image and its local parents have an id. */
 export function imageHistory(store: ImageStore, image: StoredImage): readonly ImageHistoryItem[] {
   const chains = [...image.chainIds]
@@ -121,14 +119,13 @@ export function imageHistory(store: ImageStore, image: StoredImage): readonly Im
       Created: Math.floor((Date.parse(entry.created ?? '') || 0) / 1000),
       CreatedBy: entry.created_by ?? '',
       Tags: null,
-      ...EMPTY_LAYER_HISTORY,
-      ...(chainId === undefined ? {} : { Size: store.layers.get(chainId)?.size ?? 0 }),
+      Size: chainId === undefined ? 0 : (store.layers.get(chainId)?.size ?? 0),
       Comment: entry.comment ?? '',
     }
   })
   // Without a history in the config, list the layers.
   if (entries.length === 0) for (const chainId of chains) entries.push(bareLayer(store, chainId))
-  return named(store, image, entries.reverse())
+  return withIdsAndTags(store, image, entries.reverse())
 }
 
 function bareLayer(store: ImageStore, chainId: string): ImageHistoryItem & { Tags: null } {
@@ -142,7 +139,11 @@ function bareLayer(store: ImageStore, chainId: string): ImageHistoryItem & { Tag
   }
 }
 
-function named(store: ImageStore, image: StoredImage, items: readonly ImageHistoryItem[]): readonly ImageHistoryItem[] {
+function withIdsAndTags(
+  store: ImageStore,
+  image: StoredImage,
+  items: readonly ImageHistoryItem[],
+): readonly ImageHistoryItem[] {
   let here: StoredImage | undefined = image
   return items.map((item) => {
     if (here === undefined) return item

@@ -44,15 +44,15 @@ interface Driver {
 }
 
 const ROTATION = ['max-size', 'max-file', 'compress']
-const CHOICE = ['labels', 'labels-regex', 'env', 'env-regex']
+const ATTRIBUTE_OPTIONS = ['labels', 'labels-regex', 'env', 'env-regex']
 /** Options that every driver accepts. The cache options only have an effect on drivers that forward lines. */
-const OF_ALL = ['mode', 'max-buffer-size', 'cache-disabled', ...ROTATION.map((option) => `cache-${option}`)]
+const COMMON_OPTIONS = ['mode', 'max-buffer-size', 'cache-disabled', ...ROTATION.map((option) => `cache-${option}`)]
 /** The defaults of dockerd's `local` driver. */
 const KEPT_BY_DEFAULT = { 'max-size': '20m', 'max-file': '5', compress: 'true' }
 
 const DRIVERS: Readonly<Record<string, Driver>> = {
   'json-file': {
-    options: [...ROTATION, ...CHOICE, 'tag'],
+    options: [...ROTATION, ...ATTRIBUTE_OPTIONS, 'tag'],
     unknown: (option) => `unknown log opt '${option}' for json-file log driver`,
     prefix: '',
     // dockerd has no limit here, and a container with much output fills the disk. Rotated files stay uncompressed for
@@ -74,7 +74,7 @@ const DRIVERS: Readonly<Record<string, Driver>> = {
 
 function forwarding(name: string, own: readonly string[], target: (options: Options) => LogTargetPlan): Driver {
   return {
-    options: [...CHOICE, 'tag', ...own],
+    options: [...ATTRIBUTE_OPTIONS, 'tag', ...own],
     unknown: (option) => `unknown log opt '${option}' for ${name} log driver`,
     prefix: 'cache-',
     defaults: KEPT_BY_DEFAULT,
@@ -99,7 +99,7 @@ export function planLog(name: string, options: Options): LogPlan {
   if (!driver) throw invalidArgument('unknown-log-driver', `logger: no log driver named '${name}' is registered`)
   checkMode(options)
   for (const option of Object.keys(options))
-    if (!OF_ALL.includes(option) && !driver.options.includes(option)) refuse(driver.unknown(option))
+    if (!COMMON_OPTIONS.includes(option) && !driver.options.includes(option)) refuse(driver.unknown(option))
   patternOf('labels-regex', options)
   patternOf('env-regex', options)
   fillTag(options['tag'] ?? '', {})
@@ -107,10 +107,10 @@ export function planLog(name: string, options: Options): LogPlan {
   // Docker reads logs from the journal itself, so `cache-disabled` has no effect on that driver.
   const readable =
     !target || target.kind === 'journald' || !flagOf('cache-disabled', options['cache-disabled'] || 'false')
-  return { kept: true, readable, ...whatStays(driver, options), ...(target ? { target } : {}) }
+  return { kept: true, readable, ...retentionOf(driver, options), ...(target ? { target } : {}) }
 }
 
-function whatStays(
+function retentionOf(
   { prefix, defaults, filesOfGivenSize }: Driver,
   options: Options,
 ): Pick<LogPlan, 'maxBytes' | 'maxFiles' | 'compress'> {

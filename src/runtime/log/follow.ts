@@ -18,9 +18,9 @@ export type OnContainerEnd = (ended: () => void) => () => void
  * Minimum number of files that stay open for a slow reader. Normally `max-file` applies, so that a slow reader gets as
  * many files as rotation keeps.
  */
-const LEAST_HELD = 2
+const MIN_OPEN_FILES = 2
 /** Maximum number of open files, because each needs a descriptor. A reader that falls further behind loses lines. */
-const MOST_HELD = 64
+const MAX_OPEN_FILES = 64
 
 /** No file has this inode number. */
 const NO_INODE = 0
@@ -34,7 +34,7 @@ export interface PlacedBatch {
 
 export class LogFollower {
   readonly #path: string
-  readonly #mostHeld: number
+  readonly #maxOpenFiles: number
   readonly #reader: LineReader
   readonly #signal: AbortSignal
   /** The file being read, followed by newer files. */
@@ -53,7 +53,7 @@ export class LogFollower {
   constructor(path: string, maxFiles: number, reader: LineReader, onEnd: OnContainerEnd, signal: AbortSignal) {
     this.#path = path
     this.#reader = reader
-    this.#mostHeld = Math.min(Math.max(LEAST_HELD, maxFiles), MOST_HELD)
+    this.#maxOpenFiles = Math.min(Math.max(MIN_OPEN_FILES, maxFiles), MAX_OPEN_FILES)
     this.#signal = signal
     const notify = (): void => {
       this.#changed = true
@@ -109,7 +109,7 @@ export class LogFollower {
     this.#inode = found.at(-1)?.inode ?? this.#inode
     this.#files.push(...found)
     // Never close the first file: it is being read.
-    while (this.#files.length > this.#mostHeld) await closeAll(this.#files.splice(1, 1))
+    while (this.#files.length > this.#maxOpenFiles) await closeAll(this.#files.splice(1, 1))
   }
 
   /**
@@ -118,7 +118,7 @@ export class LogFollower {
    */
   async #unseen(): Promise<readonly LogFile[]> {
     const found: LogFile[] = []
-    for (let index = 0; index < this.#mostHeld; index += 1) {
+    for (let index = 0; index < this.#maxOpenFiles; index += 1) {
       const file = await openLogFile(index === 0 ? this.#path : `${this.#path}.${index}`, false)
       // Between the rename and the creation of the new file, there is no file at the path.
       if (!file && index > 0) break

@@ -29,7 +29,7 @@ interface LogPosition {
  * The file always has this length and is written in one call. After a crash it holds either the old or the new
  * position.
  */
-const LENGTH = 64
+const POSITION_BYTES = 64
 
 /** Reads the stored position. Returns undefined when nothing was forwarded yet. */
 function readPosition(path: string): LogPosition | undefined {
@@ -56,7 +56,7 @@ class PositionFile {
 
   /** The file is not synced. After a power failure, the last lines may be sent twice. */
   write({ inode, offset, lines }: LogPosition): void {
-    writeSync(this.#fd, `${`${inode} ${offset} ${lines}`.padEnd(LENGTH - 1)}\n`, 0, 'latin1')
+    writeSync(this.#fd, `${`${inode} ${offset} ${lines}`.padEnd(POSITION_BYTES - 1)}\n`, 0, 'latin1')
   }
 
   close(): void {

@@ -30,7 +30,7 @@ export class LineReader {
    */
   async *forward(handle: FileHandle, start: number, limit = Number.MAX_SAFE_INTEGER): AsyncGenerator<LineBatch> {
     let offset = start
-    let cutting = false
+    let skipsLongLine = false
     for (;;) {
       const { bytesRead } = await handle.read(this.#block, 0, Math.min(BLOCK_BYTES, limit - offset), offset)
       if (bytesRead === 0) return
@@ -38,13 +38,13 @@ export class LineReader {
       const whole = data.lastIndexOf(NEWLINE) + 1
       if (whole === 0) {
         // A partial block without a newline is a line that is still being written.
-        if (bytesRead < BLOCK_BYTES && !cutting) return
-        cutting = true
+        if (bytesRead < BLOCK_BYTES && !skipsLongLine) return
+        skipsLongLine = true
         offset += bytesRead
         continue
       }
-      const from = cutting ? data.indexOf(NEWLINE) + 1 : 0
-      cutting = false
+      const from = skipsLongLine ? data.indexOf(NEWLINE) + 1 : 0
+      skipsLongLine = false
       offset += whole
       yield { lines: this.parse(data.subarray(from, whole)), end: offset }
     }

@@ -7,33 +7,33 @@ import type { LogLine } from './format.ts'
 import type { LogMessage } from './targets/contract.ts'
 
 const NEWLINE = 0x0a
-const LONGEST_BYTES = 16 * 1024
+const MAX_MESSAGE_BYTES = 16 * 1024
 
 export class MessageAssembly {
-  readonly #begun = new Map<
+  readonly #unfinished = new Map<
     OutputStream,
     { readonly timestampNs: bigint; readonly parts: Buffer[]; readonly bytes: number }
   >()
 
   /** False while a partial line waits for its next part. */
   get empty(): boolean {
-    return this.#begun.size === 0
+    return this.#unfinished.size === 0
   }
 
   /** Adds a line. Returns a message when the line completes one. */
   add({ stream, timestampNs, line }: LogLine): LogMessage | undefined {
     const whole = line.at(-1) === NEWLINE
     const text = whole ? line.subarray(0, -1) : line
-    const before = this.#begun.get(stream)
+    const before = this.#unfinished.get(stream)
     const bytes = (before?.bytes ?? 0) + text.length
     const parts = before?.parts ?? []
     // The part is copied, because the line is a view of the reader's memory.
     parts.push(whole ? text : Buffer.from(text))
-    if (!whole && bytes < LONGEST_BYTES) {
-      this.#begun.set(stream, { timestampNs: before?.timestampNs ?? timestampNs, parts, bytes })
+    if (!whole && bytes < MAX_MESSAGE_BYTES) {
+      this.#unfinished.set(stream, { timestampNs: before?.timestampNs ?? timestampNs, parts, bytes })
       return undefined
     }
-    this.#begun.delete(stream)
+    this.#unfinished.delete(stream)
     return {
       stream,
       timestampNs: before?.timestampNs ?? timestampNs,
@@ -44,13 +44,13 @@ export class MessageAssembly {
 
   /** Returns the last output of the container that did not end with a newline. */
   rest(): readonly LogMessage[] {
-    const all = [...this.#begun].map(([stream, { timestampNs, parts }]) => ({
+    const all = [...this.#unfinished].map(([stream, { timestampNs, parts }]) => ({
       stream,
       timestampNs,
       text: Buffer.concat(parts),
       partial: false,
     }))
-    this.#begun.clear()
+    this.#unfinished.clear()
     return all
   }
 }

@@ -21,7 +21,7 @@ const UNITS: Readonly<Record<string, number>> = {
 /** Limit for `max-file`: reading a log looks for each of its files. */
 const MOST_FILES = 9999
 
-/** @throws invalid-argument `bad-log-option` */
+/** Throws invalid-argument `bad-log-option`. */
 export function refuse(message: string): never {
   throw invalidArgument('bad-log-option', message)
 }

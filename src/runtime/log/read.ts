@@ -55,10 +55,10 @@ export async function* readLog(
     const history = { files, whole, reader, wanted, signal }
     for await (const all of chained(historyFrom(history, options.tail), follower)) {
       if (signal.aborted) return
-      const late = until === undefined ? -1 : all.findIndex((line) => line.timestampNs > until)
-      const lines = (late < 0 ? all : all.slice(0, late)).filter(wanted)
+      const firstTooLate = until === undefined ? -1 : all.findIndex((line) => line.timestampNs > until)
+      const lines = (firstTooLate < 0 ? all : all.slice(0, firstTooLate)).filter(wanted)
       if (lines.length > 0) yield lines
-      if (late >= 0) return
+      if (firstTooLate >= 0) return
     }
   } finally {
     await follower?.close()
@@ -188,7 +188,7 @@ async function countOf(file: LogFile, reader: LineReader, wanted: Wanted, signal
 
 async function* compressedLines(handle: FileHandle, reader: LineReader): AsyncGenerator<readonly LogLine[]> {
   let rest = Buffer.alloc(0)
-  // `pipeline` closes the file when the reader stops early, and passes errors of both streams to the reader.
+  // `pipeline` destroys both streams when the reader stops early, and passes their errors to the reader.
   const plain = pipeline(handle.createReadStream({ autoClose: false, start: 0 }), createGunzip(), () => undefined)
   for await (const block of plain as AsyncIterable<Buffer>) {
     const data = rest.length === 0 ? block : Buffer.concat([rest, block])

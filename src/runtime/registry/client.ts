@@ -84,7 +84,7 @@ export class RegistryClient {
 
   async #send(request: RegistryRequest): Promise<Dispatcher.ResponseData> {
     let url = this.#absolute(request.url)
-    const home = new URL(this.endpoint.url).origin
+    const registryOrigin = new URL(this.endpoint.url).origin
     const authorization = await this.#credentials.header(request.scopes, request.signal)
     for (let redirects = 0; redirects <= MOST_REDIRECTS; redirects += 1) {
       const headers: Record<string, string> = {
@@ -93,10 +93,10 @@ export class RegistryClient {
         ...request.headers,
       }
       // Never send the token to another host: storage services refuse it, and they must not learn it.
-      if (authorization !== undefined && url.origin === home) headers['authorization'] = authorization
+      if (authorization !== undefined && url.origin === registryOrigin) headers['authorization'] = authorization
       const answer = await this.#exchange(request, url, headers)
       // Only the registry may say where the password is sent (CVE-2020-15157).
-      if (url.origin !== home) delete answer.headers['www-authenticate']
+      if (url.origin !== registryOrigin) delete answer.headers['www-authenticate']
       const location = headerText(answer.headers['location'])
       const follows =
         [301, 302, 303, 307, 308].includes(answer.statusCode) &&
@@ -197,13 +197,14 @@ export class RegistryClient {
 
   async tags(path: string, signal?: AbortSignal): Promise<readonly string[]> {
     const tags: string[] = []
-    let room = LONGEST_TAG_LIST
+    let remainingBytes = LONGEST_TAG_LIST
     let url: string | undefined = `/v2/${path}/tags/list`
     for (let page = 0; url !== undefined && page < MOST_PAGES; page += 1) {
       const answer = await this.request({ method: 'GET', url, scopes: [pullScope(path)], signal })
       const content = await readLimited(answer, LONGEST_MANIFEST, signal)
-      room -= content.length
-      if (room < 0) throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
+      remainingBytes -= content.length
+      if (remainingBytes < 0)
+        throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
       const body = JSON.parse(content.toString('utf8')) as { readonly tags?: readonly unknown[] | null }
       // Tags become parts of addresses and names.
       for (const tag of body.tags ?? []) if (isTag(tag)) tags.push(tag)

@@ -10,12 +10,12 @@ import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { lookupElsewhere, refuseLinkLocal, refusePlainHttp } from './link-local.ts'
+import { lookupWithoutLinkLocal, refuseLinkLocal, refusePlainHttp } from './link-local.ts'
 import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
 
-/** Time limits without any data from the registry. The download then resumes where it stopped. */
+/** Time limits while the registry sends no data. After that, a download resumes where it stopped. */
 const CONNECT_TIMEOUT_MS = 15_000
 const HEADERS_TIMEOUT_MS = 60_000
 const BODY_TIMEOUT_MS = 60_000
@@ -113,14 +113,14 @@ function makeDispatcher(
     readonly key: readonly string[]
   },
 ): Dispatcher {
-  const home = registry.hostname
+  const registryHost = registry.hostname
   const secure = {
     rejectUnauthorized: tls.verify,
     ...(tls.ca.length === 0 ? {} : { ca: [...rootCertificates, ...tls.ca] }),
     ...(tls.cert.length === 0 ? {} : { cert: [...tls.cert], key: [...tls.key] }),
   }
   const options = {
-    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup: lookupElsewhere(home) },
+    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup: lookupWithoutLinkLocal(registryHost) },
     headersTimeout: HEADERS_TIMEOUT_MS,
     bodyTimeout: BODY_TIMEOUT_MS,
     keepAliveTimeout: KEEP_ALIVE_MS,
@@ -135,7 +135,7 @@ function makeDispatcher(
     ? new undici.EnvHttpProxyAgent({ ...options, requestTls: secure })
     : new undici.Agent(options)
   return dispatcher.compose(
-    refuseLinkLocal(home),
+    refuseLinkLocal(registryHost),
     ...(registry.protocol === 'https:' && tls.verify ? [refusePlainHttp] : []),
   )
 }

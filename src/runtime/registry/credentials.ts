@@ -168,8 +168,6 @@ export async function readText(answer: Dispatcher.ResponseData, limit: number): 
   return Buffer.concat(parts).subarray(0, limit).toString('utf8')
 }
 
-// Parses `WWW-Authenticate` headers. Pure. Source: RFC 9110, section 11; distribution's token authentication.
-
 interface Challenge {
   /** In lower case. */
   readonly scheme: string
@@ -180,7 +178,10 @@ interface Challenge {
 /** Only this much of a header is parsed. Real registries send shorter ones. */
 const LONGEST_HEADER = 16_384
 
-/** Returns all challenges in a header. Ignores everything after a syntax error. */
+/**
+ * Returns all challenges in a `WWW-Authenticate` header. Ignores everything after a syntax error. Source: RFC 9110,
+ * section 11; distribution's token authentication.
+ */
 export function parseChallenges(header: string): readonly Challenge[] {
   const challenges: { scheme: string; parameters: Record<string, string> }[] = []
   const pattern =

@@ -35,6 +35,8 @@ export interface DownloadOptions {
 }
 
 /**
+ * Downloads a blob and stores it under its digest.
+ *
  * @throws data-loss `wrong-digest`; resource-exhausted `no-space`; the source's last error when all attempts have
  * failed
  */

@@ -15,7 +15,7 @@ export interface RegistryOptions {
   readonly mirrors: readonly string[]
   /** Folder with the certificates: `<host:port>/*.crt, *.cert, *.key`. */
   readonly certsFolder: string
-  /** `--max-concurrent-downloads`: limit for all pulls together. Read again for each layer. */
+  /** `--max-concurrent-downloads`: limit for all pulls together. */
   readonly downloadsAtOnce: number
   /** `--max-concurrent-uploads`: limit for one push. */
   readonly uploadsAtOnce: number
@@ -100,7 +100,7 @@ export function checkRegistryOptions(options: RegistryOptions): void {
 }
 
 async function isInsecure(domain: string, options: RegistryOptions): Promise<boolean> {
-  const { host } = splitPort(domain)
+  const host = withoutPort(domain)
   if (options.insecure.includes(domain) || options.insecure.includes(host) || host === 'localhost') return true
   const ranges = new BlockList()
   ranges.addSubnet('127.0.0.0', 8, 'ipv4')
@@ -110,9 +110,9 @@ async function isInsecure(domain: string, options: RegistryOptions): Promise<boo
   return addresses.some((address) => ranges.check(address, isIP(address) === 6 ? 'ipv6' : 'ipv4'))
 }
 
-function splitPort(domain: string): { readonly host: string } {
+function withoutPort(domain: string): string {
   const bracketed = /^\[(.+)\](?::\d+)?$/.exec(domain)
-  return { host: bracketed?.[1] ?? domain.replace(/:\d+$/, '') }
+  return bracketed?.[1] ?? domain.replace(/:\d+$/, '')
 }
 
 function addRange(ranges: BlockList, cidr: string): void {

@@ -104,7 +104,7 @@ export class ImageFetcher {
     }
   }
 
-  /** Adds the repository and the attestations. Tasks start sooner without the latter, so only users' pulls fetch them. */
+  /** Adds the repository and the attestations. Pulls for tasks skip the attestations, so that tasks start sooner. */
   async #withOrigin({ repository, source, context }: FetchRequest, form: ImageForm, lease: Lease): Promise<ImageForm> {
     if (repository === undefined) return form
     const pulled = { ...form, pulledFrom: [repository] }
@@ -192,11 +192,11 @@ export class ImageFetcher {
     const { blob, parent, diffId, signal } = layer
     if (content.has(blob.digest) && layers.get(chainOf(parent, diffId)) !== undefined) {
       await checkLayerBlob(this.#store, blob.digest, diffId, signal)
-      say(layer, 'Already exists')
+      reportStatus(layer, 'Already exists')
       return
     }
-    say(layer, 'Pulling fs layer')
-    // Clients show one bar for each layer, so that of unpacking appears after the download.
+    reportStatus(layer, 'Pulling fs layer')
+    // Clients show one bar for each layer, so the progress of unpacking appears only after the download.
     let meter: ProgressMeter | undefined
     let unpackedBytes = 0
     const advance = (count: number): void => {
@@ -208,7 +208,7 @@ export class ImageFetcher {
     let unpacking: Promise<unknown> | undefined
     let settled: Promise<unknown> | undefined
     try {
-      // An error of the download comes first, because it explains an error of unpacking.
+      // The download is awaited first: when it fails, unpacking fails too, with a less useful error.
       await this.#download(layer, (ingest) => {
         unpacking = unpack(() => ingest.follow(advance))
         settled = unpacking.catch(() => undefined)
@@ -221,7 +221,7 @@ export class ImageFetcher {
     }
     // Nothing was read if the layer existed.
     if (unpackedBytes === 0) await checkLayerBlob(this.#store, blob.digest, diffId, signal)
-    say(layer, 'Pull complete')
+    reportStatus(layer, 'Pull complete')
   }
 
   /** Downloads a layer's blob if it is missing. */
@@ -241,12 +241,12 @@ export class ImageFetcher {
           clock,
           signal,
           onStart,
-          onRetry: (seconds) => say(layer, `Retrying in ${seconds} second${seconds === 1 ? '' : 's'}`),
-          onVerifying: () => say(layer, 'Verifying Checksum'),
+          onRetry: (seconds) => reportStatus(layer, `Retrying in ${seconds} second${seconds === 1 ? '' : 's'}`),
+          onVerifying: () => reportStatus(layer, 'Verifying Checksum'),
         })
       })
     })
-    say(layer, 'Download complete')
+    reportStatus(layer, 'Download complete')
   }
 
   #meter({ request, blob }: LayerFetch, status: string): ProgressMeter {
@@ -255,7 +255,7 @@ export class ImageFetcher {
   }
 }
 
-function say({ request, blob }: LayerFetch, status: string): void {
+function reportStatus({ request, blob }: LayerFetch, status: string): void {
   request.context.progress({ status, progressDetail: {}, id: shortDigest(blob.digest) })
 }
 

@@ -3,7 +3,7 @@ import type { Dispatcher } from 'undici'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { unavailable } from '../../base/errors.ts'
 
-/** An answer must end, or bring this many bytes, within `PERIOD_S`. A modem of 1995 is three times as fast. */
+/** An answer must end, or deliver this many bytes, within `PERIOD_S`. That is about 1 KB per second. */
 export const LEAST_BYTES = 64 * 1024
 const PERIOD_S = 60
 

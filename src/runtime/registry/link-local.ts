@@ -1,7 +1,8 @@
 /**
- * Prevents requests to link-local addresses. Clouds give a machine its credentials at 169.254.169.254. Registries and
- * Dockerfiles can influence where requests go: through redirects, token servers and host names. Other rules for such
- * requests are here, too.
+ * Limits where downloads may connect: not to link-local addresses, not to the Engine API, and not from HTTPS to HTTP.
+ *
+ * Registries and Dockerfiles can direct requests through redirects, token servers and host names. Clouds give a machine
+ * its credentials at 169.254.169.254.
  */
 import { lookup } from 'node:dns'
 import { BlockList, isIP, type LookupFunction } from 'node:net'
@@ -32,12 +33,12 @@ function refusal(host: string): Error {
 /**
  * Refuses requests to link-local addresses.
  *
- * @param home host that the user has specified; it is always allowed
+ * @param allowedHost host that the user has specified; it is always allowed
  */
-export function refuseLinkLocal(home?: string): Dispatcher.DispatcherComposeInterceptor {
+export function refuseLinkLocal(allowedHost?: string): Dispatcher.DispatcherComposeInterceptor {
   return (dispatch) => (options, handler) => {
     const host = new URL(options.origin ?? '').hostname
-    if (host === home || !isLinkLocal(host)) return dispatch(options, handler)
+    if (host === allowedHost || !isLinkLocal(host)) return dispatch(options, handler)
     handler.onResponseError?.(null as never, refusal(host))
     return true
   }
@@ -55,12 +56,12 @@ export const refusePlainHttp: Dispatcher.DispatcherComposeInterceptor = (dispatc
 /**
  * Resolves host names like Node, but refuses names with link-local addresses.
  *
- * @param home see `refuseLinkLocal`
+ * @param allowedHost see `refuseLinkLocal`
  */
-export function lookupElsewhere(home?: string): LookupFunction {
+export function lookupWithoutLinkLocal(allowedHost?: string): LookupFunction {
   return (host, options, callback) => {
     lookup(host, options, (error, found, family) => {
-      if (error !== null || host === home) {
+      if (error !== null || host === allowedHost) {
         callback(error, found, family)
         return
       }

@@ -35,9 +35,9 @@ const VERIFY_HEADER = 'essaim-verify'
  * too much. A refused node tries another one.
  */
 const MOST_TRANSFERS = 16
-/** So that a node that does not read cannot take all places. */
+/** Keeps a node that does not read from using up all transfers. */
 export const MOST_TRANSFERS_PER_NODE = MOST_TRANSFERS / 2
-/** A transfer ends if the other node takes no chunk for this long. That node can resume it. */
+/** A transfer ends if the other node reads nothing for this long. That node can resume it. */
 export const STALL_MS = 60_000
 
 /** The parts of HTTP/1.1 and HTTP/2 requests that are used here. */
@@ -130,7 +130,7 @@ async function sendBlob(
 }
 
 async function pipeUnlessStalled(source: Readable, response: PeerResponse, clock: Clock): Promise<void> {
-  // Rejects by itself, because a response that waits behind another one on its connection never reports its end.
+  // A separate promise is needed: a response that is queued behind another one on its connection never reports its end.
   const stalled = Promise.withResolvers<never>()
   let hasMoved = true
   const timer = clock.every(STALL_MS, () => {

@@ -11,7 +11,7 @@ import { configDescriptor, digestsOf, type ImageStore, type Lease } from '../ima
 import { MEDIA } from '../image/manifest.ts'
 import { ProgressMeter, shortDigest } from '../image/progress.ts'
 import type { ImageForm, StoredImage } from '../image/records.ts'
-import { DEFAULT_DOMAIN, canonicalName, familiarString, type ImageReference } from '../image/reference.ts'
+import { canonicalName, familiarString, type ImageReference } from '../image/reference.ts'
 import type { TransferContext } from '../image/transfers.ts'
 import { wholeIndex } from '../image/variants.ts'
 import { gzip } from '../snapshot/compression.ts'
@@ -38,8 +38,10 @@ const MOST_TRIES = 5
 const FIRST_WAIT_MS = 1_000
 
 /**
- * Pushes one tag. Afterwards the image also has the pushed digest as a name. As with Docker, an image keeps its index, and
- * so its digest and attestations, if this node has everything that the index lists. Otherwise only its manifest is pushed.
+ * Pushes one tag. Afterwards the image also has the pushed digest as a name.
+ *
+ * As in Docker, the image's index is pushed if this node has everything that it lists. The image then keeps its digest
+ * and attestations. Otherwise only its manifest is pushed.
  */
 export async function pushTag(request: PushRequest): Promise<void> {
   const { store, repository, context, image, tag } = request
@@ -75,8 +77,8 @@ export async function pushTag(request: PushRequest): Promise<void> {
 const withoutIndex = ({ attestations: _, ...form }: ImageForm): ImageForm => ({ ...form, target: form.manifest })
 
 /**
- * Returns a form with compressed layers: the form that the tag points to, or a new one. Of other forms only the layers
- * are used, because anybody may have written their manifests and attestations.
+ * Returns a form with compressed layers: the form that the tag points to, or a new one. Other forms only provide their
+ * layers, because anybody may have written their manifests and attestations.
  */
 async function pushableForm(request: PushRequest, lease: Lease): Promise<ImageForm> {
   const { store, image } = request
@@ -115,18 +117,18 @@ async function compressed(store: ImageStore, layer: OciDescriptor, lease: Lease)
  * @param label id of the blob's progress messages; undefined for the config, which has none
  */
 export async function pushBlob(request: PushTarget, blob: OciDescriptor, label: string | undefined): Promise<void> {
-  const say = (status: string): void => {
+  const reportStatus = (status: string): void => {
     if (label !== undefined) request.context.progress({ status, progressDetail: {}, id: label })
   }
   for (let attempt = 1; ; attempt += 1) {
     try {
-      say(await sendBlob(request, blob, label))
+      reportStatus(await sendBlob(request, blob, label))
       return
     } catch (error) {
       request.context.signal?.throwIfAborted()
       if (attempt >= MOST_TRIES || !(error instanceof EssaimError && error.retryable)) throw error
       const waitMs = FIRST_WAIT_MS * 2 ** (attempt - 1)
-      say(`Retrying in ${waitMs / 1000} seconds`)
+      reportStatus(`Retrying in ${waitMs / 1000} seconds`)
       await sleep(request.store.clock, waitMs, request.context.signal)
     }
   }
@@ -225,7 +227,5 @@ export async function putManifest(request: PushTarget, manifest: OciDescriptor):
 
 /** Returns the first message of a push. */
 export function pushHeadline(repository: ImageReference): string {
-  const shown =
-    repository.domain === DEFAULT_DOMAIN ? `${DEFAULT_DOMAIN}/${repository.path}` : canonicalName(repository)
-  return `The push refers to repository [${shown}]`
+  return `The push refers to repository [${canonicalName(repository)}]`
 }

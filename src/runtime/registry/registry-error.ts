@@ -16,7 +16,7 @@ interface RegistryErrorEntry {
 }
 
 /**
- * Returns the error for an answer without success.
+ * Returns the error for an answer with a failure status.
  *
  * @param body start of the answer's body, at most a few KiB
  */

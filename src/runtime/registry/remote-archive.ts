@@ -3,17 +3,21 @@ import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, unavailable } from '../../base/errors.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { DOWNLOAD_HEADER, lookupElsewhere, refuseLinkLocal } from './link-local.ts'
+import { DOWNLOAD_HEADER, lookupWithoutLinkLocal, refuseLinkLocal } from './link-local.ts'
 import { networkError } from './registry-error.ts'
 
 const MOST_REDIRECTS = 5
 
-/** @throws invalid-argument `bad-url`; unavailable `download-failed`; permission-denied `link-local-address` */
+/**
+ * Returns the body of the answer. A URL without a scheme uses HTTP, as in Docker.
+ *
+ * @throws invalid-argument `bad-url`; unavailable `download-failed`; permission-denied `link-local-address`
+ */
 export async function openRemoteArchive(text: string, clock: Clock, signal?: AbortSignal): Promise<Readable> {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
   if (url === null) throw invalidArgument('bad-url', `invalid URL: ${text}`)
   const { EnvHttpProxyAgent, interceptors, request } = await import('./undici.ts')
-  const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: lookupElsewhere() } }).compose(
+  const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: lookupWithoutLinkLocal() } }).compose(
     requireLeastRate(clock),
     refuseLinkLocal(),
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),

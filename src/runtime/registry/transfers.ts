@@ -28,7 +28,7 @@ import type { RegistryConnections } from './connections.ts'
 import { readText } from './credentials.ts'
 import { registryBlob } from './download.ts'
 import { endpointsOf, type RegistryOptions } from './endpoints.ts'
-import { ImageFetcher } from './fetch-image.ts'
+import { ImageFetcher, type ImageSource } from './fetch-image.ts'
 import type { BlobSource } from './peer-contract.ts'
 import { damageAt, peerManifest, peerSource } from './peer-source.ts'
 import { pushHeadline, pushTag } from './push.ts'
@@ -65,17 +65,7 @@ export class RegistryTransfers implements ImageTransfers {
 
   async pull(reference: ImageReference, platform: OciPlatform, context: TransferContext): Promise<StoredImage> {
     const before = this.#store.records.named(referenceKey(reference))?.imageId
-    try {
-      return await this.#connections.withClient(
-        reference.domain,
-        'pull',
-        context.auth,
-        async (client) => await this.#pullFrom(client, reference, platform, context, before),
-        context.signal,
-      )
-    } catch (error) {
-      throw pullError(error, reference)
-    }
+    return await this.#ask(reference, context, (client) => this.#pullFrom(client, reference, platform, context, before))
   }
 
   async #pullFrom(
@@ -103,17 +93,7 @@ export class RegistryTransfers implements ImageTransfers {
   }
 
   async tags(reference: ImageReference, context: TransferContext): Promise<readonly string[]> {
-    try {
-      return await this.#connections.withClient(
-        reference.domain,
-        'pull',
-        context.auth,
-        async (client) => await client.tags(reference.path, context.signal),
-        context.signal,
-      )
-    } catch (error) {
-      throw pullError(error, reference)
-    }
+    return await this.#ask(reference, context, (client) => client.tags(reference.path, context.signal))
   }
 
   async push(repository: ImageReference, tags: readonly string[], context: TransferContext): Promise<void> {
@@ -155,7 +135,7 @@ export class RegistryTransfers implements ImageTransfers {
     const digest = reference.digest
     if (digest === undefined)
       throw invalidArgument('no-digest', 'images can be fetched from other nodes only by digest')
-    let silence: Error | undefined
+    let unreachable: Error | undefined
     let damage: Error | undefined
     let refusal: Error | undefined
     for (const peer of sources) {
@@ -179,10 +159,12 @@ export class RegistryTransfers implements ImageTransfers {
         damage ??= await damageAt(peer, error, context.signal)
         if (hasCode(error, 'ticket-refused')) refusal ??= error
         if (error instanceof EssaimError && error.class === 'unavailable')
-          silence ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, { cause: error })
+          unreachable ??= unavailable('peer-silent', `request to ${peer.name} failed: ${error.message}`, {
+            cause: error,
+          })
       }
     }
-    throw silence ?? damage ?? refusal ?? notFound('no-peer', 'no other node has the image')
+    throw unreachable ?? damage ?? refusal ?? notFound('no-peer', 'no other node has the image')
   }
 
   async distribution(reference: ImageReference, context: TransferContext): Promise<DistributionInspect> {
@@ -272,11 +254,7 @@ export class RegistryTransfers implements ImageTransfers {
   }
 }
 
-function registrySource(
-  client: RegistryClient,
-  path: string,
-  signal: AbortSignal | undefined,
-): Parameters<ImageFetcher['fetch']>[0]['source'] {
+function registrySource(client: RegistryClient, path: string, signal: AbortSignal | undefined): ImageSource {
   return {
     manifest: async (digest) => await client.manifest(path, digest, signal),
     document: async (descriptor) => await client.document(path, descriptor.digest, descriptor.size, signal),

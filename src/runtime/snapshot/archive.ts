@@ -56,7 +56,7 @@ export function folderTar(folder: string, options: PackOptions = {}): Readable {
 /**
  * Packs the upper folder of an overlayfs as a layer.
  *
- * @param onEntry called with each entry, and with what the archive has of it
+ * @param onEntry called with each entry and its header; the header is undefined for a skipped entry
  */
 export function layerTar(upperDir: string, onEntry?: LayerOptions['onEntry']): Readable {
   return pack(openSync(upperDir, OPEN_FOLDER), entriesBelow, { isLayer: true, onEntry })
@@ -116,7 +116,7 @@ class Packer {
     if (this.#used > 0) yield this.#chunk.subarray(0, this.#used)
   }
 
-  /** Adds the header of an entry. @returns the size of the content that must follow */
+  /** Adds the header of an entry. Returns the size of the content that must follow. */
   #begin(entry: TreeEntry): number {
     const member = this.#memberOf(entry)
     this.#options.onEntry?.(entry, member)
@@ -160,7 +160,7 @@ class Packer {
     return first
   }
 
-  /** Reads up to `wanted` bytes of a file directly into the chunk. @returns their number */
+  /** Reads up to `wanted` bytes of a file directly into the chunk, and returns how many it read. */
   async #read(fd: number, position: number, wanted: number): Promise<number> {
     const space = this.#chunk.subarray(this.#used, Math.min(CHUNK_BYTES, this.#used + wanted))
     const length = (await readAt(fd, space, position)) || space.fill(0).length

@@ -33,7 +33,7 @@ export function isOpaque(folder: number): boolean {
  * Returns the entry that the lower folders (topmost first) show at `path`. A whiteout, a file in place of a folder, or
  * an opaque folder hides the entries further down.
  */
-export function lowerEntry(lowerDirs: readonly string[], path: string): Stats | undefined {
+function lowerEntry(lowerDirs: readonly string[], path: string): Stats | undefined {
   const parts = path.split('/').filter((part) => part !== '')
   for (const lower of lowerDirs) {
     const found = lookIn(lower, parts)
@@ -42,7 +42,10 @@ export function lowerEntry(lowerDirs: readonly string[], path: string): Stats | 
   return undefined
 }
 
-/** Goes from folder to folder by descriptors. Resolving the whole path for each part takes seconds in a deep tree. */
+/**
+ * Looks for a path in one layer. Returns `go-on` when the next layer decides. It goes from folder to folder by
+ * descriptors, because resolving the whole path for each part takes seconds in a deep tree.
+ */
 function lookIn(lower: string, parts: readonly string[]): Stats | undefined | 'go-on' {
   let here = openSync(lower, OPEN_FOLDER)
   try {

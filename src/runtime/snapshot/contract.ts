@@ -72,7 +72,10 @@ export interface SnapshotService {
   unmountRootfs(containerId: string): Promise<void>
 
   isMounted(containerId: string): boolean
-  /** Returns whether the start of the daemon deleted a damaged layer of the container. An older mount lacks its files. */
+  /**
+   * Returns whether the daemon deleted a damaged layer of the container at its start. A mount from before that start
+   * lacks the layer's files.
+   */
   hasLostLayers(containerId: string): boolean
 
   /** Returns the size of the container's writable folder in bytes (`docker ps --size`). */

@@ -1,8 +1,8 @@
 /**
  * Unpacks an archive directly into a folder of a container whose processes may change files at the same time.
  *
- * `extract` is only safe for folders that no other process writes to. It would need a copy afterwards, and `docker cp`
- * would write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
+ * `extract` is only safe for folders that no other process writes to. With it, `docker cp` would need a second copy and
+ * write each byte twice. Here all operations are relative to open folders, as in `copyTree`.
  */
 import { closeSync, constants, fstatSync, lstatSync, mkdirSync, openSync, symlinkSync } from 'node:fs'
 import type { Readable } from 'node:stream'
@@ -154,7 +154,7 @@ class EntryWriter {
     this.#folders.list(name, attributesOf(header))
   }
 
-  /** Removes what is in the place of a new entry. @returns that place */
+  /** Removes the entry that has this name, if any, and returns its path. */
   async #clear(parents: readonly string[], name: string): Promise<Buffer> {
     const folder = this.#folders.open(parents)
     const target = within(folder, name)

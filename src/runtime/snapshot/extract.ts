@@ -75,8 +75,8 @@ export async function extract(request: ExtractRequest): Promise<void> {
     tar.kill('SIGKILL')
     stream.destroy()
     // A full disk makes tar exit, which breaks the pipe. Report tar's own error instead of the broken pipe.
-    await outcome.catch((errorPrefix: unknown) => {
-      if (error instanceof Error && 'syscall' in error) throw errorPrefix
+    await outcome.catch((tarError: unknown) => {
+      if (error instanceof Error && 'syscall' in error) throw tarError
     })
     throw error
   }
@@ -103,7 +103,7 @@ function startTar({ folder, options }: ExtractRequest): TarProcess {
 }
 
 /** Rejects with tar's error message when tar fails. */
-function tarOutcome(tar: TarProcess, begin: string): Promise<void> {
+function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
   let errorText = ''
   tar.stderr.on('data', (chunk: Buffer) => {
     if (errorText.length < MAX_ERROR_LENGTH) errorText += chunk.toString()
@@ -119,13 +119,13 @@ function tarOutcome(tar: TarProcess, begin: string): Promise<void> {
     tar.once('close', (code) => {
       const full = errorText.split('\n').find((line) => FULL.test(line))
       if (full !== undefined)
-        reject(resourceExhausted('no-space', `${begin}${withoutName(full)}: no space left on device`))
+        reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
       else
         reject(
           invalidArgument(
             'bad-archive',
-            `${begin}${withoutName(errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? '') || `tar ended with ${String(code)}`}`,
+            `${errorPrefix}${withoutName(errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? '') || `tar ended with ${String(code)}`}`,
           ),
         )
     })

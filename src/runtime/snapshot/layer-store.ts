@@ -195,7 +195,7 @@ export class LayerStore {
     unlinkSync(join(this.#root, 'l', layer.link))
   }
 
-  /** Moves a folder away at once and deletes it in the background. */
+  /** Moves a folder to `unfinished/` at once and deletes it in the background. Does nothing when it does not exist. */
   moveAway(folder: string): void {
     const away = join(this.#root, 'unfinished', `away-${newLocalId().slice(0, 16)}`)
     try {

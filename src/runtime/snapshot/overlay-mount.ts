@@ -131,14 +131,17 @@ export function mountPointsBelow(folder: string): readonly string[] {
     .reverse()
 }
 
-/** Returns true when something is mounted at the folder. */
+/** Returns true when another file system is mounted at the folder. */
 export function isMountPoint(folder: string): boolean {
   const here = statSync(folder, { throwIfNoEntry: false })
   if (here === undefined) return false
   return here.dev !== statSync(dirname(folder)).dev
 }
 
-/** Slower than `isMountPoint`, but also sees binds within one file system, and never waits for a network file system. */
+/**
+ * Returns whether the mount table lists the path. It is slower than `isMountPoint`, but it also sees bind mounts within
+ * one file system, and never waits for a network file system.
+ */
 export function isInMountTable(path: string): boolean {
   const parent = realpathSync(dirname(path))
   return mountPointsBelow(parent).includes(`${parent}/${basename(path)}`)

@@ -149,7 +149,7 @@ export class Snapshots implements SnapshotService {
     if (isMountPoint(rootfs.merged)) return undefined
     this.#ensureInitLayer(chainIds)
     return {
-      lower: [`init/${initName(chainIds)}/diff`, ...this.#shortLower(chainIds)],
+      lower: [`init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)],
       base: place(this.#layers.root),
       writable: { upper: place(rootfs.upperDir), work: place(rootfs.workDir) },
       target: rootfs.merged,
@@ -159,7 +159,7 @@ export class Snapshots implements SnapshotService {
   mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapFolder): void {
     if (isMountPoint(merged)) return
     // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
-    const lower = [...this.#shortLower(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
+    const lower = [...this.#lowerLinks(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
     mountOverlay({ lower, base: place(this.#layers.root), target: merged })
   }
 
@@ -175,11 +175,11 @@ export class Snapshots implements SnapshotService {
 
   async writableSize(containerId: string): Promise<number> {
     const { rootfs } = this.#need(containerId)
-    return await this.#whileThere(containerId, () => treeSize(rootfs.upperDir))
+    return await this.#reportingRemoval(containerId, () => treeSize(rootfs.upperDir))
   }
 
   /** Reports `no-such-snapshot` when the container was removed during the work. */
-  async #whileThere<T>(containerId: string, work: () => Promise<T>): Promise<T> {
+  async #reportingRemoval<T>(containerId: string, work: () => Promise<T>): Promise<T> {
     try {
       return await work()
     } catch (error) {
@@ -190,7 +190,7 @@ export class Snapshots implements SnapshotService {
 
   async changes(containerId: string): Promise<readonly FilesystemChange[]> {
     const { rootfs } = this.#need(containerId)
-    return await this.#whileThere(containerId, () => readChanges(rootfs.upperDir, rootfs.lowerDirs))
+    return await this.#reportingRemoval(containerId, () => readChanges(rootfs.upperDir, rootfs.lowerDirs))
   }
 
   async exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable> {
@@ -198,7 +198,7 @@ export class Snapshots implements SnapshotService {
     if (isMountPoint(rootfs.merged)) return folderTar(rootfs.merged, { owner })
     // Use a separate read-only mount. If the container starts in the meantime, it makes its own mount.
     const view = await this.#layers.scratchFolder()
-    const lower = [rootfs.upperDir, `init/${initName(chainIds)}/diff`, ...this.#shortLower(chainIds)]
+    const lower = [rootfs.upperDir, `init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)]
     mountOverlay({ lower, base: this.#layers.root, target: view })
     try {
       const archive = folderTar(view)
@@ -263,7 +263,7 @@ export class Snapshots implements SnapshotService {
     return { ...record, rootfs }
   }
 
-  #shortLower(chainIds: readonly string[]): readonly string[] {
+  #lowerLinks(chainIds: readonly string[]): readonly string[] {
     return chainIds.map((chainId) => `l/${this.#layers.need(chainId).link}`).reverse()
   }
 
@@ -275,7 +275,7 @@ export class Snapshots implements SnapshotService {
     this.#layers.moveAway(scratch)
     mkdirSync(join(scratch, 'empty'), { recursive: true })
     makeFolders(paths)
-    const lower = [...this.#shortLower(chainIds), ...(chainIds.length === 0 ? [join(scratch, 'empty')] : [])]
+    const lower = [...this.#lowerLinks(chainIds), ...(chainIds.length === 0 ? [join(scratch, 'empty')] : [])]
     mountOverlay({
       lower,
       base: this.#layers.root,

@@ -34,7 +34,7 @@ export class TargetFolders<Note> {
   readonly #opened: Opened<Note>[] = []
   #count = 0
 
-  /** @param owner owns the missing parent folders that are created */
+  /** @param owner owner of the missing parent folders that are created */
   constructor(rootFd: number, path: string, owner: Owner) {
     this.#rootFd = rootFd
     this.#owner = owner
@@ -61,7 +61,7 @@ export class TargetFolders<Note> {
     return this.#current.fd
   }
 
-  /** Enters a folder that the archive lists, and keeps a note for `notes`. */
+  /** Enters a folder that the archive lists. `notes` later yields it with this value. */
   list(name: string, note: Note): void {
     this.#enter(name, false)
     this.#current.known.note = note

@@ -75,7 +75,7 @@ export interface SpecInput {
   readonly annotations: Readonly<Record<string, string>>
 }
 
-const MASKED_PATHS = [
+export const DEFAULT_MASKED_PATHS: readonly string[] = [
   '/proc/asound',
   '/proc/acpi',
   '/proc/interrupts',
@@ -89,11 +89,13 @@ const MASKED_PATHS = [
   '/sys/firmware',
   '/sys/devices/virtual/powercap',
 ]
-const READONLY_PATHS = ['/proc/bus', '/proc/fs', '/proc/irq', '/proc/sys', '/proc/sysrq-trigger']
-
-/** Values that `inspect` shows by default. */
-export const DEFAULT_MASKED_PATHS: readonly string[] = MASKED_PATHS
-export const DEFAULT_READONLY_PATHS: readonly string[] = READONLY_PATHS
+export const DEFAULT_READONLY_PATHS: readonly string[] = [
+  '/proc/bus',
+  '/proc/fs',
+  '/proc/irq',
+  '/proc/sys',
+  '/proc/sysrq-trigger',
+]
 
 /**
  * Builds the spec.
@@ -113,13 +115,13 @@ export function buildSpec(
   const limits = planResources(input.resources, devices.rules, features.cgroups, input.deviceNumbers)
   const seccomp = chooseSeccomp(input, features, capabilities)
   const apparmorProfile = chooseAppArmor(input, features)
-  const lowered = input.oomScoreAdj < 0 && !features.lowerOomScore
+  const cannotLowerOomScore = input.oomScoreAdj < 0 && !features.lowerOomScore
   const warnings = [
     ...ulimits.warnings,
     ...limits.warnings,
-    ...(lowered ? ['The OOM score was left at 0: the daemon may not lower it here.'] : []),
+    ...(cannotLowerOomScore ? ['The OOM score was left at 0: the daemon may not lower it here.'] : []),
   ]
-  const hasMounts = {
+  const mountPlan = {
     ...input.mounts,
     privileged: input.privileged,
     readOnlyRoot: input.readOnlyRoot,
@@ -143,13 +145,13 @@ export function buildSpec(
       capabilities: processCapabilities(capabilities, input.user.uid),
       rlimits: ulimits.rlimits,
       noNewPrivileges: input.noNewPrivileges,
-      oomScoreAdj: lowered ? 0 : input.oomScoreAdj,
+      oomScoreAdj: cannotLowerOomScore ? 0 : input.oomScoreAdj,
       ...(apparmorProfile === undefined ? {} : { apparmorProfile }),
     },
     root: { path: input.rootfs, readonly: input.readOnlyRoot },
     ...(uts ? { hostname: input.hostname } : {}),
     ...(uts && input.domainname !== '' ? { domainname: input.domainname } : {}),
-    mounts: planMounts(hasMounts),
+    mounts: planMounts(mountPlan),
     ...(Object.keys(input.annotations).length > 0 ? { annotations: input.annotations } : {}),
     linux: {
       namespaces: input.namespaces,
@@ -164,8 +166,8 @@ export function buildSpec(
         : needsSlaveRoot(input)
           ? { rootfsPropagation: 'slave' }
           : {}),
-      maskedPaths: input.maskedPaths ?? (input.privileged ? [] : MASKED_PATHS),
-      readonlyPaths: input.readonlyPaths ?? (input.privileged ? [] : READONLY_PATHS),
+      maskedPaths: input.maskedPaths ?? (input.privileged ? [] : DEFAULT_MASKED_PATHS),
+      readonlyPaths: input.readonlyPaths ?? (input.privileged ? [] : DEFAULT_READONLY_PATHS),
     },
   }
   return { spec, warnings }

@@ -36,7 +36,11 @@ const SAFE_OPTIONS = ['nosuid', 'noexec', 'nodev']
 /** The kernel has 3,072 terminals for all containers together. Beyond this number, a container gets ENOSPC. */
 const MAX_TERMINALS = 1_024
 
-/** @throws invalid-argument `volume-in-system-folder` */
+/**
+ * Returns the default mounts and the requested ones. A requested mount replaces a default at the same path.
+ *
+ * @throws invalid-argument `volume-in-system-folder`
+ */
 export function planMounts(plan: MountPlan): readonly OciMount[] {
   refuseNestingInSystemFolders(plan)
   const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
@@ -50,8 +54,8 @@ export const isInSystemFolder = (path: string): boolean => /^\/(dev|proc|sys)(\/
 /**
  * Sorts mounts, so that none is hidden by a later mount on its parent folder.
  *
- * The system folders come last. A container can put a link on the way to any other mount, and so direct its own files
- * to `/dev` or `/proc`. The runtime trusts these folders: it opens `/dev/null` with all rights, and passes it on.
+ * The system folders come last. A container can put a link into the path of any other mount, and so direct its own
+ * files to `/dev` or `/proc`. The runtime trusts these folders: it opens `/dev/null` with all rights, and passes it on.
  */
 export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
   const phaseOf = ({ destination }: OciMount): number => Number(isInSystemFolder(destination))
@@ -60,7 +64,10 @@ export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
   )
 }
 
-/** No later mount covers those in the system folders, so the way to them must not lead through a container's files. */
+/**
+ * Refuses a mount inside a volume that is itself in a system folder. A link in the volume could redirect it, and no
+ * later mount would cover the result.
+ */
 function refuseNestingInSystemFolders({ mounts, shmSource }: MountPlan): void {
   const foreign = mounts.filter(
     ({ kind, source, destination }) =>

@@ -60,6 +60,7 @@ export function planResources(
   }
 }
 
+/** Adds the warning if the condition holds, and returns the condition. */
 type Drop = (condition: boolean, warning: string) => boolean
 
 function planMemory(request: ResourceRequest, features: CgroupFeatures, drop: Drop): OciResources['memory'] {

@@ -80,5 +80,5 @@ export function specJson(spec: unknown): string {
     .replaceAll(/\\\\|\\ud[89a-f][\da-f]{2}/g, (found) => (found === '\\\\' ? found : '\uFFFD'))
 }
 
-/** Never matches within a text, where quotes are escaped. */
+/** Never matches inside a JSON string, because quotes are escaped there. */
 const EXACT_LIMIT = new RegExp(`("soft"|"hard"):${String(INFINITY)}`, 'g')

@@ -29,7 +29,7 @@ const ROOT_ON_DISK = 2 ** 31
  * Group id in the mapped mount for the folders that `openWay` opens. The kernel refuses access to files whose owner is
  * not mapped.
  */
-const WAY_SHIFTED = 2 ** 31 + 1
+const PARENT_FOLDER_GID = 2 ** 31 + 1
 
 export interface RemappingOptions {
   readonly dataRoot: string
@@ -47,8 +47,8 @@ export class Remapping {
     this.#dataRoot = dataRoot
     this.uids = uids
     this.gids = gids
-    // The name contains the ids, so that containers of an earlier start keep their own mapping. The folder is in the
-    // data root, because deleting it recursively would also delete the data in the mapped mount.
+    // The name contains the ids, so that containers of an earlier start keep their own mapping. The folder must be in
+    // the data root: elsewhere, a recursive deletion of its parent would also delete the data in the mapped mount.
     this.#folder = join(dataRoot, 'userns', `${uids.first}.${gids.first}`)
   }
 
@@ -82,7 +82,7 @@ export class Remapping {
       }
       if (!isMounted(this.#files)) {
         await this.#withNamespace(
-          (first) => [`${ROOT_ON_DISK} 0 1`, `${first} ${WAY_SHIFTED} 1`],
+          (first) => [`${ROOT_ON_DISK} 0 1`, `${first} ${PARENT_FOLDER_GID} 1`],
           (path) => {
             const fd = openSync(path, 'r')
             try {
@@ -102,7 +102,10 @@ export class Remapping {
   }
 
   /** Runs `action` with the path of a new user namespace. The namespace is deleted when no process or mount uses it. */
-  async #withNamespace(further: (first: number) => readonly string[], action: (path: string) => void): Promise<void> {
+  async #withNamespace(
+    extraMappings: (first: number) => readonly string[],
+    action: (path: string) => void,
+  ): Promise<void> {
     const holder = spawn('unshare', ['--user', 'sh', '-c', 'echo && read -r end'], {
       stdio: ['pipe', 'pipe', 'ignore'],
     })
@@ -118,7 +121,7 @@ export class Remapping {
       ] as const) {
         writeFileSync(
           `/proc/${holder.pid}/${file}`,
-          [`0 ${first} ${count}`, ...further(first)].map((line) => `${line}\n`).join(''),
+          [`0 ${first} ${count}`, ...extraMappings(first)].map((line) => `${line}\n`).join(''),
         )
       }
       action(`/proc/${holder.pid}/ns/user`)
@@ -142,8 +145,8 @@ export class Remapping {
   }
 
   /**
-   * Gives the root user of containers access to a folder in the data root. Opens only its parent folders, not their
-   * other content.
+   * Lets the root user of containers reach a folder in the data root, by giving its parent folders that user's group.
+   * Their other content stays closed.
    */
   openWay(path: string): void {
     for (let folder = dirname(path); `${folder}/`.startsWith(`${this.#dataRoot}/`); folder = dirname(folder)) {
@@ -164,9 +167,6 @@ export class Remapping {
   readonly ownerInside = (owner: Owner): Owner => ownerInside(owner, this)
 }
 
-// Mounts a folder at a second path, where its files have other owners. Uses mount_setattr(2): Linux 5.12, or 5.19 below
-// overlayfs.
-
 const AT_FDCWD = -100
 const OPEN_TREE_CLONE = 1
 const OPEN_TREE_CLOEXEC = 0o2000000
@@ -178,7 +178,8 @@ const MS_PRIVATE = 1n << 18n
 const ATTRIBUTES_BYTES = 32
 
 /**
- * Mounts `source` at `target` with other file owners. Mounts below `source` are not visible at `target`.
+ * Mounts `source` at `target` with other file owners. Mounts below `source` are not visible at `target`. Needs
+ * mount_setattr(2) of Linux 5.12, or 5.19 for a mount that overlayfs uses.
  *
  * @param namespaceFd descriptor of a user namespace whose id mapping applies
  * @throws the system's error

@@ -16,7 +16,11 @@ import {
 import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
 import { type VolumeMount, withServerAddress } from './mount-options.ts'
 
-/** @throws failed-precondition `volume-mount-failed` */
+/**
+ * Mounts a volume's device at its data folder. Resolves the name of an NFS or CIFS server first.
+ *
+ * @throws failed-precondition `volume-mount-failed`
+ */
 export async function mountDevice({
   plan,
   path,
@@ -86,8 +90,10 @@ export function bindPart({ root, path, target, propagation }: PartMount): void {
 }
 
 /**
- * Opens a part of a volume. Links cannot lead out of the volume.
- * @returns a file descriptor, which the caller must close. @throws not-found `no-such-subpath`
+ * Opens a subpath of a volume. Links cannot lead out of the volume.
+ *
+ * @returns a descriptor that the caller closes
+ * @throws not-found `no-such-subpath`
  */
 export function openPart(volume: string, subpath: string, flags: number): number {
   return withRoot(volume, (rootFd) => {

@@ -1,5 +1,5 @@
 /**
- * The volumes on disk. Plugins allow any name, so the folder of a plugin's volume is `_` and the digest of its name.
+ * Stores volumes on disk. Plugins allow any name, so the folder of a plugin's volume is `_` and the hash of its name.
  *
  *     <data-root>/volumes/<name>/_data        content that containers see
  *     <data-root>/volumes/<name>/volume.json  written last and synced; a folder without it is not a volume
@@ -102,7 +102,7 @@ export class VolumeFolders {
   }
 }
 
-/** Unmounts everything in a volume's folder. The outermost mount goes first, and takes those in it along. */
+/** Unmounts everything in a volume's folder. The outermost mount goes first, which also detaches the mounts in it. */
 export async function unmountAllIn(folder: string, clock: Clock): Promise<void> {
   const real = realpathSync(folder)
   const outermost = (): string | undefined => mountPointsBelow(real).toSorted()[0]

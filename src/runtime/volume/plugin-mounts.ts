@@ -52,7 +52,10 @@ export async function mountByPlugin(volume: PluginVolume): Promise<void> {
   }
 }
 
-/** Does nothing unless the volume is held. Rejects if the plugin cannot be asked; the volume is then still held. */
+/**
+ * Unmounts a volume and tells its plugin. Does nothing unless `isHeld`. Rejects if the plugin cannot be reached; the
+ * volume is then still held.
+ */
 export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
   if (!isHeld(volume)) return
   const { plugins, clock, logger, driver, name, folder } = volume
@@ -67,7 +70,10 @@ export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
   await removeDurably(idFileOf(volume))
 }
 
-/** Succeeds if another node has removed the volume. With `force` it always does, so that a lost plugin can be forgotten. */
+/**
+ * Asks the plugin to remove a volume. Also succeeds if another node has removed it. With `force`, it never fails, so
+ * that the volumes of a lost plugin can be removed.
+ */
 export async function removeByPlugin(volume: PluginVolume, { force }: { readonly force: boolean }): Promise<void> {
   const { plugins, logger, driver, name } = volume
   try {
@@ -77,7 +83,7 @@ export async function removeByPlugin(volume: PluginVolume, { force }: { readonly
     await plugins.remove(driver, name)
   } catch (error) {
     if (force)
-      logger.warn({ volume: name, error: messageOf(error) }, 'a volume is forgotten, but its plugin may keep it')
+      logger.warn({ volume: name, error: messageOf(error) }, 'removing a volume by force; its plugin may still have it')
     else if (!hasCode(error, 'plugin-refused') || (await plugins.list(driver)).some((each) => each.name === name))
       throw error
   }

@@ -128,12 +128,15 @@ export class Volumes implements VolumeService {
         return []
       }
     }
-    this.#learn((await Promise.all(drivers.map(ask))).flat(), name === undefined ? this.#volumes.keys() : [name])
+    this.#updateDiscovered(
+      (await Promise.all(drivers.map(ask))).flat(),
+      name === undefined ? this.#volumes.keys() : [name],
+    )
     return warnings
   }
 
-  /** Replaces what plugins have said earlier about these names. Stored volumes stay, because they have labels and users. */
-  #learn(found: readonly ExternalVolume[], asked: Iterable<string>): void {
+  /** Replaces the plugins' earlier answers for these names. Stored volumes stay, because they have labels and users. */
+  #updateDiscovered(found: readonly ExternalVolume[], asked: Iterable<string>): void {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
     for (const external of found.filter(({ name }) => name !== '')) {
       const { name, driver } = external
@@ -372,7 +375,9 @@ export class Volumes implements VolumeService {
   }
 }
 
-/** Docker returns an existing volume. This fails if the request differs from it, because that would have no effect. */
+/**
+ * Refuses a request that differs from the existing volume. Docker would return the volume and ignore the difference.
+ */
 function requireSame(present: VolumeRecord, driver: string, options: VolumeRecord['options']): void {
   const exists = `a volume named ${present.name} already exists with`
   const extra = { hint: 'remove the volume first, or take another name' }

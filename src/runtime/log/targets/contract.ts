@@ -20,7 +20,7 @@ export interface LogTarget {
   close(): void
 }
 
-/** Describes the container. Read at the start of its run. */
+/** The container that writes the log, as it was when it started. */
 export interface LogOrigin {
   readonly tag: string
   readonly containerId: string

@@ -25,7 +25,7 @@ export interface GelfPlan {
 
 /** With its header, a chunk fits into one Ethernet frame. */
 const CHUNK_BYTES = 1408
-/** The format allows no more. A line of 16 KiB always fits, unless the container has huge labels or arguments. */
+/** Limit of the format. A line of 16 KiB always fits, unless the container has huge labels or arguments. */
 const MOST_CHUNKS = 128
 /** The severities "informational" and "error" of syslog. */
 const LEVELS = { stdout: 6, stderr: 3 }

@@ -22,7 +22,7 @@ export interface TlsPaths {
 }
 
 export interface Wire {
-  /** @param receipt on a stream: waits until the server has sent these bytes */
+  /** Sends data. With `receipt`, a stream also waits until the server has sent these bytes. */
   send(data: Buffer, receipt?: Buffer): Promise<void>
   close(): void
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { silentLogger, type Logger } from '../../../../src/base/logger.ts'
 import { CgroupLeaving } from '../../../../src/runtime/container/cgroup-leaving.ts'
-import type { WayOut } from '../../../../src/runtime/container/cgroups.ts'
+import type { CgroupMove } from '../../../../src/runtime/container/cgroups.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'cgroup-leaving-'))
@@ -14,14 +14,14 @@ const own = readFileSync('/proc/self/comm', 'utf8').trim()
 /** Above the kernel's largest pid. */
 const NOBODY = 4_194_305
 
-function way(name: string, inside = ''): WayOut {
+function way(name: string, inside = ''): CgroupMove {
   const files = { inside: join(folder, `${name}-inside`), outside: join(folder, name) }
   writeFileSync(files.inside, inside)
   writeFileSync(files.outside, '')
   return files
 }
 
-const moved = ({ outside }: WayOut): string => readFileSync(outside, 'utf8')
+const moved = ({ outside }: CgroupMove): string => readFileSync(outside, 'utf8')
 
 test('processes are moved together in every hierarchy, shortly after the last start', async () => {
   const clock = new ManualClock()
