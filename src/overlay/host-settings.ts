@@ -1,6 +1,9 @@
-/** Changes the settings of the host's kernel that containers need. */
+/** Prepares the host's kernel for containers, and checks whether it can encrypt overlays. */
 import { existsSync, readFileSync } from 'node:fs'
+import { failedPrecondition, hasCode } from '../base/errors.ts'
+import type { NetworkDefinition } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
+import { isEncrypted } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'
 
 const FORWARDING = { ip: 'net/ipv4/ip_forward', ip6: 'net/ipv6/conf/all/forwarding' } as const
@@ -25,4 +28,42 @@ export async function prepareHost(kernel: Kernel, state: PlaneState): Promise<vo
     { do: 'sysctl', ns: '', key: FORWARDING.ip, value: '1' },
     { do: 'neighbours.enlarge', entries: state.model().neighbourTableSize, tolerate: ['EROFS', 'EACCES', 'EPERM'] },
   ])
+}
+
+/**
+ * Checks that the kernel can encrypt, if one of the networks requires it. Encrypted networks never fall back to plain
+ * text.
+ *
+ * @throws failed-precondition `kernel-feature-missing`
+ */
+export async function checkEncryption(kernel: Kernel, networks: readonly NetworkDefinition[]): Promise<void> {
+  const encrypted = networks.find(isEncrypted)
+  if (encrypted === undefined) return
+  try {
+    await kernel.run([{ do: 'wireguard.check' }])
+  } catch (cause) {
+    if (!hasCode(cause, 'kernel-feature-missing')) throw cause
+    throw failedPrecondition(cause.code, `network ${encrypted.name} is encrypted, and ${cause.message}`, {
+      cause,
+      facts: cause.facts,
+      hint: 'modprobe wireguard',
+    })
+  }
+}
+
+/**
+ * Checks whether the kernel has WireGuard. Without it, this node does not take part in encrypted networks, including an
+ * encrypted mesh, and shows a notice.
+ */
+export async function learnEncryption(kernel: Kernel, state: PlaneState): Promise<void> {
+  const subject = 'encryption'
+  try {
+    await checkEncryption(kernel, state.cluster?.networks ?? [])
+    state.encrypts = true
+    state.withdrawNotice(subject)
+  } catch (thrown) {
+    if (!hasCode(thrown, 'kernel-feature-missing')) throw thrown
+    state.encrypts = false
+    state.notice(subject, { code: 'encryption-missing', message: thrown.message })
+  }
 }

@@ -4,11 +4,10 @@ import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/erro
 import { systemRandom } from '../base/ids.ts'
 import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
-import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './kernel/steps.ts'
 import { selfPeer } from './plan/desired.ts'
 import { endpointOptions } from './plan/endpoint-options.ts'
-import { isEncrypted, isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
+import { isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'
 import type { PlaneState } from './plane-state.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
 
@@ -114,44 +113,6 @@ export function upstreamsFor(record: SandboxRecord, servers: readonly string[], 
     .sandboxes()
     .flatMap(({ endpoints }) => endpoints.filter((each) => networks.has(each.networkId)))
   return servers.filter((server) => neighbours.some(({ address }) => address === server))
-}
-
-/**
- * Checks that the kernel can encrypt, if one of the networks requires it. Encrypted networks never fall back to plain
- * text.
- *
- * @throws failed-precondition `kernel-feature-missing`
- */
-export async function checkEncryption(kernel: Kernel, networks: readonly NetworkDefinition[]): Promise<void> {
-  const encrypted = networks.find(isEncrypted)
-  if (encrypted === undefined) return
-  try {
-    await kernel.run([{ do: 'wireguard.check' }])
-  } catch (cause) {
-    if (!hasCode(cause, 'kernel-feature-missing')) throw cause
-    throw failedPrecondition(cause.code, `network ${encrypted.name} is encrypted, and ${cause.message}`, {
-      cause,
-      facts: cause.facts,
-      hint: 'modprobe wireguard',
-    })
-  }
-}
-
-/**
- * Checks whether the kernel has WireGuard. Without it, this node does not take part in encrypted networks, including an
- * encrypted mesh, and shows a notice.
- */
-export async function learnEncryption(kernel: Kernel, state: PlaneState): Promise<void> {
-  const subject = 'encryption'
-  try {
-    await checkEncryption(kernel, state.cluster?.networks ?? [])
-    state.encrypts = true
-    state.withdrawNotice(subject)
-  } catch (thrown) {
-    if (!hasCode(thrown, 'kernel-feature-missing')) throw thrown
-    state.encrypts = false
-    state.notice(subject, { code: 'encryption-missing', message: thrown.message })
-  }
 }
 
 export function withMessagePrefix(thrown: unknown, prefix: string): unknown {

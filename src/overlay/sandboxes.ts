@@ -6,6 +6,7 @@ import { newLocalId, systemRandom } from '../base/ids.ts'
 import type { AddressBook } from './address-book.ts'
 import type { EndpointRequest, NetworkDefinition, PluginLink, HostPortBinding, SandboxRequest } from './contract.ts'
 import { namesOf } from './dns/names.ts'
+import { checkEncryption } from './host-settings.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep, StepResult, OpenedSocket } from './kernel/steps.ts'
@@ -30,7 +31,6 @@ import type { PortHolder } from './port-holder.ts'
 import type { Programmer } from './programmer.ts'
 import type { SandboxResolvers } from './sandbox-resolvers.ts'
 import {
-  checkEncryption,
   explainKernelError,
   interfaceNameFor,
   nodeGateway,

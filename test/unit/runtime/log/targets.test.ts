@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MessageAssembly } from '../../../../src/runtime/log/messages.ts'
 import type { LogMessage } from '../../../../src/runtime/log/targets/contract.ts'
-import { entryHead, journalEntry } from '../../../../src/runtime/log/targets/journal-entry.ts'
+import { entryHead, journalEntry } from '../../../../src/runtime/log/targets/journald.ts'
 import { syslogMessage, withLength } from '../../../../src/runtime/log/targets/syslog.ts'
 import type { SyslogFormat } from '../../../../src/runtime/log/targets/syslog-options.ts'
 
