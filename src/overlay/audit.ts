@@ -82,7 +82,7 @@ export class Audit {
     }
     await this.#hostRules()
     // Another program may have released ports that the mesh needs.
-    if (forgot || state.noticeSubjects('mesh ').length > 0) await cluster.programNow()
+    if (forgot || state.noticeKeys('mesh').length > 0) await cluster.programNow()
   }
 
   async #containers(ids: readonly string[]): Promise<void> {
@@ -100,12 +100,12 @@ export class Audit {
    */
   async watchFirewall(): Promise<void> {
     const { state, programmer, logger } = this.#o
-    const subject = 'firewall forward'
+    const key = { topic: 'firewall', subject: '' } as const
     try {
       const tables = await programmer.openFirewall()
-      if (tables.length === 0) state.withdrawNotice(subject)
+      if (tables.length === 0) state.withdrawNotice(key)
       else
-        state.notice(subject, {
+        state.notice(key, {
           code: 'firewall-drops',
           message: `the host's firewall (table ${tables.join(', ')}) drops forwarded packets: containers may be unreachable`,
         })

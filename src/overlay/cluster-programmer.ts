@@ -5,7 +5,7 @@ import type { Logger } from '../base/logger.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { addressesOf, meshPorts } from './plan/desired.ts'
-import type { PlaneState } from './plane-state.ts'
+import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { ContainerFailures, Programmer } from './programmer.ts'
 import { learnEncryption } from './host-settings.ts'
@@ -173,13 +173,14 @@ export class ClusterProgrammer {
   /** Records failed containers. Returns true when some should be retried before the state counts as programmed. */
   #noteFailures(failures: ContainerFailures): boolean {
     const { state, logger } = this.#o
+    const keyOf = (containerId: string): NoticeKey => ({ topic: 'programming', subject: containerId })
     const before = this.#tries
     this.#tries = new Map([...failures.keys()].map((id) => [id, (before.get(id) ?? 0) + 1]))
-    for (const id of before.keys()) if (!failures.has(id)) state.withdrawNotice(`container ${id}`)
+    for (const id of before.keys()) if (!failures.has(id)) state.withdrawNotice(keyOf(id))
     for (const [container, error] of failures) {
       logger.warn({ error, container }, 'cannot program a container namespace')
       const name = state.sandbox(container)?.containerName ?? container
-      state.notice(`container ${container}`, {
+      state.notice(keyOf(container), {
         code: 'container-not-programmed',
         message: `the network of container ${name} cannot be changed: ${messageOf(error)}`,
       })
@@ -230,22 +231,22 @@ export class ClusterProgrammer {
       await ports.release([binding(held.protocol, held.publishedPort)])
       state.heldMeshPorts.delete(held)
     }
-    const subjectOf = (port: MeshPort): string => `mesh ${port.protocol} ${port.publishedPort}`
+    const keyOf = (port: MeshPort): NoticeKey => ({ topic: 'mesh', subject: `${port.publishedPort}/${port.protocol}` })
     for (const port of wanted) {
       if (state.heldMeshPorts.has(port)) continue
       try {
         await ports.hold([binding(port.protocol, port.publishedPort)])
         state.heldMeshPorts.add(port)
-        state.withdrawNotice(subjectOf(port))
+        state.withdrawNotice(keyOf(port))
       } catch (thrown) {
         if (!(thrown instanceof EssaimError)) throw thrown
         const message = `port ${port.publishedPort}/${port.protocol} of the mesh is not served here: ${messageOf(thrown)}`
         const code = thrown.code === 'protocol-missing' ? 'mesh-protocol-missing' : 'mesh-port-taken'
-        state.notice(subjectOf(port), { code, message })
+        state.notice(keyOf(port), { code, message })
       }
     }
-    const subjects = new Set(Array.from(wanted, subjectOf))
-    for (const notice of state.noticeSubjects('mesh ')) if (!subjects.has(notice)) state.withdrawNotice(notice)
+    const keys = new RecordSet<NoticeKey>(['topic', 'subject'], Array.from(wanted, keyOf))
+    for (const key of state.noticeKeys('mesh')) if (!keys.has(key)) state.withdrawNotice(key)
   }
 }
 

@@ -4,7 +4,7 @@ import type { Logger } from '../base/logger.ts'
 import type { ClusterProgrammer } from './cluster-programmer.ts'
 import type { Kernel } from './linux/kernel.ts'
 import { connectionTableSize, isConnectionTableCrowded } from './linux/shared-tables.ts'
-import type { PlaneState } from './plane-state.ts'
+import type { NoticeKey, PlaneState } from './plane-state.ts'
 
 /** How long a container stays throttled. After that, it can fill the table again, for a few seconds. */
 const THROTTLE_MS = 10 * 60_000
@@ -21,7 +21,7 @@ export interface ConnectionWatchOptions {
   readonly tableSize: number | undefined
 }
 
-const subjectOf = (containerId: string): string => `connections ${containerId}`
+const noticeKeyOf = (containerId: string): NoticeKey => ({ topic: 'connections', subject: containerId })
 
 export class ConnectionWatch {
   readonly #o: ConnectionWatchOptions
@@ -53,7 +53,7 @@ export class ConnectionWatch {
     logger.warn({ container: containerId, size }, 'a container fills the connection table: throttling it')
     await cluster.programNow()
     const name = state.sandbox(containerId)?.containerName ?? containerId
-    state.notice(subjectOf(containerId), {
+    state.notice(noticeKeyOf(containerId), {
       code: 'connections-throttled',
       message: `container ${name} has filled the table of ${size} connections, so its new connections are limited; if it needs more, raise net.netfilter.nf_conntrack_max`,
     })
@@ -64,7 +64,7 @@ export class ConnectionWatch {
     for (const [containerId, sinceMs] of state.throttled) {
       if (clock.monotonicMs() - sinceMs < THROTTLE_MS && state.sandbox(containerId) !== undefined) continue
       state.throttled.delete(containerId)
-      state.withdrawNotice(subjectOf(containerId))
+      state.withdrawNotice(noticeKeyOf(containerId))
       await cluster.programNow()
     }
   }

@@ -56,14 +56,14 @@ export async function checkEncryption(kernel: Kernel, networks: readonly Network
  * encrypted mesh, and shows a notice.
  */
 export async function learnEncryption(kernel: Kernel, state: PlaneState): Promise<void> {
-  const subject = 'encryption'
+  const key = { topic: 'encryption', subject: '' } as const
   try {
     await checkEncryption(kernel, state.cluster?.networks ?? [])
     state.encrypts = true
-    state.withdrawNotice(subject)
+    state.withdrawNotice(key)
   } catch (thrown) {
     if (!hasCode(thrown, 'kernel-feature-missing')) throw thrown
     state.encrypts = false
-    state.notice(subject, { code: 'encryption-missing', message: thrown.message })
+    state.notice(key, { code: 'encryption-missing', message: thrown.message })
   }
 }

@@ -70,7 +70,7 @@ export class LocalNetworks {
     if (isUsed && !keepsAddresses) {
       const message =
         'the default bridge keeps all its previous settings, because containers use its addresses: stop them and restart essaimd'
-      state.notice('default bridge', { code: 'bridge-settings-postponed', message })
+      state.notice({ topic: 'bridge', subject: '' }, { code: 'bridge-settings-postponed', message })
       return
     }
     const next = wanted && this.#definition({ ...wanted, id: known.id, createdAtMs: known.createdAtMs })

@@ -24,13 +24,20 @@ export interface PlaneSettings {
   readonly directRouting: boolean
 }
 
+/** Identifies a notice. A newer notice with the same key replaces the older one. */
+export interface NoticeKey {
+  readonly topic: 'bridge' | 'firewall' | 'encryption' | 'mesh' | 'programming' | 'connections' | 'ports'
+  /** A container's id, a port of the mesh such as `80/tcp`, or '' for the whole node. */
+  readonly subject: string
+}
+
 export class PlaneState {
   readonly store: PlaneStore
   readonly #settings: PlaneSettings
   readonly networks = new Map<string, NetworkDefinition>()
   readonly #sandboxes = new Map<string, SandboxRecord>()
   readonly heldMeshPorts: Model['heldMeshPorts'] = new RecordSet(['protocol', 'publishedPort'])
-  readonly #notices = new Map<string, PlaneNotice>()
+  readonly #notices = new RecordSet<NoticeKey & { notice: PlaneNotice }, keyof NoticeKey>(['topic', 'subject'])
   /** Time when each endpoint ended, on the monotonic clock, by network and address. */
   readonly #dead = new RecordSet<NetworkAddress & { diedAtMs: number }, keyof NetworkAddress>(['networkId', 'address'])
   /** Containers that have filled the connection table, with the time when they last did, on the monotonic clock. */
@@ -195,19 +202,19 @@ export class PlaneState {
     return forgotten.length > 0
   }
 
-  notice(subject: string, notice: PlaneNotice): void {
-    this.#notices.set(subject, notice)
+  notice(key: NoticeKey, notice: PlaneNotice): void {
+    this.#notices.add({ ...key, notice })
   }
 
-  withdrawNotice(subject: string): void {
-    this.#notices.delete(subject)
+  withdrawNotice(key: NoticeKey): void {
+    this.#notices.delete(key)
   }
 
-  noticeSubjects(prefix: string): readonly string[] {
-    return [...this.#notices.keys()].filter((subject) => subject.startsWith(prefix))
+  noticeKeys(topic: NoticeKey['topic']): readonly NoticeKey[] {
+    return [...this.#notices].filter((key) => key.topic === topic)
   }
 
   notices(): readonly PlaneNotice[] {
-    return [...this.#notices.values()]
+    return Array.from(this.#notices, ({ notice }) => notice)
   }
 }

@@ -79,7 +79,7 @@ async function adopt(
     await ports.hold(record.ports)
   } catch (thrown) {
     const message = `another program took a published port of ${record.containerName} while the daemon was stopped: ${messageOf(thrown)}`
-    state.notice(`ports ${record.containerId}`, { code: 'published-port-lost', message })
+    state.notice({ topic: 'ports', subject: record.containerId }, { code: 'published-port-lost', message })
   }
   await resolvers.resume(record, held, (resumed) => state.putSandbox(resumed))
 }
