@@ -1,4 +1,5 @@
 /** Provides system calls that Node lacks and that take descriptors instead of paths. Short ones are synchronous. */
+import { constants } from 'node:fs'
 import { getSystemErrorName, promisify } from 'node:util'
 import koffi from 'koffi'
 
@@ -34,7 +35,6 @@ const RESOLVE_NO_MAGICLINKS = 0x02
 export const RESOLVE_NO_XDEV = 0x01
 const O_CLOEXEC = 0o2000000
 const O_PATH = 0o10000000
-const O_DIRECTORY = 0o200000
 const AT_FDCWD = -100
 const AT_SYMLINK_FOLLOW = 0x400
 const SYNC_FILE_RANGE_WRITE = 2
@@ -48,7 +48,8 @@ const MAX_ATTRIBUTE_BYTES = 65_536
 
 /** Opens only the path, not the file. This never blocks on a pipe and has no effect on a device. */
 export const OPEN_PATH = O_PATH
-export const OPEN_FOLDER = O_PATH | O_DIRECTORY
+/** O_DIRECTORY comes from Node, because its value differs between amd64 and arm64. */
+export const OPEN_FOLDER = O_PATH | constants.O_DIRECTORY
 
 function failure(syscall: string, subject: string): NodeJS.ErrnoException {
   const errno = koffi.errno()
