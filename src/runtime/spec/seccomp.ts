@@ -168,7 +168,7 @@ export function customSeccomp(
   const holds = (condition: ProfileCondition | undefined): boolean =>
     conditionHolds(condition, capabilities, architecture, kernel)
   const rules = (profile.syscalls ?? [])
-    .filter((rule) => holds(rule.includes) && !excluded(rule.excludes, capabilities, architecture))
+    .filter((rule) => holds(rule.includes) && !excluded(rule.excludes, capabilities, architecture, kernel))
     .map((rule): OciSeccompRule => ({
       names: rule.names ?? (rule.name === undefined ? [] : [rule.name]),
       action: rule.action,
@@ -218,9 +218,11 @@ function excluded(
   condition: ProfileCondition | undefined,
   capabilities: readonly string[],
   architecture: string,
+  kernel: string,
 ): boolean {
   if (condition === undefined) return false
   return (
+    (condition.minKernel !== undefined && compareVersions(kernel, condition.minKernel) >= 0) ||
     Boolean(condition.arches?.includes(architecture)) ||
     Boolean(condition.caps?.some((name) => capabilities.includes(name)))
   )

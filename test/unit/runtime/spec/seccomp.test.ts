@@ -70,6 +70,15 @@ test('a custom profile is resolved for capabilities, architecture and kernel', (
   assert.deepEqual(resolved.architectures, ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'])
 })
 
+test('a rule that excludes a kernel version applies only to older kernels', () => {
+  const profile = JSON.stringify({
+    defaultAction: 'SCMP_ACT_ERRNO',
+    syscalls: [{ names: ['a'], action: 'SCMP_ACT_ALLOW', excludes: { minKernel: '6.1' } }],
+  })
+  const counts = ['5.15', '6.1', '6.12'].map((kernel) => customSeccomp(profile, [], 'amd64', kernel).syscalls.length)
+  assert.deepEqual(counts, [1, 0, 0])
+})
+
 test('an invalid profile is refused', () => {
   for (const text of ['{', '[]', '{"syscalls":[]}'])
     assert.throws(
