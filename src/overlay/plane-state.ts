@@ -111,6 +111,7 @@ export class PlaneState {
 
   dropSandbox(containerId: string): void {
     this.#sandboxes.delete(containerId)
+    this.withdrawNotice({ topic: 'ports', subject: containerId })
     this.store.removeSandbox(containerId)
     this.#names = undefined
   }
