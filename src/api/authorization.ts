@@ -19,7 +19,7 @@ export interface Authorization {
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
-/** Rejects unless the request is allowed. Then makes the exchange ask before it responds. */
+/** Rejects unless the request is allowed. Also sets `exchange.review`, so that the plugins see the response. */
 export async function authorize(
   authorization: Authorization,
   request: IncomingMessage,
@@ -53,7 +53,7 @@ function userOf({ socket }: IncomingMessage): object {
   return { User, UserAuthNMethod: 'TLS', RequestPeerCertificates: [base64(certificate.toString())] }
 }
 
-/** Policies expect names as Go writes them: `Content-Type`. */
+/** Returns the headers without credentials. Policies expect their names as Go writes them: `Content-Type`. */
 function headersOf({ headers }: IncomingMessage): Record<string, string> {
   return Object.fromEntries(
     Object.entries(headers)

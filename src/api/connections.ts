@@ -1,12 +1,12 @@
 /**
- * Limits the number of connected clients, for all servers together. Each connection needs a file descriptor, which a
- * container could need.
+ * Limits the number of connected clients, for all servers together. Each connection takes a file descriptor, and
+ * essaimd also needs descriptors for containers.
  *
  * At the limit, the connection that has been without a request for the longest time is closed. Connections with a
  * request are never closed. If all have one, the new client gets an error.
  *
- * Long requests, such as following logs, may not use the last places (`free`). So there is always room for short
- * requests.
+ * The server refuses long requests, such as following logs, when few connections are `free`. So there is always room
+ * for short requests.
  */
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
@@ -30,8 +30,8 @@ const REFUSAL = (() => {
   return `HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nContent-Length: ${String(body.length)}\r\nConnection: close\r\n\r\n${body}`
 })()
 
-export class ConnectionBound {
-  readonly #most: number
+export class ConnectionLimit {
+  readonly #max: number
   readonly #clock: Clock
   readonly #logger: Logger
   /** All connections, by their plain TCP or unix socket. */
@@ -45,22 +45,22 @@ export class ConnectionBound {
   readonly #peers = new Map<string, Connection>()
   #warnedMs = Number.NEGATIVE_INFINITY
 
-  constructor(most: number, clock: Clock, logger: Logger) {
-    this.#most = most
+  constructor(max: number, clock: Clock, logger: Logger) {
+    this.#max = max
     this.#clock = clock
     this.#logger = logger
   }
 
   /** Number of connections that are free or have no request. */
   get free(): number {
-    return this.#most - (this.#all.size - this.#idle.size)
+    return this.#max - (this.#all.size - this.#idle.size)
   }
 
   watch(server: Server): void {
     const secure = 'setSecureContext' in server
     server.on('connection', (socket: Socket) => this.#add(socket, secure))
-    server.on('request', (request: IncomingMessage, response: ServerResponse) => this.#begins(request, response))
-    server.on('upgrade', (request: IncomingMessage) => this.#begins(request, undefined))
+    server.on('request', (request: IncomingMessage, response: ServerResponse) => this.#requestBegins(request, response))
+    server.on('upgrade', (request: IncomingMessage) => this.#requestBegins(request, undefined))
   }
 
   #add(socket: Socket, secure: boolean): void {
@@ -74,7 +74,7 @@ export class ConnectionBound {
       this.#idle.delete(connection)
       if (peer !== undefined && this.#peers.get(peer) === connection) this.#peers.delete(peer)
     })
-    if (this.#all.size > this.#most) this.#makeRoom(connection)
+    if (this.#all.size > this.#max) this.#makeRoom(connection)
   }
 
   #makeRoom(newest: Connection): void {
@@ -104,11 +104,11 @@ export class ConnectionBound {
     const nowMs = this.#clock.monotonicMs()
     if (nowMs - this.#warnedMs < WARNING_PERIOD_MS) return
     this.#warnedMs = nowMs
-    this.#logger.warn({ most: this.#most }, 'too many API connections; closing idle ones')
+    this.#logger.warn({ max: this.#max }, 'too many API connections; closing idle ones')
   }
 
-  #begins(request: IncomingMessage, response: ServerResponse | undefined): void {
-    const connection = this.#of(request.socket)
+  #requestBegins(request: IncomingMessage, response: ServerResponse | undefined): void {
+    const connection = this.#connectionOf(request.socket)
     if (connection === undefined) return
     connection.requests += 1
     this.#idle.delete(connection)
@@ -118,7 +118,7 @@ export class ConnectionBound {
     })
   }
 
-  #of(socket: Socket): Connection | undefined {
+  #connectionOf(socket: Socket): Connection | undefined {
     if (!(socket instanceof TLSSocket)) return this.#all.get(socket)
     return this.#peers.get(peerOf(socket) ?? '')
   }

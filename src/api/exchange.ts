@@ -15,9 +15,9 @@ const MAX_JSON_BODY_BYTES = 16 * 1024 * 1024
 /** If a client reads slowly, `write` waits once this many bytes of progress lines are queued. */
 const STREAM_HIGH_WATER_BYTES = 256 * 1024
 
-/** A body is passed on in chunks of this size. When two of them wait for the route, the client waits. */
+/** A route receives a body in chunks of this size. Reading from the client pauses while two chunks are queued. */
 const BODY_BYTES = 256 << 10
-/** Fewer bytes are passed on after this time. */
+/** A smaller chunk is passed to the route after this time. */
 const BODY_DELAY_MS = 5
 
 export interface ExchangeInput {
@@ -48,7 +48,10 @@ export class Exchange implements RouteContext {
   readonly headers: IncomingMessage['headers']
   readonly version: ApiVersion
   readonly signal: AbortSignal
-  /** If this rejects, its error replaces a whole response. A stream does not wait for it, and is cut off. */
+  /**
+   * Checks a response before it is sent. If it rejects, the client gets its error instead. A streamed response starts
+   * without waiting for the check, and is cut off if the check rejects.
+   */
   review: ((response: ResponseSummary) => Promise<void>) | undefined
   readonly #input: ExchangeInput
   #text: Promise<string> | undefined
@@ -77,12 +80,12 @@ export class Exchange implements RouteContext {
   get bodyStream(): Readable {
     this.#bodyStream ??= this.#bytes
       ? Readable.from(this.#bytes, { objectMode: false })
-      : this.#watched(detachedBody(this.#input.request, this.#input.clock))
+      : this.#withStallLimit(detachedBody(this.#input.request, this.#input.clock))
     return this.#bodyStream
   }
 
   /** Ends the body if the client sends nothing for `stallMs`. The whole transfer has no time limit. */
-  #watched(body: Readable): Readable {
+  #withStallLimit(body: Readable): Readable {
     const { request, limits } = this.#input
     request.setTimeout(limits.stallMs, () => {
       if (request.readableEnded) return
@@ -213,10 +216,10 @@ export class Exchange implements RouteContext {
   hijack(contentType: string): Duplex {
     this.#answer('hijacked')
     const { request, response, socket } = this.#input
-    if (socket === undefined) return safe(plainDuplex(request, response, contentType))
+    if (socket === undefined) return ignoringErrors(plainDuplex(request, response, contentType))
     response.detachSocket(socket)
     const protocol = request.headers.upgrade
-    // A client that has started with HTTP/2 expects no response of HTTP/1.
+    // A client that has started with HTTP/2 expects no HTTP/1 response.
     if (request.httpVersionMajor !== 2)
       socket.write(
         protocol === undefined
@@ -224,7 +227,7 @@ export class Exchange implements RouteContext {
           : `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: ${protocol}\r\n\r\n`,
       )
     this.#closeOnceFinished(socket)
-    return safe(socket)
+    return ignoringErrors(socket)
   }
 
   /** Closes a connection when all data has been sent and the client does not close its side in time. */
@@ -245,14 +248,14 @@ export class Exchange implements RouteContext {
     try {
       const connection = upgradeToWebSocket(request, socket, { text: this.version < 28 })
       this.#answer('hijacked')
-      return safe(connection)
+      return ignoringErrors(connection)
     } catch (error) {
       response.assignSocket(socket)
       throw error
     }
   }
 
-  /** Reports an error to the client, as far as the response has not been sent yet. */
+  /** Reports an error to the client. If the response has begun, adds an error line or breaks the connection. */
   fail(thrown: unknown): void {
     const { request, response, socket } = this.#input
     const { status, message } = replyOfError(thrown)
@@ -360,6 +363,6 @@ function plainDuplex(request: IncomingMessage, response: ServerResponse, content
  * Ignores errors of a stream, because a client can reset its connection at any time. Without a listener, such an error
  * would stop the process.
  */
-function safe(stream: Duplex): Duplex {
+function ignoringErrors(stream: Duplex): Duplex {
   return stream.on('error', () => undefined)
 }

@@ -36,7 +36,7 @@ export function parseJsonBody(text: string, contentType = ''): unknown {
   }
 }
 
-/** Starts of V8's messages, and where Go's parser says that it was. */
+/** Maps the start of V8's messages to the words of Go's parser. */
 const PLACES: readonly (readonly [v8: RegExp, go: string])[] = [
   [/^Expected (double-quoted )?property name/, 'looking for beginning of object key string'],
   [/^Expected ':'/, 'after object key'],
@@ -45,7 +45,7 @@ const PLACES: readonly (readonly [v8: RegExp, go: string])[] = [
   [/^Unexpected non-whitespace/, 'as unexpected content after JSON'],
 ]
 
-/** Returns V8's own message for the rarer mistakes. */
+/** Describes a syntax error in Go's words. Rare errors keep V8's message. */
 function problemOf(text: string, message: string): string {
   const position = Number(/at position (\d+)/.exec(message)?.[1])
   const [character, place] = [text[position], PLACES.find(([start]) => start.test(message))?.[1]]

@@ -1,5 +1,5 @@
 /** Finds the route for a method and a path. */
-import type { ApiVersion, Method, ApiRoute } from './route.ts'
+import type { ApiVersion, ApiRoute } from './route.ts'
 
 /** The oldest and newest supported API versions, as minor numbers of 1.x. */
 export const OLDEST_API_VERSION = 24
@@ -33,7 +33,7 @@ export function createRouter(routes: readonly ApiRoute[]): ApiRouter {
   return {
     find(method, path) {
       for (const { route, pattern, names } of byFirstSegment.get(firstSegment(path)) ?? []) {
-        if (!methodFits(route.method, method)) continue
+        if (route.method !== method) continue
         const found = pattern.exec(path)
         if (found === null) continue
         const params = decodeParams(names, found)
@@ -46,10 +46,6 @@ export function createRouter(routes: readonly ApiRoute[]): ApiRouter {
 
 function firstSegment(path: string): string {
   return path.split('/', 2)[1] ?? ''
-}
-
-function methodFits(offered: Method, asked: string): boolean {
-  return offered === asked
 }
 
 /** Compiles a route's path. `{id}` matches one segment, `{name...}` one or more. */

@@ -5,16 +5,15 @@
  * `serve` can be called for several `node:http(s)` servers. The code that creates a server decides who can connect to
  * it.
  */
-import { ServerResponse, IncomingMessage, type Server, type ServerOptions } from 'node:http'
+import { IncomingMessage, ServerResponse, type Server, type ServerOptions } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { systemClock, type Clock } from '../base/clock.ts'
 import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, notImplemented } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
-import { ConnectionBound } from './connections.ts'
+import { ConnectionLimit } from './connections.ts'
 import { Exchange } from './exchange.ts'
-import { takeOverHttp2 } from './http2-preface.ts'
 import { KNOWN_ROUTES } from './known-routes.ts'
 import type { Query, ApiRoute, Method } from './route.ts'
 import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type ApiRouter } from './router.ts'
@@ -32,7 +31,7 @@ export interface ApiLimits {
   readonly lingerMs: number
   /** Maximum number of connections, for all servers together. */
   readonly connections: number
-  /** Number of connections that are reserved for short requests (`Route.long`). */
+  /** Number of connections that are reserved for short requests (see `ApiRoute.long`). */
   readonly kept: number
 }
 
@@ -89,8 +88,8 @@ export interface ServerShare {
 export function createApiServer(components: ApiServerComponents, options: ApiServerOptions): ApiServer {
   const { logger, clock = systemClock() } = components
   const limits = { ...API_LIMITS, ...options.limits }
-  const bound = new ConnectionBound(limits.connections, clock, logger)
-  const serving = { ...options, limits, bound, clock, logger, authorization: components.authorization }
+  const connections = new ConnectionLimit(limits.connections, clock, logger)
+  const serving = { ...options, limits, connections, clock, logger, authorization: components.authorization }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
   const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
@@ -101,7 +100,7 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
   return {
     httpOptions: { IncomingMessage: requestClass(router) },
     serve(server, share) {
-      bound.watch(server)
+      connections.watch(server)
       server.headersTimeout = limits.headMs
       // As in Docker, idle connections are not closed, because a client could be sending a request at that moment. They
       // are only closed when the limit for connections is reached.
@@ -162,7 +161,7 @@ function isLong({ long = false }: ApiRoute, query: Query): boolean {
 
 interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
   readonly limits: ApiLimits
-  readonly bound: ConnectionBound
+  readonly connections: ConnectionLimit
   readonly clock: Clock
   readonly logger: Logger
   readonly socket: Socket | undefined
@@ -174,7 +173,7 @@ interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
  * Returns whether an error is a bug or failure of the daemon. Docker uses status 500 also for some refused requests
  * (`update out of sequence`), so the error's class decides.
  */
-function isOurs(error: unknown, status: number): boolean {
+function isInternalFailure(error: unknown, status: number): boolean {
   return (
     status >= 500 && status !== 501 && status !== 503 && !(error instanceof EssaimError && error.class !== 'internal')
   )
@@ -184,7 +183,7 @@ async function handle(
   router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, experimental = false, limits, bound, clock, logger, socket, share, authorization }: Serving,
+  { version, experimental = false, limits, connections, clock, logger, socket, share, authorization }: Serving,
 ): Promise<void> {
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
   response.setHeader('Docker-Experimental', String(experimental))
@@ -215,7 +214,7 @@ async function handle(
         `${found.route.path} requires API version 1.${String(since)}, but the Docker API version is 1.${String(exchange.version)}`,
       )
     }
-    if (bound.free < limits.kept && isLong(found.route, exchange.query)) {
+    if (connections.free < limits.kept && isLong(found.route, exchange.query)) {
       throw unavailable(
         'too-many-streams',
         'too many streaming connections: the remaining ones are reserved for short requests; try again later',
@@ -229,14 +228,13 @@ async function handle(
     const facts = { method: exchange.method, path: exchange.path, status, message }
     // If the client has closed the connection, errors that follow from this are not failures.
     if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'client disconnected')
-    else if (isOurs(error, status)) logger.error({ ...facts, error }, 'request failed')
+    else if (isInternalFailure(error, status)) logger.error({ ...facts, error }, 'request failed')
     else logger.debug(facts, 'request refused')
     exchange.fail(error)
   }
 }
 
-// Routes of the Engine API that are not implemented. They return 501 with their name.
-
+/** Returns the routes of the Engine API that are not implemented. They respond with 501 and their name. */
 export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[] {
   const has = new Set(served.map((route) => `${route.method} ${route.path}`))
   return KNOWN_ROUTES.filter((route) => !has.has(route)).map((route) => {
@@ -278,4 +276,49 @@ function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router
   if (router.find(method, splitVersion(splitTarget(url).path).path)?.route.takesOver !== true) return false
   // Only Node's parser can read chunks. Clients that request an upgrade may announce chunks but never send any.
   return headers['transfer-encoding'] === undefined || headers.upgrade !== undefined
+}
+
+const PREFACE = Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
+
+/** The error of the event `clientError`. */
+interface ParseError extends Error {
+  readonly code?: string
+  /** The last chunk that the parser has received. */
+  readonly rawPacket?: Buffer
+  /** The part of that chunk that it has used. */
+  readonly bytesParsed?: number
+}
+
+/** Connections that speak HTTP/2. The HTTP/1 server still reports errors for them, such as its header timeout. */
+const takenOver = new WeakSet<Duplex>()
+
+/**
+ * Takes over a connection if the HTTP/1 parser has stopped at the preface of HTTP/2 (RFC 9113, section 3.3). Since API
+ * 1.53, clients may speak gRPC directly on the socket. Such a connection is handled as `POST /grpc` with an upgrade, so
+ * the same limits and permissions apply.
+ *
+ * Waiting for the parser's error costs other clients nothing, unlike reading the first bytes of every connection.
+ *
+ * @returns true if the connection speaks HTTP/2, so that the error must be ignored
+ */
+function takeOverHttp2(server: Server, socket: Duplex, { code, rawPacket, bytesParsed }: ParseError): boolean {
+  if (takenOver.has(socket)) return true
+  if (code !== 'HPE_PAUSED_H2_UPGRADE' || rawPacket === undefined) return false
+  // After an HTTP/1 request, a preface is an error like any other.
+  const head = Buffer.concat([PREFACE, rawPacket.subarray(bytesParsed)])
+  if (!(socket instanceof Socket) || socket.bytesRead !== head.length) return false
+  takenOver.add(socket)
+  // Node's parser reads from the kernel by itself until someone else listens for data.
+  socket
+    .on('data', () => undefined)
+    .removeAllListeners('data')
+    .pause()
+  const request = Object.assign(new IncomingMessage(socket), {
+    method: 'POST',
+    url: '/grpc',
+    httpVersionMajor: 2,
+    headers: { upgrade: 'h2c' },
+  })
+  server.emit('upgrade', request, socket, head)
+  return true
 }

@@ -1,4 +1,4 @@
-/** Maps error classes to HTTP statuses of the Engine API. No other code does this. */
+/** Maps error classes to HTTP statuses. Where dockerd sends another status, an error has it in the fact `status`. */
 import { EssaimError, messageOf, type ErrorClass } from '../base/errors.ts'
 
 const STATUS_OF_CLASS: Readonly<Record<ErrorClass, number>> = {

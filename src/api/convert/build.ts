@@ -81,11 +81,11 @@ function credentialsIn(credentials: Readonly<Record<string, AuthConfig>>, regist
 
 function argumentsOf(value: unknown): BuildRequest['arguments'] {
   const given = value ?? {}
-  const isWhole =
+  const isValid =
     typeof given === 'object' &&
     !Array.isArray(given) &&
     Object.values(given).every((each) => each === null || typeof each === 'string')
-  if (!isWhole)
+  if (!isValid)
     throw invalidArgument('bad-parameter', 'invalid value for parameter "buildargs": an object of strings is expected')
   return given as BuildRequest['arguments']
 }

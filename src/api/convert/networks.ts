@@ -138,7 +138,7 @@ function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(
       'config-only',
-      'a configuration network belongs to one node: leave out the scope and the driver',
+      'a config-only network exists on one node only: leave out the scope and the driver',
     )
   if (request.EnableIPv4 === false)
     throw invalidArgument('no-ipv4', 'IPv4 cannot be disabled in a Swarm scoped network')
@@ -283,7 +283,7 @@ function subnetStatus(
   return { IPsInUse: countIn(subnet), DynamicIPsAvailable: uint64(range.size - BigInt(countIn(range))) }
 }
 
-/** Returns a number that `JSON.stringify` writes with all digits. Rounded up, it would overflow in Go's clients. */
+/** Returns a number that `JSON.stringify` writes with all digits. A rounded one could overflow in Go's clients. */
 function uint64(value: bigint): unknown {
   const { rawJSON } = JSON as JSON & { readonly rawJSON: (text: string) => unknown }
   return rawJSON(String(value > LARGEST_UINT64 ? LARGEST_UINT64 : value))

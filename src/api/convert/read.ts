@@ -43,13 +43,18 @@ export class FieldTree {
   }
 
   /**
-   * Reads an update. Keeps the current value of fields that the client cannot know: those that its API version does not
-   * have, and omitted fields of Essaim. A client resets such a field by sending its zero value.
+   * Reads an update. A field keeps its current value if the client's API version does not have it, or if it is one of
+   * Essaim's own fields and the client omits it. A client resets an own field by sending its zero value.
    *
    * @param current the object as the newest API version shows it
    */
   readUpdate(value: unknown, version: number, current: unknown): Readonly<Record<string, unknown>> {
-    return withUnknown(this.#root, this.read(value, version), readObject(this.#root, current, '', NEWEST), version)
+    return keepUnknownFields(
+      this.#root,
+      this.read(value, version),
+      readObject(this.#root, current, '', NEWEST),
+      version,
+    )
   }
 }
 
@@ -57,7 +62,7 @@ const NEWEST = Number.MAX_SAFE_INTEGER
 
 type Values = Readonly<Record<string, unknown>>
 
-function withUnknown(node: Node, sent: Values, current: Values, version: number): Values {
+function keepUnknownFields(node: Node, sent: Values, current: Values, version: number): Values {
   const merged: Record<string, unknown> = { ...sent }
   for (const { name, node: child } of node.children.values()) {
     const { field } = child
@@ -65,10 +70,11 @@ function withUnknown(node: Node, sent: Values, current: Values, version: number)
     if (field === undefined || before === undefined) continue
     if (next === undefined) {
       if (field.own === true || (field.since ?? 0) > version) merged[name] = before
-    } else if (field.kind === 'object') merged[name] = withUnknown(child, next as Values, before as Values, version)
+    } else if (field.kind === 'object')
+      merged[name] = keepUnknownFields(child, next as Values, before as Values, version)
     else if (field.kind === 'objects')
       merged[name] = (next as readonly Values[]).map((item) =>
-        withUnknown(child, item, sameItem(item, before as readonly Values[]), version),
+        keepUnknownFields(child, item, sameItem(item, before as readonly Values[]), version),
       )
   }
   return merged

@@ -98,8 +98,8 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     taskHistoryLimit: given.Orchestration?.TaskHistoryRetentionLimit ?? base.taskHistoryLimit,
     schedulerStrategy: given.Orchestration?.SchedulerStrategy ?? base.schedulerStrategy,
     raft: mergeRaft(base.raft, given.Raft ?? {}),
-    heartbeatPeriodNs: orKept(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
-    ...certificateLife(orKept(ca.NodeCertExpiry, certificateLifeNs(base))),
+    heartbeatPeriodNs: unlessZero(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
+    ...certificateLife(unlessZero(ca.NodeCertExpiry, certificateLifeNs(base))),
     externalCas: ca.ExternalCAs ? ca.ExternalCAs.map(externalCaOf) : base.externalCas,
     // These values apply to a single request. A spec from `inspect` does not contain them, and then the CA does not
     // change.
@@ -139,16 +139,16 @@ type ApiRaft = NonNullable<SwarmSpec['Raft']>
 
 function mergeRaft(before: ClusterSpec['raft'], given: ApiRaft): NonNullable<ClusterSpec['raft']> {
   return {
-    snapshotInterval: orKept(given.SnapshotInterval, before?.snapshotInterval ?? 0),
+    snapshotInterval: unlessZero(given.SnapshotInterval, before?.snapshotInterval ?? 0),
     keepOldSnapshots: given.KeepOldSnapshots ?? before?.keepOldSnapshots ?? 0,
-    logEntriesForSlowFollowers: orKept(given.LogEntriesForSlowFollowers, before?.logEntriesForSlowFollowers ?? 0),
-    electionTick: orKept(given.ElectionTick, before?.electionTick ?? 0),
-    heartbeatTick: orKept(given.HeartbeatTick, before?.heartbeatTick ?? 0),
+    logEntriesForSlowFollowers: unlessZero(given.LogEntriesForSlowFollowers, before?.logEntriesForSlowFollowers ?? 0),
+    electionTick: unlessZero(given.ElectionTick, before?.electionTick ?? 0),
+    heartbeatTick: unlessZero(given.HeartbeatTick, before?.heartbeatTick ?? 0),
   }
 }
 
 /** Returns the previous value when the given one is 0, as in dockerd. */
-function orKept(given: number | undefined, before: number): number {
+function unlessZero(given: number | undefined, before: number): number {
   return given === undefined || given === 0 ? before : given
 }
 
@@ -193,7 +193,7 @@ export function checkAddressPool(pools: readonly string[], subnetSize: number): 
     if (prefix > size) {
       throw invalidArgument(
         'address-pool',
-        `address pool ${pool} is smaller than the subnets of size /${String(size)} that are cut from it`,
+        `address pool ${pool} is smaller than the /${String(size)} subnets that are allocated from it`,
       )
     }
   }

@@ -6,9 +6,9 @@
  * checks them.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import type { Field } from '../convert/field.ts'
+import { fieldsUnder, type Field } from '../convert/field.ts'
 import { SERVICE_FIELDS } from '../convert/service-spec.ts'
-import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payload-fields.ts'
+import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'
 import { BUILD_FIELDS } from './build.ts'
@@ -26,8 +26,6 @@ import {
   SWARM_SPEC_FIELDS,
   SWARM_UNLOCK_FIELDS,
 } from './swarm.ts'
-import { VOLUME_CREATE_FIELDS } from './volumes.ts'
-import { HTTP_ENABLE_FIELDS } from './http.ts'
 
 export interface RequestTable {
   readonly fields: readonly Field[]
@@ -41,6 +39,32 @@ const SWARM = 'test/unit/api/request-fields.test.ts: a spec of the cluster'
 const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
+
+const VOLUME_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Name', 'text', 'name of the volume; generated when empty'],
+  ['Driver', 'text', 'local, or a volume plugin'],
+  ['DriverOpts', 'labels', 'type, device and o, as for mount'],
+  ['Labels', 'labels', 'labels of the volume'],
+  ['ClusterVolumeSpec', 'object', '', { refused: 'cluster volumes are not supported: there are no CSI plugins' }],
+])
+
+const HTTPS = { test: 'test/e2e/https.test.ts' }
+
+/** A field that is absent keeps its value. */
+const HTTP_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['HttpPort', 'integer', 'port for HTTP on every node; 80 at first'],
+  ['HttpsPort', 'integer', 'port for HTTPS on every node; 443 at first'],
+  ['TrustedProxies', 'texts', 'subnets of proxies whose X-Forwarded-* headers are kept'],
+  ['Email', 'text', 'contact address for the certificate authority'],
+  ['AcmeDirectory', 'text', "URL of the authority's directory; empty for Let's Encrypt", HTTPS],
+  ['AcmeCA', 'text', 'further roots for the authority and the DNS webhook, as PEM', HTTPS],
+  ['EabKeyID', 'text', 'key id of the external account binding', HTTPS],
+  ['EabSecret', 'text', 'name of the secret with its key', HTTPS],
+  ['Challenge', 'text', 'http or dns', HTTPS],
+  ['DnsProvider', 'text', 'rfc2136://host, the URL of a webhook, or the path of a command', HTTPS],
+  ['DnsSecret', 'text', 'name of the secret with its credentials', HTTPS],
+  ['DnsResolver', 'text', 'DNS server that is asked whether a record is visible', HTTPS],
+])
 
 export const REQUESTS = {
   'POST /containers/create': {

@@ -40,7 +40,7 @@ const ENDPOINT = fieldsUnder('EndpointConfig', [
   ['IPAMConfig', 'object', 'requested addresses'],
   ['IPAMConfig.IPv4Address', 'text', 'address of the container'],
   ['IPAMConfig.IPv6Address', 'text', 'IPv6 address of the container', { test: IPV6 }],
-  ['IPAMConfig.LinkLocalIPs', 'texts', 'kept, without effect'],
+  ['IPAMConfig.LinkLocalIPs', 'texts', 'stored, without effect'],
   ['Links', 'texts', '`name:alias`: further DNS names for other containers'],
   ['Aliases', 'texts', 'names in the DNS of the network'],
   ['MacAddress', 'text', 'MAC address'],
@@ -72,5 +72,5 @@ export const NETWORK_CONNECT_FIELDS: readonly Field[] = [
 
 export const NETWORK_DISCONNECT_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Container', 'text', 'id or name of the container'],
-  ['Force', 'flag', 'disconnects even if the container no longer exists'],
+  ['Force', 'flag', "also disconnects a container from the host's network"],
 ])

@@ -12,7 +12,7 @@ const SPEC = fieldsUnder('', [
   ['Raft.KeepOldSnapshots', 'integer', 'stored, without effect: a manager keeps only its newest snapshot'],
   ['Raft.LogEntriesForSlowFollowers', 'integer', 'entries kept behind a snapshot'],
   ['Raft.ElectionTick', 'integer', 'stored, without effect, as in dockerd'],
-  ['Raft.HeartbeatTick', 'integer', 'kept, without effect, as ElectionTick'],
+  ['Raft.HeartbeatTick', 'integer', 'stored, without effect, as in dockerd'],
   ['Dispatcher', 'object', 'settings for agents'],
   ['Dispatcher.HeartbeatPeriod', 'integer', 'time between heartbeats of agents, ns'],
   ['CAConfig', 'object', 'settings for certificates'],

@@ -1,6 +1,6 @@
 /** The routes `/configs`: list, create, inspect, update, remove. */
 import type { ControlClient } from '../control-client.ts'
-import { configSpecFromJson, configToJson } from '../convert/configs.ts'
+import { configSpecFromJson, configToJson } from '../convert/payloads.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 

@@ -177,7 +177,7 @@ async function stats(ctx: RouteContext, engine: ContainerEngine, options: Contai
       return
     }
     await options.pause(STATS_PERIOD_MS, ctx.signal)
-    ctx.json(200, withBefore(await engine.stats(id(ctx)), before))
+    ctx.json(200, withPreviousSample(await engine.stats(id(ctx)), before))
     return
   }
   const out = ctx.jsonStream()
@@ -190,13 +190,13 @@ async function stats(ctx: RouteContext, engine: ContainerEngine, options: Contai
     } catch {
       break
     }
-    await out.write(withBefore(now, before))
+    await out.write(withPreviousSample(now, before))
     before = now
   }
   out.end()
 }
 
-function withBefore(now: ContainerStats, before: ContainerStats): ContainerStats {
+function withPreviousSample(now: ContainerStats, before: ContainerStats): ContainerStats {
   return { ...now, preread: before.read, precpu_stats: before.cpu_stats }
 }
 

@@ -67,7 +67,7 @@ const TESTS: Readonly<Record<string, Test>> = {
 }
 
 /** Returns whether an event matches all filters. As in Docker, this includes filters for different kinds of objects. */
-export function eventFits(event: EngineEvent, filters: ReadonlyMap<string, readonly string[]>): boolean {
+export function eventMatches(event: EngineEvent, filters: ReadonlyMap<string, readonly string[]>): boolean {
   for (const [key, values] of filters) {
     if (values.length > 0 && TESTS[key]?.(event, values) === false) return false
   }

@@ -42,7 +42,7 @@ async function start(ctx: RouteContext, engine: ContainerEngine): Promise<void> 
     ctx.empty(200)
     return
   }
-  // The client reads what it asks for here, whatever the exec was created with.
+  // The start request decides whether the output has frames, even if the exec was created with another `Tty`.
   const connection = ctx.hijack(streamType(options.tty, ctx.version))
   try {
     const streams = await engine.execStart(execId, options, ctx.signal)
@@ -50,8 +50,8 @@ async function start(ctx: RouteContext, engine: ContainerEngine): Promise<void> 
   } catch (error) {
     // The connection has been taken over, so write the error to the user's terminal. `GET /exec/{id}/json` returns the
     // exit code.
-    const words = Buffer.from(`${messageOf(error)}\r\n`)
-    connection.end(options.tty ? words : frame('stdout', words))
+    const message = Buffer.from(`${messageOf(error)}\r\n`)
+    connection.end(options.tty ? message : frame('stdout', message))
   }
 }
 

@@ -29,7 +29,7 @@ export interface HttpRouteDeps {
 }
 
 /** Prefix of the routes between nodes. They are not part of the Engine API. */
-const OF_NODE = '/node'
+const NODE_PREFIX = '/node'
 const NODES_AT_ONCE = 32
 const NODE_TIMEOUT_MS = 10_000
 const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
@@ -48,10 +48,10 @@ export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
 /** Returns the routes that managers may call on this node. */
 export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: `${OF_NODE}/http`, handle: async (ctx) => ctx.json(200, await proxy.report()) },
+    { method: 'GET', path: `${NODE_PREFIX}/http`, handle: async (ctx) => ctx.json(200, await proxy.report()) },
     {
       method: 'GET',
-      path: `${OF_NODE}/http/logs/{name}`,
+      path: `${NODE_PREFIX}/http/logs/{name}`,
       handle: async (ctx) => ctx.json(200, await ownLogs(ctx, proxy)),
     },
   ]
@@ -125,7 +125,7 @@ function certificateOf({ domain, state, source, notAfterMs, reason, retryAtMs }:
   }
 }
 
-/** Adds up the traffic of each route. A task counts as healthy only if it is so for every node. */
+/** Adds up the traffic of each route. The number of healthy tasks is the lowest that any node reports. */
 function mergeRoutes(routes: readonly NodeRoute[]): readonly HttpRoute[] {
   return [...Map.groupBy(routes, ({ ID }) => ID).values()].map((views) => {
     const { Latencies: _, ...merged } = views.reduce((sum, view) => ({
@@ -198,7 +198,7 @@ async function askNodes<T>(
     const engine = deps.remoteEngine(node)
     if (engine === undefined) return own()
     const signal = AbortSignal.any([ctx.signal, AbortSignal.timeout(NODE_TIMEOUT_MS)])
-    const path = `${OF_NODE}${ctx.path}?${ctx.query.toString()}`
+    const path = `${NODE_PREFIX}${ctx.path}?${ctx.query.toString()}`
     const reply = await engine.ask({ method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal })
     const json = await jsonOf(reply.body, REPLY_LIMIT_BYTES)
     if (reply.status === 404) throw new Error('its version of Essaim has no HTTP ingress')

@@ -1,9 +1,9 @@
-/** The routes `/images/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
+/** The routes `/images/…`, `/distribution/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import type { AuthConfig, ImageConfig, ImageDeleteItem } from '../../engine-api/images.ts'
+import type { AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem } from '../../engine-api/images.ts'
 import { registryAuthOf } from '../../engine-api/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
-import { checkFilterKeys, type ApiVersion, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
+import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
 import { sendStream } from './streamed-answer.ts'
 
@@ -75,6 +75,31 @@ export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
   ]
 }
 
+export interface DistributionRouteDeps {
+  readonly images: {
+    distribution(
+      reference: string,
+      options: { readonly auth: AuthConfig; readonly signal: AbortSignal },
+    ): Promise<DistributionInspect>
+  }
+}
+
+/** Returns the route that asks a registry about an image. */
+export function distributionRoutes({ images }: DistributionRouteDeps): readonly ApiRoute[] {
+  return [
+    {
+      method: 'GET',
+      path: '/distribution/{name...}/json',
+      since: 30,
+      handle: async (ctx) =>
+        ctx.json(
+          200,
+          await images.distribution(ctx.params['name'] ?? '', { auth: registryAuth(ctx), signal: ctx.signal }),
+        ),
+    },
+  ]
+}
+
 function nameOf(ctx: RouteContext): string {
   return ctx.params['name'] ?? ''
 }
@@ -84,7 +109,7 @@ function optionalText(ctx: RouteContext, name: string): string | undefined {
   return text === '' ? undefined : text
 }
 
-/** Returns the image for the request's name and its parameter `platform`, which API version `since` has introduced. */
+/** Returns the image for the request's name and platform. @param since first API version with `platform` */
 function variantOf(ctx: RouteContext, images: ImageRouteService, since: ApiVersion): string {
   const platform = ctx.version >= since ? optionalText(ctx, 'platform') : undefined
   return platform === undefined ? nameOf(ctx) : images.variant(nameOf(ctx), platform)
@@ -202,9 +227,8 @@ function pullTarget(
   tag: string | undefined,
 ): { readonly reference: string; readonly allTags: boolean } {
   if (fromImage.includes('@')) return { reference: fromImage, allTags: false }
-  const hasTag = fromImage.lastIndexOf(':') > fromImage.lastIndexOf('/')
-  if (tag === undefined) return { reference: fromImage, allTags: !hasTag }
-  const name = hasTag ? fromImage.slice(0, fromImage.lastIndexOf(':')) : fromImage
+  if (tag === undefined) return { reference: fromImage, allTags: !hasTag(fromImage) }
+  const name = hasTag(fromImage) ? fromImage.slice(0, fromImage.lastIndexOf(':')) : fromImage
   return { reference: tag.startsWith('sha256:') ? `${name}@${tag}` : `${name}:${tag}`, allTags: false }
 }
 

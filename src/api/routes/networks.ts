@@ -77,7 +77,7 @@ async function list(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   checkFilterKeys(filters, LIST_FILTERS)
   const sandboxes = deps.plane.sandboxes()
   const used = new Set(sandboxes.flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.networkId)))
-  const found = (await everyNetwork(ctx, deps)).filter((network) => fits(network, filters, used))
+  const found = (await everyNetwork(ctx, deps)).filter((network) => matchesFilters(network, filters, used))
   // Clients before API 1.28 read the containers from the list.
   ctx.json(
     200,
@@ -87,7 +87,7 @@ async function list(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   )
 }
 
-function fits(network: NetworkResource, filters: Filters, used: ReadonlySet<string>): boolean {
+function matchesFilters(network: NetworkResource, filters: Filters, used: ReadonlySet<string>): boolean {
   const any = (key: string, test: (value: string) => boolean): boolean => {
     const values = filters.get(key)
     return values === undefined || values.length === 0 || values.some(test)
@@ -199,7 +199,7 @@ const nameTaken = ({ Name = '' }: NetworkCreateRequest): EssaimError =>
 async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   const request = (await bodyOf(ctx, 'POST /networks/{id}/connect')) as NetworkConnectRequest
   const reference = ctx.params['id'] ?? ''
-  const network = await find(ctx, deps, reference).catch((error: unknown) => unknownHere(error))
+  const network = await find(ctx, deps, reference).catch((error: unknown) => ignoreNotFound(error))
   if (network?.Scope === 'swarm' && !network.Attachable) {
     throw failedPrecondition(
       'not-attachable',
@@ -220,14 +220,14 @@ const nameOf = (network: NetworkResource | undefined, reference: string): Networ
   name: network?.Name ?? reference,
 })
 
-function unknownHere(error: unknown): undefined {
+function ignoreNotFound(error: unknown): undefined {
   if (!hasCode(error, 'network-not-found')) throw error
 }
 
 async function disconnect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   const request = (await bodyOf(ctx, 'POST /networks/{id}/disconnect')) as NetworkDisconnectRequest
   const reference = ctx.params['id'] ?? ''
-  const network = await find(ctx, deps, reference).catch((error: unknown) => unknownHere(error))
+  const network = await find(ctx, deps, reference).catch((error: unknown) => ignoreNotFound(error))
   await deps.engine.disconnectNetwork(request.Container ?? '', nameOf(network, reference), request.Force === true)
   ctx.empty(200)
 }

@@ -4,7 +4,7 @@ import type { Node } from '../../../proto/gen/objects.ts'
 import { apiNode, nodeSpecOf } from '../convert/nodes.ts'
 import { bodyOf } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
-import { versionOf } from './swarm.ts'
+import { listRequest, versionOf } from './cluster-requests.ts'
 
 const FILTERS = ['id', 'label', 'engine.label', 'membership', 'name', 'node.label', 'role']
 
@@ -37,8 +37,7 @@ export function nodeRoutes(deps: NodeRouteDeps): readonly ApiRoute[] {
 async function list(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, FILTERS)
-  const request = { filters: Object.fromEntries([...filters].map(([key, values]) => [key, { values: [...values] }])) }
-  const { nodes } = await control.listNodes(request, ctx.signal)
+  const { nodes } = await control.listNodes(listRequest(filters), ctx.signal)
   ctx.json(200, nodes.map(apiNode))
 }
 

@@ -3,7 +3,7 @@
  * commands in it.
  *
  * A container is found by its own name or id, or by its task's id, its slot (`web.1`) or its service. If the container
- * is on another node, a manager forwards the request to that node (`passedOn`). The node accepts such requests from
+ * is on another node, a manager forwards the request to that node (`withForwarding`). The node accepts such requests from
  * managers only for containers of tasks (`servedToManagers`).
  *
  * Requests that change a container (start, stop, remove) are not forwarded. To end a task, change its service.
@@ -17,7 +17,7 @@ import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'
 
 /** Routes that are forwarded: those that read from a container, and those that communicate with its processes. */
-const PASSED_ON: ReadonlySet<string> = new Set([
+const FORWARDED: ReadonlySet<string> = new Set([
   'GET /containers/{id}/json',
   'GET /containers/{id}/top',
   'GET /containers/{id}/logs',
@@ -41,12 +41,12 @@ const WITH_JSON: ReadonlySet<string> = new Set([CREATES_EXEC, 'POST /exec/{id}/s
 const STREAMED = 'PUT /containers/{id}/archive'
 
 /** Length of a container's id in the output of commands. */
-const SHORT_ID = 12
+const SHORT_ID_LENGTH = 12
 
 /** Maximum number of execs whose node is remembered. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 4_096
 /** Maximum size of a node's response to creating an exec, in bytes. */
-const LONGEST_REPLY = 64 * 1024
+const MAX_REPLY_BYTES = 64 * 1024
 
 export interface RemoteRequest {
   readonly method: string
@@ -93,8 +93,8 @@ export interface RemoteContainers {
 
 const keyOf = (route: ApiRoute): string => `${route.method} ${route.path}`
 
-/** Returns the routes. Those in PASSED_ON also find containers on other nodes. */
-export function passedOn(
+/** Returns the routes. Those in FORWARDED also find containers on other nodes. */
+export function withForwarding(
   routes: readonly ApiRoute[],
   local: Parts['local'],
   remote: RemoteContainers,
@@ -102,22 +102,26 @@ export function passedOn(
   const execs = new Map<string, RemoteEngine>()
   return routes.map((route) => {
     const key = keyOf(route)
-    if (!PASSED_ON.has(key)) return route
+    if (!FORWARDED.has(key)) return route
     return {
       ...route,
       handle: (ctx: RouteContext) =>
         route.path.startsWith('/exec/')
-          ? passOnExec(ctx, route, execs)
-          : passOnContainer(ctx, route, { local, remote, execs }),
+          ? forwardExec(ctx, route, execs)
+          : forwardContainer(ctx, route, { local, remote, execs }),
     }
   })
 }
 
-async function passOnExec(ctx: RouteContext, route: ApiRoute, execs: ReadonlyMap<string, RemoteEngine>): Promise<void> {
+async function forwardExec(
+  ctx: RouteContext,
+  route: ApiRoute,
+  execs: ReadonlyMap<string, RemoteEngine>,
+): Promise<void> {
   const id = ctx.params['id'] ?? ''
   const engine = execs.get(id)
   if (engine === undefined) await route.handle(ctx)
-  else await passOn(ctx, route, engine, id)
+  else await forward(ctx, route, engine, id)
 }
 
 interface Parts {
@@ -126,11 +130,11 @@ interface Parts {
   readonly execs: Map<string, RemoteEngine>
 }
 
-async function passOnContainer(ctx: RouteContext, route: ApiRoute, parts: Parts): Promise<void> {
+async function forwardContainer(ctx: RouteContext, route: ApiRoute, parts: Parts): Promise<void> {
   const found = await findTask(ctx, parts)
   if (found === undefined) await route.handle(ctx)
   else if (keyOf(route) === CREATES_EXEC) await createExec(ctx, route, found, parts.execs)
-  else await passOn(ctx, route, found.engine, found.containerId)
+  else await forward(ctx, route, found.engine, found.containerId)
 }
 
 /**
@@ -154,16 +158,16 @@ async function findTask(ctx: RouteContext, { local, remote }: Parts): Promise<Re
 /**
  * Finds a container on another node.
  *
- * @param isOwn true when an id on this node has the same prefix. Then only a task with this name is returned, and no id
- * with this prefix
+ * @param matchesLocalId true if the id of a local container starts with the reference. A remote container is then
+ * returned only if it matches by name
  */
 async function findElsewhere(
   remote: RemoteContainers,
   reference: string,
-  isOwn: boolean,
+  matchesLocalId: boolean,
   signal: AbortSignal,
 ): Promise<RemoteContainer | undefined> {
-  if (!isOwn) return remote.find(reference, signal)
+  if (!matchesLocalId) return remote.find(reference, signal)
   const found = await remote.find(reference, signal).catch(() => undefined)
   return found?.containerId.startsWith(reference) === true ? undefined : found
 }
@@ -175,7 +179,7 @@ async function findElsewhere(
 async function matchOf(local: Parts['local'], reference: string): Promise<'whole' | 'beginning' | 'none'> {
   try {
     const { Id } = await local.inspectBriefly(reference)
-    return reference.length < SHORT_ID && Id.startsWith(reference) ? 'beginning' : 'whole'
+    return reference.length < SHORT_ID_LENGTH && Id.startsWith(reference) ? 'beginning' : 'whole'
   } catch (error) {
     if (hasCode(error, 'ambiguous-reference')) return 'beginning'
     if (error instanceof EssaimError && error.class === 'not-found') return 'none'
@@ -201,18 +205,18 @@ async function createExec(
 }
 
 /** Reads the answer of another node. @throws unavailable `node-answer` */
-export async function jsonOf(body: Readable, limitBytes = LONGEST_REPLY): Promise<Record<string, unknown>> {
+export async function jsonOf(body: Readable, limitBytes = MAX_REPLY_BYTES): Promise<Record<string, unknown>> {
   const chunks: Buffer[] = []
   let bytes = 0
   for await (const chunk of body as AsyncIterable<Buffer>) {
     bytes += chunk.length
-    if (bytes > limitBytes) throw unavailable('node-answer', 'the other node gave an answer that is too long')
+    if (bytes > limitBytes) throw unavailable('node-answer', 'the response of the other node is too large')
     chunks.push(chunk)
   }
   try {
     return JSON.parse(Buffer.concat(chunks).toString()) as Record<string, unknown>
   } catch (error) {
-    throw unavailable('node-answer', 'the other node gave an answer that cannot be read', { cause: error })
+    throw unavailable('node-answer', 'the response of the other node is not valid JSON', { cause: error })
   }
 }
 
@@ -234,10 +238,10 @@ async function ask(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id:
 /** Headers to forward from the node's response. The others belong to the connection. */
 const ANSWER_HEADERS = ['content-length', 'x-docker-container-path-stat']
 
-/** A browser would run the scripts of another type, such as HTML, with the right to call this node's API. */
+/** Content types that are forwarded. With HTML, a hostile node could make a browser run scripts that call this API. */
 const ANSWER_TYPE = /^application\/(?:json|jsonl|x-ndjson|x-tar|vnd\.docker\.[a-z-]+)$/
 
-async function passOn(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<void> {
+async function forward(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine, id: string): Promise<void> {
   const { status, headers, upgraded, body } = await ask(ctx, route, engine, id)
   const type = ANSWER_TYPE.exec(headers['content-type'] ?? '')?.[0] ?? 'application/json'
   if (upgraded !== undefined) {
@@ -261,13 +265,13 @@ async function join(client: Duplex, container: Duplex): Promise<void> {
   await closed
 }
 
-/** Returns the routes that managers may call on this node: those in PASSED_ON, for containers of tasks. */
+/** Returns the routes that managers may call on this node: those in FORWARDED, for containers of tasks. */
 export function servedToManagers(
   routes: readonly ApiRoute[],
   engine: Pick<ContainerEngine, 'inspectBriefly' | 'execInspect'>,
 ): readonly ApiRoute[] {
   return routes
-    .filter((route) => PASSED_ON.has(keyOf(route)))
+    .filter((route) => FORWARDED.has(keyOf(route)))
     .map((route) => ({
       ...route,
       async handle(ctx: RouteContext) {
@@ -279,8 +283,6 @@ export function servedToManagers(
       },
     }))
 }
-
-// Finds containers of this node's tasks by the names that the cluster uses for them.
 
 const TASK_LABEL = 'com.docker.swarm.task.id'
 

@@ -1,6 +1,6 @@
 /** The routes `/secrets`: list, create, inspect, update, remove. */
 import type { ControlClient } from '../control-client.ts'
-import { secretSpecFromJson, secretToJson } from '../convert/secrets.ts'
+import { secretSpecFromJson, secretToJson } from '../convert/payloads.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
 

@@ -1,4 +1,4 @@
-/** The routes `/services`: list, create, inspect, update, remove, logs. */
+/** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
 import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
@@ -73,7 +73,7 @@ async function inspect(ctx: RouteContext, { control }: ServiceRouteDeps): Promis
 
 async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
   const { spec, warnings } = await readSpec(ctx, deps)
-  const reply = await naming(deps, () => deps.control.createService({ spec }, ctx.signal))
+  const reply = await explainingLocalNetworks(deps, () => deps.control.createService({ spec }, ctx.signal))
   const all = [...warnings, ...reply.warnings]
   const answer: ServiceCreateResponse = { ID: reply.service?.id ?? '', Warnings: all.length === 0 ? null : all }
   ctx.json(201, answer)
@@ -89,7 +89,7 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
     (await deps.control.getService({ reference }, ctx.signal)).spec
   const { spec, warnings } =
     rollback === 'previous' ? { spec: undefined, warnings: [] } : await readSpec(ctx, deps, await current())
-  const reply = await naming(deps, () =>
+  const reply = await explainingLocalNetworks(deps, () =>
     deps.control.updateService(
       {
         reference,
@@ -143,7 +143,7 @@ async function readSpec(
     generateName: () => deps.generateName(),
     ...(current && { current }),
   })
-  if (sent.task !== undefined) checkWhatNodesRefuse(sent.task)
+  if (sent.task !== undefined) checkTaskSettings(sent.task)
   // The credentials belong to the registry of the main image, so they are not used here.
   const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime
@@ -191,7 +191,7 @@ async function withPinnedMounts(
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
 }
 
-/** Writes out the default tag for image updates. After pinning, `name@digest` would have no tag to follow. */
+/** Adds `:latest` for a service with image updates. After pinning, `name@digest` would have no tag to follow. */
 function withFollowedTag(image: string, { annotations }: ServiceSpec): string {
   return annotations?.labels['essaim.update'] === undefined || /:[^/]+$/.test(image) ? image : `${image}:latest`
 }
@@ -207,7 +207,7 @@ function digestWarning(image: string): string {
  * Runs `act`. If it fails because the cluster has no such network, and the network exists only on this node, throws an
  * error that says so.
  */
-async function naming<T>(deps: ServiceRouteDeps, act: () => Promise<T>): Promise<T> {
+async function explainingLocalNetworks<T>(deps: ServiceRouteDeps, act: () => Promise<T>): Promise<T> {
   try {
     return await act()
   } catch (error) {
@@ -222,13 +222,12 @@ async function naming<T>(deps: ServiceRouteDeps, act: () => Promise<T>): Promise
   }
 }
 
-// Checks a service for settings that every node would refuse, so that the service is refused when it is created.
-
 /**
- * Only checks settings that are the same on all nodes. Another machine may have features that this one lacks.
+ * Refuses settings that every node would refuse, so that the user learns of them at once. It skips checks that depend
+ * on the machine, because another node may have features that this one lacks.
  * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
  */
-function checkWhatNodesRefuse(task: TaskSpec): void {
+function checkTaskSettings(task: TaskSpec): void {
   for (const { driverOptions } of task.networks) endpointOptions(driverOptions)
   // Without a name, each node uses its own default driver.
   if (task.logDriver !== undefined && task.logDriver.name !== '') planLog(task.logDriver.name, task.logDriver.options)

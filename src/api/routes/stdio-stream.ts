@@ -71,24 +71,21 @@ export function flushed(out: Writable, data: Buffer, signal: AbortSignal): Promi
  * Copies data in both directions until the container's output ends, the client sends its detach keys, or the connection
  * closes.
  *
- * @param detachKeys keys for a terminal session, or undefined to ignore them
+ * @param detachKeys used only with a terminal
  * @param framed whether each chunk has a header that names its stream
- * @returns whether the client has detached with the keys
  */
 export async function pump(
   streams: AttachedStreams,
   connection: Duplex,
   signal: AbortSignal,
-  detachKeys: readonly number[] | undefined,
+  detachKeys: readonly number[],
   framed = !streams.tty,
-): Promise<boolean> {
-  let detached = false
+): Promise<void> {
   connection.on('error', () => undefined)
   const gone = once(connection, 'close', { signal }).catch(() => undefined)
   if (streams.stdin) {
-    const filter = new DetachFilter(streams.tty && detachKeys !== undefined ? detachKeys : [])
+    const filter = new DetachFilter(streams.tty ? detachKeys : [])
     filter.once('detach', () => {
-      detached = true
       streams.close()
       connection.end()
     })
@@ -102,7 +99,6 @@ export async function pump(
   }
   streams.close()
   if (!connection.destroyed && !connection.writableEnded) connection.end()
-  return detached
 }
 
 /** Returns height and width of a resize request. @throws invalid-argument `bad-parameter` */

@@ -1,4 +1,4 @@
-/** The routes `/swarm`: inspect, init, join, leave, update, unlockkey, unlock. */
+/** The routes `/swarm`: inspect, init, join, leave, update, unlockkey, unlock, snapshot, restore. */
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument } from '../../base/errors.ts'
@@ -9,6 +9,7 @@ import { availabilityOf } from '../convert/nodes.ts'
 import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec, updatedSpec } from '../convert/swarm.ts'
 import { bodyOf } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
+import { versionOf } from './cluster-requests.ts'
 
 export interface InitParameters {
   readonly listenAddr: string
@@ -180,12 +181,4 @@ async function unlock(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<voi
   const body = (await bodyOf(ctx, 'POST /swarm/unlock')) as { readonly UnlockKey?: string }
   await swarm.unlock(body.UnlockKey ?? '')
   ctx.empty(200)
-}
-
-/** Returns the parameter `version`, which every update needs: the version of the object that the client has read. */
-export function versionOf(ctx: RouteContext, kind: string): number {
-  const text = ctx.query.text('version') ?? ''
-  if (!/^\d+$/.test(text))
-    throw invalidArgument('bad-version', `invalid ${kind} version '${text}': a number is expected`)
-  return Number(text)
 }

@@ -6,7 +6,7 @@ import { badAuthField } from '../../engine-api/registry-auth.ts'
 import type { DiskUsage, SystemInfo, VersionReply } from '../../engine-api/system.ts'
 import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
-import { eventFits, EVENT_FILTERS } from './event-filters.ts'
+import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
 
 /** Maximum number of queued events. A client that reads too slowly is disconnected at this limit. */
 const EVENT_QUEUE_LIMIT = 10_000
@@ -106,7 +106,7 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
     throw invalidArgument('bad-parameter', '`since` time must be before `until` time')
   const wanted = (event: EngineEvent): boolean =>
     hasEvent(ctx.version, event) &&
-    eventFits(event, filters) &&
+    eventMatches(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
     (until === undefined || event.timeNano <= until)
   const queue: EngineEvent[] = since === undefined && until === undefined ? [] : deps.history().filter(wanted)

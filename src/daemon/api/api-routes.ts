@@ -6,11 +6,10 @@ import { clusterNetworks } from '../../api/convert/networks.ts'
 import { buildRoutes } from '../../api/routes/build.ts'
 import { configRoutes } from '../../api/routes/configs.ts'
 import { containerRoutes } from '../../api/routes/containers.ts'
-import { distributionRoutes } from '../../api/routes/distribution.ts'
 import { execRoutes } from '../../api/routes/exec.ts'
-import { passedOn, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
+import { withForwarding, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
 import { httpRoutes } from '../../api/routes/http.ts'
-import { imageRoutes, type CommitSource } from '../../api/routes/images.ts'
+import { distributionRoutes, imageRoutes, type CommitSource } from '../../api/routes/images.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
 import { nodeRoutes } from '../../api/routes/nodes.ts'
 import { pluginRoutes } from '../../api/routes/plugins.ts'
@@ -88,7 +87,7 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
   const resolver = createImageResolver(images, { control, remoteEngine: engineOf })
   return [
     ...systemRoutes(systemDeps(parts)),
-    ...passedOn(ownContainerRoutes(engine, clock), engine, parts.remote),
+    ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
     ...imageRoutes({
       images,
       withCommitSource: (container, pause, action) =>

@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { passedOn, type RemoteAnswer } from '../../../src/api/routes/remote-containers.ts'
+import { withForwarding, type RemoteAnswer } from '../../../src/api/routes/remote-containers.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
@@ -18,7 +18,7 @@ test("another node cannot serve a web page from this node's API", async (t) => {
       upgraded: undefined,
       body: Readable.from(['<script></script>']),
     })
-  const routes = passedOn(
+  const routes = withForwarding(
     [{ method: 'GET', path: '/containers/{id}/json', handle: () => assert.fail('the container is not here') }],
     {
       inspectBriefly: () => Promise.reject(notFound('no-such-container', 'not here')),
