@@ -16,10 +16,10 @@ const MARGIN_PERCENT = 5
  * Younger objects may still be needed: an image whose container is not created yet, or an ended task that a user
  * inspects.
  */
-const LEAST_AGE_MS = 10 * 60_000
+const MIN_AGE_MS = 10 * 60_000
 /** At this disk use, even logs may soon fail to be written. */
 const URGENT_PERCENT = 95
-const LEAST_AGE_WHEN_URGENT_MS = 60_000
+const MIN_AGE_WHEN_URGENT_MS = 60_000
 
 export interface DiskCollectionParts {
   readonly engine: Pick<ContainerEngine, 'endedTaskContainers' | 'remove'>
@@ -65,7 +65,7 @@ export class DiskCollection {
       if (percent < this.#atPercent) return
       await this.#collect(
         this.#atPercent - MARGIN_PERCENT,
-        percent >= URGENT_PERCENT ? LEAST_AGE_WHEN_URGENT_MS : LEAST_AGE_MS,
+        percent >= URGENT_PERCENT ? MIN_AGE_WHEN_URGENT_MS : MIN_AGE_MS,
       )
     } finally {
       this.#busy = false
@@ -83,21 +83,21 @@ export class DiskCollection {
       } catch (error) {
         if (!hasCode(error, 'no-space') || this.#atPercent === 0) throw error
         const percent = await this.#parts.usage()
-        if ((await this.#collect(percent - MARGIN_PERCENT, LEAST_AGE_WHEN_URGENT_MS)) === 0) throw error
+        if ((await this.#collect(percent - MARGIN_PERCENT, MIN_AGE_WHEN_URGENT_MS)) === 0) throw error
       }
     }
   }
 
   /** Removes objects until disk use is below `toPercent`. @returns the number of removed objects */
-  async #collect(toPercent: number, leastAgeMs: number): Promise<number> {
+  async #collect(toPercent: number, minAgeMs: number): Promise<number> {
     const { clock, logger, engine, images, usage } = this.#parts
     const enough = async (): Promise<boolean> => (await usage()) < toPercent
     let [containers, removedImages] = [0, 0]
     for (const { id, finishedMs } of engine.endedTaskContainers()) {
-      if (finishedMs > clock.wallMs() - leastAgeMs || (await enough())) break
+      if (finishedMs > clock.wallMs() - minAgeMs || (await enough())) break
       if (await this.#removed(engine.remove(id, { force: false, volumes: true }))) containers += 1
     }
-    const beforeMs = clock.monotonicMs() - leastAgeMs
+    const beforeMs = clock.monotonicMs() - minAgeMs
     while (!(await enough()) && (await images.removeOldestOfTasks(beforeMs)) !== undefined) removedImages += 1
     const percent = Math.round(await usage())
     if (containers + removedImages > 0)

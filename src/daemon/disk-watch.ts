@@ -9,8 +9,8 @@ const PERIOD_MS = 5_000
  * The disk is nearly full if its free space is below both limits. The share alone would waste much of a large disk. The
  * number of bytes alone would exclude small disks.
  */
-const LEAST_SHARE = 0.05
-const LEAST_BYTES = 256 * 2 ** 20
+const MIN_FREE_SHARE = 0.05
+const MIN_FREE_BYTES = 256 * 2 ** 20
 /** The disk has enough space again at this multiple of the limit. This prevents rapid changes. */
 const RECOVERY_FACTOR = 2
 
@@ -54,8 +54,8 @@ export class DiskWatch {
   async check(): Promise<void> {
     try {
       const space = await this.#parts.space()
-      const leastBytes = Math.min(space.totalBytes * LEAST_SHARE, LEAST_BYTES)
-      const isNearlyFull = space.freeBytes < leastBytes * (this.#isNearlyFull ? RECOVERY_FACTOR : 1)
+      const minFreeBytes = Math.min(space.totalBytes * MIN_FREE_SHARE, MIN_FREE_BYTES)
+      const isNearlyFull = space.freeBytes < minFreeBytes * (this.#isNearlyFull ? RECOVERY_FACTOR : 1)
       if (isNearlyFull === this.#isNearlyFull) return
       this.#isNearlyFull = isNearlyFull
       this.#parts.onChange(isNearlyFull, space)

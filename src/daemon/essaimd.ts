@@ -32,6 +32,7 @@ export interface Essaimd extends Startable {
 
 /** Time limit for ending the manager process. The agent stops first, and uses the rest of the daemon's stop time. */
 const MANAGER_END_MS = 1_500
+
 export interface EssaimdOptions {
   readonly configuration: Configuration
   readonly logger: Logger
@@ -116,18 +117,18 @@ async function stopParts(parts: Parts, listeners: ApiListeners | undefined, with
 }
 
 function reload(parts: Parts, next: Configuration): void {
-  const { logger, bus, id, hostInfo: machine } = parts
+  const { logger, bus, id, hostInfo } = parts
   checkDefaultRuntime(next, parts.runtimes)
   for (const name of changedForRestart(parts.configuration, next))
     logger.warn({ setting: name }, 'changed setting takes effect after a restart')
   parts.configuration = { ...parts.configuration, ...pickReloadable(next) }
   logger.info({ ...pickReloadable(next) }, 'configuration reloaded')
-  bus.emit('daemon', 'reload', id, reloadAttributes(parts.configuration, machine.hostname))
+  bus.emit('daemon', 'reload', id, reloadAttributes(parts.configuration, hostInfo.hostname))
 }
 
 function apiServerOf(parts: Parts): ApiServer {
-  const { clock, logger, id, hostInfo: machine, version, runtimes, bus, metrics } = parts
-  const { images, snapshots, builder, buildkit, volumes, disk, engine, plane, swarm, agent, control } = parts
+  const { clock, logger, id, hostInfo, version, runtimes, bus, metrics } = parts
+  const { images, builder, buildkit, volumes, disk, engine, plane, swarm, agent, control } = parts
   const remote = taskContainers({
     control,
     clock,
@@ -138,14 +139,13 @@ function apiServerOf(parts: Parts): ApiServer {
     remote,
     proxy: parts.proxy,
     configuration: () => parts.configuration,
-    hostInfo: machine,
+    hostInfo,
     version,
     runtimes,
     id,
     clock,
     bus,
     images,
-    snapshots,
     builder,
     buildkit,
     volumes,
@@ -156,7 +156,7 @@ function apiServerOf(parts: Parts): ApiServer {
     plane,
     swarm,
     agent,
-    acted: (action, seconds) => metrics.acted(action, seconds),
+    recordAction: (action, seconds) => metrics.recordAction(action, seconds),
   })
   return createApiServer(
     { routes, authorization: parts.plugins.authorization, logger: logger.child({ part: 'api' }) },

@@ -30,10 +30,11 @@ const MANY_TASKS = 3_000
 /** About 200 MB of tasks. Above this, uncollected garbage could soon take another gigabyte. */
 const TOO_MANY_TASKS = 200_000
 /** The previous flags return at this fraction of a limit. This prevents rapid changes. */
-const BACK = 0.5
+const RETURN_FRACTION = 0.5
 
-/** V8's flags. */
+/** Collects the whole heap after each 10 % of growth. */
 export const SMALL = '--optimize-for-size --heap-growing-percent=0 --no-external-memory-accounted-in-global-limit'
+/** Lets V8 choose when to collect. */
 export const FAST = '--no-optimize-for-size --heap-growing-percent=0 --external-memory-accounted-in-global-limit'
 /** Collects the whole heap after each 25 % of growth. */
 export const BOUNDED = '--no-optimize-for-size --heap-growing-percent=25 --external-memory-accounted-in-global-limit'
@@ -80,8 +81,8 @@ export class HeapGrowth {
    */
   #flag: string | undefined
 
-  constructor(turn: (flag: string) => void = setFlag) {
-    this.#setFlag = turn
+  constructor(apply: (flag: string) => void = setFlag) {
+    this.#setFlag = apply
   }
 
   /** Returns a state machine that restores snapshots with the fast flags, because all data it reads stays in memory. */
@@ -90,11 +91,11 @@ export class HeapGrowth {
       ...machine,
       restore: async (chunks, index) => {
         const before = this.#flag
-        if (before !== undefined) this.#turn(FAST)
+        if (before !== undefined) this.#switchTo(FAST)
         try {
           await machine.restore(chunks, index)
         } finally {
-          if (before !== undefined) this.#turn(before)
+          if (before !== undefined) this.#switchTo(before)
         }
       },
     }
@@ -103,7 +104,7 @@ export class HeapGrowth {
   /** Sets the flags by the number of tasks, now and at each commit. Returns a function that ends this. */
   follow(store: Store): () => void {
     const check = (): void => {
-      this.#turn(
+      this.#switchTo(
         flagFor(
           store.view((view) => view.count('task')),
           this.#flag,
@@ -114,7 +115,7 @@ export class HeapGrowth {
     return store.onCommit(check)
   }
 
-  #turn(flag: string): void {
+  #switchTo(flag: string): void {
     if (flag === this.#flag) return
     this.#flag = flag
     this.#setFlag(flag)
@@ -124,7 +125,7 @@ export class HeapGrowth {
 /** Returns the flags for a number of tasks. Between two limits, the current flags stay. */
 export function flagFor(tasks: number, current: string | undefined): string {
   if (tasks >= TOO_MANY_TASKS) return BOUNDED
-  if (tasks >= TOO_MANY_TASKS * BACK && current === BOUNDED) return BOUNDED
+  if (tasks >= TOO_MANY_TASKS * RETURN_FRACTION && current === BOUNDED) return BOUNDED
   if (tasks >= MANY_TASKS) return FAST
-  return tasks < MANY_TASKS * BACK ? SMALL : (current ?? SMALL)
+  return tasks < MANY_TASKS * RETURN_FRACTION ? SMALL : (current ?? SMALL)
 }

@@ -9,7 +9,7 @@ import { createEssaimd } from './essaimd.ts'
 import { keepSmallOnceStarted } from './heap-growth.ts'
 import { productVersion } from './api/info.ts'
 import { PRODUCT_ROOT } from './paths.ts'
-import { machineStops, notifySystemd } from './systemd.ts'
+import { isMachineShuttingDown, notifySystemd } from './systemd.ts'
 
 /**
  * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If containers end with the machine, their time
@@ -38,7 +38,7 @@ async function main(): Promise<void> {
   const stop = async (signal: string): Promise<void> => {
     if (stopping) return
     stopping = true
-    const withMachine = await machineStops()
+    const withMachine = await isMachineShuttingDown()
     const deadlineMs = STOP_DEADLINE_MS + (withMachine ? configuration.shutdownTimeoutSeconds * 1000 : 0)
     logger.info(
       { signal },
@@ -62,7 +62,7 @@ async function main(): Promise<void> {
       daemon.reload(next)
       logger.setLevel(next.logLevel)
     } catch (error) {
-      logger.error({ reason: messageOf(error) }, 'the configuration was not reloaded')
+      logger.error({ reason: messageOf(error) }, 'cannot reload the configuration')
     }
   })
   // An error in one call must not end the daemon, which serves the API, DNS and published ports of all containers.

@@ -57,7 +57,7 @@ export class MetricsServer implements Startable {
   }
 
   /** Records a successful action on a container. */
-  acted(action: MeasuredAction, seconds: number): void {
+  recordAction(action: MeasuredAction, seconds: number): void {
     this.#actions?.observe({ action }, seconds)
   }
 
@@ -167,7 +167,7 @@ function counter(
 }
 
 function registerEngine(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
-  const { hostInfo: machine, version } = parts
+  const { hostInfo, version } = parts
   gauge(prometheus, registry, {
     name: 'engine_daemon_engine_info',
     help: 'The information related to the engine and the OS it is running on',
@@ -175,14 +175,14 @@ function registerEngine(prometheus: Prometheus, registry: Registry, parts: Metri
     read: (info) =>
       info.set(
         {
-          architecture: machine.architecture,
+          architecture: hostInfo.architecture,
           commit: '',
           daemon_id: parts.id,
           graphdriver: 'overlay2',
-          kernel: machine.kernelRelease,
-          os: machine.operatingSystem,
+          kernel: hostInfo.kernelRelease,
+          os: hostInfo.operatingSystem,
           os_type: 'linux',
-          os_version: machine.osVersion,
+          os_version: hostInfo.osVersion,
           version: version.product,
         },
         1,
@@ -191,12 +191,12 @@ function registerEngine(prometheus: Prometheus, registry: Registry, parts: Metri
   gauge(prometheus, registry, {
     name: 'engine_daemon_engine_cpus_cpus',
     help: 'The number of cpus that the host system of the engine has',
-    read: (cpus) => cpus.set(machine.cpus),
+    read: (cpus) => cpus.set(hostInfo.cpus),
   })
   gauge(prometheus, registry, {
     name: 'engine_daemon_engine_memory_bytes',
     help: 'The number of bytes of memory that the host system of the engine has',
-    read: (memory) => memory.set(machine.memoryBytes),
+    read: (memory) => memory.set(hostInfo.memoryBytes),
   })
   gauge(prometheus, registry, {
     name: 'engine_daemon_container_states_containers',

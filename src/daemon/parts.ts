@@ -12,7 +12,7 @@ import { EVENT_HISTORY_LIMIT } from '../api/routes/system.ts'
 import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../api/router.ts'
 import { createControlClient, type ControlClient } from '../api/control-client.ts'
 import { createApiServer } from '../api/server.ts'
-import type { Clock } from '../base/clock.ts'
+import { sleep, type Clock } from '../base/clock.ts'
 import { systemRandom } from '../base/ids.ts'
 import type { Logger } from '../base/logger.ts'
 import { Buildkit } from '../build/buildkit/index.ts'
@@ -35,11 +35,10 @@ import { servedToManagers } from '../api/routes/remote-containers.ts'
 import type { ReconcileLoop } from '../base/reconcile-loop.ts'
 import { ownContainerRoutes } from './api/api-routes.ts'
 import { ownImageRoute } from './api/image-resolver.ts'
-import { BlobExchange } from './node/exchange.ts'
+import { BlobExchange, memberCheck } from './node/exchange.ts'
 import { callManager } from './node/call-manager.ts'
 import { ClusterWorker } from './node/agent.ts'
 import { nodeTlsInfo } from './node/tls-info.ts'
-import { untilDescribed } from './node/until-described.ts'
 import { ClusterEvents } from './events/cluster-events.ts'
 import type { Configuration } from './config/configuration.ts'
 import { DiskCollection, percentInUse } from './disk-collection.ts'
@@ -48,14 +47,12 @@ import { engineId, findRuntimes, productVersion } from './api/info.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { NetworkAttachments } from './node/network-attachments.ts'
 import { readHostInfo, type HostInfo } from './api/host-info.ts'
-import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions } from './config/part-settings.ts'
-import { besideUs, PRODUCT_ROOT } from './paths.ts'
+import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions, remappingOf } from './config/part-settings.ts'
+import { programFile, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
 import { NodePlugins } from './plugins.ts'
-import { remappingOf } from './config/remapping.ts'
 import { tagAnswers } from './tag-answers.ts'
 import { SwarmNode } from './node/swarm.ts'
-import { memberCheck } from './node/member-check.ts'
 
 type ImageParts = ReturnType<typeof createImages>
 
@@ -165,7 +162,7 @@ function planeOf(parts: Parts): NetworkPlane {
     stateDir: join(dataRoot, 'network'),
     clock,
     logger: logger.child({ part: 'network' }),
-    threadUrl: pathToFileURL(besideUs('overlay-thread.js', '../overlay/thread.ts')),
+    threadUrl: pathToFileURL(programFile('overlay-thread.js', '../overlay/thread.ts')),
     ...networkSettings(configuration),
   })
   return withNetworkPlugins(
@@ -203,7 +200,7 @@ function engineOf(parts: Parts): ContainerEngine {
     configuration,
     clock,
     logger,
-    hostInfo: machine,
+    hostInfo,
     runtimes,
     remapping,
     images,
@@ -226,9 +223,9 @@ function engineOf(parts: Parts): ContainerEngine {
     clock,
     logger: logger.child({ part: 'engine' }),
     runtimes: Object.fromEntries(runtimes),
-    onAction: (action, seconds) => parts.metrics.acted(action, seconds),
+    onAction: (action, seconds) => parts.metrics.recordAction(action, seconds),
     ...engineSettings(configuration),
-    apparmor: machine.apparmor,
+    apparmor: hostInfo.apparmor,
     get defaultRuntime() {
       return parts.configuration.defaultRuntime
     },
@@ -312,6 +309,19 @@ function swarmOf(parts: Parts): SwarmNode {
       defaultAdvertiseAddr: configuration.defaultAdvertiseAddress,
     },
   )
+}
+
+const DESCRIPTION_POLL_MS = 20
+
+/** Resolves when the managers have the node's description from its agent. Rejects with the signal's reason. */
+async function untilDescribed(
+  control: Pick<ControlClient, 'getNode'>,
+  clock: Clock,
+  nodeId: string,
+  signal: AbortSignal,
+): Promise<void> {
+  while (((await control.getNode({ reference: nodeId }, signal)).description?.hostname ?? '') === '')
+    await sleep(clock, DESCRIPTION_POLL_MS, signal)
 }
 
 function blobsOf(parts: Parts): BlobExchange {
@@ -399,11 +409,11 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
 }
 
 function metricsOf(parts: Parts): MetricsServer {
-  const { configuration, clock, logger, id, hostInfo: machine, version, bus, engine, swarm } = parts
+  const { configuration, clock, logger, id, hostInfo, version, bus, engine, swarm } = parts
   return new MetricsServer(
     {
       id,
-      hostInfo: machine,
+      hostInfo,
       version,
       clock,
       logger: logger.child({ part: 'metrics' }),

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 const FROM_SOURCE = import.meta.filename.endsWith('.ts')
 
 /** Returns the path of a file in dist/, or of its source relative to src/daemon. */
-export function besideUs(bundle: string, source: string): string {
+export function programFile(bundle: string, source: string): string {
   return join(import.meta.dirname, FROM_SOURCE ? source : bundle)
 }
 

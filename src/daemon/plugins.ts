@@ -1,4 +1,4 @@
-/** The plugins of this node, and what the rest of the daemon learns about them. */
+/** Connects this node's plugins to the rest of the daemon: events, volumes and the node's description. */
 import type { EngineDescription_Plugin } from '../../proto/gen/objects.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
@@ -50,7 +50,10 @@ export class NodePlugins {
     ]
   }
 
-  /** Call this after the engine has started: it reports the volumes in use, and may run socket plugins in containers. */
+  /**
+   * Waits for the authorization plugins and starts the loops. Start the engine first: it reports which volumes are in
+   * use, and socket plugins may run in its containers.
+   */
   async follow(): Promise<void> {
     await this.authorization.start()
     for (const loop of this.#loops) loop.kick()

@@ -42,7 +42,7 @@ export function notifySystemd(state: string): void {
 const QUESTION_MS = 1_000
 
 /** Returns true while systemd shuts the machine down. Returns false without systemd. */
-export function machineStops(): Promise<boolean> {
+export function isMachineShuttingDown(): Promise<boolean> {
   if (!existsSync('/run/systemd/system')) return Promise.resolve(false)
   return new Promise((resolve) => {
     // The exit code is non-zero for all states except `running`, so only the output is read.

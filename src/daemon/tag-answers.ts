@@ -1,4 +1,4 @@
-/** Asks registries for the digests of tags, on behalf of the image updates of this node's manager. */
+/** Asks registries for the digests of tags. This node's manager needs them for automatic image updates. */
 import type { TagQuery } from '../../proto/gen/control.ts'
 import type { ControlClient } from '../api/control-client.ts'
 import type { Clock } from '../base/clock.ts'
@@ -37,7 +37,7 @@ export function tagAnswers(components: TagAnswersComponents): ReconcileLoop {
   })
 }
 
-/** Never falls back to this node's own image: it may be older than the one that the service runs. */
+/** Answers one query. It never falls back to this node's own image, which may be older than the service's. */
 async function answer({ control, images }: TagAnswersComponents, query: TagQuery, stopped: AbortSignal): Promise<void> {
   const { id, tag, registryAuth } = query
   const timeout = AbortSignal.timeout(REGISTRY_TIMEOUT_MS)

@@ -8,7 +8,7 @@ import { sleep, type Clock } from '../../src/base/clock.ts'
 import { hasCode } from '../../src/base/errors.ts'
 import { FEATURE_LEVEL } from '../../src/base/feature-level.ts'
 import { silentLogger } from '../../src/base/logger.ts'
-import { isManagerNoMore, RemovalWatch } from '../../src/daemon/manager/removal.ts'
+import { isNoLongerManager, RemovalWatch } from '../../src/daemon/manager/removal.ts'
 import type { RaftStart } from '../../src/manager/raft/contract.ts'
 import { addressOf, SimManager, type Method } from './cluster-manager.ts'
 import type { ClusterScene } from './cluster-scene.ts'
@@ -124,7 +124,7 @@ export class SimProcess {
         this.#scene.raftNames.set(raftId, nodeId)
         return { mode: 'join', peers: members.filter((member) => member.raftId !== raftId) }
       }
-      if (await isManagerNoMore(this.#node.askStatus(clock, managers)).catch(() => false)) return false
+      if (await isNoLongerManager(this.#node.askStatus(clock, managers)).catch(() => false)) return false
       await sleep(clock, JOIN_RETRY_MS)
     }
   }

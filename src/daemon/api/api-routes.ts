@@ -32,7 +32,6 @@ import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import type { HttpProxy } from '../../http/index.ts'
 import { madeUpName } from '../../runtime/container/index.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
-import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { ClusterWorker } from '../node/agent.ts'
 import type { Configuration } from '../config/configuration.ts'
@@ -41,11 +40,10 @@ import type { EventBus } from '../events/event-bus.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 import type { NodePlugins } from '../plugins.ts'
 import type { SwarmNode } from '../node/swarm.ts'
-import { swarmHeader, swarmInfo } from '../node/info.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../engine-api/containers.ts'
 import type { ImageConfig } from '../../engine-api/images.ts'
-import { readBuildFacts, systemInfo, versionReply, type ProductVersion } from './info.ts'
+import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
 import { createImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
 import { toolVersions } from './tool-versions.ts'
@@ -60,7 +58,6 @@ export interface RouteParts {
   readonly clock: Clock
   readonly bus: EventBus
   readonly images: ImageService
-  readonly snapshots: SnapshotService
   readonly volumes: VolumeService
   readonly plugins: NodePlugins
   readonly disk: Pick<DiskWatch, 'isNearlyFull'>
@@ -74,10 +71,10 @@ export interface RouteParts {
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
   /** Called after a successful action on a container. */
-  readonly acted: (action: 'commit', seconds: number) => void
+  readonly recordAction: (action: 'commit', seconds: number) => void
 }
 
-const ALL_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
+const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
 export function routesOf(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, plane, swarm, bus, clock } = parts
@@ -91,7 +88,7 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...imageRoutes({
       images,
       withCommitSource: (container, pause, action) =>
-        committed(parts, () => withCommitSource(engine, container, pause, action)),
+        timedCommit(parts, () => withCommitSource(engine, container, pause, action)),
     }),
     ...buildRoutes({
       builder: parts.builder,
@@ -109,6 +106,7 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
       defaults: parts.configuration().networkDefaults,
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
+        // Throws unless this node has a running manager.
         swarm.controlChannel()
         return clusterNetworks(control)
       },
@@ -138,14 +136,14 @@ export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): reado
   ]
 }
 
-async function committed<T>({ clock, acted }: RouteParts, work: () => Promise<T>): Promise<T> {
+async function timedCommit<T>({ clock, recordAction }: RouteParts, work: () => Promise<T>): Promise<T> {
   const begunMs = clock.monotonicMs()
   const result = await work()
-  acted('commit', (clock.monotonicMs() - begunMs) / 1_000)
+  recordAction('commit', (clock.monotonicMs() - begunMs) / 1_000)
   return result
 }
 
-function nearlyFull(dataRoot: string): string {
+function diskWarning(dataRoot: string): string {
   return `WARNING: The disk of ${dataRoot} is nearly full, and new tasks of services start on other nodes; "docker system df" shows what uses the space`
 }
 
@@ -155,20 +153,7 @@ function localNetwork(plane: NetworkPlane, reference: string): string | undefine
 }
 
 function systemDeps(parts: RouteParts): SystemDeps {
-  const {
-    configuration,
-    hostInfo: machine,
-    version,
-    runtimes,
-    id,
-    clock,
-    bus,
-    images,
-    engine,
-    plane,
-    swarm,
-    agent,
-  } = parts
+  const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
   const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
   const tools = toolVersions({
     runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
@@ -178,24 +163,24 @@ function systemDeps(parts: RouteParts): SystemDeps {
     info: () =>
       systemInfo({
         id,
-        hostInfo: machine,
+        hostInfo,
         configuration: configuration(),
         version,
         runtimes,
         plugins: parts.plugins,
         containers: () => engine.counts(),
-        images: () => images.list({ filters: ALL_FILTERS }).length,
+        images: () => images.list({ filters: NO_FILTERS }).length,
         eventListeners: () => bus.listeners(),
         swarm: () => swarmInfo(swarm, agent.failure),
         notices: () => [
           ...plane.notices().map(({ message }) => `WARNING: ${message}`),
-          ...(parts.disk.isNearlyFull ? [nearlyFull(configuration().dataRoot)] : []),
+          ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),
         ],
         tools,
         devices: () => parts.devices.list(),
         nowMs: () => clock.wallMs(),
       }),
-    version: async () => versionReply(version, machine, build, await tools(), configuration().experimental),
+    version: async () => versionReply(version, hostInfo, build, await tools(), configuration().experimental),
     diskUsage: (types) => diskUsage(parts, types),
     login: (auth, signal) => images.login(auth, signal),
     subscribe: (listener) => bus.subscribe(listener),
@@ -210,13 +195,13 @@ async function diskUsage(
   types: ReadonlySet<string>,
 ): Promise<DiskUsage> {
   const [containers, used, cache] = await Promise.all([
-    types.has('container') ? engine.list({ all: true, size: true, filters: ALL_FILTERS }) : [],
+    types.has('container') ? engine.list({ all: true, size: true, filters: NO_FILTERS }) : [],
     types.has('volume') ? volumes.usage() : [],
     types.has('build-cache') ? builder.cache() : [],
   ])
   return {
     LayersSize: types.has('image') ? images.layersSize() : 0,
-    Images: types.has('image') ? images.list({ filters: ALL_FILTERS, sharedSize: true, containerCount: true }) : [],
+    Images: types.has('image') ? images.list({ filters: NO_FILTERS, sharedSize: true, containerCount: true }) : [],
     Containers: containers,
     Volumes: used,
     BuildCache: cache,

@@ -56,9 +56,7 @@ export function readHostInfo(logger: Logger): HostInfo {
     memoryBytes: totalmem(),
     cgroupVersion: unified ? '2' : '1',
     controllers: unified ? new Set(readOr(`${CGROUP_ROOT}/cgroup.controllers`, '').split(/\s+/)) : controllersOfV1(),
-    swapAccounting: unified
-      ? existsSync(`${CGROUP_ROOT}/memory.swap.max`) || unified
-      : existsSync(`${CGROUP_ROOT}/memory/memory.memsw.limit_in_bytes`),
+    swapAccounting: unified || existsSync(`${CGROUP_ROOT}/memory/memory.memsw.limit_in_bytes`),
     apparmor: loadAppArmorProfile(logger),
     bridgeNfIptables: readOr('/proc/sys/net/bridge/bridge-nf-call-iptables', '0').trim() === '1',
     bridgeNfIp6tables: readOr('/proc/sys/net/bridge/bridge-nf-call-ip6tables', '0').trim() === '1',

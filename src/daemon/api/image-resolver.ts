@@ -39,7 +39,7 @@ export interface OtherManagers {
 const REGISTRY_TIMEOUT_MS = 3_000
 /** Shorter limit for an image that was built or imported here: it is rarely in a registry. */
 const OWN_IMAGE_TIMEOUT_MS = 1_000
-/** Time limit for the other managers. One that answers later counts as not having the image. */
+/** Time limit for the other managers. A manager that answers later counts as not having the image. */
 const MANAGERS_TIMEOUT_MS = 3_000
 
 /** A route between nodes. It is not part of the Engine API. */

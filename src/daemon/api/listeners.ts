@@ -107,7 +107,7 @@ function passedPlan(fd: number, tls: TlsSettings): ListenPlan {
   return { listen: { fd }, ...(secure ? { tls: tlsOptions(tls) } : {}) }
 }
 
-/** Node tells the family of a descriptor only after a server listens on it. */
+/** Asks the kernel, because Node reports a descriptor's family only after a server listens on it. */
 function isUnixSocket(fd: number): boolean {
   const getsockname = koffi.load('libc.so.6').func('int getsockname(int fd, void *address, void *size)')
   const family = new Uint16Array(1)

@@ -32,11 +32,11 @@ async function ask(programs: { readonly runtime: string; readonly init: string }
     firstLine('conmon'),
     programs.init === '' ? 'none' : firstLine(programs.init),
   ])
-  return { runtime: withoutWord(runtime), monitor: withoutWord(monitor), init: withoutWord(init) }
+  return { runtime: nameAndVersion(runtime), monitor: nameAndVersion(monitor), init: nameAndVersion(init) }
 }
 
 /** Converts `crun version 1.8.1` to `crun 1.8.1`. */
-function withoutWord(line: string): string {
+function nameAndVersion(line: string): string {
   return line.replace(/ version:? /, ' ')
 }
 

@@ -1,10 +1,12 @@
 /** Converts the daemon's configuration into the options of its parts. */
+import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
 import type { Configuration } from './configuration.ts'
+import { accountOf, DEFAULT_ACCOUNT, freeRange, Remapping, subordinateIds } from '../../runtime/userns/index.ts'
 
 /** @throws invalid-argument `configuration` */
 export function checkDefaultRuntime(configuration: Configuration, runtimes: ReadonlyMap<string, unknown>): void {
@@ -79,6 +81,53 @@ function seccompProfile(setting: string): string {
     throw invalidArgument(
       'configuration',
       `--seccomp-profile: opening seccomp profile (${setting}) failed: ${systemErrorCode(error) ?? (error as Error).message}`,
+    )
+  }
+}
+
+
+/**
+ * Returns the ids for `--userns-remap`, or undefined if it is not set. For `default`, creates the account as dockerd
+ * does.
+ * @throws invalid-argument `configuration`; failed-precondition `no-remap-account`
+ */
+export function remappingOf({ usernsRemap, dataRoot }: Configuration): Remapping | undefined {
+  if (usernsRemap === '') return undefined
+  const account = accountOf(usernsRemap, readOrEmpty('/etc/passwd'))
+  if (account === DEFAULT_ACCOUNT) ensureDefaultAccount()
+  const texts = { passwd: readOrEmpty('/etc/passwd'), subuid: readOrEmpty('/etc/subuid'), subgid: readOrEmpty('/etc/subgid') }
+  return new Remapping({ dataRoot, ...subordinateIds(account, texts) })
+}
+
+function readOrEmpty(file: string): string {
+  try {
+    return readFileSync(file, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+function ensureDefaultAccount(): void {
+  const isIn = (file: string): boolean =>
+    readOrEmpty(file)
+      .split('\n')
+      .some((line) => line.startsWith(`${DEFAULT_ACCOUNT}:`))
+  try {
+    if (!isIn('/etc/passwd'))
+      execFileSync(
+        'useradd',
+        ['--system', '--user-group', '--no-create-home', '--shell', '/usr/sbin/nologin', DEFAULT_ACCOUNT],
+        { stdio: 'pipe' },
+      )
+    if (isIn('/etc/subuid') && isIn('/etc/subgid')) return
+    const { first, count } = freeRange(readOrEmpty('/etc/subuid'), readOrEmpty('/etc/subgid'))
+    const range = `${first}-${first + count - 1}`
+    execFileSync('usermod', ['--add-subuids', range, '--add-subgids', range, DEFAULT_ACCOUNT], { stdio: 'pipe' })
+  } catch (cause) {
+    throw failedPrecondition(
+      'no-remap-account',
+      `--userns-remap=default: cannot create the account ${DEFAULT_ACCOUNT}: ${messageOf(cause)}`,
+      { cause },
     )
   }
 }

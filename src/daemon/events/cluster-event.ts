@@ -78,14 +78,14 @@ function serviceChanges(before: Service, after: Service): Attributes | undefined
   const changes = {
     ...change('image', left.Spec.TaskTemplate?.ContainerSpec?.Image, right.Spec.TaskTemplate?.ContainerSpec?.Image),
     ...change('replicas', replicas(left), replicas(right)),
-    // A change that needs no update clears the state, which is not worth a mention.
+    // A change that needs no update clears the update state. That is not reported.
     ...(right.UpdateStatus && change('updatestate', left.UpdateStatus?.State, right.UpdateStatus.State)),
     ...automationAttributes(before, after),
   }
   return before.specVersion === after.specVersion && Object.keys(changes).length === 0 ? undefined : changes
 }
 
-/** Says what the autoscaler, the schedule or an image check has decided. */
+/** Returns attributes for the decisions of the autoscaler, the schedule and the image check. */
 function automationAttributes(before: Service, { scaling, schedule, imageUpdate }: Service): Attributes {
   return {
     ...(scaling && scaling.replicas !== before.scaling?.replicas && { 'scale.reason': scaling.reason }),

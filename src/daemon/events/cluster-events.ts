@@ -43,7 +43,7 @@ export class ClusterEvents {
 
   /** Resolves when the watch is active: later changes are then published. Rejects with the signal's reason. */
   async untilActive(signal: AbortSignal): Promise<void> {
-    this.#pause.abort(new Error('somebody waits'))
+    this.#pause.abort(new Error('a caller waits for the watch'))
     await untilAborted(this.#active.promise, signal)
   }
 

@@ -10,9 +10,10 @@ import { ClusterSpec, type NodeAvailability } from '../../../proto/gen/objects.t
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
 import { writeDurably } from '../../base/durable-file.ts'
 import type { RaftTimings } from '../../manager/raft/contract.ts'
+import { DEFAULT_CONTROL_PORT } from '../node/addresses.ts'
 import { SwarmState } from '../node/record.ts'
 
-/** Creates the first manager of a new cluster. */
+/** Asks for the first manager of a new cluster. */
 export interface BootstrapRequest {
   readonly kind: 'bootstrap'
   /** An encoded ClusterSpec, in base64. */
@@ -23,13 +24,13 @@ export interface BootstrapRequest {
   readonly availability: NodeAvailability
 }
 
-/** Adds a manager that already has its certificate. It asks one of these managers to be added to the Raft group. */
+/** Asks for a further manager, which already has its certificate. One of `managers` adds it to the Raft group. */
 export interface JoinGroupRequest {
   readonly kind: 'join'
   readonly managers: readonly string[]
 }
 
-/** Creates the first manager of a cluster from a backup. */
+/** Asks for the first manager of a cluster that is restored from a backup. */
 export interface RestoreRequest {
   readonly kind: 'restore'
   /** Path of the encrypted backup. The file and the key are deleted once the cluster works. */
@@ -84,7 +85,6 @@ export function decodeSpec(specBase64: string): ClusterSpec {
   return ClusterSpec.decode(Buffer.from(specBase64, 'base64'))
 }
 
-const DEFAULT_CONTROL_PORT = 2377
 /** Swarm's gossip port, which Essaim does not need for gossip. Firewalls set up for Swarm already allow it. */
 const DEFAULT_RAFT_PORT = 7946
 

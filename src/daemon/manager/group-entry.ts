@@ -28,7 +28,7 @@ import {
 import type { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey } from './raft-key-file.ts'
-import { isManagerNoMore } from './removal.ts'
+import { isNoLongerManager } from './removal.ts'
 import { removeFolder } from '../remove-folder.ts'
 
 /** Time limit for one manager to add this one to the group. */
@@ -88,7 +88,7 @@ export class GroupEntry {
     if (this.#components.secrets.identity?.role === 'worker')
       throw failedPrecondition('manager-no-more', 'this node has the certificate of a worker')
     const record = await readMemberRecord(stateDir)
-    if (record) return this.#again(record)
+    if (record) return this.#restart(record)
     switch (start.kind) {
       case 'bootstrap':
         return this.#bootstrap(start)
@@ -101,7 +101,7 @@ export class GroupEntry {
    * Prepares a restart. A recovery (`forceNewCluster`) is recorded later by `noteRecovery`, once its first entries are
    * on the disk. Until then, the log belongs to the old group.
    */
-  #again({ raftId, recoveredAtMs }: MemberRecord): GroupAdmission {
+  #restart({ raftId, recoveredAtMs }: MemberRecord): GroupAdmission {
     const { clock, secrets } = this.#components
     const { keys } = secrets
     if (!keys)
@@ -129,7 +129,7 @@ export class GroupEntry {
       certificatesDir,
     })
     const keys = { current: newRaftKey() }
-    await this.#components.secrets.found(made.credentials, keys, made.cluster.unlockKey)
+    await this.#components.secrets.storeFirst(made.credentials, keys, made.cluster.unlockKey)
     await writeMemberRecord(configuration.stateDir, { raftId: FIRST_RAFT_ID, recoveredAtMs: 0 })
     return {
       self: this.#self(FIRST_RAFT_ID),
@@ -148,7 +148,7 @@ export class GroupEntry {
     await removeMemberRecord(stateDir)
     await removeFolder(place.raftDir)
     const { credentials, raftId, node } = await restoreCluster(this.#components, start, place)
-    await this.#components.secrets.found(credentials, keys, '')
+    await this.#components.secrets.storeFirst(credentials, keys, '')
     const recoveredAtMs = this.#components.clock.wallMs()
     await writeMemberRecord(stateDir, { raftId, recoveredAtMs })
     return { self: this.#self(raftId), keys, start: { mode: 'force-new-cluster' }, recoveredAtMs, restored: node }
@@ -185,7 +185,7 @@ export class GroupEntry {
           return await this.#askToJoin(address)
         } catch (error) {
           if (this.#stopping.aborted) throw error
-          logger.warn({ address, error: messageOf(error) }, 'not added to the raft group yet')
+          logger.warn({ address, error: messageOf(error) }, 'cannot join the raft group yet; retrying')
           await this.#checkRole(address, error)
           board.update({ errorCode: error instanceof EssaimError ? error.code : 'internal', error: messageOf(error) })
         }
@@ -205,7 +205,7 @@ export class GroupEntry {
     if (!credentials || !identity || !(refusal instanceof EssaimError) || refusal.class !== 'permission-denied') return
     const signal = AbortSignal.any([this.#stopping, AbortSignal.timeout(ADD_TIMEOUT_MS)])
     const status = fetchCertificateStatus([address], credentials.current(), identity.clusterId, signal)
-    const removed = await isManagerNoMore(status).catch(() => false)
+    const removed = await isNoLongerManager(status).catch(() => false)
     if (removed) throw failedPrecondition('manager-no-more', 'this node is a worker in the cluster', { cause: refusal })
   }
 

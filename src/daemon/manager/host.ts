@@ -89,8 +89,8 @@ export class ManagerHost {
     const { stateDir } = configuration
     this.#secrets = new ManagerSecrets(components, { stateDir, certificatesDir: this.certificatesDir })
     this.#upkeep = new ReconcileLoop(components, {
-      failed: 'the keys on disk do not follow the cluster yet',
-      round: () => this.#keepSecrets(),
+      failed: "cannot update the manager's keys on disk; retrying",
+      round: () => this.#updateSecrets(),
     })
   }
 
@@ -111,14 +111,14 @@ export class ManagerHost {
     }
   }
 
-  /** Reports the error. If its cause can pass, such as a full disk, the process then ends and is started again. */
+  /** Reports the error. If its cause is temporary, such as a full disk, the process then ends and is started again. */
   async #failToStart(error: unknown): Promise<void> {
     const { clock, onFatal } = this.#components
     this.#fail(error)
     if (hasCode(error, 'raft-state-missing') && (await otherManagersOf(this.#configuration)).length > 0) {
       // The last process ended between joining and receiving its first entry. The next one joins with a new id.
       await removeMemberRecord(this.#configuration.stateDir)
-    } else if (isLasting(error)) return
+    } else if (isPermanent(error)) return
     clock.after(RESTART_MS, () => onFatal(error as Error))
   }
 
@@ -213,10 +213,10 @@ export class ManagerHost {
     this.#running = undefined
     if (running && options.transferLeadership) await this.#transfer(running.manager)
     this.#stopping.abort(new Error('the manager process is stopping'))
-    if (running) await this.#takeDown(running)
+    if (running) await this.#stopParts(running)
   }
 
-  async #takeDown(running: Running): Promise<void> {
+  async #stopParts(running: Running): Promise<void> {
     running.removal.stop()
     await running.renewal.stop()
     await running.control.stop()
@@ -347,7 +347,7 @@ export class ManagerHost {
       renew: async (signal) => {
         const { credentials, identity } = this.#secrets
         if (!credentials || !identity) return
-        // Without a valid certificate, the first one is self-issued. It only serves to ask the cluster for the second.
+        // An invalid certificate needs two steps: the manager signs a temporary one, and asks the cluster with that.
         for (let left = isValidAt(credentials.current().certificate, clock.wallMs()) ? 1 : 2; left > 0; left -= 1) {
           const parts = { clock, random, logger, manager }
           await this.#secrets.renew(await nextCertificate(parts, credentials.current(), identity, signal))
@@ -390,7 +390,7 @@ export class ManagerHost {
   }
 
   /** Keeps the files and the certificate up to date, also after a full disk or a change of the clock. */
-  async #keepSecrets(): Promise<void> {
+  async #updateSecrets(): Promise<void> {
     if (!this.#running) return
     const { manager, renewal } = this.#running
     const cluster = manager.store.view((view) => view.cluster())
@@ -440,8 +440,8 @@ export class ManagerHost {
   }
 
   /**
-   * Handles a fatal error. An entry of a later version would also end the next process, so this process stays and
-   * reports the error.
+   * Ends the process after a fatal error. The exception is a log entry that a later version wrote: it would also end
+   * the next process, so this one stays and reports the error.
    */
   #onFatal(error: Error): void {
     if (!hasCode(error, 'store-entry-unknown')) {
@@ -462,22 +462,18 @@ export class ManagerHost {
     const running = this.#running
     if (!running) return
     this.#running = undefined
-    void this.#takeDown(running).catch((error: unknown) =>
+    void this.#stopParts(running).catch((error: unknown) =>
       this.#components.logger.error({ error }, 'cannot stop the manager'),
     )
   }
 }
 
 /** Returns true for damaged or unsuitable data, on which every further start would fail too. */
-function isLasting(error: unknown): boolean {
+function isPermanent(error: unknown): boolean {
   if (!(error instanceof EssaimError) || error.code === 'port-not-available') return false
   return error.class === 'data-loss' || error.class === 'failed-precondition'
 }
 
-function raftCredentials(credentials: NodeCredentials): {
-  readonly ca: string
-  readonly certificate: string
-  readonly privateKey: string
-} {
-  return { ca: credentials.ca, certificate: credentials.certificate, privateKey: credentials.privateKey }
+function raftCredentials({ ca, certificate, privateKey }: NodeCredentials): NodeCredentials {
+  return { ca, certificate, privateKey }
 }

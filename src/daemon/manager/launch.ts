@@ -1,15 +1,15 @@
 /** Starts the manager process in such a way that it survives the end of essaimd. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { closeSync, openSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, renameSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { systemErrorCode } from '../../base/errors.ts'
-import { besideUs } from '../paths.ts'
+import { programFile } from '../paths.ts'
 
-const PROGRAM = besideUs('manager.js', 'manager/process.ts')
+const PROGRAM = programFile('manager.js', 'manager/process.ts')
 
 /**
- * Niceness of the manager process and all its threads. It needs little CPU time, but at once. If unpacking an image
+ * Niceness of the manager process and all its threads. It needs little CPU time, but cannot wait for it. If unpacking an image
  * uses all processors, delayed heartbeats and votes would make the manager look dead. It must be set before Node
  * starts, because V8's helper threads inherit it.
  */
@@ -31,12 +31,10 @@ export const MANAGER_NODE_FLAGS = ['--max-semi-space-size=16', '--v8-pool-size=1
 export const EXIT_FOLDER_TAKEN = 11
 
 export interface LaunchOptions {
-  /** Lies in the folder of the manager's state. */
+  /** The file must be in the folder of the manager's state, because that folder is locked. */
   readonly configurationFile: string
   readonly forceNewCluster: boolean
   readonly logFile: string
-  /** `cgroup.procs` files to which the process is added, so that it does not end with essaimd's cgroup. */
-  readonly cgroupProcsFiles: readonly string[]
 }
 
 /**
@@ -44,7 +42,7 @@ export interface LaunchOptions {
  * ends. `flock` replaces itself with the manager, so the pid is the manager's.
  */
 export function launchManager(options: LaunchOptions): ChildProcess {
-  turnOver(options.logFile)
+  maybeRotateLog(options.logFile)
   const log = openSync(options.logFile, 'a', 0o600)
   try {
     const child = spawn(
@@ -69,7 +67,6 @@ export function launchManager(options: LaunchOptions): ChildProcess {
     // The caller also handles this event. But without a listener from the start, it would end essaimd.
     child.on('error', () => undefined)
     child.unref()
-    if (child.pid !== undefined) for (const file of options.cgroupProcsFiles) writeFileSync(file, String(child.pid))
     return child
   } finally {
     closeSync(log)
@@ -82,12 +79,12 @@ export function launchManager(options: LaunchOptions): ChildProcess {
  */
 export function managerProgramDigest(): string {
   const digest = createHash('sha256')
-  for (const file of [PROGRAM, besideUs('raft-thread.js', '../manager/raft/thread.ts')])
+  for (const file of [PROGRAM, programFile('raft-thread.js', '../manager/raft/thread.ts')])
     digest.update(readFileSync(file))
   return digest.digest('hex')
 }
 
-function turnOver(logFile: string): void {
+function maybeRotateLog(logFile: string): void {
   try {
     if (statSync(logFile).size > MAX_LOG_BYTES) renameSync(logFile, `${logFile}.1`)
   } catch (error) {

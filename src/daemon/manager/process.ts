@@ -25,8 +25,6 @@ import { ManagerHost } from './host.ts'
 import { managerProgramDigest } from './launch.ts'
 import { StateBoard } from './state.ts'
 
-// Answers the calls of essaimd to the manager process on the same machine.
-
 interface LocalManagerComponents {
   readonly host: ManagerHost
   readonly board: StateBoard
@@ -34,6 +32,7 @@ interface LocalManagerComponents {
   exit(options: { readonly transferLeadership: boolean }): void
 }
 
+/** Answers the calls of essaimd on the same machine. */
 function localManagerService({ host, board, exit }: LocalManagerComponents): MountedService {
   return mount(LocalManagerService, {
     getState: async () => board.state,

@@ -1,8 +1,8 @@
-/** Sends essaimd's questions to the manager process on the same machine. */
+/** The calls that essaimd makes to the manager process on the same machine. */
 import { EssaimError } from '../../base/errors.ts'
 import { ControlService } from '../../../proto/gen/control.ts'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics, type ManagerState } from '../../../proto/gen/local.ts'
-import { NodeRole, type Cluster } from '../../../proto/gen/objects.ts'
+import { NodeRole, Reachability, type Cluster } from '../../../proto/gen/objects.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { ManagerSupervisor } from './supervisor.ts'
@@ -23,8 +23,8 @@ const SETTLED: readonly ManagerPhase[] = [
 ]
 
 /**
- * Waits until the manager serves, or finds that it was demoted. Rejects with the manager's error, with `swarm-join-timeout` after `limitMs`, or with
- * the reason of `stopping`.
+ * Waits until the manager serves or was removed from the Raft group.
+ * @throws the manager's error; `swarm-locked`; `swarm-join-timeout` after `limitMs`; the reason of `stopping`
  */
 export async function untilServing(
   supervisor: ManagerSupervisor,
@@ -83,27 +83,27 @@ export async function identityOfManager(
 
 /** Returns the cluster object from the leader. Undefined if the manager does not serve or does not answer in time. */
 export function clusterSeenBy(supervisor: ManagerSupervisor): Promise<Cluster | undefined> {
-  return soon(supervisor, (signal) => supervisor.call(ControlService.getCluster, { reference: '' }, signal))
+  return askIfServing(supervisor, (signal) => supervisor.call(ControlService.getCluster, { reference: '' }, signal))
 }
 
 /** Returns undefined if the manager does not serve or does not answer in time. */
 export function metricsOf(supervisor: ManagerSupervisor): Promise<ManagerMetrics | undefined> {
-  return soon(supervisor, (signal) => supervisor.call(LocalManagerService.getMetrics, {}, signal))
+  return askIfServing(supervisor, (signal) => supervisor.call(LocalManagerService.getMetrics, {}, signal))
 }
 
 /**
  * Returns the number of managers in the cluster. Undefined if the manager does not serve or does not answer in time.
  */
 export function managerCounts(supervisor: ManagerSupervisor): Promise<ManagerCounts | undefined> {
-  return soon(supervisor, async (signal) => {
+  return askIfServing(supervisor, async (signal) => {
     const { nodes } = await supervisor.call(ControlService.listNodes, { filters: {} }, signal)
     const managers = nodes.filter((node) => node.role === NodeRole.MANAGER && node.manager)
-    // 2 means reachable.
-    return { voters: managers.length, reachable: managers.filter((node) => node.manager?.reachability === 2).length }
+    const reachable = managers.filter((node) => node.manager?.reachability === Reachability.REACHABLE)
+    return { voters: managers.length, reachable: reachable.length }
   })
 }
 
-async function soon<T>(
+async function askIfServing<T>(
   supervisor: ManagerSupervisor,
   ask: (signal: AbortSignal) => Promise<T>,
 ): Promise<T | undefined> {

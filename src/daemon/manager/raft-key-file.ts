@@ -87,12 +87,12 @@ function openAny(copies: readonly KeyCopy[], unlockKey: string | undefined): Buf
   if (open) return Buffer.from(open.keys, 'base64')
   for (const { keys } of copies.slice(0, -1)) {
     try {
-      return opened(Buffer.from(keys, 'base64'), unlockKey)
+      return unseal(Buffer.from(keys, 'base64'), unlockKey)
     } catch (error) {
       if (!hasCode(error, 'swarm-locked')) throw error
     }
   }
-  return opened(Buffer.from(copies.at(-1)?.keys ?? '', 'base64'), unlockKey)
+  return unseal(Buffer.from(copies.at(-1)?.keys ?? '', 'base64'), unlockKey)
 }
 
 function sealingKey(unlockKey: string): Buffer {
@@ -106,7 +106,7 @@ function seal(plain: Buffer, unlockKey: string): Buffer {
   return Buffer.concat([iv, cipher.getAuthTag(), body])
 }
 
-function opened(sealed: Buffer, unlockKey: string | undefined): Buffer {
+function unseal(sealed: Buffer, unlockKey: string | undefined): Buffer {
   if (unlockKey === undefined || unlockKey === '') throw swarmLocked()
   const decipher = createDecipheriv('aes-256-gcm', sealingKey(unlockKey), sealed.subarray(0, IV_BYTES))
   decipher.setAuthTag(sealed.subarray(IV_BYTES, IV_BYTES + TAG_BYTES))

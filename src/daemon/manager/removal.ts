@@ -13,7 +13,7 @@ const CHECK_MS = 5_000
 export type AskStatus = (addresses: readonly string[], signal: AbortSignal) => Promise<CertificateStatus>
 
 /** Returns whether the node was demoted or removed. @throws if no manager can answer */
-export async function isManagerNoMore(status: Promise<CertificateStatus>): Promise<boolean> {
+export async function isNoLongerManager(status: Promise<CertificateStatus>): Promise<boolean> {
   try {
     const { role } = await status
     return role === NodeRole.WORKER
@@ -71,17 +71,17 @@ export class RemovalWatch {
     const others = members.filter((member) => member.raftId !== raftId)
     const silent = others.filter((member) => !member.reachable).map(({ address }) => address)
     const isRemoved =
-      (leader === undefined && (await this.#isNoMember(others.map(({ address }) => address)))) ||
-      (await this.#isOfBefore(silent))
+      (leader === undefined && (await this.#isNoLongerMember(others.map(({ address }) => address)))) ||
+      (await this.#wasRecoveredSince(silent))
     if (isRemoved && !this.#stopping.signal.aborted) this.#components.onRemoved()
   }
 
-  async #isNoMember(members: readonly string[]): Promise<boolean> {
+  async #isNoLongerMember(members: readonly string[]): Promise<boolean> {
     try {
       const addresses = [...new Set([...members, ...(await this.#components.otherManagers())])]
       if (addresses.length === 0) return false
       const status = this.#components.askStatus(addresses, this.#stopping.signal)
-      if (await isManagerNoMore(status)) return true
+      if (await isNoLongerManager(status)) return true
       // A manager must join again if it was demoted and promoted again, or if a delayed join has replaced its id.
       const { raftId } = await status
       return raftId !== undefined && raftId !== this.#components.raft.status().raftId
@@ -98,7 +98,7 @@ export class RemovalWatch {
    * Returns whether the cluster was recovered after this manager's group was formed. Asks every address, because some
    * may also belong to the old group.
    */
-  async #isOfBefore(addresses: readonly string[]): Promise<boolean> {
+  async #wasRecoveredSince(addresses: readonly string[]): Promise<boolean> {
     for (const address of addresses) {
       const status = await this.#components.askStatus([address], this.#stopping.signal).catch(() => undefined)
       if ((status?.recoveredAtMs ?? 0) <= this.#options.recoveredAtMs) continue

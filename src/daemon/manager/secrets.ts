@@ -72,7 +72,7 @@ export class ManagerSecrets {
   }
 
   /** Stores the first certificate of a new cluster's manager, and new keys for its log. */
-  async found(credentials: NodeCredentials, keys: RaftKeys, unlockKey: string): Promise<void> {
+  async storeFirst(credentials: NodeCredentials, keys: RaftKeys, unlockKey: string): Promise<void> {
     this.#sealedWith = unlockKey
     await this.#files.write(credentials, unlockKey)
     await writeRaftKeys(this.#stateDir, keys, unlockKey)
@@ -95,7 +95,7 @@ export class ManagerSecrets {
     })
   }
 
-  /** Makes the files follow the cluster's unlock key and root CA. After a failure, the next call continues. */
+  /** Updates the files to the cluster's unlock key and root CA. After a failure, the next call continues. */
   follow({ unlockKey, rootCa }: Cluster, raft: RaftNode): Promise<void> {
     return this.#changes.run(async () => {
       await this.#seal(unlockKey, raft)
@@ -136,7 +136,7 @@ export class ManagerSecrets {
     }
     await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
     this.#isSealing = false
-    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk follow the unlock key of the swarm')
+    this.#components.logger.info({ sealed: unlockKey !== '' }, "keys on disk are updated to the swarm's unlock key")
   }
 
   /**

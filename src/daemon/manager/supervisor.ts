@@ -51,7 +51,6 @@ export interface SupervisorOptions {
   readonly execRoot: string
   /** Log file of the process. */
   readonly logFile: string
-  readonly cgroupProcsFiles?: readonly string[]
 }
 
 export class ManagerSupervisor {
@@ -121,8 +120,8 @@ export class ManagerSupervisor {
     this.#loop = this.#superviseAll(file, options.forceNewCluster === true, stopping.signal)
   }
 
-  /** Resolves with the first state that fits. Rejects with the signal's reason. */
-  waitFor(fits: (state: ManagerState) => boolean, signal: AbortSignal): Promise<ManagerState> {
+  /** Resolves with the first matching state. Rejects with the signal's reason. */
+  waitFor(matches: (state: ManagerState) => boolean, signal: AbortSignal): Promise<ManagerState> {
     return new Promise((resolve, reject) => {
       const finish = (settle: () => void): void => {
         unsubscribe()
@@ -131,10 +130,10 @@ export class ManagerSupervisor {
       }
       const onAbort = (): void => finish(() => reject(signal.reason as Error))
       const unsubscribe = this.onState((state) => {
-        if (state && fits(state)) finish(() => resolve(state))
+        if (state && matches(state)) finish(() => resolve(state))
       })
       if (signal.aborted) onAbort()
-      else if (this.#state && fits(this.#state)) finish(() => resolve(this.#state as ManagerState))
+      else if (this.#state && matches(this.#state)) finish(() => resolve(this.#state as ManagerState))
       else signal.addEventListener('abort', onAbort, { once: true })
     })
   }
@@ -211,7 +210,7 @@ export class ManagerSupervisor {
       } catch (error) {
         if (ended()) return
         this.#failure = messageOf(error)
-        logger.warn({ error: this.#failure, backoffMs }, 'manager process')
+        logger.warn({ error: this.#failure, backoffMs }, 'cannot start the manager process; retrying')
       }
       if (ended()) return
       this.#set(undefined)
@@ -231,7 +230,7 @@ export class ManagerSupervisor {
       return
     }
     if (found) {
-      logger.info({ pid: found.process.pid }, 'manager process of another build ended')
+      logger.info({ pid: found.process.pid }, 'replacing the manager process of another build')
       await this.#end(found.process, { transferLeadership: true })
       this.#closeChannel()
     }
@@ -264,17 +263,12 @@ export class ManagerSupervisor {
   }
 
   async #launch(file: string, forceNewCluster: boolean, signal: AbortSignal): Promise<void> {
-    const { logFile, cgroupProcsFiles } = this.#options
+    const { logFile } = this.#options
     // A killed process leaves its socket file. Remove it, because the new file shows that the new process is ready.
     rmSync(this.#socket, { force: true })
     const appeared = fileAppears(this.#socket, AbortSignal.any([signal, AbortSignal.timeout(START_TIMEOUT_MS)]))
     try {
-      const child = launchManager({
-        configurationFile: file,
-        forceNewCluster,
-        logFile,
-        cgroupProcsFiles: cgroupProcsFiles ?? [],
-      })
+      const child = launchManager({ configurationFile: file, forceNewCluster, logFile })
       // Store the process now, so that `stop` can end it even if this start is aborted.
       this.#process = child.pid === undefined ? undefined : identify(child.pid)
       await Promise.race([

@@ -13,7 +13,7 @@ import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { nodeTlsInfo } from './tls-info.ts'
 import type { SwarmIdentity } from './contract.ts'
 import type { SwarmNode } from './swarm.ts'
-import { besideUs } from '../paths.ts'
+import { programFile } from '../paths.ts'
 
 /**
  * How long the managers wait for a node that announced a restart. A package upgrade takes about 10 s. If the machine
@@ -21,20 +21,20 @@ import { besideUs } from '../paths.ts'
  */
 const RESTART_GRACE_MS = 30_000
 /**
- * Longest time between two descriptions of the node. They repeat what changed without an event, and what managers of an
- * earlier version could not store.
+ * The node sends its description at least this often. This covers changes that cause no event, and fields that managers
+ * of an earlier version could not store.
  */
 const DESCRIBE_PERIOD_MS = 60_000
 
-/** If this many new sessions are replaced within a minute, another machine has the identity of this node. */
-const TAKEN_LIMIT = 5
-const TAKEN_WINDOW_MS = 60_000
 /**
- * Only sessions that were younger than this count. Two machines with the same identity that cannot reach each other
- * would replace each other's session forever, so the first to reach the limit pauses for `DUPLICATE_REST_MS`.
+ * Two machines with the same identity that cannot reach each other would replace each other's session forever. So if
+ * this many young sessions are replaced within `REPLACED_WINDOW_MS`, the agent pauses for `DUPLICATE_PAUSE_MS`.
  */
+const REPLACED_LIMIT = 5
+const REPLACED_WINDOW_MS = 60_000
+/** A session counts as young until it has lasted this long. */
 const SETTLED_SESSION_MS = 10_000
-const DUPLICATE_REST_MS = 300_000
+const DUPLICATE_PAUSE_MS = 300_000
 
 export interface ClusterWorkerComponents {
   readonly swarm: Pick<
@@ -72,7 +72,7 @@ export class ClusterWorker {
   /** Until this time, the cluster treats another machine as this node. */
   #duplicateUntilMs = 0
   /** When young sessions were replaced, within the last minute. */
-  #takenMs: readonly number[] = []
+  #replacedAtMs: readonly number[] = []
   /** Id of a node that the cluster has removed. Its agent is not started again. */
   #removed = ''
 
@@ -112,7 +112,7 @@ export class ClusterWorker {
     return this.#worker
   }
 
-  /** Why the node has no agent, or the agent has the old identity or does not reach the leader. '' if there is no problem. */
+  /** Why the agent is missing, has an old identity, or does not reach the leader. '' if there is no problem. */
   get failure(): string {
     if (this.#identity !== undefined && this.#components.clock.monotonicMs() < this.#duplicateUntilMs)
       return 'another machine has the identity of this node, as after copying its disk: on the copy, run "docker swarm leave --force" and join again'
@@ -187,8 +187,8 @@ export class ClusterWorker {
   }
 
   /**
-   * Handles a session that another one replaced. A manager that was cut off announces its old sessions once when it is
-   * back. A copied machine takes the session again and again.
+   * Handles a session that another one replaced. Once is harmless: a manager that was cut off announces its old
+   * sessions when it is back. Only a copied machine replaces the session repeatedly.
    */
   #superseded(nodeId: string, lastedMs: number): void {
     const { swarm, clock, logger } = this.#components
@@ -196,12 +196,12 @@ export class ClusterWorker {
     swarm.noticeRival()
     if (lastedMs >= SETTLED_SESSION_MS) return
     const nowMs = clock.monotonicMs()
-    this.#takenMs = [...this.#takenMs.filter((ms) => nowMs - ms < TAKEN_WINDOW_MS), nowMs]
-    if (this.#takenMs.length < TAKEN_LIMIT) return
-    this.#takenMs = []
+    this.#replacedAtMs = [...this.#replacedAtMs.filter((ms) => nowMs - ms < REPLACED_WINDOW_MS), nowMs]
+    if (this.#replacedAtMs.length < REPLACED_LIMIT) return
+    this.#replacedAtMs = []
     logger.warn({ nodeId }, 'another machine has the identity of this node')
-    this.#duplicateUntilMs = nowMs + DUPLICATE_REST_MS
-    this.#worker?.rest(DUPLICATE_REST_MS)
+    this.#duplicateUntilMs = nowMs + DUPLICATE_PAUSE_MS
+    this.#worker?.rest(DUPLICATE_PAUSE_MS)
   }
 
   #create(identity: SwarmIdentity): NodeWorker {
@@ -228,7 +228,7 @@ export class ClusterWorker {
         nodeId: identity.nodeId,
         dataRoot: this.#dataRoot,
         managers: identity.managers.map(({ nodeId, address }) => ({ nodeId, address })),
-        heartbeatThread: pathToFileURL(besideUs('heartbeat-thread.js', '../worker/agent/heartbeat-thread.ts')),
+        heartbeatThread: pathToFileURL(programFile('heartbeat-thread.js', '../worker/agent/heartbeat-thread.ts')),
       },
     )
   }

@@ -36,8 +36,8 @@ export interface SwarmStatus {
 
 export interface SwarmComponents {
   /**
-   * Called after a cluster was created, before the command returns, with a time limit. It ensures that the next command
-   * finds the node described, and that no cluster event is missed.
+   * Waits until a new cluster has this node's description and cluster events are published. `init` and `restore` call
+   * it before they return, so that the user's next command sees a complete node.
    */
   settled?(nodeId: string, signal: AbortSignal): Promise<void>
   /** See `TwinSearch`. Absent if the node does not serve other nodes. */
@@ -52,8 +52,5 @@ export interface SwarmOptions {
   readonly execRoot: string
   readonly logLevel: ManagerConfiguration['logLevel']
   readonly defaultAdvertiseAddr: string
-  /** Names of bridges for containers, such as `docker0`. Their addresses are never advertised. */
-  readonly containerInterfaces?: readonly string[]
-  readonly cgroupProcsFiles?: readonly string[]
   readonly timings?: Partial<RaftTimings>
 }

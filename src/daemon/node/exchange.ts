@@ -17,7 +17,7 @@ import type { Dispatcher } from 'undici'
 import type { ApiServer } from '../../api/server.ts'
 import { refusalOfCertificate } from '../../base/certificate-chain.ts'
 import type { Clock } from '../../base/clock.ts'
-import { permissionDenied, systemErrorCode, unavailable } from '../../base/errors.ts'
+import { EssaimError, permissionDenied, systemErrorCode, unavailable } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { PendingConnections } from '../../base/pending-connections.ts'
@@ -40,6 +40,8 @@ import { joinHostPort } from './addresses.ts'
 import { hasAddress } from './own-addresses.ts'
 import type { SwarmIdentity } from './contract.ts'
 import { TwinSearch } from './twin-search.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import type { NodeWorker } from '../../worker/index.ts'
 
 /** Short, so that an unreachable node does not delay the next source. */
 const CONNECT_TIMEOUT_MS = 2_000
@@ -70,7 +72,7 @@ export class BlobExchange {
   readonly #refused = new Set<string>()
   readonly #sockets = new Set<Socket>()
   /** Connections on which a manager has made requests, with its node id. */
-  readonly #ofManagers = new Map<Socket, string>()
+  readonly #managerSockets = new Map<Socket, string>()
   readonly #handshakes = new PendingConnections<Socket>(MAX_HANDSHAKES)
   #identity: SwarmIdentity | undefined
   #server: Server | undefined
@@ -120,7 +122,7 @@ export class BlobExchange {
     return nodes.map(({ nodeId, address }) => {
       const name = `node ${nodeId}`
       if (address === '' || ticket === '')
-        return silentPeer(
+        return unreadyPeer(
           name,
           address === '' ? 'its address is not known yet' : 'no manager has issued a ticket for the image yet',
         )
@@ -194,7 +196,7 @@ export class BlobExchange {
     }
     // For example ENFILE when a connection is accepted. Without a listener, it would end essaimd.
     server.on('error', (error) =>
-      this.#components.logger.warn({ error: error.message }, 'a connection could not be accepted'),
+      this.#components.logger.warn({ error: error.message }, 'cannot accept a connection from another node'),
     )
     const { port } = server.address() as AddressInfo
     if (port !== this.#port)
@@ -227,13 +229,13 @@ export class BlobExchange {
     if (caller.role !== 'manager' || !isManagerOf(own, caller.nodeId))
       throw permissionDenied('not-a-manager', 'only managers may access the containers of another node')
     const { socket } = request
-    if (!this.#ofManagers.has(socket)) socket.once('close', () => this.#ofManagers.delete(socket))
-    this.#ofManagers.set(socket, caller.nodeId)
+    if (!this.#managerSockets.has(socket)) socket.once('close', () => this.#managerSockets.delete(socket))
+    this.#managerSockets.set(socket, caller.nodeId)
   }
 
-  /** A stream, such as a shell in a container, is authorised only at its start. */
+  /** Closes the connections of demoted managers. A stream, such as a shell, is authorised only at its start. */
   #closeFormerManagers(own: SwarmIdentity): void {
-    for (const [socket, nodeId] of this.#ofManagers) if (!isManagerOf(own, nodeId)) socket.destroy()
+    for (const [socket, nodeId] of this.#managerSockets) if (!isManagerOf(own, nodeId)) socket.destroy()
   }
 
   async #authorise(ticket: string, request: PeerRequest): Promise<Permit> {
@@ -286,6 +288,34 @@ export class BlobExchange {
   }
 }
 
+export interface MemberCheckComponents {
+  control(): Pick<ControlClient, 'getNode'>
+  isManager(): boolean
+  worker(): Pick<NodeWorker, 'isPeer'> | undefined
+}
+
+/**
+ * Returns a function that checks whether a node is in the cluster now. A worker only knows the nodes that may ask it
+ * for images. A manager knows all nodes.
+ */
+export function memberCheck({
+  control,
+  isManager,
+  worker,
+}: MemberCheckComponents): (nodeId: string) => Promise<boolean> {
+  return async (nodeId: string): Promise<boolean> => {
+    if (worker()?.isPeer(nodeId) === true) return true
+    if (!isManager()) return false
+    try {
+      const { id } = await control().getNode({ reference: nodeId })
+      return id === nodeId
+    } catch (error) {
+      if (error instanceof EssaimError && error.class === 'not-found') return false
+      throw error
+    }
+  }
+}
+
 function listen(server: Server, host: string, port: number): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', reject).listen(port, host, () => {
@@ -296,7 +326,7 @@ function listen(server: Server, host: string, port: number): Promise<void> {
 }
 
 /** Returns a source that always fails with a retryable error, because the managers have not sent all its data yet. */
-function silentPeer(name: string, why: string): BlobSource {
+function unreadyPeer(name: string, why: string): BlobSource {
   return { name, open: () => Promise.reject(unavailable('peer-not-ready', why)) }
 }
 

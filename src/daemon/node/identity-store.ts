@@ -119,7 +119,7 @@ export class NodeIdentityStore {
   }
 }
 
-export function placesOf(addresses: NodeAddresses): Pick<SwarmRecord, 'listen' | 'advertise' | 'dataPathAddress'> {
+export function addressFields(addresses: NodeAddresses): Pick<SwarmRecord, 'listen' | 'advertise' | 'dataPathAddress'> {
   return { listen: addresses.listen, advertise: addresses.advertise, dataPathAddress: addresses.dataPath }
 }
 

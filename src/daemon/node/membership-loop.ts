@@ -22,7 +22,7 @@ import {
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import { identityOfManager } from '../manager/questions.ts'
 import type { ManagerSupervisor } from '../manager/supervisor.ts'
-import { addressesOf, issuingManagers, placesOf, type NodeIdentityStore } from './identity-store.ts'
+import { addressesOf, issuingManagers, addressFields, type NodeIdentityStore } from './identity-store.ts'
 import type { KnownManager, SwarmRecord } from './record.ts'
 import type { AddressWatch } from './address-watch.ts'
 import { planMembership, type ClusterNotice, type MembershipStep, type NodeFacts } from './membership-plan.ts'
@@ -34,7 +34,7 @@ const MAX_STEPS = 20
  * The leader first removes a manager from the Raft group and then writes its new role. In between, a new certificate
  * may still have the manager role, and is refused. After this time, it means that the node was promoted again.
  */
-const LET_GO_MS = 10_000
+const ROLE_WRITE_MS = 10_000
 /** Shortest pause between routine renewals. To a node whose clock is far ahead, even a new certificate looks old. */
 const RENEWAL_RETRY_MS = 300_000
 
@@ -64,8 +64,8 @@ export class MembershipLoop {
   #heardManagers: readonly KnownManager[] = []
   /** Process and number of the last certificate that was taken from the manager. */
   #takenCertificate = ''
-  #mayHaveManagerRemains = true
-  #letGoAtMs: number | undefined
+  #mayHaveManagerLeftovers = true
+  #removedAtMs: number | undefined
   /** Address of the twin that the last search found. */
   #twin: string | undefined
   #asking: AbortController | undefined
@@ -87,8 +87,8 @@ export class MembershipLoop {
   }
 
   /** True if the Raft group has removed this node's manager and its new role is not known yet. */
-  get isLetGo(): boolean {
-    return this.#letGoAtMs !== undefined
+  get isRemovedFromGroup(): boolean {
+    return this.#removedAtMs !== undefined
   }
 
   kick(): void {
@@ -100,7 +100,7 @@ export class MembershipLoop {
     await this.#loop.stop()
   }
 
-  /** Handles what a manager says about this node. */
+  /** Stores what a manager has sent about this node's role and root CA. */
   onNotice(notice: ClusterNotice): void {
     this.#notice = { ...notice, renewNow: notice.renewNow || this.#notice?.renewNow === true }
     this.kick()
@@ -115,7 +115,7 @@ export class MembershipLoop {
   forget(): void {
     this.#asking?.abort(new Error('the node is leaving the swarm'))
     this.#notice = undefined
-    this.#letGoAtMs = undefined
+    this.#removedAtMs = undefined
     this.#heardManagers = []
   }
 
@@ -147,7 +147,7 @@ export class MembershipLoop {
     notice?: ClusterNotice,
   ): Promise<void> {
     const { membership, supervisor } = this.#components
-    this.#mayHaveManagerRemains = true
+    this.#mayHaveManagerLeftovers = true
     // The manager's process writes the same files.
     if (supervisor.running) await supervisor.stop({ transferLeadership: false })
     await membership.writeCredentials(issued.credentials)
@@ -155,7 +155,7 @@ export class MembershipLoop {
     const { nodeId, clusterId, role } = issued
     await membership.save({ ...place, nodeId, clusterId, role, managers })
     this.#discardFulfilled(notice)
-    this.#letGoAtMs = undefined
+    this.#removedAtMs = undefined
     this.#heardManagers = []
     membership.emit()
     await this.#settle()
@@ -167,7 +167,7 @@ export class MembershipLoop {
     for (let count = 0; count < MAX_STEPS; count += 1) {
       const step = await queue.run(async () => (signal.aborted ? undefined : this.#takeStep()))
       if (step === undefined) return
-      if (step === 'ask-certificate') await this.#ask(signal)
+      if (step === 'ask-certificate') await this.#requestCertificate(signal)
     }
   }
 
@@ -194,13 +194,13 @@ export class MembershipLoop {
       notice: this.#notice,
       hasNewManagers: this.#newManagers(record) !== undefined,
       manager: supervisor.running ? { phase: state?.phase, hasNewCertificate: this.#hasNewCertificate() } : undefined,
-      isLetGo: this.isLetGo,
-      mayHaveManagerRemains: this.#mayHaveManagerRemains,
+      isRemovedFromGroup: this.isRemovedFromGroup,
+      mayHaveManagerLeftovers: this.#mayHaveManagerLeftovers,
     }
   }
 
   readonly #execute: Readonly<Record<QuickStep, (record: SwarmRecord) => Promise<void>>> = {
-    'step-back': async (record) => {
+    'yield-to-twin': async (record) => {
       const { membership, supervisor, logger } = this.#components
       logger.error({ address: this.#twin }, 'another machine has the identity of this node: this one stops taking part')
       await supervisor.stop({ transferLeadership: false })
@@ -216,7 +216,7 @@ export class MembershipLoop {
         await stopForRestart()
       }
       const formerAddress = now.advertise.host === record.advertise.host ? record.formerAddress : record.advertise.host
-      await membership.save({ ...record, ...placesOf(now), formerAddress, isAddressOwn: addresses.isOwn })
+      await membership.save({ ...record, ...addressFields(now), formerAddress, isAddressOwn: addresses.isOwn })
       membership.emit()
     },
     'start-manager': (record) => this.#components.supervisor.start(this.#components.configuration(record)),
@@ -224,8 +224,8 @@ export class MembershipLoop {
       const { membership, supervisor, clock } = this.#components
       await supervisor.stop({ transferLeadership: false })
       await membership.state.removeManagerFiles()
-      this.#mayHaveManagerRemains = false
-      if (record.role === 'manager') this.#letGoAtMs = clock.monotonicMs()
+      this.#mayHaveManagerLeftovers = false
+      if (record.role === 'manager') this.#removedAtMs = clock.monotonicMs()
     },
     'take-certificate': async () => {
       const { membership, supervisor } = this.#components
@@ -254,7 +254,7 @@ export class MembershipLoop {
   }
 
   /** Requests a certificate from the first manager that answers. The certificate contains the node's current role. */
-  async #ask(signal: AbortSignal): Promise<void> {
+  async #requestCertificate(signal: AbortSignal): Promise<void> {
     const { membership, clock, queue, requestRenewal } = this.#components
     const { record, credentials } = membership
     if (record === undefined || credentials === undefined) return
@@ -270,12 +270,12 @@ export class MembershipLoop {
       throw error
     }
     checkValidAt(issued.credentials.certificate, clock.wallMs())
-    if (issued.role === 'manager' && clock.monotonicMs() - (this.#letGoAtMs ?? -LET_GO_MS) < LET_GO_MS)
+    if (issued.role === 'manager' && clock.monotonicMs() - (this.#removedAtMs ?? -ROLE_WRITE_MS) < ROLE_WRITE_MS)
       throw unavailable('role-not-written', 'the managers have not written the new role of this node yet')
     await queue.run(async () => {
       // The node may have left the swarm during the request.
       if (ended.aborted || membership.record?.nodeId !== issued.nodeId) return
-      // A manager that was told an old role keeps running, with the certificate that it has.
+      // If the node is still a manager, the notice was out of date. The manager keeps running with its certificate.
       if (issued.role === 'worker' || !this.#components.supervisor.running)
         await this.adopt(issued, membership.record, notice)
       else this.#discardFulfilled(notice)

@@ -30,14 +30,14 @@ export interface NodeFacts {
   /** The manager process. Undefined if none should run now. */
   readonly manager: { readonly phase: ManagerPhase | undefined; readonly hasNewCertificate: boolean } | undefined
   /** The Raft group has removed this manager, and the certificate with its new role has not arrived yet. */
-  readonly isLetGo: boolean
+  readonly isRemovedFromGroup: boolean
   /** A process or a log may be left, because a demotion was interrupted by a crash or a failed write. */
-  readonly mayHaveManagerRemains: boolean
+  readonly mayHaveManagerLeftovers: boolean
 }
 
 export type MembershipStep =
-  /** Ends the manager and the agent until the user decides what this machine shall be. Keeps the Raft log. */
-  | 'step-back'
+  /** Ends the manager and the agent until the user intervenes. Keeps the Raft log. */
+  | 'yield-to-twin'
   | 'move'
   | 'start-manager'
   /** Ends the process and removes its log, keys and membership record. */
@@ -53,29 +53,29 @@ export type MembershipStep =
 
 /** Returns the next step. Undefined if nothing has to change. */
 export function planMembership(facts: NodeFacts): MembershipStep | undefined {
-  const { role, credentials, manager, isLetGo } = facts
-  if (facts.twin !== 'none') return facts.twin === 'found' ? 'step-back' : undefined
+  const { role, credentials, manager, isRemovedFromGroup } = facts
+  if (facts.twin !== 'none') return facts.twin === 'found' ? 'yield-to-twin' : undefined
   if (facts.hasMoved) return 'move'
-  if (role === 'worker' && (manager !== undefined || facts.mayHaveManagerRemains)) return 'end-manager'
+  if (role === 'worker' && (manager !== undefined || facts.mayHaveManagerLeftovers)) return 'end-manager'
   // Also from a manager that was removed or has failed: with autolock, only its process can read the node's key.
   if (manager?.hasNewCertificate === true) return 'take-certificate'
   if (manager?.phase === ManagerPhase.REMOVED) return 'end-manager'
-  if (manager === undefined && role === 'manager' && !isLetGo) return 'start-manager'
+  if (manager === undefined && role === 'manager' && !isRemovedFromGroup) return 'start-manager'
   if (facts.hasNewManagers) return 'remember-managers'
   return credentials === undefined ? undefined : planCertificate(facts, credentials)
 }
 
 function planCertificate(facts: NodeFacts, credentials: NodeCredentials): MembershipStep | undefined {
-  const { role, notice: told, manager } = facts
-  if (facts.isLetGo) return 'ask-certificate'
+  const { role, notice, manager } = facts
+  if (facts.isRemovedFromGroup) return 'ask-certificate'
   // This also applies to a manager that cannot start. After a demotion its damaged files are removed, and it can be
   // promoted again.
-  if (told !== undefined && told.role !== role) return 'ask-certificate'
+  if (notice !== undefined && notice.role !== role) return 'ask-certificate'
   // The manager process reads a new root from its own store.
   if (manager !== undefined)
-    return told?.renewNow === true && manager.phase === ManagerPhase.RUNNING ? 'renew-in-manager' : undefined
+    return notice?.renewNow === true && manager.phase === ManagerPhase.RUNNING ? 'renew-in-manager' : undefined
   if (facts.certifiedRole !== role) return 'ask-certificate'
-  const root = decideRoot(credentials, told?.rootCaPem ?? '')
+  const root = decideRoot(credentials, notice?.rootCaPem ?? '')
   if (root === 'adopt') return 'adopt-root'
-  return root === 'renew' || told?.renewNow === true || facts.isRenewalDue ? 'ask-certificate' : undefined
+  return root === 'renew' || notice?.renewNow === true || facts.isRenewalDue ? 'ask-certificate' : undefined
 }

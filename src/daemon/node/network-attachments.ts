@@ -1,9 +1,9 @@
 /**
- * Connects this node's containers to the cluster's attachable networks. Asks a manager for an address, and returns it
+ * Connects this node's containers to the cluster's attachable networks. Asks a manager for an address, and releases it
  * later.
  *
- * An address may remain unreturned, because no manager answered or the machine lost power. A periodic comparison finds
- * it: the agent knows the attachments that the cluster has for this node, and the engine knows which of them its
+ * A release may be missed, because no manager answered or the machine lost power. A periodic comparison finds such
+ * addresses: the agent knows the attachments that the cluster has for this node, and the engine knows which of them its
  * containers use.
  */
 import { NetworkAttachmentsService } from '../../../proto/gen/control.ts'
@@ -115,7 +115,7 @@ export class NetworkAttachments implements ClusterNetworks {
     }
   }
 
-  /** Returns addresses that no container uses. Only one comparison runs at a time. The next one retries what failed. */
+  /** Releases addresses that no container uses. Only one comparison runs at a time. The next one retries failures. */
   async #compare(): Promise<void> {
     if (this.#comparing) return
     this.#comparing = true

@@ -9,6 +9,7 @@ import {
   addressesNow,
   areAllHere,
   askedOf,
+  DEFAULT_CONTROL_PORT,
   isUnspecified,
   resolveAddresses,
   splitAddress,
@@ -24,22 +25,23 @@ const CONTAINER_INTERFACES: readonly string[] = ['docker0', 'essaim0']
 /** Bridges of further networks: Docker's, and ours for one node and for the cluster. */
 const CONTAINER_BRIDGE = /^(?:docker_gwbridge|br-[0-9a-f]{12}|ov\d+)$/
 
-type AddressOptions = Pick<SwarmOptions, 'defaultAdvertiseAddr' | 'containerInterfaces'>
+type AddressOptions = Pick<SwarmOptions, 'defaultAdvertiseAddr'>
 
 /**
- * Chooses the addresses of a node that joins. @param remotes managers to join; without other settings, the node
- * advertises the local address from which it reaches one of them
+ * Chooses the addresses of a node that joins.
+ * @param remotes managers to join; without other settings, the node advertises the local address from which it reaches
+ * one of them
  */
 export async function addressesTowards(
   asked: AskedAddresses,
   remotes: readonly string[],
   options: AddressOptions,
 ): Promise<NodeAddresses> {
-  return resolveAddresses(requestOf(asked, options, await addressTowards(remotes)), interfacesOf(options))
+  return resolveAddresses(requestOf(asked, options, await addressTowards(remotes)), ownInterfaces())
 }
 
 export function ownAddresses(asked: AskedAddresses, options: AddressOptions): NodeAddresses {
-  return resolveAddresses(requestOf(asked, options), interfacesOf(options))
+  return resolveAddresses(requestOf(asked, options), ownInterfaces())
 }
 
 /** Returns the addresses of a node whose machine may have new ones. @param managers addresses of the other managers */
@@ -50,7 +52,7 @@ export async function currentAddresses(
   options: AddressOptions,
 ): Promise<NodeAddresses> {
   if (await canBindAll(before)) return before
-  const interfaces = interfacesOf(options)
+  const interfaces = ownInterfaces()
   if (areAllHere(before, interfaces)) return before
   const towards = await addressTowards(managers).catch(() => undefined)
   return addressesNow(before, requestOf(asked, options, towards), interfaces)
@@ -91,34 +93,33 @@ function requestOf(asked: AskedAddresses, { defaultAdvertiseAddr }: AddressOptio
   return { ...askedOf(asked), defaultAdvertiseAddr, ...(towards === undefined ? {} : { towards }) }
 }
 
-function interfacesOf({ containerInterfaces = CONTAINER_INTERFACES }: AddressOptions): readonly InterfaceAddress[] {
-  const ofContainers = new Set(containerInterfaces)
+function ownInterfaces(): readonly InterfaceAddress[] {
   return machineInterfaces().flatMap(([interfaceName, addresses]) =>
     (addresses ?? []).map(({ address, family, internal }) => ({
       interfaceName,
       address,
       family: family === 'IPv4' ? (4 as const) : (6 as const),
       loopback: internal,
-      ofContainers: ofContainers.has(interfaceName) || CONTAINER_BRIDGE.test(interfaceName),
+      ofContainers: CONTAINER_INTERFACES.includes(interfaceName) || CONTAINER_BRIDGE.test(interfaceName),
     })),
   )
 }
 
-// Finds the local address from which this machine reaches a manager. Asks the kernel's routing table and sends no
-// packet.
-
-/** Returns the local address for the first destination with a route. Undefined if there is none. */
+/**
+ * Returns the local address from which this machine reaches the first manager that has a route. Undefined if none has
+ * one. It asks the kernel's routing table, and sends no packet to the manager.
+ */
 async function addressTowards(addresses: readonly string[]): Promise<string | undefined> {
   for (const text of addresses) {
-    const { host, port } = splitAddress(text, 2377, 'remoteAddr')
-    const target = isIP(host) === 0 ? await resolved(host) : host
+    const { host, port } = splitAddress(text, DEFAULT_CONTROL_PORT, 'remoteAddr')
+    const target = isIP(host) === 0 ? await lookUp(host) : host
     const local = target === undefined ? undefined : await routeTo(target, port)
     if (local !== undefined) return local
   }
   return undefined
 }
 
-async function resolved(host: string): Promise<string | undefined> {
+async function lookUp(host: string): Promise<string | undefined> {
   try {
     return (await lookup(host)).address
   } catch {

@@ -53,8 +53,8 @@ export interface ManagerCounts {
 }
 
 /**
- * Returns the error for a manager that leaves without `--force`. The message says what the cluster would lose. @param
- * counts undefined if unknown
+ * Returns the error for a manager that leaves without `--force`. The message says what the cluster would lose.
+ * @param counts undefined if unknown
  */
 export function managerLeaves(counts: ManagerCounts | undefined): EssaimError {
   const opening = 'You are attempting to leave the swarm on a node that is participating as a manager. '

@@ -22,18 +22,18 @@ export interface NodeProblems {
 export function swarmStatus(
   membership: NodeIdentityStore,
   managerState: ManagerState | undefined,
-  troubles: NodeProblems,
+  problems: NodeProblems,
   nowMs: number,
 ): SwarmStatus {
   const { record, credentials } = membership
   const copied = record?.twin === undefined ? '' : copiedNode(record.twin).message
-  const fatal = copied || troubles.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
+  const fatal = copied || problems.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
   return {
     state: localNodeState(record, fatal, managerState?.phase),
     nodeId: record?.nodeId ?? '',
     nodeAddress: record?.advertise.host ?? '',
     manager: managerState?.phase === ManagerPhase.RUNNING,
-    error: record ? fatal || managerError(managerState, troubles.manager) || addressError(record, troubles) : '',
+    error: record ? fatal || managerError(managerState, problems.manager) || addressError(record, problems) : '',
     remoteManagers: membership.managers(),
     managerState,
   }

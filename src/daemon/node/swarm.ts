@@ -8,8 +8,8 @@
  *   of managers, and undefined after leaving. The agent subscribes to it.
  * - A promotion starts the manager process and a demotion ends it, even if the node was offline. `MembershipLoop`
  *   repeatedly compares the node with what the cluster says about it.
- * - `stop` transfers leadership and ends the manager within 5 s. With `keepManager`, the manager keeps running and the
- *   next essaimd adopts it, so that an upgrade causes no election. After a SIGKILL, the manager is always adopted.
+ * - `stop` transfers leadership and ends the manager within 5 s. With `keepManager`, or after a SIGKILL of essaimd, the
+ *   manager keeps running and the next essaimd adopts it.
  *
  * Callers must pass each `CertificateNotice` of the agent's session to `noticeCertificate`, its managers to
  * `noticeManagers`, a removal of the node to `noticeRemoval`, and a replaced session to `noticeRival`.
@@ -48,7 +48,7 @@ import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters, RestoreParameters } from '../../api/routes/swarm.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
-import { addressesOf, NodeIdentityStore, placesOf } from './identity-store.ts'
+import { addressesOf, NodeIdentityStore, addressFields } from './identity-store.ts'
 import { addressesTowards, ownAddresses } from './own-addresses.ts'
 import {
   askedOf,
@@ -104,7 +104,6 @@ export class SwarmNode {
     this.#supervisor = new ManagerSupervisor(components, {
       execRoot: options.execRoot,
       logFile: `${options.dataRoot}/manager.log`,
-      ...(options.cgroupProcsFiles ? { cgroupProcsFiles: options.cgroupProcsFiles } : {}),
     })
     this.#addresses = new AddressWatch(components, options)
     this.#loop = new MembershipLoop({
@@ -137,8 +136,8 @@ export class SwarmNode {
   }
 
   /**
-   * @param options `withinMs`: longest time to wait. A manager that still runs then ends by itself, or the next essaimd
-   * kills it
+   * Stops the membership loop and the manager. It waits at most `withinMs`. A manager that still runs then ends by
+   * itself, or the next essaimd kills it.
    */
   async stop(options: { readonly keepManager: boolean; readonly withinMs?: number }): Promise<void> {
     this.#stopping.abort(new Error('essaimd stops'))
@@ -186,8 +185,8 @@ export class SwarmNode {
   }
 
   /**
-   * Returns the channel for calls to the cluster. @throws Docker's error if this node is not a manager or its manager
-   * is not ready
+   * Returns the channel for calls to the cluster.
+   * @throws Docker's error if this node is not a manager or its manager is not ready
    */
   controlChannel(): Client {
     if (!this.#membership.record) throw noSwarmForManager()
@@ -218,7 +217,7 @@ export class SwarmNode {
     const isStarting = (phase: ManagerPhase | undefined): boolean =>
       phase === undefined || phase === ManagerPhase.STARTING || phase === ManagerPhase.JOINING
     const { record } = this.#membership
-    const isManager = record?.role === 'manager' && record.twin === undefined && !this.#loop.isLetGo
+    const isManager = record?.role === 'manager' && record.twin === undefined && !this.#loop.isRemovedFromGroup
     if (!isManager || this.#supervisor.failure !== '' || !isStarting(this.#supervisor.state?.phase)) return
     const limits = [this.#stopping.signal, AbortSignal.timeout(MANAGER_START_MS), ...(signal ? [signal] : [])]
     await this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)).catch(() => undefined)
@@ -230,7 +229,7 @@ export class SwarmNode {
 
   // ------------------------------------------------------------------------------------------ commands
 
-  /** Resolves with the node's id. */
+  /** Creates a new cluster, or recovers one with `forceNewCluster`. Resolves with the node's id. */
   async init(request: InitParameters): Promise<string> {
     const nodeId = await this.#queue.run(() =>
       this.#membership.record && request.forceNewCluster ? this.#forceNewCluster(request) : this.#initNew(request),
@@ -250,7 +249,7 @@ export class SwarmNode {
     const restored = await this.#queue.run(async () => {
       if (this.#membership.record) throw alreadyInSwarm()
       await state.keepBackup(received)
-      const nodeId = await this.#found(addresses, askedOf(request), {
+      const nodeId = await this.#createCluster(addresses, askedOf(request), {
         kind: 'restore',
         file: state.restoreFile,
         key: request.key,
@@ -280,7 +279,7 @@ export class SwarmNode {
         nowMs: this.#components.clock.wallMs(),
       }
       const issued = await requestFirstCertificate(attempt, this.#stopping.signal)
-      await this.#loop.adopt(issued, { ...placesOf(addresses), asked: askedOf(request) })
+      await this.#loop.adopt(issued, { ...addressFields(addresses), asked: askedOf(request) })
       if (issued.role === 'manager') await this.#waitForJoinedManager()
     })
   }
@@ -349,11 +348,11 @@ export class SwarmNode {
     if (this.#membership.record) throw alreadyInSwarm()
     const addresses = ownAddresses(request, this.#options)
     await this.#state.prepare()
-    return this.#found(addresses, askedOf(request), bootstrapOf(request))
+    return this.#createCluster(addresses, askedOf(request), bootstrapOf(request))
   }
 
   /** Creates the first manager of a cluster. A failed attempt leaves no files. */
-  async #found(
+  async #createCluster(
     addresses: NodeAddresses,
     asked: AskedAddresses,
     start: BootstrapRequest | RestoreRequest,
@@ -367,7 +366,7 @@ export class SwarmNode {
       // Write this before the swarm's record. A restarted manager uses its log, so its configuration no longer needs
       // the backup's path and key.
       await writeManagerConfiguration(this.#managerConfiguration(addresses, { kind: 'join', managers: [] }))
-      await this.#membership.save({ nodeId, clusterId, role: 'manager', ...placesOf(addresses), asked, managers })
+      await this.#membership.save({ nodeId, clusterId, role: 'manager', ...addressFields(addresses), asked, managers })
       this.#membership.emit()
       this.#loop.kick()
       return nodeId
@@ -395,7 +394,7 @@ export class SwarmNode {
   async #forceNewCluster(request: InitParameters): Promise<string> {
     const record = this.#membership.record
     if (!record) throw notInSwarm()
-    if (record.role !== 'manager' || this.#loop.isLetGo) throw workerNotManager()
+    if (record.role !== 'manager' || this.#loop.isRemovedFromGroup) throw workerNotManager()
     if (this.#supervisor.state?.phase === ManagerPhase.LOCKED) throw swarmLocked()
     const defaults = {
       ...request,
@@ -410,7 +409,7 @@ export class SwarmNode {
     await untilServing(this.#supervisor, INIT_TIMEOUT_MS, this.#stopping.signal)
     await this.#membership.save({
       ...record,
-      ...placesOf(addresses),
+      ...addressFields(addresses),
       // Later changes of the machine's addresses follow what was asked for now.
       ...(record.asked && {
         asked: { ...askedOf(request), advertiseAddr: request.advertiseAddr || record.asked.advertiseAddr },
@@ -429,7 +428,7 @@ export class SwarmNode {
 
   async #checkLeave(force: boolean): Promise<void> {
     // The Raft group has already removed this manager, even if its certificate still has the manager role.
-    if (force || this.#membership.record?.role !== 'manager' || this.#loop.isLetGo) return
+    if (force || this.#membership.record?.role !== 'manager' || this.#loop.isRemovedFromGroup) return
     if (this.#supervisor.state?.phase === ManagerPhase.LOCKED) throw leaveLocked()
     throw managerLeaves(await managerCounts(this.#supervisor))
   }

@@ -42,7 +42,7 @@ export function taskContainers(components: TaskContainersComponents): RemoteCont
       if (own === undefined || !components.isManager() || reference === '') return undefined
       const { tasks } = await components.control.listTasks({ filters: { _container: { values: [reference] } } }, signal)
       // Local containers are resolved before this is called.
-      const task = oneOf(
+      const task = chooseTask(
         reference,
         tasks.filter((each) => each.nodeId !== '' && each.nodeId !== own.nodeId && containerOf(each) !== ''),
       )
@@ -57,7 +57,7 @@ const containerOf = (task: Task): string => task.status?.container?.containerId 
  * Chooses one of several matching tasks: the lowest slot, and within a slot the newest task. An update that starts new
  * tasks first has two in one slot for a moment.
  */
-function oneOf(reference: string, tasks: readonly Task[]): Task | undefined {
+function chooseTask(reference: string, tasks: readonly Task[]): Task | undefined {
   const [first] = tasks.toSorted((a, b) => a.slot - b.slot || (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
   const several = tasks.length > 1 && tasks.every((task) => containerOf(task).startsWith(reference))
   if (several) throw invalidArgument('ambiguous-reference', `Multiple IDs found with provided prefix: ${reference}`)
@@ -73,14 +73,14 @@ async function containerOn(
   return { containerId: containerOf(task), engine: remoteEngine(components, node) }
 }
 
-interface Place {
+interface NodeTarget {
   readonly nodeId: string
   readonly hostname: string
   /** `host:port` */
   readonly address: string
 }
 
-const unreachable = ({ nodeId, hostname }: Place, why: string, cause?: unknown): Error =>
+const unreachable = ({ nodeId, hostname }: NodeTarget, why: string, cause?: unknown): Error =>
   unavailable('node-unreachable', `cannot reach node ${hostname} (${nodeId}): ${why}`, {
     cause,
   })
@@ -90,30 +90,30 @@ export function remoteEngine(
   components: Pick<TaskContainersComponents, 'clock' | 'identity'>,
   node: Node,
 ): RemoteEngine {
-  const place = {
+  const target = {
     nodeId: node.id,
     hostname: node.description?.hostname ?? node.id,
     address: node.description?.blobAddress ?? '',
   }
-  if (place.address === '') throw unreachable(place, 'it does not accept connections from other nodes')
+  if (target.address === '') throw unreachable(target, 'it does not accept connections from other nodes')
   return {
     async ask(asked) {
       const own = components.identity()
-      if (own === undefined) throw unreachable(place, 'this node has left the swarm')
+      if (own === undefined) throw unreachable(target, 'this node has left the swarm')
       try {
-        return await answerTo(asked, open(own, place, asked), components.clock)
+        return await answerTo(asked, open(own, target, asked), components.clock)
       } catch (error) {
         asked.signal.throwIfAborted()
-        throw unreachable(place, messageOf(error), error)
+        throw unreachable(target, messageOf(error), error)
       }
     },
   }
 }
 
-/** Checks that the certificate names the node, because another node may now have its address. */
+/** Starts a request. The server's certificate must name the node, because another node may now have its address. */
 function open(
   own: SwarmIdentity,
-  { nodeId, address }: Place,
+  { nodeId, address }: NodeTarget,
   { method, path, headers, upgrade, signal }: RemoteRequest,
 ): ClientRequest {
   const { host, port } = splitAddress(address, 0, 'address')

@@ -1,5 +1,5 @@
 /**
- * Finds out whether another machine runs as this node.
+ * Finds out whether another machine runs as this node, as happens after a disk is copied. That machine is the "twin".
  *
  * To itself, a copied machine looks like one that got a new address. The difference is that the original still answers
  * at the old address, with a certificate for the same node. The TLS handshake alone shows this. So the search needs no
@@ -9,7 +9,7 @@ import { randomUUID } from 'node:crypto'
 import { connect } from 'node:tls'
 
 /** Time limit for an answer. It delays the start of a node whose address has really changed. */
-const SILENCE_MS = 4_000
+const ANSWER_TIMEOUT_MS = 4_000
 
 export interface TwinQuery {
   readonly host: string
@@ -44,7 +44,7 @@ export class TwinSearch {
         ca: rootCaPem,
         checkServerIdentity: () => undefined,
       })
-      const limit = AbortSignal.timeout(SILENCE_MS)
+      const limit = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
       const finish = (found: boolean): void => {
         resolve(found)
         socket.destroy()

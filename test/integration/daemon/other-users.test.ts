@@ -68,7 +68,6 @@ test('only one manager process can use a folder, and killing it frees the folder
     configurationFile: `${daemon.folder}/data/swarm/manager.json`,
     forceNewCluster: false,
     logFile: `${daemon.folder}/second.log`,
-    cgroupProcsFiles: [],
   })
   assert.deepEqual(await once(second, 'exit'), [EXIT_FOLDER_TAKEN, null])
   process.kill(killed, 'SIGKILL')

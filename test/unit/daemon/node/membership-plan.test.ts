@@ -19,8 +19,8 @@ const worker: NodeFacts = {
   notice: undefined,
   hasNewManagers: false,
   manager: undefined,
-  isLetGo: false,
-  mayHaveManagerRemains: false,
+  isRemovedFromGroup: false,
+  mayHaveManagerLeftovers: false,
 }
 const running = (phase: ManagerPhase | undefined, hasNewCertificate = false): NodeFacts['manager'] => ({
   phase,
@@ -58,7 +58,7 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ['a node with the certificate of a manager starts one', { ...manager, manager: undefined }, 'start-manager'],
   ['a manager on a node with the certificate of a worker ends', { ...manager, role: 'worker' }, 'end-manager'],
   ['a manager that the Raft group let go ends', { ...manager, manager: running(ManagerPhase.REMOVED) }, 'end-manager'],
-  ['it then asks what the node is now', { ...manager, manager: undefined, isLetGo: true }, 'ask-certificate'],
+  ['it then asks what the node is now', { ...manager, manager: undefined, isRemovedFromGroup: true }, 'ask-certificate'],
   [
     'a manager that cannot start stays to say why',
     { ...manager, manager: running(ManagerPhase.FAILED), notice: told('manager') },
@@ -84,14 +84,14 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
     { ...manager, manager: running(ManagerPhase.RUNNING, true) },
     'take-certificate',
   ],
-  ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'step-back'],
+  ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'yield-to-twin'],
   ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
   [
     'a manager that was demoted while it was locked hands it out before it ends',
     { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) },
     'take-certificate',
   ],
-  ['a worker removes what an interrupted demotion left', { ...worker, mayHaveManagerRemains: true }, 'end-manager'],
+  ['a worker removes what an interrupted demotion left', { ...worker, mayHaveManagerLeftovers: true }, 'end-manager'],
   [
     'a worker gives up the certificate of an interrupted promotion',
     { ...worker, certifiedRole: 'manager' },
