@@ -16,9 +16,9 @@ interface Rule {
   readonly root: string
 }
 
-/** Limit for all patterns together. Each character takes some 300 bytes. Long real files have 10,000 characters. */
+/** Limit for all patterns together. A character takes about 300 bytes of memory. Long real files have 10,000. */
 const MAX_CHARACTERS = 128 << 10
-/** Limit for the comparisons for one path: some hundredths of a second. 500 patterns with `**` need a tenth of it. */
+/** Limit for one path. This many comparisons take tens of milliseconds. 500 patterns with `**` need a tenth of them. */
 const MAX_COMPARISONS = 2_000_000
 
 const tooComplex = (): Error =>

@@ -40,7 +40,7 @@ export interface NodeRoute extends RouteFigures {
 
 /** What one node tells a manager about its proxy. */
 export interface NodeHttpReport {
-  /** Why the proxy does not serve as it should, or ''. */
+  /** Why the proxy does not work correctly, or ''. */
   readonly Problem: string
   readonly Warnings: readonly string[]
   readonly Routes: readonly NodeRoute[]

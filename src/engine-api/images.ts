@@ -73,7 +73,7 @@ export interface ImageInspect {
   readonly Identity?: ImageIdentity | undefined
 }
 
-/** Where an image came from, as this node has seen it. An archive or a tag cannot claim it. */
+/** Where this node pulled or built an image. Loading an archive or adding a tag does not change it. */
 export interface ImageIdentity {
   readonly Pull?: readonly { readonly Repository: string }[]
   readonly Build?: readonly { readonly CreatedAt: string | undefined }[]

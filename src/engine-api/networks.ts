@@ -1,18 +1,18 @@
 /** Engine API: networks. */
 import type { EndpointSettings } from './containers.ts'
 
-type Text = Readonly<Record<string, string>>
+type StringMap = Readonly<Record<string, string>>
 
 export interface NetworkIpamConfig {
   readonly Subnet?: string
   readonly IPRange?: string
   readonly Gateway?: string
-  readonly AuxiliaryAddresses?: Text | null
+  readonly AuxiliaryAddresses?: StringMap | null
 }
 
 export interface NetworkIpam {
   readonly Driver?: string
-  readonly Options?: Text | null
+  readonly Options?: StringMap | null
   readonly Config?: readonly NetworkIpamConfig[] | null
 }
 
@@ -36,7 +36,7 @@ export interface NetworkResource {
   readonly Id: string
   readonly Created: string
   readonly Scope: 'local' | 'swarm'
-  /** `null` for the network `none`. */
+  /** The network `none` has the driver named `null`. */
   readonly Driver: string
   readonly EnableIPv4: boolean
   readonly EnableIPv6: boolean
@@ -47,8 +47,8 @@ export interface NetworkResource {
   readonly ConfigFrom: { readonly Network: string }
   readonly ConfigOnly: boolean
   readonly Containers: Readonly<Record<string, NetworkContainer>> | null
-  readonly Options: Text | null
-  readonly Labels: Text
+  readonly Options: StringMap | null
+  readonly Labels: StringMap
   /** Only for overlay networks with endpoints on this node. */
   readonly Peers?: readonly NetworkPeer[]
 }
@@ -66,8 +66,8 @@ export interface NetworkCreateRequest {
   readonly IPAM?: NetworkIpam | null
   readonly EnableIPv4?: boolean | null
   readonly EnableIPv6?: boolean | null
-  readonly Options?: Text | null
-  readonly Labels?: Text | null
+  readonly Options?: StringMap | null
+  readonly Labels?: StringMap | null
 }
 
 export interface NetworkConnectRequest {

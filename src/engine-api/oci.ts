@@ -1,4 +1,4 @@
-/** Types of the OCI image spec (descriptor.md, image-index.md) that appear in responses for both images and containers. */
+/** Types of the OCI image spec (descriptor.md, image-index.md) that responses for images and containers share. */
 
 export interface OciPlatform {
   readonly architecture: string

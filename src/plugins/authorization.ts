@@ -5,11 +5,11 @@ import { flag, object, text } from './shape.ts'
 
 const VERDICT = object({ Allow: flag, Msg: text })
 
-/** Asks the configured plugins in order. All must agree, and one that cannot be asked refuses. */
+/** Asks the configured plugins in order. All must agree. An unreachable plugin counts as a refusal. */
 export class PluginAuthorization {
   readonly #directory: PluginDirectory
   readonly #configured: () => readonly string[]
-  /** Managed plugins that have allowed a user to disable them. Asking them would lock everybody out. */
+  /** Managed plugins that a user has disabled, with their permission. Asking them would lock everybody out. */
   readonly #disabled = new Set<string>()
 
   /** @param configured returns the names of `--authorization-plugin`, which SIGHUP can change */

@@ -28,6 +28,7 @@ export interface Call<T> {
 }
 
 /**
+ * Sends one call, without retries, and returns the checked reply.
  * @throws unavailable `plugin-down` if the plugin has not received the call, `plugin-silent` if it may have;
  * failed-precondition `plugin-refused`, `plugin-method-unknown`
  */

@@ -2,9 +2,9 @@
  * Docker's engine plugins: programs that answer JSON over HTTP. A socket plugin is started by the administrator and found
  * by its file. A managed plugin comes from a registry, and runs in a container of its own (`managed/`).
  *
- * `directory.ts` finds and calls plugins of both sorts. The other files each speak the protocol of one capability.
+ * `directory.ts` finds and calls plugins of both kinds. The other files each implement the protocol of one capability.
  *
- * Guarantees: every call has a limit of time and size. Managed plugins keep running while the daemon restarts, and are
+ * Guarantees: every call has a time limit and a size limit. Managed plugins keep running while the daemon restarts, and are
  * started again when they end. A managed plugin reaches only the host's files that its privileges name.
  *
  * Callers start the managed plugins before anything that may use them.

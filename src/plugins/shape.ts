@@ -1,15 +1,15 @@
 /**
- * Reads JSON as Go does, because plugins are written against that: the case of field names does not matter, and a
- * missing field or null is the empty value.
+ * Reads JSON as Go does, because plugins expect that. The case of field names does not matter, and a missing field or
+ * null is the empty value.
  */
 import { invalidArgument } from '../base/errors.ts'
 
 /** Checking this many items takes a tenth of a second. */
 const MAX_ITEMS = 50_000
-/** `JSON.stringify` fails for values that are nested some thousand levels deep, and so would every reply that has one. */
+/** `JSON.stringify` fails at a depth of a few thousand levels. One such value would break every response that shows it. */
 const MAX_DEPTH = 32
 
-/** @throws invalid-argument `bad-plugin-json`, which names the `path` of the value */
+/** Checks a JSON value and returns it typed. @throws invalid-argument `bad-plugin-json`, which names the `path` */
 export type Shape<T> = (value: unknown, path: string) => T
 
 function checked<T>(expected: string, empty: T, isValid: (value: unknown) => boolean): Shape<T> {

@@ -1,4 +1,7 @@
-/** A managed plugin's config.json, and the privileges and settings that follow from it. Pure. Source: https://docs.docker.com/engine/extend/config/. */
+/**
+ * Reads a managed plugin's config.json, and derives its privileges and settings. Pure.
+ * Source: https://docs.docker.com/engine/extend/config/.
+ */
 import { invalidArgument } from '../../base/errors.ts'
 import type { PluginConfig, PluginPrivilege, PluginSetting, PluginSettings } from '../../engine-api/plugins.ts'
 import { count, flag, list, object, parseJson, text, textOrNull, type Shape } from '../shape.ts'
@@ -109,7 +112,7 @@ export function readChoices(config: PluginConfig, assignments: unknown): Choices
   )
 }
 
-/** Applies the choices to the defaults. So an upgrade keeps the choices, and brings its own defaults. */
+/** Applies the user's choices to the plugin's defaults. They are stored apart, so an upgrade can change the defaults. */
 export function settingsOf(config: PluginConfig, choices: Choices): PluginSettings {
   const chosen = ({ Name, Settable }: PluginSetting, field: string): string | undefined =>
     Settable.includes(field) ? choices[`${Name}.${field}`] : undefined

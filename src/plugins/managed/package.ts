@@ -1,5 +1,5 @@
 /**
- * The files of one version of a managed plugin, and their way from and to a registry.
+ * Creates, pulls and pushes packages. A package is the files of one version of a managed plugin.
  *
  *     content/     manifest, config and compressed layers, for `docker plugin push`
  *     layer-<n>/   the unpacked layers; the plugin writes into the last one
@@ -198,7 +198,7 @@ export class PackageTransfers {
       onVerifying: () => say('Verifying Checksum'),
     })
     mkdirSync(folder, { mode: 0o755 })
-    // The blob is verified. Versions of Docker disagree on what the `diff_ids` of a plugin are digests of.
+    // The blob's digest is verified. `diff_ids` is not, because versions of Docker compute it differently for plugins.
     await unpackLayer({
       archive: content.open(descriptor.digest),
       folder,

@@ -1,4 +1,4 @@
-/** The commands of `docker plugin`, and the loops that keep each plugin's process as its record says. */
+/** The commands of `docker plugin`, and the loops that keep enabled plugins running. */
 import type { Readable } from 'node:stream'
 import { conflict, invalidArgument, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
@@ -25,18 +25,18 @@ export type PluginAction = 'create' | 'pull' | 'push' | 'enable' | 'disable' | '
 export interface ManagedPluginOptions extends ProcessOptions {
   readonly dataRoot: string
   readonly registry: RegistryOptions
-  /** Returns what needs a plugin, such as "volume data". */
+  /** Returns the volumes and networks that use a plugin, each as a text such as "volume NAME". */
   usersOf(name: string): readonly string[]
   onEvent(action: PluginAction, plugin: { readonly id: string; readonly name: string }): void
 }
 
-/** A `reference` is a name, an id or the start of an id. All methods throw not-found `plugin-not-found` for an unknown one. */
+/** A `reference` is a name, an id or an id prefix. Methods throw not-found `plugin-not-found` for an unknown one. */
 export class ManagedPlugins implements EnabledPlugins {
   readonly #options: ManagedPluginOptions
   readonly #records: PluginRecords
   readonly #processes: PluginProcesses
   readonly #transfers: PackageTransfers
-  /** By name. */
+  /** Runs the changes of a plugin one after another, by its name. */
   readonly #changes = new KeyedQueue()
   /** By id. Each plugin has its own back-off. */
   readonly #loops = new Map<string, ReconcileLoop>()
@@ -48,7 +48,7 @@ export class ManagedPlugins implements EnabledPlugins {
     this.#transfers = new PackageTransfers(options)
   }
 
-  /** Does not wait for plugins to start. Their callers do. */
+  /** Loads the records. It does not wait for the plugins to start, because calls to a plugin are retried. */
   async start(): Promise<void> {
     await this.#records.load(this.#options.logger)
     for (const record of this.#records.all()) this.#supervise(record)
@@ -85,7 +85,7 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 
   inspect(reference: string): Plugin {
-    return pluginOf(this.#need(reference))
+    return pluginOf(this.#get(reference))
   }
 
   async privileges(remote: string, context: TransferContext): Promise<readonly PluginPrivilege[]> {
@@ -124,7 +124,7 @@ export class ManagedPlugins implements EnabledPlugins {
 
   /** Does not lock the plugin, which may have to be restarted during a long upload. */
   async push(reference: string, context: TransferContext): Promise<void> {
-    const record = this.#need(reference)
+    const record = this.#get(reference)
     await this.#transfers.push(
       this.#records.path(record.id, record.packageName),
       record,
@@ -161,7 +161,7 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 
   async remove(reference: string, { force }: { readonly force: boolean }): Promise<void> {
-    const { id } = this.#need(reference)
+    const { id } = this.#get(reference)
     await this.#change(id, async (record) => {
       if (!force) this.#requireUnused(record)
       if (!force && record.enabled) throw conflict('plugin-enabled', `plugin ${record.name} is enabled`)
@@ -201,7 +201,7 @@ export class ManagedPlugins implements EnabledPlugins {
       await this.#processes.limitLog(id)
       if (record?.enabled !== true) await this.#processes.end(id)
       else if (!this.#processes.isRunning(id)) {
-        this.#options.logger.info({ plugin: name }, 'starting an enabled plugin that does not run')
+        this.#options.logger.info({ plugin: name }, 'starting an enabled plugin that is not running')
         await this.#processes.start(record, START_MS, signal)
       }
     }
@@ -215,8 +215,8 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 
   async #change(reference: string, change: (record: PluginRecord) => Promise<void>): Promise<void> {
-    const { id, name } = this.#need(reference)
-    await this.#changes.run(name, () => change(this.#need(id)))
+    const { id, name } = this.#get(reference)
+    await this.#changes.run(name, () => change(this.#get(id)))
   }
 
   #requireUnused({ name }: PluginRecord): void {
@@ -233,7 +233,7 @@ export class ManagedPlugins implements EnabledPlugins {
     return this.#records.all().find(({ name }) => name === short || name === `${short}:latest`)
   }
 
-  #need(reference: string): PluginRecord {
+  #get(reference: string): PluginRecord {
     const byId = this.#records.all().filter(({ id }) => reference !== '' && id.startsWith(reference))
     const record = this.#named(reference) ?? (byId.length === 1 ? byId[0] : undefined)
     if (!record) throw notFound('plugin-not-found', `plugin "${reference}" not found`)

@@ -46,8 +46,8 @@ const STOP_MS = 10_000
 const POLL_MS = 20
 /** A longer log becomes `log.1`, and replaces the previous one. */
 const MAX_LOG_BYTES = 4 * 1024 * 1024
-/** The exec root is small, and no container starts when it is full. So the sockets have a file system of their own. */
-const SOCKETS_SPACE = 'size=4m,nr_inodes=1024,mode=700'
+/** The sockets get a small tmpfs of their own. A plugin could otherwise fill the exec root, and no container would start. */
+const SOCKETS_MOUNT_OPTIONS = 'size=4m,nr_inodes=1024,mode=700'
 
 export interface ProcessOptions {
   readonly execRoot: string
@@ -139,7 +139,7 @@ export class PluginProcesses {
     const writable = [paths.sockets, paths.propagated]
     for (const folder of writable)
       mkdirSync(folder, { recursive: true, mode: folder === paths.sockets ? 0o700 : 0o755 })
-    mount('tmpfs', paths.sockets, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, SOCKETS_SPACE)
+    mount('tmpfs', paths.sockets, 'tmpfs', MS_NOSUID | MS_NODEV | MS_NOEXEC, SOCKETS_MOUNT_OPTIONS)
     for (const folder of writable) chownSync(folder, config.User.UID, config.User.GID)
     if (config.PropagatedMount !== '') {
       refuseSystemFolder(paths.root, resolve('/', config.PropagatedMount))

@@ -54,7 +54,7 @@ export class PluginRecords {
       } catch (error) {
         logger.warn(
           { folder: this.path(id), error: messageOf(error) },
-          'the folder of a plugin is damaged and left alone',
+          'skipping a plugin whose folder is damaged',
         )
       }
     }
@@ -105,7 +105,7 @@ export class PluginRecords {
   }
 }
 
-/** Never deletes through a mount: the plugin may have left a user's network storage there. */
+/** Unmounts and deletes a folder. It never deletes through a mount, which may be a user's network storage. */
 export async function removeFolder(folder: string): Promise<void> {
   if (!existsSync(folder)) return
   const real = realpathSync(folder)

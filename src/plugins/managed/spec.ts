@@ -29,7 +29,7 @@ export function specInputOf(config: PluginConfig, settings: PluginSettings, path
     destination: resolve('/', mount.destination),
     ...(!canMount(config) && mount.propagation?.endsWith('shared') && { propagation: 'rprivate' }),
   }))
-  requireSystemFolders(paths.root, mounts)
+  checkSystemFolders(paths.root, mounts)
   return {
     ...NO_OPTIONS,
     rootfs: paths.root,
@@ -50,8 +50,8 @@ export function specInputOf(config: PluginConfig, settings: PluginSettings, path
   }
 }
 
-/** The runtime trusts `/dev`, `/proc` and `/sys` while it has all rights. So the plugin must not supply their files. */
-function requireSystemFolders(root: string, mounts: readonly PlannedMount[]): void {
+/** Refuses a plugin that replaces `/dev`, `/proc` or `/sys`. The runtime trusts these while it still has all rights. */
+function checkSystemFolders(root: string, mounts: readonly PlannedMount[]): void {
   const replaced =
     ['/dev', '/proc', '/sys'].find(
       (path) => lstatSync(join(root, path), { throwIfNoEntry: false })?.isDirectory() === false,
@@ -75,7 +75,7 @@ function canMount({ Linux }: PluginConfig): boolean {
   return Linux.Capabilities.some((name) => /^(CAP_)?(SYS_ADMIN|ALL)$/i.test(name.trim()))
 }
 
-/** What only `docker run` can change. */
+/** Defaults for the options that plugins cannot set. */
 const NO_OPTIONS = {
   ...{ readOnlyRoot: false, terminal: false, consoleSize: [0, 0] as const, hostname: '', domainname: '' },
   ...{ privileged: false, capDrop: [], seccomp: undefined, foreignPrograms: false, noNewPrivileges: false },

@@ -34,7 +34,7 @@ export interface Claim {
   readonly releases: Release[]
 }
 
-/** Adds a call to a claim. If its arguments are known, add it before the call that it undoes. */
+/** Adds a release call to a claim. Where possible, add it before making the call that it undoes, in case of a crash. */
 export type Defer = (release: Release) => void
 
 /** A plugin that hangs delays the stop of a container by this time. */
@@ -57,7 +57,7 @@ export class Claims {
       try {
         this.#claims.set(id, JSON.parse(readFileSync(join(this.#folder, id), 'utf8')) as Claim)
       } catch (error) {
-        this.#logger.error({ id, error: messageOf(error) }, 'a record of a network plugin cannot be read')
+        this.#logger.error({ id, error: messageOf(error) }, 'cannot read a record of a network plugin')
       }
     }
   }
@@ -81,7 +81,7 @@ export class Claims {
         (error: unknown) => {
           if (hasCode(error, 'plugin-method-unknown')) return
           if (!hasCode(error, 'plugin-refused')) throw error
-          // The protocol has no special error for something that the plugin does not have, so a retry might never end.
+          // Do not retry: the plugin may no longer have the object, and the protocol has no special error for that.
           this.#logger.warn({ plugin, error: error.message }, 'a network plugin refuses a release')
         },
       )

@@ -83,7 +83,7 @@ export class DriverPlugin {
     )
   }
 
-  /** Has the plugin create an interface on the host. The caller moves it into the container. */
+  /** Asks the plugin to create an interface on the host. The caller moves it into the container. */
   async join({ endpoint, request, netnsPath, ports }: Joining): Promise<PluginLink> {
     const ids = idsOf(endpoint)
     const Options = { ...request.driverOptions, ...portOptions(ports) }

@@ -5,8 +5,8 @@
  * calls the Engine API, delays only the containers on its own networks. Stopping a container and removing a network
  * succeed without the plugin: it is told when it is back (claims.ts).
  *
- * The plane has an instance of a network of the cluster only while containers use it. The plugin learns of it with the
- * first container, and forgets it after the last.
+ * A cluster network exists on this node only while containers use it; that local copy is an "instance". It is created
+ * in the plugin for the first container, and deleted after the last.
  */
 import type { Clock } from '../../base/clock.ts'
 import { hasCode, invalidArgument, messageOf, notFound, unavailable } from '../../base/errors.ts'
@@ -90,7 +90,7 @@ class NetworkPlugins {
     this.#directory = components.directory
     this.#claims = new Claims(folder, components.logger)
     this.#loop = new ReconcileLoop(components, {
-      failed: 'network plugins are not up to date',
+      failed: 'cannot send pending releases to network plugins; retrying',
       round: async (signal) => {
         for (const claim of this.#claims.all()) if (!signal.aborted) await this.#maybeRelease(claim)
       },
@@ -226,7 +226,7 @@ class NetworkPlugins {
     const { id } = network
     const subnets = JSON.stringify(network.subnets)
     return this.#queue.run(`instance ${id}`, async () => {
-      // Waits for a release that has already started. No further one can, because an endpoint has a claim.
+      // Wait for a release that has already started. No new release can start, because an endpoint now has a claim.
       const held = await this.#queue.run(id, async () => this.#claims.all().find((claim) => claim.id === id))
       if (held?.isComplete === true && held.subnets === subnets) return
       if (held !== undefined)
@@ -289,7 +289,7 @@ class NetworkPlugins {
     return plugin
   }
 
-  /** Fails at once for a misspelled name, with Docker's message. Calls would wait for the plugin to appear. */
+  /** Returns a plugin's name with its tag. Unlike a call, it fails at once for an unknown name, with Docker's message. */
   async #fullName(capability: Capability, name: string): Promise<string> {
     try {
       return (await this.#directory().find(capability, name)).name

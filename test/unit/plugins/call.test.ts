@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { callPlugin, type PluginAddress } from '../../../src/plugins/call.ts'
 import { list, object, text } from '../../../src/plugins/shape.ts'
-import { addressIn } from '../../../src/plugins/socket-plugins.ts'
+import { addressIn } from '../../../src/plugins/directory.ts'
 import { selfSigned } from '../../kit/pebble.ts'
 import { servePlugin } from '../../kit/test-plugin.ts'
 
