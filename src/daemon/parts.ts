@@ -47,7 +47,13 @@ import { engineId, findRuntimes, productVersion } from './api/info.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { NetworkAttachments } from './node/network-attachments.ts'
 import { readHostInfo, type HostInfo } from './api/host-info.ts'
-import { checkDefaultRuntime, engineSettings, networkSettings, registryOptions, remappingOf } from './config/part-settings.ts'
+import {
+  checkDefaultRuntime,
+  engineSettings,
+  networkSettings,
+  registryOptions,
+  remappingOf,
+} from './config/part-settings.ts'
 import { programFile, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
 import { NodePlugins } from './plugins.ts'

@@ -80,7 +80,7 @@ import { applyUpdate } from './create/update.ts'
  * the end of a process.
  */
 const CHECK_PERIOD_MS = 2_000
-/** How long `stop` waits for changes in progress. The daemon must end within 5 s, even if a start or a removal hangs. */
+/** How long `stop` waits for changes in progress. The daemon must end within 5 s, even if a change hangs. */
 const SETTLE_TIMEOUT_MS = 3_000
 
 export class Engine implements ContainerEngine {

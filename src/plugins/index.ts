@@ -4,8 +4,8 @@
  *
  * `directory.ts` finds and calls plugins of both kinds. The other files each implement the protocol of one capability.
  *
- * Guarantees: every call has a time limit and a size limit. Managed plugins keep running while the daemon restarts, and are
- * started again when they end. A managed plugin reaches only the host's files that its privileges name.
+ * Guarantees: every call has a time limit and a size limit. Managed plugins keep running while the daemon restarts,
+ * and are started again when they end. A managed plugin reaches only the host's files that its privileges name.
  *
  * Callers start the managed plugins before anything that may use them.
  */

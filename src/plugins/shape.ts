@@ -6,7 +6,7 @@ import { invalidArgument } from '../base/errors.ts'
 
 /** Checking this many items takes a tenth of a second. */
 const MAX_ITEMS = 50_000
-/** `JSON.stringify` fails at a depth of a few thousand levels. One such value would break every response that shows it. */
+/** `JSON.stringify` fails at a depth of a few thousand levels. Such a value would break the API's responses. */
 const MAX_DEPTH = 32
 
 /** Checks a JSON value and returns it typed. @throws invalid-argument `bad-plugin-json`, which names the `path` */

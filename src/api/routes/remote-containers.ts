@@ -3,8 +3,8 @@
  * commands in it.
  *
  * A container is found by its own name or id, or by its task's id, its slot (`web.1`) or its service. If the container
- * is on another node, a manager forwards the request to that node (`withForwarding`). The node accepts such requests from
- * managers only for containers of tasks (`servedToManagers`).
+ * is on another node, a manager forwards the request to that node (`withForwarding`). The node accepts such requests
+ * from managers only for containers of tasks (`servedToManagers`).
  *
  * Requests that change a container (start, stop, remove) are not forwarded. To end a task, change its service.
  */

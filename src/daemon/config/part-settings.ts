@@ -85,7 +85,6 @@ function seccompProfile(setting: string): string {
   }
 }
 
-
 /**
  * Returns the ids for `--userns-remap`, or undefined if it is not set. For `default`, creates the account as dockerd
  * does.
@@ -95,7 +94,11 @@ export function remappingOf({ usernsRemap, dataRoot }: Configuration): Remapping
   if (usernsRemap === '') return undefined
   const account = accountOf(usernsRemap, readOrEmpty('/etc/passwd'))
   if (account === DEFAULT_ACCOUNT) ensureDefaultAccount()
-  const texts = { passwd: readOrEmpty('/etc/passwd'), subuid: readOrEmpty('/etc/subuid'), subgid: readOrEmpty('/etc/subgid') }
+  const texts = {
+    passwd: readOrEmpty('/etc/passwd'),
+    subuid: readOrEmpty('/etc/subuid'),
+    subgid: readOrEmpty('/etc/subgid'),
+  }
   return new Remapping({ dataRoot, ...subordinateIds(account, texts) })
 }
 

@@ -9,9 +9,9 @@ import { programFile } from '../paths.ts'
 const PROGRAM = programFile('manager.js', 'manager/process.ts')
 
 /**
- * Niceness of the manager process and all its threads. It needs little CPU time, but cannot wait for it. If unpacking an image
- * uses all processors, delayed heartbeats and votes would make the manager look dead. It must be set before Node
- * starts, because V8's helper threads inherit it.
+ * Niceness of the manager process and all its threads. It needs little CPU time, but cannot wait for it. If
+ * unpacking an image uses all processors, delayed heartbeats and votes would make the manager look dead. The niceness
+ * must be set before Node starts, because V8's helper threads inherit it.
  */
 const NICENESS = '-10'
 

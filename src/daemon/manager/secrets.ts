@@ -136,7 +136,7 @@ export class ManagerSecrets {
     }
     await writeRaftKeys(this.#stateDir, this.#keys, unlockKey)
     this.#isSealing = false
-    this.#components.logger.info({ sealed: unlockKey !== '' }, "keys on disk are updated to the swarm's unlock key")
+    this.#components.logger.info({ sealed: unlockKey !== '' }, 'keys on disk updated to the unlock key of the swarm')
   }
 
   /**

@@ -256,7 +256,7 @@ function endpointsOf(
   return endpoints
 }
 
-/** Leaves out the labels that mark tasks. With them, an image could pose as a task and receive `docker exec SERVICE`. */
+/** Leaves out the labels that mark tasks. With them, an image could pose as a task in `docker exec SERVICE`. */
 function inheritedLabels(labels: Readonly<Record<string, string>>): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(labels).filter(([name]) => !name.startsWith('com.docker.swarm.')))
 }

@@ -112,7 +112,7 @@ export function readChoices(config: PluginConfig, assignments: unknown): Choices
   )
 }
 
-/** Applies the user's choices to the plugin's defaults. They are stored apart, so an upgrade can change the defaults. */
+/** Applies the user's choices to the plugin's defaults. An upgrade keeps the choices and changes the defaults. */
 export function settingsOf(config: PluginConfig, choices: Choices): PluginSettings {
   const chosen = ({ Name, Settable }: PluginSetting, field: string): string | undefined =>
     Settable.includes(field) ? choices[`${Name}.${field}`] : undefined

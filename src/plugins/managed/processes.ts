@@ -46,7 +46,7 @@ const STOP_MS = 10_000
 const POLL_MS = 20
 /** A longer log becomes `log.1`, and replaces the previous one. */
 const MAX_LOG_BYTES = 4 * 1024 * 1024
-/** The sockets get a small tmpfs of their own. A plugin could otherwise fill the exec root, and no container would start. */
+/** The sockets get their own tmpfs. A plugin could otherwise fill the exec root, and no container would start. */
 const SOCKETS_MOUNT_OPTIONS = 'size=4m,nr_inodes=1024,mode=700'
 
 export interface ProcessOptions {

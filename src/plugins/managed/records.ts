@@ -52,10 +52,7 @@ export class PluginRecords {
         if (existsSync(file)) this.#records.set(id, JSON.parse(readFileSync(file, 'utf8')) as PluginRecord)
         await this.#tidy(id)
       } catch (error) {
-        logger.warn(
-          { folder: this.path(id), error: messageOf(error) },
-          'skipping a plugin whose folder is damaged',
-        )
+        logger.warn({ folder: this.path(id), error: messageOf(error) }, 'skipping a plugin whose folder is damaged')
       }
     }
   }

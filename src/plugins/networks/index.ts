@@ -289,7 +289,7 @@ class NetworkPlugins {
     return plugin
   }
 
-  /** Returns a plugin's name with its tag. Unlike a call, it fails at once for an unknown name, with Docker's message. */
+  /** Returns a plugin's name with its tag. Unlike a call, it does not wait for an unknown plugin to appear. */
   async #fullName(capability: Capability, name: string): Promise<string> {
     try {
       return (await this.#directory().find(capability, name)).name

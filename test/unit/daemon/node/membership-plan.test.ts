@@ -58,7 +58,11 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ['a node with the certificate of a manager starts one', { ...manager, manager: undefined }, 'start-manager'],
   ['a manager on a node with the certificate of a worker ends', { ...manager, role: 'worker' }, 'end-manager'],
   ['a manager that the Raft group let go ends', { ...manager, manager: running(ManagerPhase.REMOVED) }, 'end-manager'],
-  ['it then asks what the node is now', { ...manager, manager: undefined, isRemovedFromGroup: true }, 'ask-certificate'],
+  [
+    'it then asks what the node is now',
+    { ...manager, manager: undefined, isRemovedFromGroup: true },
+    'ask-certificate',
+  ],
   [
     'a manager that cannot start stays to say why',
     { ...manager, manager: running(ManagerPhase.FAILED), notice: told('manager') },
