@@ -7,13 +7,13 @@ export class Allowance {
   #left: number
   readonly #refusal: () => Error
 
-  /** @param refusal makes the error for input that needs more than `units` */
+  /** @param refusal creates the error for input that needs more than `units` */
   constructor(units: number, refusal: () => Error) {
     this.#left = units
     this.#refusal = refusal
   }
 
-  /** Call this before the work is done. @throws the refusal when the allowance is used up */
+  /** Subtracts units. Call this before the work is done. @throws the refusal when the allowance is used up */
   spend(units: number): void {
     this.#left -= units
     if (this.#left < 0) throw this.#refusal()

@@ -36,7 +36,7 @@ interface FileVersion {
 const stampOf = ({ ino, size, mtimeNs }: BigIntStats): string => [ino, size, mtimeNs].join()
 const spareOf = (path: string): string => `${path}.spare`
 
-/** Does `writeDurably`, and keeps a copy in `<path>.spare` if the disk has room for it. */
+/** Writes a file with `writeDurably`, and keeps a copy in `<path>.spare` if the disk has room for it. */
 export async function writeWithSpare(path: string, text: string): Promise<void> {
   await writeDurably(path, text)
   const spare = checkedJson({ text, stamp: stampOf(await stat(path, { bigint: true })) })

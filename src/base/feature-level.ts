@@ -21,7 +21,7 @@ export const LONG_CERTIFICATES_LEVEL = 2
  */
 export const LOCAL_VOLUMES_LEVEL = 3
 
-/** Needed for networks of the cluster that are no overlays. An earlier build drops `NetworkSpec.config_from`. */
+/** Needed for networks of the cluster that are not overlays. An earlier build drops `NetworkSpec.config_from`. */
 export const NODE_NETWORKS_LEVEL = 4
 
 /** Needed for `Cluster.http` and `Endpoint.routed`. An earlier build drops these fields, and sends no routes. */

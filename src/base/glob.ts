@@ -54,7 +54,7 @@ export class Glob {
   /**
    * Returns the end positions of all matches that start at `from`, in ascending order.
    *
-   * @param work pays one unit for each comparison of a character
+   * @param work is charged one unit for each comparison of a character
    */
   ends(text: string, from = 0, work?: Allowance): readonly number[] {
     work?.spend(this.#literal?.length ?? 1)
@@ -87,8 +87,8 @@ export class Glob {
   }
 
   /**
-   * Replaces the first match, or all matches, by `replacement`. Of several matches with the same start, the longest is
-   * replaced. Only for patterns whose stars match slashes.
+   * Replaces the first match, or all matches, by `replacement`. If several matches have the same start, replaces the
+   * longest. Only for patterns whose stars match slashes.
    */
   replace(text: string, replacement: string, all: boolean, work?: Allowance): string {
     const star = this.#steps.findIndex(({ repeats }) => repeats)

@@ -24,8 +24,8 @@ export async function untilAborted<T>(work: Promise<T>, signal: AbortSignal | un
 }
 
 /**
- * Runs a task for each item at the same time. The first error aborts the signal of the others. It is thrown when all
- * tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
+ * Runs a task for each item at the same time. The first error aborts the signal of the others. That error is thrown
+ * when all tasks have ended, so that the caller can release what they use. Source: Go's errgroup.
  *
  * @param atOnce limits the number of running tasks; waiting ones do not start after an error
  */

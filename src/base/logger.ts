@@ -1,6 +1,6 @@
 /**
- * Structured logs through pino, written to standard error. The format is one JSON object per line, or text in dockerd's
- * format.
+ * Structured logs through pino, written to standard error. Each line is one JSON object. A caller can pass a
+ * destination that converts the lines to another format.
  */
 import { pino, stdSerializers, type DestinationStream } from 'pino'
 

@@ -1,4 +1,4 @@
-/** Tells managers and nodes in the same way which drivers are plugins, and whether a node has one. */
+/** Decides which drivers are plugins, and whether a node has a plugin. Managers and nodes use the same rules. */
 
 const NETWORK_DRIVERS: readonly string[] = ['', 'bridge', 'host', 'ipvlan', 'macvlan', 'null', 'overlay']
 

@@ -34,7 +34,7 @@ export async function readAtMost(stream: AsyncIterable<Buffer>, maxBytes: number
   return Buffer.concat(chunks)
 }
 
-/** Listeners hear of transfers once for this many bytes. */
+/** The listeners are called each time this many bytes have been transferred. */
 const BULK_BYTES = 4 << 20
 const bulkListeners = new Set<() => void>()
 let movedBytes = 0
@@ -47,7 +47,7 @@ export function countMoved(bytes: number): void {
   for (const listener of bulkListeners) listener()
 }
 
-/** Calls the listener again and again while this process moves many bytes. */
+/** Registers a listener that is called repeatedly while this process transfers large amounts of data. */
 export function onBulkTransfer(listener: () => void): void {
   bulkListeners.add(listener)
 }

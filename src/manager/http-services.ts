@@ -35,7 +35,7 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
   return { httpPort: unlessPublished(httpPort), httpsPort: unlessPublished(httpsPort), trustedProxies }
 }
 
-/** An unchanged service gives the same object, whose labels need not be parsed or compared again. */
+/** Cache: an unchanged service gives the same object, so its labels are not parsed or compared again. */
 const cache = new WeakMap<Service, HttpService>()
 
 /** Returns all services with routes, as the proxies need them. */
@@ -60,7 +60,7 @@ function httpServiceOf(service: Service, view: ReadView): HttpService {
     autoscaled: Object.keys(all).some((key) => key.startsWith('essaim.scale.')),
     scalesToZero: all['essaim.scale.min'] === '0',
   }
-  // Secrets come and go while the service stays the same.
+  // A result with user files is not cached, because their secrets can change without a change of the service.
   if (paths.length === 0) cache.set(service, converted)
   return converted
 }

@@ -38,9 +38,8 @@ function onKeyChange(
   })
 }
 
-// Starts the loops in order when this manager becomes the leader, and stops them in reverse order when it is no longer
-// the leader.
 
+/** Starts the loops in order when this manager becomes the leader. Stops them in reverse order when that ends. */
 export class LeaderLoops {
   readonly #loops: readonly LeaderLoop[]
   readonly #clock: Clock

@@ -297,7 +297,7 @@ class ComposedManager implements Manager {
       await this.#introduce()
     } catch (error) {
       // The leadership was lost. The next leader writes the objects, or this one when it leads again.
-      this.#components.logger.warn({ error: messageOf(error) }, 'cannot write the initial cluster objects; retrying')
+      this.#components.logger.warn({ error: messageOf(error) }, 'cannot write the initial cluster objects')
     }
     if (this.#leading) await this.#loops.set(true)
   }

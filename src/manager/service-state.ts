@@ -1,4 +1,4 @@
-/** What all loops and the control API must agree on about a stored service. Pure. */
+/** Derives facts from a stored service, in the same way for all loops and the control API. Pure. */
 import type { ContainerSpec, Service, ServiceMode, ServiceSpec } from '../../proto/gen/objects.ts'
 
 /**

@@ -7,8 +7,8 @@ type Hook = 'input' | 'forward'
 const NODE_PORTS = ['2377', '2378', '7946', '4789', '4790']
 
 /**
- * iptables tables that may have the policy to drop forwarded packets. essaimd accepts its own traffic there with a
- * chain (overlay/linux/host-firewall.ts).
+ * In these iptables tables, a policy that drops forwarded packets is harmless. essaimd adds a chain to them that
+ * accepts its own traffic (overlay/linux/host-firewall.ts).
  */
 const OPENED = ['ip filter', 'ip6 filter']
 

@@ -142,7 +142,7 @@ const SECCOMP: Check = {
 
 export const KERNEL: readonly Check[] = [RELEASE, ...FEATURES.map(check), SECCOMP]
 
-// Checks the control groups: version 1, version 2, or version 1 beside an empty version 2 (hybrid).
+// A machine has control groups of version 1, of version 2, or of version 1 beside an empty version 2 (hybrid).
 
 /** Controllers that Essaim needs for resource limits, for killing a whole container and for pausing it. */
 const NEEDED = { 1: ['cpu', 'memory', 'pids', 'devices', 'freezer'], 2: ['cpu', 'memory', 'pids'] } as const

@@ -24,7 +24,7 @@ export interface UsageReporterComponents {
 }
 
 const PERIOD_MS = 1_000
-/** The start of a task is left out. If its work counted as load, each new task would cause another one. */
+/** The first periods of a task are ignored. If its start counted as load, each new task would cause another one. */
 const WARM_UP_PERIODS = 5
 /** Processor use is an average, so that a health check or a garbage collection adds no task. */
 const AVERAGE_PERIODS = 5

@@ -85,7 +85,7 @@ export interface WorkerOptions {
 export interface NodeWorker extends Startable {
   /** Returns the manager of the current session. Undefined without a session. */
   manager(): ManagerAddress | undefined
-  /** Returns why the leader has not heard this node for some seconds. '' if it has. */
+  /** Returns why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
   trouble(): string
   managers(): readonly ManagerAddress[]
   /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
@@ -101,7 +101,7 @@ export interface NodeWorker extends Startable {
   descriptionChanged(): Promise<void>
   /** Ends the session and opens another one with the current credentials. */
   reconnect(reason: string): void
-  /** Opens no new session for this time. */
+  /** Delays the next session by this time. The current one continues. */
   rest(forMs: number): void
   /** Returns the tasks of containers that users started on a network of the cluster. */
   attachments(): readonly { readonly taskId: string; readonly containerId: string }[]

@@ -20,8 +20,9 @@ export interface AuthorityOptions {
 }
 
 /**
- * The calls of `client` throw `acme-refused`, `acme-account-unknown`, `acme-rate-limited`, `acme-unavailable` or
- * `web-request-failed`. The fact `retryAfterMs` is the wait that the authority demands.
+ * A client for one account at an ACME authority. The calls of `client` throw `acme-refused`, `acme-account-unknown`,
+ * `acme-rate-limited`, `acme-unavailable` or `web-request-failed`. The fact `retryAfterMs` is the wait that the
+ * authority demands.
  */
 export class Authority {
   readonly client: acme.Client

@@ -1,5 +1,6 @@
 /**
- * The certificates for HTTPS routes: ordered from an authority with ACME (RFC 8555), or brought by users as secrets.
+ * Provides the certificates for HTTPS routes. They are ordered from an authority with ACME (RFC 8555), or users supply
+ * them as secrets.
  *
  * `wanted.ts` finds the names that need a certificate, `plan.ts` decides what to do about them, `orders.ts` does it,
  * and `loop.ts` joins the three on the leader. `served.ts` tells the dispatcher and the user what exists.

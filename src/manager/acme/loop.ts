@@ -84,7 +84,7 @@ class AcmeLoop extends RoundLoop {
       const { applyStep } = await import('./orders.ts')
       await applyStep({ ...this.#components, settings, signal }, step)
     } catch (error) {
-      if (!signal.aborted) logger.warn({ ...step, error: messageOf(error) }, 'the state of a certificate is not stored')
+      if (!signal.aborted) logger.warn({ ...step, error: messageOf(error) }, 'cannot store the state of a certificate')
       await sleep(clock, UNRECORDED_FAILURE_MS, signal).catch(() => undefined)
     }
     this.#running.delete(step)

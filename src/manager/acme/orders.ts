@@ -173,7 +173,7 @@ async function endOrder(context: Context, domain: string, result: Partial<AcmeCe
     if (name !== '') await changeRecord(dnsAccessOf(context), 'cleanup', { name, value })
   } catch (error) {
     context.signal.throwIfAborted()
-    context.logger.warn({ name, error: messageOf(error) }, 'the TXT record of a challenge is not removed')
+    context.logger.warn({ name, error: messageOf(error) }, 'cannot remove the TXT record of a challenge')
   }
   await changeCertificate(context, domain, { ...result, order: undefined })
 }
@@ -186,15 +186,15 @@ async function accountFailed(context: Context, error: unknown): Promise<void> {
 
 async function orderFailed(context: Context, domain: string, error: unknown): Promise<void> {
   const failure = failureOf(context, certificateOf(context, domain).failure, error)
-  context.logger.warn({ domain, reason: failure.reason }, 'a certificate is not issued')
+  context.logger.warn({ domain, reason: failure.reason }, 'cannot obtain a certificate')
   const accountLost = hasCode(error, 'acme-account-unknown')
-  // An authority that is overloaded and asks for a pause gets it for all names.
+  // If an overloaded authority asks for a pause, the pause applies to all names.
   if (accountLost || (hasCode(error, 'acme-unavailable') && failure.retryAfterMs > 0))
     await accountFailed(context, error)
   await (failure.refused || accountLost ? endOrder : changeCertificate)(context, domain, { failure })
 }
 
-/** @throws the signal's reason if the step was aborted, which is no failure */
+/** @throws the signal's reason if the step was aborted, which does not count as a failure */
 function failureOf(
   { store, settings, signal }: Context,
   previous: AcmeFailure | undefined,

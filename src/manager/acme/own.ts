@@ -1,4 +1,7 @@
-/** Certificates that users bring: secrets with the label `essaim.certificate`, which hold a chain and its key as PEM. */
+/**
+ * Reads the certificates that users supply. These are secrets with the label `essaim.certificate`, which hold a chain
+ * and its key as PEM.
+ */
 import { createPrivateKey, type KeyObject } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import type { SecretSpec } from '../../../proto/gen/objects.ts'
@@ -74,7 +77,7 @@ export function validateOwnCertificate(spec: SecretSpec | undefined): void {
   if (isLabelled(spec)) readKeyedChain(spec.data.toString())
 }
 
-/** Reading takes about a millisecond, and specs are immutable. */
+/** Cache: reading a chain takes about a millisecond, and specs are immutable. */
 const chains = new WeakMap<SecretSpec, KeyedChain | undefined>()
 
 function chainOf(spec: SecretSpec): KeyedChain | undefined {

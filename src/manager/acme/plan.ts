@@ -19,7 +19,7 @@ export const MAX_RUNNING_STEPS = 4
 /** An account may create 300 orders at once, and then one every 36 seconds. */
 const ORDER_REFILL_MS = 36_000
 const ORDER_BURST = 250
-/** Workers can empty only this part of the bucket, so they cannot use up the orders of services. */
+/** Names of workers may use only this many tokens of the bucket, so they cannot use up the orders of services. */
 const WORKER_ORDER_BURST = 50
 /** A name may fail five validations per hour. This back-off makes four in the first hour. */
 const AFTER_REFUSAL = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
@@ -93,8 +93,8 @@ function ordering(input: PlanInput): readonly Scheduled[] {
 }
 
 /**
- * Renews after two thirds of the lifetime. To a leader whose clock is far ahead, each new certificate looks expired. So
- * a tenth of the lifetime passes in any case.
+ * Renews after two thirds of the lifetime. A leader whose clock is far ahead sees each new certificate as expired. So a
+ * renewal always waits for at least a tenth of the lifetime.
  */
 function renewalInMs(issued: AcmeCertificate_Issued, { nowMs, dateMs }: PlanInput): number {
   const lifeMs = issued.notAfterMs - issued.notBeforeMs
@@ -121,7 +121,7 @@ export function retryAtMs(failure: AcmeFailure | undefined, settings: AcmeSettin
   return failure.atMs + Math.max(backOffMs, failure.retryAfterMs)
 }
 
-/** Returns the failure with its position in a series of similar ones. */
+/** Returns the failure with `count`, the number of similar failures in a row. */
 export function countFailure(previous: AcmeFailure | undefined, failure: Omit<AcmeFailure, 'count'>): AcmeFailure {
   const similar = previous?.refused === failure.refused && previous.settingsRevision === failure.settingsRevision
   return { ...failure, count: similar ? previous.count + 1 : 1 }

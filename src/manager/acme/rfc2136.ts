@@ -13,7 +13,7 @@ const TIMEOUT_MS = 10_000
 const FLAGS = { query: 0, update: 5 << 11 }
 const TYPE = { soa: 6, txt: 16 }
 const CLASS = { internet: 1, none: 254 }
-/** Sections 2.5.1 and 2.5.4. Both leave the other values of the name alone. */
+/** Sections 2.5.1 and 2.5.4. Neither changes the other TXT records of the name. */
 const CHANGES = {
   present: { class: CLASS.internet, ttlSeconds: 60 },
   cleanup: { class: CLASS.none, ttlSeconds: 0 },

@@ -1,4 +1,4 @@
-/** What the nodes receive of the certificates, and what the user is told about them. Works on every manager. */
+/** Lists the certificates and challenges for the nodes, and their states for the user. Works on every manager. */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import { CertificateState, type AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
@@ -8,7 +8,10 @@ import { retryAtMs } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'
 import { wantedNames, type CertificateSource } from './wanted.ts'
 
-/** Returns the certificates for the proxies. No name is in the `domains` of two, and the users' own come first. */
+/**
+ * Returns the certificates for the proxies. Each name is in the `domains` of only one certificate. Certificates from
+ * secrets come first.
+ */
 export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
   const own = new OwnCertificates(view)
   const served = [...Map.groupBy(own.byDomain, ([, certificate]) => certificate)].map(

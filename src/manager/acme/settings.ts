@@ -77,7 +77,7 @@ function check(valid: boolean, option: string, allowed: string): void {
   if (!valid) throw invalidArgument('bad-acme-setting', `--${option} must be ${allowed}`, { facts: { option } })
 }
 
-/** Returns '' for what is no URL, and for a URL with credentials: everybody who sees the status sees the URL. */
+/** Returns '' if the text is not a URL or contains credentials. The status shows the URL to every client. */
 function protocolOf(text: string): string {
   const url = URL.parse(text)
   return url && url.hostname !== '' && url.username === '' && url.password === '' ? url.protocol : ''

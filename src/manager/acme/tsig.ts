@@ -4,7 +4,7 @@ import { invalidArgument } from '../../base/errors.ts'
 
 const TYPE_TSIG = 250
 const CLASS_ANY = 255
-/** By this much the server's clock may differ (RFC 8945, 10). */
+/** Allowed difference from the server's clock (RFC 8945, 10). */
 const FUDGE_SECONDS = 300
 const ADDITIONAL_COUNT_OFFSET = 10
 const KEY = /^hmac-(sha1|sha224|sha256|sha384|sha512):((?:[\w-]{1,63}\.)*[\w-]{1,63})\.?:([A-Za-z0-9+/]+={0,2})$/

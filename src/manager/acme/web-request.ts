@@ -1,4 +1,4 @@
-/** One HTTP request to an authority or a webhook, limited in time and size. */
+/** Sends one HTTP request to an authority or a webhook, with limits on time and size. */
 import http, { type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import https from 'node:https'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
@@ -24,7 +24,7 @@ export interface WebReply {
   readonly text: string
 }
 
-/** @throws unavailable `web-request-failed` if no complete reply arrives. Does not follow redirects. */
+/** Sends a request. Does not follow redirects. @throws unavailable `web-request-failed` if no complete reply arrives */
 export async function webRequest(url: URL, { method, headers, json, caPem, signal }: WebRequest): Promise<WebReply> {
   const limit = AbortSignal.timeout(TIMEOUT_MS)
   const protocol = url.protocol === 'https:' ? https : http

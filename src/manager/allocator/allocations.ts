@@ -161,7 +161,7 @@ export class Allocations {
     for (const port of ports) this.#ports.set(portKey(port), serviceId)
   }
 
-  /** Returns a free port, or undefined if all are in use. The least recently used port comes first. */
+  /** Returns a free port, or undefined if all are in use. The search continues after the last chosen port. */
   choosePort(protocol: number): number | undefined {
     const count = LAST_DYNAMIC_PORT - FIRST_DYNAMIC_PORT + 1
     for (let tried = 0; tried < count; tried += 1) {

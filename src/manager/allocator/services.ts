@@ -65,7 +65,7 @@ function choosePorts(
 ): readonly PortConfig[] | undefined {
   const isFixed = (protocol: PortConfig['protocol'], published: number): boolean =>
     wanted.some((port) => port.protocol === protocol && port.publishedPort === published)
-  // A port that the spec names cannot also serve an entry that leaves the choice to the cluster.
+  // Entries without a port number keep their earlier port, unless another entry now names that port.
   const spare = current.filter(
     (port) => port.mode === PublishMode.INGRESS && !isFixed(port.protocol, port.publishedPort),
   )

@@ -9,7 +9,7 @@ import { policiesOf } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
 
-/** A new leader has no reports at first, which looks like no load. It counts quiet periods only after this time. */
+/** A new leader has no reports at first, which looks like no load. So quiet periods start only after this time. */
 const FIRST_REPORTS_MS = 5_000
 
 export class Autoscaler extends PolicyLoop {
@@ -41,7 +41,7 @@ export class Autoscaler extends PolicyLoop {
   protected prepare(ids: ReadonlySet<string>): Decide {
     for (const id of this.#peaks.keys()) if (!ids.has(id)) this.#peaks.delete(id)
     const measurements = new Measurements(this.#usage.reports())
-    // If another router has kept one of the ports, its requests are not counted.
+    // If a service publishes one of the proxy's ports itself, the requests to that port are not counted.
     const listeners = this.store.view(httpListeners)
     const seesRequests = Boolean(listeners?.httpPort && listeners.httpsPort)
     return (service, view) => this.#decide(service, view, measurements, seesRequests && hasRoutes(service, view))

@@ -18,7 +18,7 @@ const MAX_ERROR_LENGTH = 300
 
 /** The latest check of a service. */
 interface Check {
-  /** The result is void for any other spec: a user's update wins over a check that began before it. */
+  /** The result is valid only for this spec: a user's update wins over a check that began before it. */
   readonly specVersion: number
   /** Number of webhook calls before the check began. */
   readonly requests: number
@@ -48,7 +48,7 @@ export class ImageUpdater extends PolicyLoop {
   protected prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide {
     for (const [id, { specVersion }] of this.#checks)
       if (this.store.view((view) => view.get('service', id))?.specVersion !== specVersion) this.#checks.delete(id)
-    // The longest waiting first, so that a slow registry cannot keep other services from being checked.
+    // Start with the service that has waited longest, so that a slow registry cannot block the other checks.
     const checkedAtMs = (id: string): number => this.#checks.get(id)?.result?.atMs ?? 0
     for (const id of [...ids].sort((left, right) => checkedAtMs(left) - checkedAtMs(right))) {
       if (this.#checking >= CHECKS_AT_ONCE) break

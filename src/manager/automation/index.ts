@@ -1,5 +1,5 @@
 /**
- * What the leader does to services by itself, as their labels ask: autoscaling, schedules and image updates.
+ * Changes services automatically, as their labels request: autoscaling, schedules and image updates.
  *
  * Each of the three has a policy, which is read from the labels (policy.ts), a status in the stored service (status.ts)
  * and a loop. The loops write only services; the orchestrators then create and stop the tasks.

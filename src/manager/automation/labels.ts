@@ -59,7 +59,7 @@ export function badLabel(name: string, problem: string): Error {
 
 export const PERIOD = 'a duration from 1s to 8760h, such as 5m'
 
-/** Parses a `PERIOD`. The loops look at a service once per second, so shorter ones would not be kept. */
+/** Parses a `PERIOD`. The loops look at a service once per second, so they could not meet a shorter period. */
 export function periodMs(text: string): number | undefined {
   const ms = Math.round((durationNs(text) ?? 0) / 1e6)
   return ms >= 1_000 && ms <= 8_760 * 3_600_000 ? ms : undefined

@@ -33,7 +33,7 @@ export abstract class PolicyLoop extends RoundLoop {
   /** Returns true if the service has the policy, or still has its status after an automatic rollback. */
   protected abstract concerns(service: Service): boolean
 
-  /** Prepares a round. `ids` are all services that the loop concerns; it should forget the others. */
+  /** Prepares a round. `ids` are all services that `concerns` accepts. Delete any state about other services. */
   protected abstract prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide
 
   protected follow(): readonly Cleanup[] {
@@ -63,7 +63,7 @@ export abstract class PolicyLoop extends RoundLoop {
     await Promise.all([...this.#ids].map((id) => this.#change(id, decide, signal)))
   }
 
-  /** Decides without a transaction first, because mostly nothing changes. Then decides again inside one. */
+  /** Decides without a transaction first, because usually nothing changes. Then decides again inside one. */
   async #change(id: string, decide: Decide, signal: AbortSignal): Promise<void> {
     const changed = (view: ReadView): Service | undefined => {
       const service = view.get('service', id)

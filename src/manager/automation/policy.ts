@@ -27,10 +27,10 @@ const UPDATE = 'essaim.update'
 const QUERY_REGISTRY_MS = 300_000
 const OWN_PREFIXES = ['essaim.scale', 'essaim.schedule', UPDATE]
 
-/** The loops ask every second, and specs are immutable. */
+/** Cache: the loops read the policies every second, and specs are immutable. */
 const parsed = new WeakMap<ServiceSpec, Policies>()
 
-/** Returns the policies of a stored spec. It has none if an earlier version of Essaim accepted invalid labels. */
+/** Returns the policies of a stored spec. Returns none if an earlier version of Essaim accepted invalid labels. */
 export function policiesOf(spec: ServiceSpec | undefined): Policies {
   if (spec === undefined) return {}
   try {

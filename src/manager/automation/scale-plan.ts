@@ -17,7 +17,7 @@ export interface Need {
   readonly reason: string
 }
 
-/** The needs of the last quiet period that were not reached again later: from old and large to new and small. */
+/** The needs of the last quiet period that are larger than all later ones. So the oldest is the largest. */
 export type Peaks = readonly (Need & { readonly atMs: number })[]
 
 const TOLERANCE = 0.1
@@ -29,7 +29,7 @@ const AMOUNTS: Readonly<Record<Metric, (value: number) => string>> = {
   memory: (value) => `${Math.round(value / 1024 ** 2)} MiB of memory`,
 }
 
-/** Returns the number of replicas for the load of this moment. The metric that needs most decides. */
+/** Returns the number of replicas for the load of this moment. The metric that needs the most replicas decides. */
 export function needOf(policy: ScalePolicy, replicas: number, load: Load): Need {
   if (policy.min === 0 && load.requests === 0 && load.concurrency === 0) return { replicas: 0, reason: 'no requests' }
   let need: Need = { replicas: replicas === 0 ? 1 : 0, reason: 'a request arrived' }

@@ -19,7 +19,7 @@ export interface ScalePolicy {
 const SCALE = 'essaim.scale'
 /** The same as Kubernetes' stabilization window. */
 const DEFAULT_QUIET_MS = 300_000
-/** A smaller target is a number whose unit was forgotten. */
+/** A smaller target probably lacks its unit. */
 const MIN_MEMORY_BYTES = 1024 * 1024
 
 /** @throws invalid-argument `bad-label` */

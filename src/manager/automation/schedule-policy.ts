@@ -95,7 +95,7 @@ function readTimes(labels: LabelReader, name: string): Times {
 
 function cronTimes(name: string, expression: string, zone: string): Times {
   try {
-    // Croner would take it for the date of a single run.
+    // Croner would read a text with a colon as the date of a single run.
     if (expression.includes(':')) throw new Error('it contains a colon')
     const cron = new Cron(expression, {
       ...(zone === 'UTC' ? { utcOffset: 0 } : { timezone: zone }),

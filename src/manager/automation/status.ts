@@ -20,14 +20,16 @@ export function withStatuses(service: Service, nowMs: number): Service {
     scaling: scale && scalingStatus(service, scale, nowMs),
     schedule: schedule && scheduleStatus(service.schedule, schedule),
     imageUpdate: image && (service.imageUpdate ?? ImageUpdateStatus.fromPartial({})),
-    // Tasks from before the service became a job count as iteration 0, so as an earlier run.
+    // Tasks from before the service became a job have iteration 0, so they count as an earlier run.
     jobStatus: isJob ? (service.jobStatus ?? { iteration: 1, lastExecutionMs: nowMs }) : undefined,
     updateStatus: isJob ? undefined : service.updateStatus,
   }
   return isDeepStrictEqual(next, service) ? service : next
 }
 
-/** Clients see the autoscaler's number in the spec, and send it back with an update. That is no change of the spec. */
+/**
+ * Clients see the autoscaler's number in the spec, and send it back with an update. This does not count as a change.
+ */
 export function withOwnReplicas(spec: ServiceSpec, current: Service): ServiceSpec {
   const isEcho = policiesOf(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas
   return isEcho ? { ...spec, mode: current.spec?.mode } : spec

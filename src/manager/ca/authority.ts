@@ -1,6 +1,6 @@
 /**
- * The root CA: creates itself and signs node certificates. Of a certificate request only the public key is used, after
- * its signature has been verified. All other fields come from the caller of `sign`.
+ * Creates the root CA and signs node certificates. It verifies the signature of a certificate request, and then uses
+ * only the request's public key. All other fields come from the caller of `sign`.
  */
 import 'reflect-metadata'
 import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
@@ -17,9 +17,9 @@ const SIGNING = { name: 'ECDSA', hash: 'SHA-256' } as const
 
 /** As in swarm, much longer than the lifetime of any node certificate. */
 const ROOT_LIFE_MS = 20 * 365 * 24 * 3_600_000
-/** A fixed date: a root that a leader with a wrong clock dated in the future would lock out every node. */
+/** A fixed date. Otherwise a leader with a wrong clock could date the root in the future and lock out every node. */
 const ROOT_BEGINNING = new Date('2000-01-01T00:00:00Z')
-/** Certificates are valid from an hour earlier, because the clock of a joining node may be slow. */
+/** Certificates are valid from one hour before they are issued, because the clock of a joining node may be slow. */
 const BACKDATE_MS = 3_600_000
 /** Limit for a certificate request. Those of Essaim have about 500 bytes. */
 const MAX_CSR_BYTES = 16 * 1024

@@ -22,7 +22,7 @@ const CA_PROFILE = 'CA'
 
 export interface ExternalCaOptions {
   readonly url: string
-  /** The root of the external CA's own TLS certificate, for which it also signs; '' means the swarm's root. */
+  /** The root for which this CA signs. It also verifies the CA's TLS certificate. '' means the swarm's root. */
   readonly caCertificatePem: string
 }
 

@@ -119,7 +119,7 @@ async function checkReachable(
   throw noExternalCa(which)
 }
 
-/** Has the next root signed by the old one, with the local key or by the external CA. */
+/** Signs the next root with the old one, using the local key or the external CA. */
 async function crossSigned(
   components: RootChangeComponents,
   cluster: Cluster,

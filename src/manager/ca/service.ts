@@ -40,7 +40,7 @@ export interface CaComponents {
   readonly credentials?: CredentialSource
   /** Returns the managers that a node can connect to. */
   managers(): ManagerList
-  /** Returns the node's id in the Raft group, or 0 if it is no member. */
+  /** Returns the node's id in the Raft group, or 0 if it is not a member. */
   raftIdOf?(nodeId: string): number
   /** When this manager's Raft group was recovered (`RaftSettings`). */
   readonly recoveredAtMs?: number

@@ -63,7 +63,7 @@ export interface TicketCheck {
 }
 
 /**
- * Returns the image digest that the ticket allows to fetch.
+ * Returns the digest of the image that the ticket's holder may fetch.
  *
  * @throws permission-denied `bad-ticket`, `ticket-expired`; unavailable `unknown-issuer`, because the issuer may be a
  * new manager that this node does not know yet

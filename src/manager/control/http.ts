@@ -99,7 +99,7 @@ export function routeWarnings(view: ReadView, serviceId: string): readonly strin
   return [...ofLabels, ...specWarnings(view, service)]
 }
 
-/** Returns warnings about what is wrong outside the service's own labels. */
+/** Returns warnings about routing problems other than errors in the service's labels. */
 function specWarnings(view: ReadView, service: Service): readonly string[] {
   const name = service.spec?.annotations?.name ?? ''
   if (!hasRoutes(service, view)) {

@@ -8,7 +8,7 @@ import type { ControlParts } from './parts.ts'
 import { redactAction } from './redact.ts'
 import { find, findTask } from './references.ts'
 
-/** The kinds that can be watched. ACME accounts and certificates contain keys, and cannot. */
+/** The kinds that can be watched. ACME accounts and certificates are left out, because they contain keys. */
 const KINDS: readonly ObjectKind[] = ['cluster', 'node', 'service', 'task', 'network', 'secret', 'config']
 const ACTION_KINDS = {
   create: StoreActionKind.CREATE,

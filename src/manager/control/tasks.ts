@@ -29,7 +29,7 @@ export function taskHandlers({ store }: ControlParts) {
 
 const NO_SPEC = TaskSpec.fromPartial({})
 
-/** Returns the list with each distinct spec only once, as in the store. Of the services it contains only the ids. */
+/** Returns the list with each distinct spec only once, as in the store. Tasks refer to services only by id. */
 function taskList(tasks: Iterable<Task>): TaskList {
   const places = new Map<TaskSpec, number>()
   const list = { tasks: [] as Task[], specs: [] as TaskSpec[], specOf: [] as number[] }

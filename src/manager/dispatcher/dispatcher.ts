@@ -222,7 +222,7 @@ class ManagerDispatcher implements Dispatcher {
     for (const other of this.#sessions.values()) other.send({ $case: 'managers', value: managers })
   }
 
-  /** Sends a new heartbeat period to the agents at once, because their next heartbeat may be far away. */
+  /** Sends a new heartbeat period to the agents at once, because their next heartbeat may be seconds away. */
   #retime(): void {
     const timings = this.#timingsNow()
     if (timings.heartbeatMs === this.#timings.heartbeatMs) return
@@ -486,7 +486,7 @@ class ManagerDispatcher implements Dispatcher {
     stream.send({ periodMs: Math.round(this.#timings.heartbeatMs), healthy: reason === '', reason })
   }
 
-  /** Returns why the agent should choose another manager; '' if there is no reason. */
+  /** Records a heartbeat. Returns why the agent should choose another manager; '' if there is no reason. */
   #beat(request: HeartbeatRequest, caller: PeerIdentity): string {
     const session = this.#sessions.get(request.sessionId)
     if (request.sessionId !== '' && session?.nodeId !== caller.nodeId) return 'unknown-session'

@@ -15,8 +15,8 @@ import type { CredentialSource } from '../rpc/credentials.ts'
 import { serverChannel, clientChannel, type Channel } from './channel.ts'
 import type { PeerIdentity, Dispatcher, RelayConnector } from './contract.ts'
 
-// The dispatcher as gRPC services, to be mounted on a manager's control server.
 
+/** Returns the dispatcher's gRPC services, for a manager's control server. */
 export function dispatcherServices(dispatcher: Dispatcher): readonly MountedService[] {
   return [
     mount(DispatcherService, {
@@ -41,8 +41,8 @@ function addressOf({ caller }: CallContext): string {
   return caller.kind === 'node' ? caller.address : ''
 }
 
-// Opens a follower's stream to the leader's dispatcher, with mutual TLS.
 
+/** Returns a connector that opens a follower's stream to the leader's dispatcher, with mutual TLS. */
 export function grpcRelay(
   components: { readonly credentials: CredentialSource; readonly logger: Logger },
   options: { readonly clusterId: string },

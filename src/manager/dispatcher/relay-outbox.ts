@@ -57,7 +57,7 @@ const MAX_IN_FLIGHT = 64
  * more statuses, a busy leader would receive the heartbeats of thousands of healthy nodes too late.
  */
 const MAX_STATUSES_IN_FLIGHT = 1_000
-/** A frame takes no further status beyond this size. One above gRPC's limit would break the stream again and again. */
+/** A frame takes no further status beyond this size. A frame above gRPC's limit would break every new stream. */
 const STATUS_FRAME_BYTES = 1024 * 1024
 /** A frame takes no further usage report beyond this size, so that it stays below gRPC's limit. */
 const USAGE_FRAME_BYTES = 64 * 1024

@@ -9,12 +9,13 @@ import type { NodeFeed } from './assignments/node-feed.ts'
 import type { Channel } from './channel.ts'
 import type { RelayedSession } from './relay-outbox.ts'
 
-// Splits pending changes into frames.
 
 /** A quarter of grpc-js's default message limit (4 MiB), because sizes are only estimated. */
 const FRAME_BYTES = 1_048_576
 
-/** Returns the frames. `sequence` is the number of the first one. Empty assignments result in one empty frame. */
+/**
+ * Splits changes into frames. `sequence` is the number of the first one. Empty assignments result in one empty frame.
+ */
 function cutFrames(
   changes: Iterable<AssignmentChange>,
   cut: { readonly complete: boolean; readonly sequence: number; readonly storeIndex: number },

@@ -1,4 +1,4 @@
-/** The managers' side of usage reports: which tasks the agents measure, and the leader's table of the results. */
+/** Handles usage reports on managers: decides which tasks the agents measure, and keeps the results on the leader. */
 import type { Service } from '../../../proto/gen/objects.ts'
 import { UsageReport, type MeasuredServices } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../base/clock.ts'

@@ -43,7 +43,7 @@ export class LineOrder {
   }
 
   /**
-   * Removes and returns the lines that no earlier line can precede any more.
+   * Removes and returns the lines that are ready: no task can still send an earlier one.
    * @param open tasks that may send more lines
    */
   take(open: readonly string[], nowMs: number): readonly LogLine[] {

@@ -108,11 +108,11 @@ class RoleManager extends RoundLoop {
     try {
       const execute = this.#execute[step.kind] as (step: RoleStep, signal: AbortSignal) => Promise<void>
       await execute(step, AbortSignal.any([signal, limit.signal]))
-      this.#components.logger.info({ step }, 'role of a node changed')
+      this.#components.logger.info({ step }, 'membership step completed')
       return true
     } catch (error) {
       if (!signal.aborted)
-        this.#components.logger.warn({ step, error: messageOf(error) }, 'cannot change the role of a node; retrying')
+        this.#components.logger.warn({ step, error: messageOf(error) }, 'membership step failed; retrying')
       return false
     } finally {
       timer.clear()

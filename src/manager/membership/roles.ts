@@ -2,15 +2,15 @@
  * Changes the role of a node in the store, and records demotions for the Raft port.
  *
  * A manager that has missed changes must accept a leader that it does not know as a member (Raft thesis, 4.1). Its
- * store may even list that leader as a worker. So the role in the store cannot tell a demoted manager from one that was
- * promoted again. The age of the certificate can.
+ * store may even list that leader as a worker. So the role in the store does not show whether a demoted manager was
+ * promoted again. The date of its certificate shows this.
  */
 import { IssuanceState, NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import { certificatesOf } from '../../base/certificate-chain.ts'
 import { OLD_CERTIFICATES_LEVEL } from '../../base/feature-level.ts'
 import type { WriteView } from '../store/contract.ts'
 
-/** Writes the node with another role. It is no member of the Raft group at that moment. */
+/** Writes the node with another role. The node must not be a member of the Raft group. */
 export function writeRole(view: WriteView, node: Node, role: NodeRole): void {
   const cluster = view.cluster()
   let { certificate } = node
@@ -22,7 +22,8 @@ export function writeRole(view: WriteView, node: Node, role: NodeRole): void {
     }
   } else if (cluster && Object.hasOwn(cluster.demotedNodes, node.id)) {
     view.update('cluster', withoutDemotion(cluster, node.id))
-    // The node may have missed its demotion. Managers that miss this promotion refuse the certificate that it has.
+    // The node may have missed its demotion. It needs a new certificate, because managers that miss this promotion
+    // refuse the old one.
     if (certificate?.role === NodeRole.MANAGER) certificate = { ...certificate, state: IssuanceState.RENEW }
   }
   view.update('node', { ...node, role, certificate, manager: undefined })

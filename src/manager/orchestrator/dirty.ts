@@ -23,7 +23,7 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   return !(differsInPlacementAlone(wanted, task.spec) && fits(wanted, node))
 }
 
-/** Returns true if the service has got HTTP routes after the task was given its networks, without the ingress network. */
+/** Returns true if the task is not on the ingress network, because its service got HTTP routes only later. */
 function isOutOfProxyReach(service: Service, { endpoint, status }: Task): boolean {
   if (service.endpoint?.routed !== true || endpoint?.routed === true || status?.state === TaskState.NEW) return false
   return !(endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)

@@ -35,7 +35,7 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
   )
 }
 
-/** Returns the steps that stop the tasks of a slot whose node may not have one. */
+/** Returns the steps that stop a service's tasks on a node that is no longer eligible. */
 export function leaveNode(tasks: readonly Task[], fate: 'excludes' | 'lost', nowMs: number): readonly StoreStep[] {
   return tasks
     .filter((task) => isWanted(task))

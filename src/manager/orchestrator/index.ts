@@ -4,8 +4,8 @@
  * They need no state besides the store, so a new leader can continue at any time. A slot never has two tasks that are
  * both meant to stay. A task that receives connections leaves the load balancers before it is stopped.
  *
- * They create tasks in state NEW, set `desiredState` and `draining`, and set the states REJECTED and ORPHANED. Of
- * services they write the update status, and the spec in an automatic rollback.
+ * They create tasks in state NEW, set `desiredState` and `draining`, and set the states REJECTED and ORPHANED. They
+ * also write the update status of a service, and its spec in an automatic rollback.
  *
  * Other parts change the remaining states. The allocator moves tasks from NEW to PENDING, and the scheduler from
  * PENDING to ASSIGNED. This includes tasks with the desired state READY, and tasks of global services, which have a

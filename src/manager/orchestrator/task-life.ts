@@ -1,4 +1,4 @@
-/** Questions about a task, answered from its state and desired state. */
+/** Predicates on the state of tasks and nodes. Pure. */
 import {
   NodeAvailability,
   NodeState,

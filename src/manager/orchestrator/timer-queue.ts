@@ -1,4 +1,4 @@
-/** Many deadlines with a single timer: a heap of keys, sorted by time. */
+/** Handles many deadlines with a single timer and a heap of keys. */
 import TinyQueue from 'tinyqueue'
 import type { Clock, Timer } from '../../base/clock.ts'
 

@@ -1,7 +1,7 @@
 /**
  * The interface of Raft for the store and the manager. The other files of this folder are internal.
  *
- * `createRaftNode` (node.ts) runs the node on a worker thread. `createLocalRaftNode` (driver/local.ts) runs it on the
+ * `createRaftNode` (node.ts) runs the node on a worker thread. `createLocalRaftNode` (driver/index.ts) runs it on the
  * caller's thread, for the simulator and for tests.
  */
 
@@ -104,7 +104,7 @@ export interface PeerPolicy {
 export interface RefusedNodes {
   /** Ids of the nodes that were removed from the cluster. */
   readonly removed: readonly string[]
-  /** By node id: its certificates whose validity starts at this time (ms) or earlier are from before its demotion. */
+  /** A time (ms) for each demoted node. Certificates that are valid from this time or earlier predate the demotion. */
   readonly demoted: Readonly<Record<string, number>>
 }
 
@@ -243,7 +243,7 @@ export interface RaftNode {
   onStateChange(listener: (status: RaftStatus) => void): () => void
   /** Sets renewed certificates. Open connections of members stay open. */
   setCredentials(credentials: RaftCredentials): void
-  /** Refuses connections of nodes that are no managers any more, although their certificates are still valid. */
+  /** Refuses connections of nodes that are no longer managers, although their certificates are still valid. */
   refuseNodes(nodes: RefusedNodes): void
   /** Rewrites log and snapshot with a new key. Resolves when no file on disk needs the old key. */
   rotateKey(current: Uint8Array): Promise<void>

@@ -5,13 +5,16 @@
  * limit leaves space for a service spec around them.
  */
 export const MAX_MESSAGE_BYTES = 4 * 1024 * 1024
-/** Limit for a reply to another manager or to the own node. A list of 10,000 nodes or services has about 30 MB. */
+/**
+ * Limit for a reply to another manager or to this machine's essaimd. A list of 10,000 nodes or services has about 30
+ * MB.
+ */
 export const MAX_REPLY_BYTES = 64 * 1024 * 1024
 /** A follower sends all forwarded calls of its users over one connection. */
 export const MAX_STREAMS_PER_CONNECTION = 1_000
 
 /**
- * A worker has one stream on each connection, and for a moment its successor. Each stream can hold an unfinished
+ * A worker has one stream on each connection, and two while it replaces that stream. Each stream can hold an unfinished
  * request in the manager's memory. So this limit and `MAX_CONNECTIONS_PER_NODE` leave a hostile worker 1 GiB.
  */
 export const MAX_WORKER_STREAMS = 4
@@ -55,8 +58,8 @@ export const MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS = 64
 export const KEEPALIVE_TIME_MS = 30_000
 export const KEEPALIVE_TIMEOUT_MS = 10_000
 /**
- * The same between essaimd and its manager process. The kernel reports the end of either, so this only detects a process
- * that hangs. On an overloaded machine, a healthy one can take many seconds.
+ * Time limit for a ping between essaimd and its manager process. The kernel reports when either ends, so this only
+ * detects a process that hangs. On an overloaded machine, a healthy one can take many seconds.
  */
 export const LOCAL_KEEPALIVE_TIMEOUT_MS = 30_000
 

@@ -54,7 +54,7 @@ interface WireDetail {
   readonly retryable: boolean
 }
 
-/** Converts a thrown error to a gRPC status. Of an unknown error only the message is sent. */
+/** Converts a thrown error to a gRPC status. For errors other than `EssaimError`, only the message is sent. */
 export function toGrpcStatus(thrown: unknown): StatusObject {
   const metadata = new Metadata()
   if (!(thrown instanceof EssaimError)) return { code: grpcStatus.INTERNAL, details: messageOf(thrown), metadata }

@@ -52,8 +52,8 @@ export interface Decisions {
 }
 
 /**
- * Limit of nodes in all candidate lists together, at about 40 bytes each; on larger clusters, LISTS_KEPT lists. The
- * least recently used list is removed first. Without a list, each task needs a pass over the nodes.
+ * Limit of nodes in all candidate lists together, at about 40 bytes each. Large clusters still keep LISTS_KEPT lists.
+ * The least recently used list is removed first. Without a list, each task needs a pass over the nodes.
  */
 const CANDIDATES_LIMIT = 200_000
 const LISTS_KEPT = 16
@@ -325,7 +325,7 @@ export class SchedulerCore {
     const held = known?.entry === undefined ? undefined : known
     const entry = this.#table.entry(task.nodeId)
     const generic = task.assignedGenericResources
-    // Tasks on a removed node stay booked there.
+    // Tasks on a removed node keep their reservation there.
     const sameNode = entry === undefined || held?.entry === entry
     if (held !== undefined && sameNode && held.active === active && held.generic.length === generic.length) {
       held.tentative = false

@@ -177,10 +177,8 @@ function isKind<K extends Change['kind']>(change: Change, kind: K): change is Ch
   return change.kind === kind
 }
 
-// Writes the scheduler's decisions to the store. Each one is checked again first, and dropped if the objects have
-// changed.
 
-/** Writes an assignment. Returns false if it is no longer valid. */
+/** Writes an assignment. Returns false if the task or the node has changed, so that it is no longer valid. */
 function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number): boolean {
   const task = view.get('task', assignment.taskId)
   if (task === undefined || !stillHolds(view, task, assignment)) return false

@@ -128,7 +128,9 @@ export class NodeTable {
     this.#touch(entry)
   }
 
-  /** Removes a node. Its tasks stay booked on the removed entry until they end, and its slot is not reused. */
+  /**
+   * Removes a node. Its tasks keep their reservations on the removed entry until they end, and its slot is not reused.
+   */
   removeNode(nodeId: string): void {
     const entry = this.#byId.get(nodeId)
     if (entry === undefined) return

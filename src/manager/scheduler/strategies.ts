@@ -21,8 +21,8 @@ export interface ServiceFacts {
 }
 
 /**
- * Ranks a node for the next task of a service. The lowest result wins, and between equal results the node that is known
- * longest. `tasksOfService` is the number of tasks of the service on the node.
+ * Ranks a node for the next task of a service. The lowest result wins. Between equal results, the node that the
+ * scheduler saw first wins. `tasksOfService` is the number of tasks of the service on the node.
  *
  * The scheduler keeps nodes without a task of the service and nodes with one in two sorted groups. Within a group, the
  * order must not depend on `nodesInUse`, because it changes while the groups stay sorted. Only the first nodes of both

@@ -5,7 +5,7 @@ import { MOVE_LABEL, heldVolume } from '../local-volumes.ts'
 /** A task whose node is already chosen, by the orchestrator or by the data of its volumes. */
 export interface Directed {
   readonly task: Task
-  /** When the node that refused it last changed. It is tried again after the next change. */
+  /** `changedAt` of its node when the node last refused it. The task is tried again after the node's next change. */
   stuckAt: number
 }
 

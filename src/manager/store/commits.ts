@@ -1,4 +1,4 @@
-/** Notifies the followers of commits: synchronous listeners, watches, and callers that wait for an index. */
+/** Notifies the subscribers of commits: synchronous listeners, watches, and callers that wait for an index. */
 import { resourceExhausted } from '../../base/errors.ts'
 import type { Change, Commit, ObjectKind, Watch, WatchOptions } from './contract.ts'
 import { DEFAULT_WATCH_BOUND } from './limits.ts'

@@ -11,9 +11,9 @@ export function outOfSequence(): Error {
 }
 
 /**
- * Refuses an update if the client has not seen the spec that it replaces. Managers also create new versions when they
- * record states, roles or progress, but clients lose nothing by those. So a node can be demoted during its promotion,
- * and a service updated during an update.
+ * Refuses an update if the client has not seen the spec that it replaces. Versions in which managers only recorded a
+ * state, a role or progress do not count. So a node can be demoted during its promotion, and a service can be updated
+ * during an update.
  * @param version of the object that the client read
  * @throws conflict `out-of-sequence`
  */

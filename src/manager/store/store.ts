@@ -261,9 +261,8 @@ function tooLarge(unit: string, actual: number, limit: number): Error {
   )
 }
 
-// The clock for times in the store.
 
-/** Speed of this clock while it is ahead of the machine's clock. Delays become only slightly longer. */
+/** Speed of `RecordClock` while it is ahead of the machine's clock. Delays become only slightly longer. */
 const SLOWED = 0.9
 
 /**

@@ -96,10 +96,10 @@ export class Agent {
   #programmedSequence = 0
   /** Shortest pause before the next session. */
   #restMs = 0
-  /** Shows in the session that this node is alive, until the first heartbeat is answered. */
+  /** Sends frames over the session to show that this node is alive, until the first heartbeat is answered. */
   #keepAliveTimer: Timer | undefined
   #frames: Promise<void> = Promise.resolve()
-  /** Set while the leader does not hear this node. */
+  /** Set while this node's heartbeats do not reach the leader. */
   #trouble: { readonly text: string; readonly sinceMs: number } | undefined
 
   constructor(components: AgentComponents, worker: AgentWorker, managers: readonly ManagerAddress[]) {
@@ -147,7 +147,7 @@ export class Agent {
     return this.#session?.sessionId ?? ''
   }
 
-  /** Why the leader has not heard this node for some seconds. '' if it has. */
+  /** Why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
   get trouble(): string {
     const { text = '', sinceMs = 0 } = this.#trouble ?? {}
     return this.#components.clock.monotonicMs() - sinceMs < BRIEF_TROUBLE_MS ? '' : text
@@ -178,7 +178,7 @@ export class Agent {
     this.#session?.send({ $case: 'usage', value: report })
   }
 
-  /** Opens no new session for this time. The current one continues. */
+  /** Delays the next session by this time. The current one continues. */
   rest(forMs: number): void {
     this.#restMs = forMs
   }

@@ -12,7 +12,8 @@ import { sharedMainLoop, type SharedMainLoop } from './main-loop.ts'
 export type HeartbeatCommand = { readonly kind: 'follow'; readonly target: HeartbeatTarget } | { readonly kind: 'stop' }
 
 /**
- * Niceness of this thread alone. Otherwise its heartbeats would be late while unpacking an image uses all processors.
+ * Niceness of this thread only. With normal priority, heartbeats would be late while the unpacking of an image uses all
+ * processors.
  */
 const NICENESS = -10
 

@@ -24,8 +24,8 @@ export interface Heartbeats {
 }
 
 /**
- * Runs heartbeats on their own thread. If the thread ends, it is reported as lost, and the next session starts a new
- * one.
+ * Runs heartbeats on their own thread. If the thread ends, the heartbeats are reported as lost, and the next session
+ * starts a new one.
  */
 export function threadedHeartbeats(
   components: { readonly clock: Clock; readonly logger: Logger },

@@ -337,7 +337,7 @@ class ContainerController {
     const container = await this.#inspectBriefly()
     if (container === undefined && !hadOne) return undefined
     const { Id: id } = container ?? (await this.#existing())
-    // The engine treats the log of a stopped container as complete. So a follower waits until the container has
+    // The engine treats the log of a stopped container as complete. So `logs --follow` waits until the container has
     // started, or will not start.
     if (
       follow &&

@@ -189,7 +189,7 @@ function resourceConfig(task: Task): Sent<HostConfig> {
     NanoCpus: limits?.nanoCpus ?? 0,
     MemoryReservation: reservations?.memoryBytes ?? 0,
     ...((limits?.pids ?? 0) === 0 ? {} : { PidsLimit: limits?.pids ?? 0 }),
-    // The API adds memory and swap. -1 means no limit.
+    // `MemorySwap` is the sum of memory and swap. -1 means no limit.
     ...(swapBytes === undefined ? {} : { MemorySwap: swapBytes < 0 ? -1 : memory + swapBytes }),
     ...(memorySwappiness === undefined ? {} : { MemorySwappiness: memorySwappiness }),
     Ulimits: spec.ulimits.map((limit) => ({ Name: limit.name, Soft: limit.soft, Hard: limit.hard })),
@@ -310,7 +310,7 @@ function engineNetwork(networkId: string, networks: TaskNetworks): string {
 }
 
 /**
- * Returns the network that provides the default route: the first one of the user, or else the ingress network, or else
+ * Returns the network that provides the default route: the user's first network, or else the ingress network, or else
  * the default bridge.
  */
 function networkMode(task: Task, networks: TaskNetworks): string {

@@ -31,7 +31,7 @@ export class NetworkSync {
   #programmedSequence = 0
 
   /**
-   * @param firstGeneration higher than all generations that an earlier driver used with this data plane
+   * @param firstGeneration higher than all generations that an earlier worker used with this data plane
    * @param onProgrammed receives the newest sequence of this session whose state the kernel has
    * @param onSilentChanged called when `silentNodes` has changed
    */
@@ -71,8 +71,9 @@ export class NetworkSync {
   }
 
   /**
-   * Applies assignments. @param changed false if the frame has no network changes; it then counts as programmed
-   * together with the state before it
+   * Applies assignments.
+   *
+   * @param changed false if the frame has no network changes; it then counts as programmed with the state before it
    */
   apply(items: AssignedItems, facts: NodeNetworkFacts, sequence: number, changed: boolean): void {
     if (changed) {

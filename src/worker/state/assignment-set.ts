@@ -28,7 +28,7 @@ export interface AssignedItems {
   readonly endpoints: ReadonlyMap<string, TaskEndpoint>
   /** By image digest. Never stored on the disk. */
   readonly tickets: ReadonlyMap<string, string>
-  /** Has one entry while the HTTP ingress is enabled. The other HTTP items are never stored on the disk. */
+  /** Has one entry while the HTTP ingress is enabled. This is the only HTTP item that is stored on the disk. */
   readonly httpListeners: ReadonlyMap<string, HttpListeners>
   readonly httpServices: ReadonlyMap<string, HttpService>
   readonly httpCertificates: ReadonlyMap<string, HttpCertificate>

@@ -4,7 +4,7 @@
  */
 import type { TaskController, TaskLogEntry } from '../executor/contract.ts'
 
-/** Tracks for which of these tasks the data plane is ready. */
+/** Tracks which of these tasks have their network in the kernel. */
 export class AttachmentTasks {
   readonly #ready = new Set<string>()
   readonly #waiting = new Map<string, () => void>()

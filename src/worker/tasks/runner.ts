@@ -34,7 +34,9 @@ export class TaskRunner {
   readonly #components: RunnerComponents
   readonly #controller: TaskController
   readonly #closed = new AbortController()
-  /** Aborted when the worker stops. It does not wait for a task's grace period: the next worker stops the task. */
+  /**
+   * Aborted when the worker stops. The worker does not wait for a task's grace period: the next process stops the task.
+   */
   readonly #abandoned = new AbortController()
   #task: Task
   #status: TaskStatus

@@ -19,7 +19,7 @@ import { pinnedDigest, rootDigest } from '../tokens.ts'
 
 /** Time limit for each manager. */
 const CALL_TIMEOUT_MS = 10_000
-/** Certificates are valid from an hour earlier. Half of that remains for clocks that drift later. */
+/** Certificates are valid from one hour before they are issued. This limit leaves half of that for later drift. */
 const MAX_CLOCK_DIFFERENCE_MS = 30 * 60_000
 
 export interface IssuedIdentity extends NodeIdentity {

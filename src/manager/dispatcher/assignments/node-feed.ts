@@ -178,8 +178,8 @@ export class NodeFeed {
   }
 
   /**
-   * Counts a reason to know the node: each network with an endpoint on it is one. The ingress network is not counted,
-   * because it includes all nodes.
+   * Adds a reference to a peer, and sends the peer at the first one. Each shared network is a reference, except the
+   * ingress network, which includes all nodes.
    */
   acquirePeer(nodeId: string): void {
     const before = this.#peers.get(nodeId) ?? 0

@@ -91,7 +91,7 @@ export class Liveness {
   }
 
   /**
-   * Records the first session of a node that was absent. Its heartbeat process must still start and connect, which
+   * Records the first session of a node that was absent. Its heartbeat thread must still start and connect, which
    * takes seconds on an overloaded machine. So the first heartbeat has the longer time limit that applies to many
    * silent nodes.
    */
@@ -115,8 +115,8 @@ export class Liveness {
   }
 
   /**
-   * Excludes a time in which the node could not be heard through no fault of its own. Earlier silence still counts, so
-   * that a manager with repeated pauses does not keep a failed node alive.
+   * Does not count a time in which the node's manager was paused and could not forward heartbeats. Earlier silence
+   * still counts, so that a manager with repeated pauses does not keep a failed node alive.
    */
   extendDeadline(nodeId: string, forMs: number): void {
     const node = this.#nodes.get(nodeId)
@@ -126,7 +126,7 @@ export class Liveness {
   }
 
   /**
-   * Returns true if the node's last message was recent at the given time, so that its later silence means nothing yet.
+   * Returns true if the node had sent a message shortly before `atMs`.
    */
   heardBefore(nodeId: string, atMs: number): boolean {
     const node = this.#nodes.get(nodeId)

@@ -101,7 +101,10 @@ export class WriteQueue {
     if (this.#statuses.length > 0 || this.#nodes.size > 0) this.#arm(retryMs)
   }
 
-  /** Splits what is too large for one transaction. Drops a report that is too large alone: it would block all others. */
+  /**
+   * Commits the reports, in parts if they exceed a transaction. Drops a single report that is too large, because it
+   * would block all others.
+   */
   async #commitInParts(
     statuses: readonly StatusItem[],
     nodes: readonly (readonly [string, NodeWrite])[],
@@ -112,7 +115,7 @@ export class WriteQueue {
       if (!hasCode(error, 'transaction-too-large')) throw error
       if (statuses.length + nodes.length <= 1) {
         const nodeId = statuses[0]?.nodeId ?? nodes[0]?.[0]
-        this.#components.logger.warn({ nodeId }, 'a report is too large for the store: dropped')
+        this.#components.logger.warn({ nodeId }, 'dropping a report that is too large for the store')
         return
       }
       const [statusCut, nodeCut] = [Math.floor(statuses.length / 2), Math.ceil(nodes.length / 2)]

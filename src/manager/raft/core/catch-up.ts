@@ -20,7 +20,7 @@ export class CatchUp {
     return this.#needed
   }
 
-  /** Starts the recovery, unless it is under way. */
+  /** Starts the recovery, unless it is in progress. */
   begin(): void {
     if (this.#needed) return
     this.#needed = true

@@ -1,6 +1,6 @@
 /**
- * One member of the group: its state, its inputs (`tick`, `step`, `propose` …) and its output (`ready`), then what it does
- * in an election, as a follower and as a leader. index.ts lists the caller's duties.
+ * The Raft algorithm for one member. The class holds its state, its inputs (such as `tick` and `step`) and its output
+ * (`ready`). The functions after it handle elections, followers and leaders. index.ts lists the caller's duties.
  *
  * The file is long because it is one state machine: each role ends by becoming another.
  */
@@ -245,7 +245,7 @@ export class RaftCore {
     progress.probeSent = true
   }
 
-  /** Leader only: returns the voter with the most complete log, among those that answer. If none answers, among all. */
+  /** Leader only: returns the voter with the most complete log. Voters that answer are preferred. */
   bestSuccessor(): number | undefined {
     const candidates = [...this.progress].filter(([raftId]) => raftId !== this.id && this.voters.includes(raftId))
     const answering = candidates.filter(([, { unanswered }]) => unanswered <= MAX_UNANSWERED)
@@ -444,7 +444,7 @@ function tickElection(core: RaftCore): void {
   }
   if (core.electionElapsed >= core.electionTimeout) {
     core.electionElapsed = 0
-    // Also a member that cannot start an election now knows that it has no leader.
+    // Forget the leader even if this member cannot start an election.
     if (core.role === 'follower') core.leader = 0
     campaign(core, 'pre-vote')
   }

@@ -49,11 +49,11 @@
  *    when a snapshot message was sent or failed, and `compact` when a snapshot of this member is on disk.
  *
  * A candidate asks for votes while its own vote is still being written. If it crashes then, it must not receive the
- * answers after its restart, because its log may have lost entries. So connections end with the process, and nothing
- * that waited for one connection is sent over the next.
+ * answers after its restart, because its log may have lost entries. So connections end with the process, and messages
+ * queued for one connection are never sent over the next.
  *
- * Call `implausible` before stepping in a message from another member, and drop what it rejects. Step in a `snapshot`
- * message only when the snapshot's bytes are on the receiver's disk.
+ * Check each message of another member with `implausible`, and drop it if it is rejected. Pass a `snapshot` message to
+ * `step` only when the snapshot's bytes are on the receiver's disk.
  */
 export { RaftCore, type Proposed } from './core.ts'
 export {

@@ -26,8 +26,8 @@ export type DriverSettings = Pick<RaftSettings, 'self' | 'start' | 'keys' | 'tim
 /** Time between ticks while this is the only member and the leader. */
 export const ALONE_TICK_MS = 500
 /**
- * How long a new commit index waits to be sent together with entries. Short enough for followers not to notice, and
- * longer than the pause between the proposals of a busy client.
+ * How long a new commit index waits for entries with which it can be sent. Short enough for followers not to notice,
+ * and longer than the pause between the proposals of a busy client.
  */
 export const ANNOUNCE_COMMIT_MS = 5
 const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 100, electionMs: 600 }

@@ -20,7 +20,9 @@ export class Peers {
   /** The address that each peer reported, by Raft id. The leader replicates changes. */
   readonly #heardFrom = new Map<number, Member>()
   readonly #lastHeardMs = new Map<number, number>()
-  /** Admitted senders outside the configuration. A member that missed their joining must be able to answer them. */
+  /**
+   * Admitted senders outside the configuration. They may have joined while this member was offline, and need answers.
+   */
   readonly #temporaryPeers = new Map<number, Member>()
   #silentTicks = 0
   #leaderlessTicks = 0
@@ -50,7 +52,7 @@ export class Peers {
     return configuration.length > 0 ? configuration.map(memberFrom) : this.first
   }
 
-  /** Returns what a member has said about itself. Another node may have claimed its id before it was assigned. */
+  /** Returns the address that a member reported. Ignores reports of another node that used its id earlier. */
   #reported({ raftId, nodeId }: Member): Member | undefined {
     const heard = this.#heardFrom.get(raftId)
     return heard?.nodeId === nodeId ? heard : undefined
@@ -58,8 +60,8 @@ export class Peers {
 
   /**
    * Returns whether messages of this sender reach the core. Raft follows any leader with a higher term, but a demoted
-   * manager still has a valid certificate. So a sender outside the configuration is heard only after a long time
-   * without a leader: this member may then have missed the sender's joining (thesis 4.1).
+   * manager still has a valid certificate. So a sender outside the configuration is admitted only after a long time
+   * without a leader: the sender may have joined while this member was offline (thesis 4.1).
    */
   admits(raftId: number): boolean {
     const { core } = this.#host
@@ -142,13 +144,13 @@ export class Peers {
   }
 
   /**
-   * Lets a member without a vote find out that it was removed while it was away. It never asks for votes, so no other
-   * member would notice it. Instead it sends an unrequested heartbeat response. That changes nothing, but a leader that
-   * does not know the sender answers that it is removed. The member's own configuration cannot tell: after a start from
-   * a snapshot it may lack this member because the snapshot is older than its joining.
+   * Finds out whether this member was removed while it was offline. Runs only while it has no leader.
    *
-   * A voter asks the other voters it knows for their votes. It sends this message only to learners, because one of them
-   * may be the leader by now.
+   * A removed voter asks for votes, and is then told of its removal. A learner never asks, so it sends an unrequested
+   * heartbeat response instead. That changes no state, but a leader that does not know the sender replies "removed".
+   * A voter sends this message only to learners, because one of them may be the leader by now.
+   *
+   * The member's own configuration is no proof: it may come from a snapshot that was taken before the member joined.
    */
   #askWhetherRemoved(): void {
     const { core, components } = this.#host
@@ -182,7 +184,9 @@ export class Peers {
 
 const FIRST_TERM = 1
 
-/** Election time-outs without a leader until non-members are heard. A majority elects a leader within two or three. */
+/**
+ * Election time-outs without a leader until non-members are admitted. A majority elects a leader within two or three.
+ */
 const NON_MEMBER_ELECTIONS = 5
 
 /**

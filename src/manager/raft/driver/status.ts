@@ -46,8 +46,8 @@ export function statusOf(
 }
 
 /**
- * Detects changes that listeners must hear about. It runs after each round, so it allocates no objects unless something
- * changed.
+ * Detects changes that must be reported to the listeners. It runs after each round, so it allocates no objects unless
+ * something changed.
  */
 export class Watcher {
   #core: Pick<RaftCore, 'role' | 'term' | 'leader' | 'configuration' | 'diskFull'> | undefined

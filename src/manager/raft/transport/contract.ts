@@ -53,6 +53,6 @@ export interface Transport {
   notifyRemoved(raftId: number): void
   isReachable(raftId: number): boolean
   setCredentials(credentials: RaftCredentials): void
-  /** Closes the connections of these nodes and accepts no new ones. Tells the removed ones that they are no members. */
+  /** Closes the connections of these nodes and accepts no new ones. Tells removed nodes about their removal. */
   refuseNodes(nodes: RefusedNodes): void
 }

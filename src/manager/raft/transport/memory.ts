@@ -96,7 +96,7 @@ class MemoryTransport implements Transport {
   }
 
   refuseNodes(): void {
-    // Nobody here has a certificate.
+    // Members in one process have no certificates.
   }
 
   send(messages: readonly Message[]): void {

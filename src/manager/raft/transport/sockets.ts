@@ -46,7 +46,7 @@ export function certificateOf(socket: RaftSocket): X509Certificate | undefined {
   return socket instanceof tls.TLSSocket && !socket.destroyed ? socket.getPeerX509Certificate() : undefined
 }
 
-/** Returns whether the peer is one of these nodes. Its certificate decides, whatever the peer says. */
+/** Returns whether the peer was removed or demoted. Uses only its certificate, not its hello message. */
 export function standingOf(socket: RaftSocket, { removed, demoted }: RefusedNodes): 'removed' | 'demoted' | undefined {
   const certificate = certificateOf(socket)
   const nodeId = /^CN=(.*)$/m.exec(certificate?.subject ?? '')?.[1]

@@ -106,8 +106,9 @@ class TcpTransport implements Transport {
   }
 
   /**
-   * Closes connections with a certificate of another root, whose key may be in foreign hands. Those of members stay,
-   * because a broken connection can cause an election. No impostor keeps their place: the member would replace it.
+   * Closes connections with a certificate of another root, whose key may be stolen. Connections of members stay open,
+   * because a broken one can cause an election. An impostor cannot keep such a connection: the real member's next
+   * connection replaces it.
    */
   #closeOutside(roots: readonly X509Certificate[]): void {
     const ofMembers = [...this.#incoming].flatMap(([raftId, { socket }]) => (this.#links.has(raftId) ? [socket] : []))
@@ -320,7 +321,7 @@ class TcpTransport implements Transport {
     return self && this.#hasWrongNodeId(self) ? `member ${claimed} is another node` : undefined
   }
 
-  /** Checked for all that a peer sends, because its member id may be assigned to another node after the greeting. */
+  /** Checked for every message, because the peer's member id may be assigned to another node after its hello. */
   #hasWrongNodeId({ raftId, nodeId }: Member): boolean {
     return this.#credentials !== undefined && (this.#links.get(raftId)?.peer.nodeId ?? nodeId) !== nodeId
   }
@@ -381,7 +382,7 @@ class TcpTransport implements Transport {
   }
 }
 
-/** Tells a manager that it is no member any more, and closes. Does not wait until the manager closes, too. */
+/** Tells a manager that it was removed, and closes the connection without waiting for that manager. */
 function endAsRemoved(socket: RaftSocket): void {
   socket.end(framed(RaftFrame.encode({ messages: [], removed: true }).finish()))
   socket.destroySoon()
