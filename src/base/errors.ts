@@ -27,7 +27,7 @@ export type ErrorClass =
 
 export interface ErrorDetail {
   readonly class: ErrorClass
-  /** Stable and specific, such as `service-not-found` or `vxlan-port-taken`. */
+  /** Stable and specific, such as `node-not-found` or `port-in-use`. */
   readonly code: string
   readonly message: string
   /** Facts for logs and tests. They never contain secrets. */

@@ -1,6 +1,5 @@
 /**
- * Structured logs through pino, written to standard error. Each line is one JSON object. A caller can pass a
- * destination that converts the lines to another format.
+ * Structured logs through pino, written to standard error. Each line is one JSON object.
  */
 import { pino, stdSerializers, type DestinationStream } from 'pino'
 

@@ -7,7 +7,7 @@ export interface Random {
   bytes(count: number): Uint8Array
 }
 
-/** Returns a small reproducible generator (mulberry32), for simulations and jitter. Do not use it for keys. */
+/** Returns a small reproducible generator (mulberry32), for simulations and tests. Do not use it for keys. */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0
   const next = (): number => {

@@ -253,7 +253,7 @@ function monitorMs(config: UpdateConfig): number {
   return config.monitorNs === undefined ? DEFAULT_MONITOR_MS : nsToMs(config.monitorNs)
 }
 
-export function earliest(first: number | undefined, second: number | undefined): number | undefined {
+function earliest(first: number | undefined, second: number | undefined): number | undefined {
   return first === undefined ? second : second === undefined ? first : Math.min(first, second)
 }
 

@@ -178,7 +178,7 @@ export interface RaftEvents {
  * - `proposal-too-large` (facts: `bytes`, `limit`)
  * - `lost-leadership`: the outcome is unknown
  * - `no-quorum`: no majority answered in time; the outcome of a proposal is unknown
- * - `membership-change-pending`, `member-exists`, `member-unknown`, `learner-behind`, `last-member`, `member-removed`
+ * - `membership-change-pending`, `member-exists`, `member-unknown`, `learner-behind`, `last-member`
  * - `raft-stopped`, `disk-full`
  */
 export interface RaftNode {

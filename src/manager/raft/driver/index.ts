@@ -16,8 +16,7 @@ export { localApplier, type Applier } from './applier.ts'
 export { MAX_PROPOSAL_BYTES, type DriverComponents, type DriverSettings } from './options.ts'
 
 /**
- * Creates a node on the caller's thread from the given components. Used by simulations, by tests and by the Raft
- * thread.
+ * Creates a node on the caller's thread from the given components. Used by simulations and tests.
  */
 export function createLocalRaftNode(
   settings: DriverSettings,
