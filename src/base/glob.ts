@@ -132,13 +132,13 @@ const isNoSlash = (character: string): boolean => character !== '/'
 const FORK: GlobToken = { matches: () => false, repeats: false, free: [1, 3] }
 
 function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOptions): GlobToken[] {
-  const isSign = slashes ? isAny : isNoSlash
+  const matchesWildcard = slashes ? isAny : isNoSlash
   // Several `**/` in a row match the same as one, but would take longer.
   const text = folders ? pattern.replaceAll(/(?:\*\*\/)+/g, '**/') : pattern
   return [...text.matchAll(TOKENS)].flatMap(([token, above, escaped, negation = '', set]): readonly GlobToken[] => {
-    if (above !== undefined) return folders ? [FORK, many(isAny), one(isSlash)] : [many(isSign), one(isSlash)]
-    if (token.startsWith('*')) return [many(folders && token.length > 1 ? isAny : isSign)]
-    if (token === '?') return [one(isSign)]
+    if (above !== undefined) return folders ? [FORK, many(isAny), one(isSlash)] : [many(matchesWildcard), one(isSlash)]
+    if (token.startsWith('*')) return [many(folders && token.length > 1 ? isAny : matchesWildcard)]
+    if (token === '?') return [one(matchesWildcard)]
     if (set !== undefined) return [one(setOf(set, negation, folders))]
     return [one((character) => character === (escaped ?? token))]
   })

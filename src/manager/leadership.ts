@@ -38,7 +38,6 @@ function onKeyChange(
   })
 }
 
-
 /** Starts the loops in order when this manager becomes the leader. Stops them in reverse order when that ends. */
 export class LeaderLoops {
   readonly #loops: readonly LeaderLoop[]

@@ -46,7 +46,6 @@ import {
 } from './rpc/index.ts'
 import type { NodeRoleName } from './rpc/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
-import { stateMachineOf } from './state-machine.ts'
 import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
 
 export interface ManagerComponents {
@@ -294,7 +293,7 @@ class ComposedManager implements Manager {
     try {
       await this.#seed()
       await this.#demoteOthers()
-      await this.#introduce()
+      await this.#writeFirstNode()
     } catch (error) {
       // The leadership was lost. The next leader writes the objects, or this one when it leads again.
       this.#components.logger.warn({ error: messageOf(error) }, 'cannot write the initial cluster objects')
@@ -312,7 +311,7 @@ class ComposedManager implements Manager {
     })
   }
 
-  async #introduce(): Promise<void> {
+  async #writeFirstNode(): Promise<void> {
     const { firstNode } = this.#options
     if (!firstNode || this.store.view((view) => view.get('node', firstNode.id))) return
     await this.store.update((view) => {
@@ -357,4 +356,16 @@ function writeAsUnknownWorker(view: WriteView, node: Node): void {
   }
   if (node.spec?.desiredRole !== NodeRole.MANAGER) view.update('node', { ...node, status })
   else writeRole(view, { ...node, status, spec: { ...node.spec, desiredRole: NodeRole.WORKER } }, NodeRole.WORKER)
+}
+
+/** Adapts the store to Raft's state machine interface. */
+export function stateMachineOf(store: Store): StateMachine {
+  return {
+    apply(entries) {
+      for (const { index, data } of entries) store.apply(index, data)
+    },
+    // The state is captured in this call. Its chunks are read while later entries are applied.
+    snapshot: () => Promise.resolve(store.snapshot().chunks),
+    restore: (chunks, index) => store.restore(index, chunks),
+  }
 }

@@ -27,13 +27,14 @@ export function droppingTables(ruleset: string, hook: Hook): readonly string[] {
       .split(/^\tchain /m)
       .some(
         (chain) =>
-          chain.includes(`hook ${hook} `) && ((chain.includes('policy drop;') && !isOpened) || LAST_WORD.test(chain)),
+          chain.includes(`hook ${hook} `) &&
+          ((chain.includes('policy drop;') && !isOpened) || UNCONDITIONAL_DROP.test(chain)),
       )
     return drops && !(hook === 'input' && NODE_PORTS.every((port) => acceptsPort(text, port))) ? [table] : []
   })
 }
 
-const LAST_WORD = /^\t\t(?:counter packets \d+ bytes \d+ )?(?:drop|reject\b.*)$/m
+const UNCONDITIONAL_DROP = /^\t\t(?:counter packets \d+ bytes \d+ )?(?:drop|reject\b.*)$/m
 
 /** Returns whether a rule accepts packets to the port. Does not check from which addresses. */
 const acceptsPort = (table: string, port: string): boolean =>
@@ -41,7 +42,7 @@ const acceptsPort = (table: string, port: string): boolean =>
 
 /** @param legacy output of `iptables-legacy -S`, or '' when it has no table */
 export function judgeFirewall(ruleset: string, legacy: string): Judgement {
-  const who = (hook: Hook): readonly string[] => {
+  const droppersAt = (hook: Hook): readonly string[] => {
     const tables = droppingTables(ruleset, hook).map((table) => `nftables table ${table}`)
     const accepts =
       hook === 'forward' ||
@@ -50,7 +51,7 @@ export function judgeFirewall(ruleset: string, legacy: string): Judgement {
       ? [...tables, 'the legacy iptables filter table']
       : tables
   }
-  const [forward, input] = [who('forward'), who('input')]
+  const [forward, input] = [droppersAt('forward'), droppersAt('input')]
   if (forward.length + input.length === 0) return fit('allows packets between nodes and forwarded packets')
   const details = [
     ...(forward.length > 0 ? [`${forward.join(' and ')} drops forwarded packets`] : []),

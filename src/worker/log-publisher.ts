@@ -54,8 +54,8 @@ export class LogPublisher {
     const abort = this.#subscriptions.get(id) ?? new AbortController()
     this.#subscriptions.set(id, abort)
     for (const taskId of subscription.taskIds) {
-      const gathered = new Gatherer(this.#clock, id, send)
-      void this.#follow(taskId, options, gathered, abort.signal)
+      const batcher = new LineBatcher(this.#clock, id, send)
+      void this.#follow(taskId, options, batcher, abort.signal)
     }
   }
 
@@ -67,7 +67,7 @@ export class LogPublisher {
   async #follow(
     taskId: string,
     options: NonNullable<LogSubscription['options']>,
-    out: Gatherer,
+    out: LineBatcher,
     signal: AbortSignal,
   ): Promise<void> {
     const source = this.#source(taskId)
@@ -100,7 +100,7 @@ function emptyBatch(subscriptionId: string): LogBatch {
 }
 
 /** Collects the lines of one task into batches. */
-class Gatherer {
+class LineBatcher {
   readonly #clock: Clock
   readonly #id: string
   readonly #send: Send

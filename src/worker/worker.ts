@@ -15,9 +15,8 @@ import { StatusReporter } from './agent/reporter.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { Executor } from './executor/contract.ts'
 import { LogPublisher } from './log-publisher.ts'
-import { httpAssignment, wakesService } from './network/http-assignment.ts'
+import { httpAssignment, wakesService, type NodeNetworkFacts } from './network/cluster-state.ts'
 import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
-import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import type { AgentDatabase } from './state/level-database.ts'
 import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
@@ -102,7 +101,7 @@ export interface NodeWorker extends Startable {
   /** Ends the session and opens another one with the current credentials. */
   reconnect(reason: string): void
   /** Delays the next session by this time. The current one continues. */
-  rest(forMs: number): void
+  delayNextSession(forMs: number): void
   /** Returns the tasks of containers that users started on a network of the cluster. */
   attachments(): readonly { readonly taskId: string; readonly containerId: string }[]
   /** Resolves when such a task has arrived and the kernel has its network. */
@@ -257,7 +256,7 @@ class TaskWorker implements NodeWorker {
         managersChanged: (managers) => this.#managersChanged(managers),
         measure: (serviceIds) => this.#usage.measure(serviceIds),
         logsWanted: (subscription, send) => this.#logs.subscribe(subscription, send),
-        ledChanged: (led) => this.#network.setLed(led),
+        leaderChanged: (hasLeader) => this.#network.setHasLeader(hasLeader),
         sessionEnded: () => this.#logs.cancelAll(),
         sessionFailed: (error, lastedMs) => this.#components.sessionFailed?.(error, lastedMs),
       },
@@ -311,8 +310,8 @@ class TaskWorker implements NodeWorker {
     this.#agent?.reconnect(reason)
   }
 
-  rest(forMs: number): void {
-    this.#agent?.rest(forMs)
+  delayNextSession(forMs: number): void {
+    this.#agent?.delayNextSession(forMs)
   }
 
   attachments(): readonly { readonly taskId: string; readonly containerId: string }[] {

@@ -201,7 +201,7 @@ export class ClusterWorker {
     this.#replacedAtMs = []
     logger.warn({ nodeId }, 'another machine has the identity of this node')
     this.#duplicateUntilMs = nowMs + DUPLICATE_PAUSE_MS
-    this.#worker?.rest(DUPLICATE_PAUSE_MS)
+    this.#worker?.delayNextSession(DUPLICATE_PAUSE_MS)
   }
 
   #create(identity: SwarmIdentity): NodeWorker {

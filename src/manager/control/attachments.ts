@@ -57,7 +57,7 @@ export function createAttachmentHandlers({
         timeout.abort(deadlineExceeded('attach-timeout', 'timed out waiting for an address on the network')),
       )
       try {
-        return await addressed(store, id, AbortSignal.any([call.signal, timeout.signal]))
+        return await untilAddressed(store, id, AbortSignal.any([call.signal, timeout.signal]))
       } catch (error) {
         await store.update((view) => {
           if (view.get('task', id) !== undefined) view.remove('task', id)
@@ -131,7 +131,7 @@ function attachment(id: string, nodeId: string, request: AttachNetworkRequest, n
   })
 }
 
-function addressed(store: Store, id: string, signal: AbortSignal): Promise<Task> {
+function untilAddressed(store: Store, id: string, signal: AbortSignal): Promise<Task> {
   return new Promise((resolve, reject) => {
     const check = (): void => {
       const task = store.view((view) => view.get('task', id))

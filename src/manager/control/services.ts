@@ -73,7 +73,7 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
       const { id, warnings } = await store.update((view) => {
         const service = find(view, 'service', request.reference)
         requireSpecSeen(service.meta, request.version)
-        const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : respecified(view, service, request)
+        const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : withNewSpec(view, service, request)
         requireIngress(view, next)
         checkHttpPorts(view, next)
         const warnings = request.rollback ? [] : [...checkLabels(view, next), ...ignoredReplicas(service, next)]
@@ -169,7 +169,7 @@ function requireIngress(view: ReadView, service: Service): void {
   }
 }
 
-function respecified(view: ReadView, service: Service, request: UpdateServiceRequest): Service {
+function withNewSpec(view: ReadView, service: Service, request: UpdateServiceRequest): Service {
   validateServiceSpec(request.spec)
   const spec = withRegistryAuth(
     withOwnReplicas(acceptSpec(view, request.spec, service.id), service),

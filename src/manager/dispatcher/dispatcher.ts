@@ -57,8 +57,8 @@ const SILENT_PERIODS = 5
  * Pause per sent frame, in which further changes are collected. A frame costs the manager about 0.1 ms. When thousands
  * of tasks start, a node then receives several at once, and frames take at most a third of the CPU time.
  */
-const REST_PER_SESSION_MS = 0.25
-const LONGEST_REST_MS = 250
+const PAUSE_PER_FRAME_MS = 0.25
+const LONGEST_PAUSE_MS = 250
 /** Interval of the search for sessions without heartbeats. */
 const SILENT_CHECK_MS = 500
 
@@ -94,7 +94,7 @@ class ManagerDispatcher implements Dispatcher {
   /** While a flush is scheduled: all changes up to this store index were sent. */
   #sentIndex = 0
   /** Changes of assignments are collected until this time. */
-  #restUntilMs = 0
+  #pauseUntilMs = 0
   #timer: Timer | undefined
   #unsubscribe: (() => void)[] = []
   #abort = new AbortController()
@@ -253,7 +253,7 @@ class ManagerDispatcher implements Dispatcher {
     const { store, clock } = this.#components
     this.#sentIndex = store.view((view) => view.index) - 1
     this.#flushTimer = clock.after(
-      Math.max(this.#options.assignmentMergeMs, this.#restUntilMs - clock.monotonicMs()),
+      Math.max(this.#options.assignmentMergeMs, this.#pauseUntilMs - clock.monotonicMs()),
       () => this.#flush(),
     )
   }
@@ -264,7 +264,7 @@ class ManagerDispatcher implements Dispatcher {
     const storeIndex = store.view((view) => view.index)
     const feeds = this.#board?.flush() ?? []
     for (const feed of feeds) this.#byNode.get(feed.nodeId)?.flush(storeIndex, false)
-    this.#restUntilMs = clock.monotonicMs() + Math.min(feeds.length * REST_PER_SESSION_MS, LONGEST_REST_MS)
+    this.#pauseUntilMs = clock.monotonicMs() + Math.min(feeds.length * PAUSE_PER_FRAME_MS, LONGEST_PAUSE_MS)
     this.#outbox.programmedChanged()
   }
 

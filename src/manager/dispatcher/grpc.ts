@@ -15,7 +15,6 @@ import type { CredentialSource } from '../rpc/credentials.ts'
 import { serverChannel, clientChannel, type Channel } from './channel.ts'
 import type { PeerIdentity, Dispatcher, RelayConnector } from './contract.ts'
 
-
 /** Returns the dispatcher's gRPC services, for a manager's control server. */
 export function dispatcherServices(dispatcher: Dispatcher): readonly MountedService[] {
   return [
@@ -40,7 +39,6 @@ function nodeCaller({ caller, forwardedBy }: CallContext): PeerIdentity {
 function addressOf({ caller }: CallContext): string {
   return caller.kind === 'node' ? caller.address : ''
 }
-
 
 /** Returns a connector that opens a follower's stream to the leader's dispatcher, with mutual TLS. */
 export function grpcRelay(

@@ -9,7 +9,6 @@ import type { NodeFeed } from './assignments/node-feed.ts'
 import type { Channel } from './channel.ts'
 import type { RelayedSession } from './relay-outbox.ts'
 
-
 /** A quarter of grpc-js's default message limit (4 MiB), because sizes are only estimated. */
 const FRAME_BYTES = 1_048_576
 

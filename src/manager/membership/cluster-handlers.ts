@@ -18,7 +18,7 @@ const MIN_HEARTBEAT_NS = 100e6
 /** With a longer period, the failure of a node would be detected much too late. */
 const MAX_HEARTBEAT_NS = 3_600e9
 
-export interface ClusterVerbComponents {
+export interface ClusterHandlerComponents {
   readonly store: Store
   readonly random: Random
   readonly clock: Clock
@@ -28,7 +28,7 @@ export interface ClusterVerbComponents {
 
 export type ClusterHandlers = Pick<Handlers<typeof ControlService>, 'getCluster' | 'updateCluster'>
 
-export function createClusterHandlers(components: ClusterVerbComponents): ClusterHandlers {
+export function createClusterHandlers(components: ClusterHandlerComponents): ClusterHandlers {
   const { store, random, clock, credentials } = components
   const roots = { random, nowMs: () => clock.wallMs(), ...(credentials ? { credentials } : {}) }
   return {

@@ -46,7 +46,7 @@ async function join(components: JoinComponents, request: JoinRequest, call: Call
   const raftId =
     known && known.raftId === request.previousRaftId
       ? known.raftId
-      : await enter(components, nodeId, request, known, call.signal)
+      : await addAsLearner(components, nodeId, request, known, call.signal)
   if (known?.raftId === raftId && (known.address !== request.address || known.raftPort !== request.raftPort)) {
     await raft.updateMember({ raftId, nodeId, address: request.address, raftPort: request.raftPort }, call.signal)
   }
@@ -58,7 +58,7 @@ async function join(components: JoinComponents, request: JoinRequest, call: Call
 /**
  * Adds a member with a new id. A manager that lost its log no longer knows its votes, so it must not keep its old id.
  */
-async function enter(
+async function addAsLearner(
   components: JoinComponents,
   nodeId: string,
   request: JoinRequest,

@@ -25,7 +25,7 @@ import { nodeFilter } from './node-filters.ts'
 import { resolveNode } from './references.ts'
 import { demotionRefusal, memberOfNode, removalRefusal } from './safeguards.ts'
 
-export interface NodeVerbComponents {
+export interface NodeHandlerComponents {
   readonly store: Store
   readonly clock: Clock
   readonly raft: Pick<RaftNode, 'status' | 'removeMember'>
@@ -33,7 +33,7 @@ export interface NodeVerbComponents {
 
 export type NodeHandlers = Pick<Handlers<typeof ControlService>, 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'>
 
-export function createNodeHandlers(components: NodeVerbComponents): NodeHandlers {
+export function createNodeHandlers(components: NodeHandlerComponents): NodeHandlers {
   const { store, raft } = components
   return {
     listNodes: async (request) => {

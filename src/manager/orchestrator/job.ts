@@ -77,15 +77,15 @@ const REPLICATED_JOB: ModeStrategy = {
   followsNode: () => false,
   decide: (context, key) => decideJobSlot(context.service, jobSlot(context, key)),
   replace: (context, key) => createReplacement(jobSlot(context, key), 0),
-  balance({ service, make }, book, limit) {
+  balance({ service, make }, slotState, limit) {
     if (isBetweenRuns(service)) return { steps: [], done: true }
     const { total, atOnce } = sizeOf(service)
-    const missing = Math.max(0, Math.min(total - book.occupied.size, atOnce - book.active.size))
-    const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
-    book.lowestFree = (slots.at(-1) ?? book.lowestFree - 1) + 1
+    const missing = Math.max(0, Math.min(total - slotState.occupied.size, atOnce - slotState.active.size))
+    const slots = freeSlots(slotState.occupied, Math.min(missing, limit), slotState.lowestFree)
+    slotState.lowestFree = (slots.at(-1) ?? slotState.lowestFree - 1) + 1
     for (const slot of slots) {
-      book.occupied.add(slot)
-      book.active.add(slot)
+      slotState.occupied.add(slot)
+      slotState.active.add(slot)
     }
     const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }))
     return { steps, done: slots.length === missing }

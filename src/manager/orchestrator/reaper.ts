@@ -23,9 +23,9 @@ export function decideTask(
   node: Node | undefined,
   nowMs: number,
 ): readonly StoreStep[] {
-  const orphanOfService = task.serviceId !== '' && service === undefined
-  const useless = task.serviceId === '' ? isDead(task) : false
-  if (orphanOfService || useless || task.desiredState === TaskState.REMOVE) {
+  const serviceRemoved = task.serviceId !== '' && service === undefined
+  const endedAttachment = task.serviceId === '' ? isDead(task) : false
+  if (serviceRemoved || endedAttachment || task.desiredState === TaskState.REMOVE) {
     if ((isDead(task) && !mayStillReport(task, node)) || isUnplaced(task) || node === undefined)
       return [{ type: 'remove', taskId: task.id }]
     return task.desiredState === TaskState.REMOVE ? [] : [{ type: 'desire', taskId: task.id, state: TaskState.REMOVE }]
@@ -110,7 +110,7 @@ function* concernedTasks(change: Change, view: ReadView): Generator<string, void
   else if (kind === 'service' && type === 'remove') yield* ids(view.tasks({ serviceId: object.id }))
   else if (kind === 'node' && (type === 'remove' || reachabilityChanged(change as Change<'node'>)))
     yield* ids(view.tasks({ nodeId: object.id }))
-  else if (kind === 'cluster' && lowersLimit(change as Change<'cluster'>)) yield* ids(view.list('task'))
+  else if (kind === 'cluster' && changesLimit(change as Change<'cluster'>)) yield* ids(view.list('task'))
 }
 
 /**
@@ -125,7 +125,7 @@ function reachabilityChanged({ object, previous }: Change<'node'>): boolean {
   return object.status?.state === NodeState.DOWN || previous?.status?.state === NodeState.DOWN
 }
 
-function lowersLimit({ object, previous }: Change<'cluster'>): boolean {
+function changesLimit({ object, previous }: Change<'cluster'>): boolean {
   return previous?.spec?.taskHistoryLimit !== object.spec?.taskHistoryLimit
 }
 

@@ -101,7 +101,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
   const { random } = components
   /** Services to rebalance, with the time of the next move. */
   const pending = new Map<string, number>()
-  const isAsked = (service: Service | undefined): service is Service =>
+  const wantsRebalance = (service: Service | undefined): service is Service =>
     service?.spec?.rebalance === true &&
     effectiveMode(service)?.$case === 'replicated' &&
     (!usesLocalVolumes(service.spec.task) || mayMoveEmpty(service))
@@ -113,11 +113,11 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
     name: 'rebalancer',
     initial(view) {
       pending.clear()
-      for (const { id } of askedOf(view, isAsked)) pending.set(id, 0)
+      for (const { id } of servicesToRebalance(view, wantsRebalance)) pending.set(id, 0)
       return pending.keys()
     },
     follow(change, view, mark) {
-      for (const serviceId of concerned(change, view, isAsked)) {
+      for (const serviceId of concerned(change, view, wantsRebalance)) {
         if (!pending.has(serviceId)) pending.set(serviceId, 0)
         mark(serviceId)
       }
@@ -125,7 +125,7 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
     decide(view, serviceId, nowMs): KeyedDecision {
       const service = view.get('service', serviceId)
       const dueMs = pending.get(serviceId)
-      if (dueMs === undefined || !isAsked(service)) return finished(serviceId)
+      if (dueMs === undefined || !wantsRebalance(service)) return finished(serviceId)
       if (nowMs < dueMs) return { steps: [], wakeAtMs: dueMs }
       const balance = decideBalance(service, [...view.tasks({ serviceId })], [...view.list('node')])
       switch (balance.kind) {
@@ -160,8 +160,8 @@ export function createRebalancer(components: LoopComponents): LeaderLoop {
   })
 }
 
-function askedOf(view: ReadView, isAsked: (service: Service) => boolean): readonly Service[] {
-  return [...view.list('service')].filter(isAsked)
+function servicesToRebalance(view: ReadView, wantsRebalance: (service: Service) => boolean): readonly Service[] {
+  return [...view.list('service')].filter(wantsRebalance)
 }
 
 /**
@@ -171,21 +171,21 @@ function askedOf(view: ReadView, isAsked: (service: Service) => boolean): readon
 function concerned(
   change: Change,
   view: ReadView,
-  isAsked: (service: Service | undefined) => boolean,
+  wantsRebalance: (service: Service | undefined) => boolean,
 ): readonly string[] {
   if (change.type === 'remove') return []
   if (change.kind === 'node') {
     const { object, previous } = change as Change<'node'>
     const becameAvailable = takesTasks(object) && (previous === undefined || !takesTasks(previous))
-    return becameAvailable ? askedOf(view, isAsked).map(({ id }) => id) : []
+    return becameAvailable ? servicesToRebalance(view, wantsRebalance).map(({ id }) => id) : []
   }
   if (change.kind === 'service') {
     const { object, previous } = change as Change<'service'>
-    return isAsked(object) && !isAsked(previous) ? [object.id] : []
+    return wantsRebalance(object) && !wantsRebalance(previous) ? [object.id] : []
   }
   if (change.kind !== 'task') return []
   const task = change.object as Task
-  return task.slot > 0 && task.nodeId !== '' && isStuck(task) && isAsked(view.get('service', task.serviceId))
+  return task.slot > 0 && task.nodeId !== '' && isStuck(task) && wantsRebalance(view.get('service', task.serviceId))
     ? [task.serviceId]
     : []
 }

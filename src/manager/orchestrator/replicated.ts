@@ -24,15 +24,15 @@ const mode: ModeStrategy = {
   decide(context, key) {
     const decision = decideSlot(slotInput(context, key))
     // A rollback must restore all replicas, so tasks that ended under the restored spec run again.
-    const ended = decision.outdated || !isRollingBack(context.service) || hasWanted(context, key)
-    return ended ? decision : { ...decision, occupied: false }
+    const keepsDecision = decision.outdated || !isRollingBack(context.service) || hasWanted(context, key)
+    return keepsDecision ? decision : { ...decision, occupied: false }
   },
   replace: (context, key) => createReplacement(slotInput(context, key), 0),
-  balance(context, book, limit) {
+  balance(context, slotState, limit) {
     const replicas = replicasOf(context.service)
-    if (book.occupied.size <= replicas) book.removals = []
-    if (book.occupied.size < replicas) return scaleUp(context, book, replicas, limit)
-    if (book.occupied.size > replicas) return scaleDown(context, book, replicas, limit)
+    if (slotState.occupied.size <= replicas) slotState.removals = []
+    if (slotState.occupied.size < replicas) return scaleUp(context, slotState, replicas, limit)
+    if (slotState.occupied.size > replicas) return scaleDown(context, slotState, replicas, limit)
     return { steps: [], done: true }
   },
 }
@@ -65,38 +65,40 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
 
 function scaleUp(
   { make }: ModeContext,
-  book: ServiceSlots,
+  slotState: ServiceSlots,
   replicas: number,
   limit: number,
 ): ReturnType<ModeStrategy['balance']> {
-  const missing = replicas - book.occupied.size
-  const slots = freeSlots(book.occupied, Math.min(missing, limit), book.lowestFree)
-  for (const slot of slots) book.occupied.add(slot)
-  book.lowestFree = (slots.at(-1) ?? book.lowestFree - 1) + 1
+  const missing = replicas - slotState.occupied.size
+  const slots = freeSlots(slotState.occupied, Math.min(missing, limit), slotState.lowestFree)
+  for (const slot of slots) slotState.occupied.add(slot)
+  slotState.lowestFree = (slots.at(-1) ?? slotState.lowestFree - 1) + 1
   const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.RUNNING, 0) }))
   return { steps, done: slots.length === missing }
 }
 
 function scaleDown(
   context: ModeContext,
-  book: ServiceSlots,
+  slotState: ServiceSlots,
   replicas: number,
   limit: number,
 ): ReturnType<ModeStrategy['balance']> {
   const steps: StoreStep[] = []
-  if (book.removals.length === 0)
-    book.removals = [...removalOrder(book.occupied as ReadonlySet<number>, (slot) => book.places.get(slot))].reverse()
-  while (book.occupied.size > replicas && steps.length < limit) {
-    const key = book.removals.pop()
+  if (slotState.removals.length === 0)
+    slotState.removals = [
+      ...removalOrder(slotState.occupied as ReadonlySet<number>, (slot) => slotState.places.get(slot)),
+    ].reverse()
+  while (slotState.occupied.size > replicas && steps.length < limit) {
+    const key = slotState.removals.pop()
     if (key === undefined) break
-    if (!book.occupied.delete(key)) continue
-    book.lowestFree = Math.min(book.lowestFree, Number(key))
-    book.outdated.delete(key)
-    book.incoming.delete(key)
-    book.places.delete(key)
+    if (!slotState.occupied.delete(key)) continue
+    slotState.lowestFree = Math.min(slotState.lowestFree, Number(key))
+    slotState.outdated.delete(key)
+    slotState.incoming.delete(key)
+    slotState.places.delete(key)
     steps.push(...removeSlot(slotTasks(context.view, context.service.id, key), context.nowMs))
   }
-  const done = book.occupied.size <= replicas
+  const done = slotState.occupied.size <= replicas
   return { steps, done: done || (steps.length === 0 && limit > 0) }
 }
 

@@ -50,27 +50,31 @@ function meaningOf({ runtime, resources, restart, placement, logDriver, networks
   return {
     ...rest,
     runtime: runtime?.$case === 'container' ? containerMeaning(runtime.value) : runtime,
-    resources: set({ limits: resources?.limits, reservations: resources?.reservations, devices: resources?.devices }),
+    resources: withoutEmpty({
+      limits: resources?.limits,
+      reservations: resources?.reservations,
+      devices: resources?.devices,
+    }),
     // Zero differs from an absent value here.
     swap: [resources?.swapBytes, resources?.memorySwappiness],
-    restart: set({
+    restart: withoutEmpty({
       condition: restart?.condition ?? RestartCondition.ANY,
       delayNs: restart?.delayNs ?? DEFAULT_RESTART_DELAY_MS * 1e6,
       maxAttempts: restart?.maxAttempts,
       windowNs: restart?.windowNs,
     }),
-    placement: set(placement),
-    logDriver: set(logDriver),
-    networks: sorted(networks.map((network) => set({ ...network, aliases: sorted(network.aliases) }))),
+    placement: withoutEmpty(placement),
+    logDriver: withoutEmpty(logDriver),
+    networks: sorted(networks.map((network) => withoutEmpty({ ...network, aliases: sorted(network.aliases) }))),
   }
 }
 
 function containerMeaning({ stopGracePeriodNs, init, mounts, secrets, configs, ...spec }: ContainerSpec): unknown {
   return {
-    ...(set(spec) as object),
+    ...(withoutEmpty(spec) as object),
     // Docker's client sends these in random order.
-    secrets: sorted(secrets.map(set)),
-    configs: sorted(configs.map(set)),
+    secrets: sorted(secrets.map(withoutEmpty)),
+    configs: sorted(configs.map(withoutEmpty)),
     stopGracePeriodNs: stopGracePeriodNs ?? DEFAULT_STOP_GRACE_NS,
     // If absent, the node's setting applies, so false differs from an absent value.
     init,
@@ -83,18 +87,20 @@ function mountMeaning({ type, bind, volume, tmpfs, ...mount }: Mount): unknown {
   const own = { [MountType.BIND]: bind, [MountType.VOLUME]: volume, [MountType.TMPFS]: tmpfs } as Readonly<
     Partial<Record<MountType, object>>
   >
-  return { type, own: set(own[type]), ...(set(mount) as object) }
+  return { type, own: withoutEmpty(own[type]), ...(withoutEmpty(mount) as object) }
 }
 
 /** Removes zero and empty values at any depth. Returns undefined if nothing is left. */
-function set(value: unknown): unknown {
+function withoutEmpty(value: unknown): unknown {
   if (value === undefined || value === null || value === '' || value === 0 || value === false) return undefined
   if (Buffer.isBuffer(value) || value instanceof Uint8Array) return value.length === 0 ? undefined : value
   if (Array.isArray(value))
-    return value.length === 0 ? undefined : value.map((item: unknown) => (typeof item === 'object' ? set(item) : item))
+    return value.length === 0
+      ? undefined
+      : value.map((item: unknown) => (typeof item === 'object' ? withoutEmpty(item) : item))
   if (typeof value !== 'object') return value
   const kept = Object.entries(value).flatMap(([key, item]) => {
-    const inner = set(item)
+    const inner = withoutEmpty(item)
     return inner === undefined ? [] : [[key, inner] as const]
   })
   return kept.length === 0 ? undefined : Object.fromEntries(kept)

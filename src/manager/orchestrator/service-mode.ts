@@ -52,7 +52,7 @@ export interface ModeStrategy {
   /** Adds or removes slots with at most `limit` changes. `done` is false when there is more to do. */
   balance(
     context: ModeContext,
-    book: ServiceSlots,
+    slotState: ServiceSlots,
     limit: number,
   ): { readonly steps: readonly StoreStep[]; readonly done: boolean }
 }

@@ -28,7 +28,7 @@ export interface CandidateOptions {
   readonly replicas: number
   readonly cluster: ClusterFacts
   /** Returns the current failure count per node for this version; 0 below the limit. */
-  readonly failures: () => (slot: number) => number
+  readonly failures: () => (row: number) => number
 }
 
 /** A service and its wanted number of tasks; 0 if unknown. */
@@ -50,7 +50,7 @@ export class Candidates {
   readonly #facts: ServiceFacts
   #verdicts = new Verdicts(0)
   #root = new Branch(this.#verdicts)
-  /** By slot; undefined if there is no node. */
+  /** By row; undefined if there is no node. */
   #leaves: (Branch | undefined)[] = []
   /** Number of refused nodes, by check. */
   #refusals: number[] = []
@@ -99,15 +99,15 @@ export class Candidates {
   /** Applies the changes of the nodes since the last call, and forgets expired failures. */
   catchUp(): void {
     const changed = this.#changesSince(this.#sequence)
-    if (changed === undefined || this.#table.slotLimit > this.#verdicts.length) this.#rebuild()
-    else for (const slot of changed) this.#refresh(slot)
-    for (const slot of [...this.#failing]) this.#refresh(slot)
+    if (changed === undefined || this.#table.rowLimit > this.#verdicts.length) this.#rebuild()
+    else for (const row of changed) this.#refresh(row)
+    for (const row of [...this.#failing]) this.#refresh(row)
     this.#sequence = this.#table.sequence
   }
 
   /** Applies a change of one node that the caller made. */
-  refresh(slot: number): void {
-    this.#refresh(slot)
+  refresh(row: number): void {
+    this.#refresh(row)
     this.#sequence = this.#table.sequence
   }
 
@@ -117,9 +117,9 @@ export class Candidates {
     if (leaf === undefined) return undefined
     const unused = leaf.unused.first()
     const used = leaf.used.first()
-    const slot =
+    const row =
       unused === undefined || used === undefined ? (unused ?? used) : this.#usedWins(used, unused) ? used : unused
-    return slot === undefined ? undefined : this.#table.at(slot)
+    return row === undefined ? undefined : this.#table.at(row)
   }
 
   /**
@@ -129,14 +129,14 @@ export class Candidates {
   bestFor(service: ServiceSize): NodeEntry | undefined {
     const tally = this.#table.tallyOf(service.id)
     const facts = this.#factsOf(service)
-    let best = this.#root.unused.firstWhere((slot) => tally?.has(slot) !== true)
+    let best = this.#root.unused.firstWhere((row) => tally?.has(row) !== true)
     let bestScore = best === undefined ? 0 : this.#scoreOf(best, facts)
-    for (const [slot, tasks] of tally ?? []) {
-      const entry = this.#table.at(slot)
+    for (const [row, tasks] of tally ?? []) {
+      const entry = this.#table.at(row)
       if (entry === undefined || this.#refusedBy(entry, tasks) !== ACCEPTED) continue
       const score = this.#options.strategy(entry, tasks, facts)
-      if (best !== undefined && (score > bestScore || (score === bestScore && slot > best))) continue
-      best = slot
+      if (best !== undefined && (score > bestScore || (score === bestScore && row > best))) continue
+      best = row
       bestScore = score
     }
     return best === undefined ? undefined : this.#table.at(best)
@@ -158,8 +158,8 @@ export class Candidates {
     return this.#verdicts.ranksBefore(used, this.#scoreOf(used, facts), unused, this.#scoreOf(unused, facts))
   }
 
-  #scoreOf(slot: number, facts: ServiceFacts): number {
-    return this.#options.strategy(this.#table.at(slot) as NodeEntry, this.#verdicts.tasks[slot] as number, facts)
+  #scoreOf(row: number, facts: ServiceFacts): number {
+    return this.#options.strategy(this.#table.at(row) as NodeEntry, this.#verdicts.tasks[row] as number, facts)
   }
 
   /** Returns why `best` found no node. */
@@ -173,10 +173,10 @@ export class Candidates {
     const count = (check: number, change: number): void => {
       if (check !== ACCEPTED) refusals[check] = (refusals[check] ?? 0) + change
     }
-    for (const [slot, tasks] of this.#table.tallyOf(service.id) ?? []) {
-      const entry = this.#table.at(slot)
+    for (const [row, tasks] of this.#table.tallyOf(service.id) ?? []) {
+      const entry = this.#table.at(row)
       if (entry === undefined) continue
-      count(this.#verdicts.refusedBy[slot] as number, -1)
+      count(this.#verdicts.refusedBy[row] as number, -1)
       count(this.#refusedBy(entry, tasks), 1)
     }
     return explainRefusals(this.#checks, refusals)
@@ -185,7 +185,7 @@ export class Candidates {
   /** Returns why a node that was already chosen is refused; undefined if it can run the task. */
   explainNode(entry: NodeEntry): string | undefined {
     const tasks = this.#tasksOn(entry)
-    const refusedBy = this.#checks.findIndex((check) => check.sparesDirected !== true && !check.passes(entry, tasks))
+    const refusedBy = this.#checks.findIndex((check) => check.skipsBoundTasks !== true && !check.passes(entry, tasks))
     if (refusedBy === -1) return undefined
     return explainRefusals(
       this.#checks,
@@ -193,15 +193,15 @@ export class Candidates {
     )
   }
 
-  /** Returns the changed slots; undefined if there are so many that a rebuild is cheaper. */
+  /** Returns the changed rows; undefined if there are so many that a rebuild is cheaper. */
   #changesSince(sequence: number): readonly number[] | undefined {
     if (sequence < 0 || this.#table.sequence - sequence > this.#table.size * REBUILD_SHARE + 16) return undefined
     return this.#table.changedSince(sequence)
   }
 
   #rebuild(): void {
-    const { slotLimit } = this.#table
-    this.#verdicts = new Verdicts(Math.ceil(slotLimit * (1 + SPARE_SHARE)))
+    const { rowLimit } = this.#table
+    this.#verdicts = new Verdicts(Math.ceil(rowLimit * (1 + SPARE_SHARE)))
     this.#root = new Branch(this.#verdicts)
     this.#leaves = new Array<Branch | undefined>(this.#verdicts.length)
     this.#refusals = this.#checks.map(() => 0)
@@ -210,14 +210,14 @@ export class Candidates {
     const failuresOn = this.#options.failures()
     const open: Branch[] = []
     for (const entry of this.#table.entries()) {
-      const { slot } = entry
-      const tasks = tally?.get(slot) ?? 0
+      const { row } = entry
+      const tasks = tally?.get(row) ?? 0
       const leaf = this.#leafOf(entry)
       leaf.addTasks(tasks)
-      this.#judge(entry, leaf, { tasks, refusedBy: this.#refusedBy(entry, tasks), failures: failuresOn(slot) })
-      if (this.#countRefusal(slot, 1)) continue
+      this.#judge(entry, leaf, { tasks, refusedBy: this.#refusedBy(entry, tasks), failures: failuresOn(row) })
+      if (this.#countRefusal(row, 1)) continue
       if (!leaf.hasCandidate) open.push(leaf)
-      this.#heapOf(slot, leaf).append(slot)
+      this.#heapOf(row, leaf).append(row)
     }
     for (const leaf of open) {
       leaf.unused.sort()
@@ -226,74 +226,74 @@ export class Candidates {
     }
   }
 
-  #refresh(slot: number): void {
-    const entry = this.#table.at(slot)
-    const known = this.#leaves[slot]
+  #refresh(row: number): void {
+    const entry = this.#table.at(row)
+    const known = this.#leaves[row]
     if (entry === undefined) {
-      if (known !== undefined) this.#drop(slot, known)
+      if (known !== undefined) this.#drop(row, known)
       return
     }
-    const before = this.#verdicts.tasks[slot] as number
+    const before = this.#verdicts.tasks[row] as number
     const tasks = this.#tasksOn(entry)
     const refusedBy = this.#refusedBy(entry, tasks)
     const leaf = this.#leafOf(entry)
-    const stays = leaf === known && refusedBy === this.#verdicts.refusedBy[slot] && (tasks === 0) === (before === 0)
-    if (!stays && known !== undefined) this.#unlist(slot, known)
+    const stays = leaf === known && refusedBy === this.#verdicts.refusedBy[row] && (tasks === 0) === (before === 0)
+    if (!stays && known !== undefined) this.#unlist(row, known)
     if (leaf === known) leaf.addTasks(tasks - before)
     else {
       known?.addTasks(-before)
       leaf.addTasks(tasks)
     }
-    this.#judge(entry, leaf, { tasks, refusedBy, failures: this.#options.failures()(slot) })
-    if (!stays) this.#list(slot, leaf)
-    else if (refusedBy === ACCEPTED) this.#heapOf(slot, leaf).update(slot)
+    this.#judge(entry, leaf, { tasks, refusedBy, failures: this.#options.failures()(row) })
+    if (!stays) this.#list(row, leaf)
+    else if (refusedBy === ACCEPTED) this.#heapOf(row, leaf).update(row)
   }
 
-  #drop(slot: number, leaf: Branch): void {
-    this.#unlist(slot, leaf)
-    leaf.addTasks(-(this.#verdicts.tasks[slot] as number))
-    this.#leaves[slot] = undefined
-    this.#failing.delete(slot)
+  #drop(row: number, leaf: Branch): void {
+    this.#unlist(row, leaf)
+    leaf.addTasks(-(this.#verdicts.tasks[row] as number))
+    this.#leaves[row] = undefined
+    this.#failing.delete(row)
   }
 
   /** Stores the node's tasks, refusal, failures and score. */
   #judge(entry: NodeEntry, leaf: Branch, { tasks, refusedBy, failures }: Verdict): void {
-    const { slot } = entry
-    this.#leaves[slot] = leaf
-    this.#verdicts.tasks[slot] = tasks
-    this.#verdicts.refusedBy[slot] = refusedBy
-    this.#verdicts.failures[slot] = failures
-    this.#verdicts.scores[slot] = this.#options.strategy(entry, tasks, this.#facts)
-    if (failures > 0) this.#failing.add(slot)
-    else if (this.#failing.size > 0) this.#failing.delete(slot)
+    const { row } = entry
+    this.#leaves[row] = leaf
+    this.#verdicts.tasks[row] = tasks
+    this.#verdicts.refusedBy[row] = refusedBy
+    this.#verdicts.failures[row] = failures
+    this.#verdicts.scores[row] = this.#options.strategy(entry, tasks, this.#facts)
+    if (failures > 0) this.#failing.add(row)
+    else if (this.#failing.size > 0) this.#failing.delete(row)
   }
 
-  #list(slot: number, leaf: Branch): void {
-    if (this.#countRefusal(slot, 1)) return
-    this.#heapOf(slot, leaf).push(slot)
+  #list(row: number, leaf: Branch): void {
+    if (this.#countRefusal(row, 1)) return
+    this.#heapOf(row, leaf).push(row)
     leaf.announce()
   }
 
-  #unlist(slot: number, leaf: Branch): void {
-    if (this.#countRefusal(slot, -1)) return
-    this.#heapOf(slot, leaf).remove(slot)
+  #unlist(row: number, leaf: Branch): void {
+    if (this.#countRefusal(row, -1)) return
+    this.#heapOf(row, leaf).remove(row)
     leaf.announce()
   }
 
-  #heapOf(slot: number, leaf: Branch): IndexedHeap {
-    return this.#verdicts.tasks[slot] === 0 ? leaf.unused : leaf.used
+  #heapOf(row: number, leaf: Branch): IndexedHeap {
+    return this.#verdicts.tasks[row] === 0 ? leaf.unused : leaf.used
   }
 
   /** Counts a refused node. Returns false if the node is not refused. */
-  #countRefusal(slot: number, change: 1 | -1): boolean {
-    const check = this.#verdicts.refusedBy[slot] as number
+  #countRefusal(row: number, change: 1 | -1): boolean {
+    const check = this.#verdicts.refusedBy[row] as number
     if (check === ACCEPTED) return false
     this.#refusals[check] = (this.#refusals[check] ?? 0) + change
     return true
   }
 
   #tasksOn(entry: NodeEntry): number {
-    return this.#table.tasksOf(this.#options.requirement.serviceId, entry.slot)
+    return this.#table.tasksOf(this.#options.requirement.serviceId, entry.row)
   }
 
   #refusedBy(entry: NodeEntry, tasks: number): number {

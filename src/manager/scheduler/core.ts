@@ -23,7 +23,7 @@ import { NodeTable, type NodeEntry } from './node-table.ts'
 import { TaskGroup, TaskPlacement } from './placement.ts'
 import { GroupKeys, groupKeyOf, requirementOf, type Requirement } from './requirement.ts'
 import { strategyNamed } from './strategies.ts'
-import { explainDirected, isFree, targetOf, type Directed } from './volumes.ts'
+import { explainBound, isFree, targetOf, type BoundTask } from './volumes.ts'
 
 export interface Assignment {
   readonly taskId: string
@@ -70,7 +70,7 @@ export class SchedulerCore {
   readonly #failures = new FailureLog()
   readonly #groups = new Map<string, TaskGroup>()
   /** Tasks whose node was chosen before, by task id. */
-  readonly #directed = new Map<string, Directed>()
+  readonly #boundTasks = new Map<string, BoundTask>()
   /** Services whose tasks may start with empty volumes on another node. */
   readonly #movable = new Set<string>()
   /** All other tasks by id. A single map, because it can hold a million tasks and each state change needs a look-up. */
@@ -151,7 +151,7 @@ export class SchedulerCore {
   }
 
   removeTask(taskId: string): void {
-    this.#directed.delete(taskId)
+    this.#boundTasks.delete(taskId)
     const known = this.#tasks.get(taskId)
     if (known === undefined) return
     this.#tasks.delete(taskId)
@@ -170,11 +170,11 @@ export class SchedulerCore {
    */
   noteFailure(task: Task, atMs: number): void {
     const entry = this.#table.entry(task.nodeId)
-    if (entry !== undefined) this.#failures.note(groupKeyOf(task), entry.slot, atMs)
+    if (entry !== undefined) this.#failures.note(groupKeyOf(task), entry.row, atMs)
   }
 
   get pendingCount(): number {
-    return this.#waiting + this.#directed.size
+    return this.#waiting + this.#boundTasks.size
   }
 
   /**
@@ -185,7 +185,7 @@ export class SchedulerCore {
     this.#nowMs = nowMs
     const assignments: Assignment[] = []
     const refusals: Refusal[] = []
-    this.#decideDirected(assignments, refusals, limit)
+    this.#decideBound(assignments, refusals, limit)
     for (const { group } of this.#largestFirst()) {
       if (assignments.length >= limit) return { assignments, refusals, more: true }
       this.#decideGroup(group, assignments, refusals, limit)
@@ -200,8 +200,8 @@ export class SchedulerCore {
     return sized.sort((left, right) => right.size - left.size)
   }
 
-  #decideDirected(assignments: Assignment[], refusals: Refusal[], limit: number): void {
-    for (const waiting of this.#directed.values()) {
+  #decideBound(assignments: Assignment[], refusals: Refusal[], limit: number): void {
+    for (const waiting of this.#boundTasks.values()) {
       if (assignments.length >= limit) return
       const { task } = waiting
       const entry = this.#table.entry(targetOf(task))
@@ -223,12 +223,11 @@ export class SchedulerCore {
         refusals.push({
           group: `${key}:${task.id}`,
           taskIds: () => [task.id],
-          reason:
-            entry === undefined ? (reason ?? '') : explainDirected(task, entry.node, reason ?? 'no suitable node'),
+          reason: entry === undefined ? (reason ?? '') : explainBound(task, entry.node, reason ?? 'no suitable node'),
         })
         continue
       }
-      this.#directed.delete(task.id)
+      this.#boundTasks.delete(task.id)
       const placement = new TaskPlacement(task.id, requirement)
       this.#tasks.set(task.id, placement)
       assignments.push(this.#assign(placement, entry, task.nodeId !== ''))
@@ -263,7 +262,7 @@ export class SchedulerCore {
         return
       }
       assignments.push(this.#assign(next, entry, false))
-      candidates.refresh(entry.slot)
+      candidates.refresh(entry.row)
     }
   }
 
@@ -277,8 +276,8 @@ export class SchedulerCore {
     this.#leaveGroup(placement)
     placement.entry = entry
     placement.tentative = true
-    const demand = demandOn(entry.stocks, requirement)
-    if (demand.length > 0) placement.generic = claim(entry.stocks, demand)
+    const demand = demandOn(entry.freeGeneric, requirement)
+    if (demand.length > 0) placement.generic = claim(entry.freeGeneric, demand)
     this.#table.reserve(placement)
     return { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
   }
@@ -288,10 +287,10 @@ export class SchedulerCore {
     if (known?.entry !== undefined) return
     if (!isFree(task, this.#table.entry(task.volumeNodeId)?.node, this.#movable.has(task.serviceId))) {
       if (known !== undefined) this.removeTask(task.id)
-      this.#directed.set(task.id, { task, stuckAt: this.#directed.get(task.id)?.stuckAt ?? -1 })
+      this.#boundTasks.set(task.id, { task, stuckAt: this.#boundTasks.get(task.id)?.stuckAt ?? -1 })
       return
     }
-    this.#directed.delete(task.id)
+    this.#boundTasks.delete(task.id)
     const key = this.#keys.of(task)
     let group = this.#groups.get(key)
     if (group === undefined) {
@@ -345,7 +344,7 @@ export class SchedulerCore {
     const placement = this.#tasks.get(task.id)
     const failed = task.status?.state === TaskState.FAILED || task.status?.state === TaskState.REJECTED
     if (placement?.entry !== undefined && placement.active && failed && task.desiredState <= TaskState.COMPLETE) {
-      this.#failures.note(groupKeyOf(task), placement.entry.slot, nowMs)
+      this.#failures.note(groupKeyOf(task), placement.entry.row, nowMs)
     }
     this.removeTask(task.id)
   }
@@ -404,7 +403,7 @@ export class SchedulerCore {
       this.#candidateCount -= candidates.size
     }
     for (const group of this.#groups.values()) if (concerned(group.key)) group.stuckAt = -1
-    for (const waiting of this.#directed.values()) if (concerned(groupKeyOf(waiting.task))) waiting.stuckAt = -1
+    for (const waiting of this.#boundTasks.values()) if (concerned(groupKeyOf(waiting.task))) waiting.stuckAt = -1
   }
 }
 

@@ -18,7 +18,7 @@ export interface NodeCheck {
   /** Returns the text for the task's status. */
   explain(nodes: number): string
   /** True if the check does not apply when the node was already chosen, by the orchestrator or by the task's data. */
-  readonly sparesDirected?: true
+  readonly skipsBoundTasks?: true
 }
 
 /** Returns the checks that a requirement needs; none if the filter does not apply. */
@@ -50,7 +50,7 @@ const disk: Filter = () => [
   {
     passes: ({ node }) => node.description?.diskNearlyFull !== true,
     explain: (nodes) => `disk nearly full ${onNodes(nodes)}`,
-    sparesDirected: true,
+    skipsBoundTasks: true,
   },
 ]
 
@@ -67,7 +67,7 @@ const resources: Filter = ({ cpu, memory, generic }) => {
   }
   for (const { kind, discrete = 1 } of generic) {
     checks.push({
-      passes: (node) => availableOf(node.stocks, kind) >= discrete,
+      passes: (node) => availableOf(node.freeGeneric, kind) >= discrete,
       explain: (nodes) => `insufficient generic resource ${kind} ${onNodes(nodes)}`,
     })
   }
@@ -83,8 +83,8 @@ const devices: Filter = (requirement) => {
     explain: (nodes) => `missing device ${requestText(request)} ${onNodes(nodes)}`,
   }))
   const free: NodeCheck = {
-    passes: ({ stocks }) =>
-      demandOn(stocks, requirement).every(({ kind, discrete = 1 }) => availableOf(stocks, kind) >= discrete),
+    passes: ({ freeGeneric }) =>
+      demandOn(freeGeneric, requirement).every(({ kind, discrete = 1 }) => availableOf(freeGeneric, kind) >= discrete),
     explain: (nodes) => `insufficient free devices ${onNodes(nodes)}`,
   }
   return [...present, free]

@@ -177,7 +177,6 @@ function isKind<K extends Change['kind']>(change: Change, kind: K): change is Ch
   return change.kind === kind
 }
 
-
 /** Writes an assignment. Returns false if the task or the node has changed, so that it is no longer valid. */
 function writeAssignment(view: WriteView, assignment: Assignment, nowMs: number): boolean {
   const task = view.get('task', assignment.taskId)

@@ -1,7 +1,7 @@
 /**
  * The nodes and the resources that their tasks use, updated with each change of a task.
  *
- * Each node has a slot: a small number that stays the same while the node exists. A journal records every change of a
+ * Each node has a row: a small number that stays the same while the node exists. A journal records every change of a
  * node. The candidate lists read from it which nodes to check again.
  */
 import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
@@ -10,7 +10,7 @@ import type { Requirement } from './requirement.ts'
 import type { NodeLoad } from './strategies.ts'
 
 export class NodeEntry implements NodeLoad {
-  readonly slot: number
+  readonly row: number
   node: Node
   /** The node is up and accepts tasks. */
   ready = false
@@ -22,14 +22,14 @@ export class NodeEntry implements NodeLoad {
   /** Generic resources held by tasks, by task id. Undefined on most nodes. */
   genericHeld: Map<string, readonly GenericResource[]> | undefined
   /** Free generic resources. */
-  stocks: FreeResources = NO_FREE_RESOURCES
+  freeGeneric: FreeResources = NO_FREE_RESOURCES
   /** Fixed host-mode ports in use, with the number of tasks that use each. */
   hostPorts: Map<string, number> | undefined
   /** Sequence number of the node's newest change. */
   changedAt = 0
 
-  constructor(slot: number, node: Node) {
-    this.slot = slot
+  constructor(row: number, node: Node) {
+    this.row = row
     this.node = node
   }
 }
@@ -49,9 +49,9 @@ interface Reservation {
 }
 
 export class NodeTable {
-  readonly #bySlot: (NodeEntry | undefined)[] = []
+  readonly #byRow: (NodeEntry | undefined)[] = []
   readonly #byId = new Map<string, NodeEntry>()
-  /** Service → slot → number of its active tasks on that node. */
+  /** Service → row → number of its active tasks on that node. */
   readonly #tallies = new Map<string, Map<number, number>>()
   /** Totals of all nodes. */
   totalCpu = 0
@@ -67,24 +67,24 @@ export class NodeTable {
     return this.#byId.get(nodeId)
   }
 
-  at(slot: number): NodeEntry | undefined {
-    return this.#bySlot[slot]
+  at(row: number): NodeEntry | undefined {
+    return this.#byRow[row]
   }
 
   entries(): Iterable<NodeEntry> {
     return this.#byId.values()
   }
 
-  /** Higher than every slot used so far. */
-  get slotLimit(): number {
-    return this.#bySlot.length
+  /** Higher than every row used so far. */
+  get rowLimit(): number {
+    return this.#byRow.length
   }
 
-  tasksOf(serviceId: string, slot: number): number {
-    return this.#tallies.get(serviceId)?.get(slot) ?? 0
+  tasksOf(serviceId: string, row: number): number {
+    return this.#tallies.get(serviceId)?.get(row) ?? 0
   }
 
-  /** Returns the number of active tasks of the service by slot, for nodes that have any. */
+  /** Returns the number of active tasks of the service by row, for nodes that have any. */
   tallyOf(serviceId: string): ReadonlyMap<number, number> | undefined {
     return this.#tallies.get(serviceId)
   }
@@ -98,7 +98,7 @@ export class NodeTable {
     return this.#journalStart + this.#journal.length
   }
 
-  /** Returns the slots that changed after `sequence`, possibly with duplicates; undefined if that is too long ago. */
+  /** Returns the rows that changed after `sequence`, possibly with duplicates; undefined if that is too long ago. */
   changedSince(sequence: number): readonly number[] | undefined {
     if (sequence < this.#journalStart) return undefined
     return this.#journal.slice(sequence - this.#journalStart)
@@ -107,8 +107,8 @@ export class NodeTable {
   setNode(node: Node): void {
     let entry = this.#byId.get(node.id)
     if (entry === undefined) {
-      entry = new NodeEntry(this.#bySlot.length, node)
-      this.#bySlot[entry.slot] = entry
+      entry = new NodeEntry(this.#byRow.length, node)
+      this.#byRow[entry.row] = entry
       this.#byId.set(node.id, entry)
     }
     const reservedCpu = entry.totalCpu - entry.freeCpu
@@ -129,7 +129,7 @@ export class NodeTable {
   }
 
   /**
-   * Removes a node. Its tasks keep their reservations on the removed entry until they end, and its slot is not reused.
+   * Removes a node. Its tasks keep their reservations on the removed entry until they end, and its row is not reused.
    */
   removeNode(nodeId: string): void {
     const entry = this.#byId.get(nodeId)
@@ -137,7 +137,7 @@ export class NodeTable {
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
     this.#byId.delete(nodeId)
-    this.#bySlot[entry.slot] = undefined
+    this.#byRow[entry.row] = undefined
     this.#touch(entry)
   }
 
@@ -167,28 +167,28 @@ export class NodeTable {
     if (active) {
       entry.activeTasks += sign
       // Attachments of containers belong to no service. Shared candidate lists rely on '' having no tasks.
-      if (requirement.serviceId !== '') this.#tally(requirement.serviceId, entry.slot, sign)
+      if (requirement.serviceId !== '') this.#tally(requirement.serviceId, entry.row, sign)
     }
     this.#touch(entry)
   }
 
-  #tally(serviceId: string, slot: number, sign: 1 | -1): void {
+  #tally(serviceId: string, row: number, sign: 1 | -1): void {
     let tally = this.#tallies.get(serviceId)
     if (tally === undefined) this.#tallies.set(serviceId, (tally = new Map<number, number>()))
-    const count = (tally.get(slot) ?? 0) + sign
-    if (count > 0) tally.set(slot, count)
-    else tally.delete(slot)
+    const count = (tally.get(row) ?? 0) + sign
+    if (count > 0) tally.set(row, count)
+    else tally.delete(row)
     if (tally.size === 0) this.#tallies.delete(serviceId)
   }
 
   #recountGeneric(entry: NodeEntry): void {
     const advertised = entry.node.description?.resources?.generic ?? []
-    entry.stocks =
+    entry.freeGeneric =
       advertised.length === 0 ? NO_FREE_RESOURCES : freeResourcesOf(advertised, entry.genericHeld?.values() ?? [])
   }
 
   #touch(entry: NodeEntry): void {
-    this.#journal.push(entry.slot)
+    this.#journal.push(entry.row)
     entry.changedAt = this.sequence
     if (this.#journal.length < JOURNAL_LIMIT) return
     const dropped = JOURNAL_LIMIT / 2

@@ -10,7 +10,7 @@ export interface ScanQuery {
   readonly spreadOver: readonly string[]
   accepts(entry: NodeEntry, tasks: number): boolean
   score(entry: NodeEntry, tasks: number): number
-  failures(slot: number): number
+  failures(row: number): number
 }
 
 interface Best {
@@ -25,12 +25,12 @@ export function scanNodes(table: NodeTable, query: ScanQuery): NodeEntry | undef
   const branches = query.spreadOver.length === 0 ? NO_BRANCHES : branchTasks(table, query)
   let best: Best | undefined
   for (const entry of table.entries()) {
-    const tasks = tally?.get(entry.slot) ?? 0
+    const tasks = tally?.get(entry.row) ?? 0
     if (!query.accepts(entry, tasks)) continue
     const path = pathOf(entry, query.spreadOver)
     const branch = best === undefined ? -1 : compareBranches(path, best.path, branches)
     if (branch > 0) continue
-    const failures = query.failures(entry.slot)
+    const failures = query.failures(entry.row)
     const score = query.score(entry, tasks)
     const better =
       best === undefined || branch < 0 || failures < best.failures || (failures === best.failures && score < best.score)
@@ -51,8 +51,8 @@ function pathOf(entry: NodeEntry, keys: readonly string[]): readonly string[] {
 /** Returns the number of the service's tasks in each branch of the preferences, by the branch's path. */
 function branchTasks(table: NodeTable, { serviceId, spreadOver }: ScanQuery): ReadonlyMap<string, number> {
   const result = new Map<string, number>()
-  for (const [slot, tasks] of table.tallyOf(serviceId) ?? []) {
-    const entry = table.at(slot)
+  for (const [row, tasks] of table.tallyOf(serviceId) ?? []) {
+    const entry = table.at(row)
     if (entry === undefined) continue
     let prefix = ''
     for (const value of pathOf(entry, spreadOver)) {

@@ -1,5 +1,5 @@
 /**
- * The evaluation of each node for one service version, by the node's slot.
+ * The evaluation of each node for one service version, by the node's row.
  *
  * Stored in arrays instead of one object per node. A cluster may have ten thousand nodes and a thousand services with
  * their own lists. Garbage collection of ten million small objects would take longer than filling them in.
@@ -10,7 +10,7 @@ import { NOWHERE, type Places } from './heap.ts'
 export const ACCEPTED = -1
 
 export class Verdicts {
-  /** Number of slots with space in the arrays. */
+  /** Number of rows with space in the arrays. */
   readonly length: number
   /** Index of the check that refuses the node, or ACCEPTED. */
   readonly refusedBy: Int16Array

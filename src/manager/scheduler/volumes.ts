@@ -3,7 +3,7 @@ import { NodeAvailability, type Node, type Task } from '../../../proto/gen/objec
 import { MOVE_LABEL, heldVolume } from '../local-volumes.ts'
 
 /** A task whose node is already chosen, by the orchestrator or by the data of its volumes. */
-export interface Directed {
+export interface BoundTask {
   readonly task: Task
   /** `changedAt` of its node when the node last refused it. The task is tried again after the node's next change. */
   stuckAt: number
@@ -25,7 +25,7 @@ export function isFree(task: Task, target: Node | undefined, mayMoveEmpty: boole
  *
  * @param reason why the node refuses the task
  */
-export function explainDirected(task: Task, node: Node, reason: string): string {
+export function explainBound(task: Task, node: Node, reason: string): string {
   const volume = task.nodeId === '' ? heldVolume(node, task) : undefined
   if (volume === undefined) return reason
   const service = task.serviceAnnotations?.name ?? task.serviceId

@@ -13,7 +13,7 @@ export class Commits {
   readonly #watches = new Set<CommitQueue>()
   #waiters: Waiter[] = []
 
-  get hasFollowers(): boolean {
+  get hasSubscribers(): boolean {
     return this.#listeners.size > 0 || this.#watches.size > 0
   }
 

@@ -132,11 +132,11 @@ export function intern(task: Task, { previous, serviceOf, node }: SharingContext
 function internAsBefore(task: Mutable<Task>, previous: Task): void {
   task.id = previous.id
   if (task.serviceId === previous.serviceId) task.serviceId = previous.serviceId
-  task.spec = same(task.spec, previous.spec)
-  task.serviceAnnotations = same(task.serviceAnnotations, previous.serviceAnnotations)
-  task.endpoint = same(task.endpoint, previous.endpoint)
-  task.networks = same(task.networks, previous.networks)
-  task.annotations = same(task.annotations, previous.annotations)
+  task.spec = knownIfEqual(task.spec, previous.spec)
+  task.serviceAnnotations = knownIfEqual(task.serviceAnnotations, previous.serviceAnnotations)
+  task.endpoint = knownIfEqual(task.endpoint, previous.endpoint)
+  task.networks = knownIfEqual(task.networks, previous.networks)
+  task.annotations = knownIfEqual(task.annotations, previous.annotations)
 }
 
 function hasServicePartsOf(task: Task, previous: Task): boolean {
@@ -152,9 +152,9 @@ function internAsInService(task: Mutable<Task>, service: Service | undefined): v
   if (service === undefined) return
   const origin = originInService(service, task.specVersion)
   task.serviceId = service.id
-  task.spec = same(task.spec, origin?.spec)
-  task.serviceAnnotations = same(task.serviceAnnotations, origin?.serviceAnnotations)
-  task.endpoint = same(task.endpoint, service.endpoint)
+  task.spec = knownIfEqual(task.spec, origin?.spec)
+  task.serviceAnnotations = knownIfEqual(task.serviceAnnotations, origin?.serviceAnnotations)
+  task.endpoint = knownIfEqual(task.endpoint, service.endpoint)
 }
 
 function internAnnotations(task: Mutable<Task>): void {
@@ -175,7 +175,7 @@ function internStatus(status: Mutable<TaskStatus>, node: Node | undefined): void
 }
 
 /** Caches the texts of task states: a million tasks use only a few different ones. */
-class Sentences {
+class TextCache {
   readonly #known = new Map<string, string>()
 
   /**
@@ -185,18 +185,18 @@ class Sentences {
   intern(text: string): string {
     const known = this.#known.get(text)
     if (known !== undefined) return known
-    if (this.#known.size >= MAX_SENTENCES) this.#known.clear()
+    if (this.#known.size >= MAX_CACHED_TEXTS) this.#known.clear()
     this.#known.set(text, text)
     return text
   }
 }
 
-const MAX_SENTENCES = 256
-const MESSAGES = new Sentences()
+const MAX_CACHED_TEXTS = 256
+const MESSAGES = new TextCache()
 /** Separate, so that many different errors do not displace the messages. */
-const ERRORS = new Sentences()
+const ERRORS = new TextCache()
 
-function same<T>(value: T, known: T | undefined): T {
+function knownIfEqual<T>(value: T, known: T | undefined): T {
   return known !== undefined && value !== known && value !== undefined && isDeepStrictEqual(value, known)
     ? known
     : value

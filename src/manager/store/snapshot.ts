@@ -19,7 +19,7 @@ interface Slice {
   readonly ended: boolean
 }
 
-export class Cut {
+export class OpenSnapshot {
   readonly #tables: Tables
   readonly #clock: Clock
   readonly #onEnd: () => void

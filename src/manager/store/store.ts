@@ -15,7 +15,7 @@ import {
   MAX_WAITING_TRANSACTIONS,
 } from './limits.ts'
 import { difference, loadSnapshot } from './restore.ts'
-import { Cut } from './snapshot.ts'
+import { OpenSnapshot } from './snapshot.ts'
 import { Tables } from './tables.ts'
 import { Overlay, type ByteRange, type Pending } from './transaction.ts'
 
@@ -45,7 +45,7 @@ class MemoryStore implements Store {
   readonly clock: Clock
   readonly #proposer: Proposer
   readonly #commits = new Commits()
-  readonly #cuts = new Set<Cut>()
+  readonly #snapshots = new Set<OpenSnapshot>()
   /** Why an entry was refused, by index, for the caller that proposed it. */
   readonly #refusals = new Map<number, Error>()
   #tables = new Tables()
@@ -102,24 +102,24 @@ class MemoryStore implements Store {
       return
     }
     for (const change of plan.changes) {
-      for (const cut of this.#cuts) cut.note(change)
+      for (const snapshot of this.#snapshots) snapshot.note(change)
       this.#tables.apply(change)
     }
     this.#commits.publish(index, plan.changes)
   }
 
   snapshot(): { readonly index: number; readonly chunks: AsyncIterable<Uint8Array> } {
-    const cut: Cut = new Cut(this.#tables, this.clock, () => this.#cuts.delete(cut))
-    if (this.#cuts.size >= MAX_OPEN_SNAPSHOTS) this.#giveUpOldestCut()
-    this.#cuts.add(cut)
-    return { index: this.#tables.index, chunks: framed(cut.chunks()) }
+    const snapshot: OpenSnapshot = new OpenSnapshot(this.#tables, this.clock, () => this.#snapshots.delete(snapshot))
+    if (this.#snapshots.size >= MAX_OPEN_SNAPSHOTS) this.#cancelOldestSnapshot()
+    this.#snapshots.add(snapshot)
+    return { index: this.#tables.index, chunks: framed(snapshot.chunks()) }
   }
 
   async restore(index: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const next = await loadSnapshot(index, unframed(chunks))
-    const changes: readonly Change[] = this.#commits.hasFollowers ? [...difference(this.#tables, next)] : []
-    for (const cut of this.#cuts) cut.supersede()
-    this.#cuts.clear()
+    const changes: readonly Change[] = this.#commits.hasSubscribers ? [...difference(this.#tables, next)] : []
+    for (const snapshot of this.#snapshots) snapshot.supersede()
+    this.#snapshots.clear()
     this.#tables = next
     this.#commits.publish(index, changes)
   }
@@ -141,7 +141,7 @@ class MemoryStore implements Store {
   async #settle(batch: Batch): Promise<void> {
     try {
       const data = batch.encode()
-      await (data === undefined ? this.#giveWay() : this.#propose(data))
+      await (data === undefined ? this.#maybePause() : this.#propose(data))
       for (const { waiting, result } of batch.ran) waiting.resolve(result)
     } catch (error) {
       for (const { waiting } of batch.ran) waiting.reject(error)
@@ -149,7 +149,7 @@ class MemoryStore implements Store {
   }
 
   /** Pauses regularly after transactions without changes. Promises alone never let timers and sockets run. */
-  async #giveWay(): Promise<void> {
+  async #maybePause(): Promise<void> {
     const nowMs = this.clock.monotonicMs()
     if (this.#busySinceMs === undefined) {
       this.#busySinceMs = nowMs
@@ -173,10 +173,10 @@ class MemoryStore implements Store {
     }
   }
 
-  #giveUpOldestCut(): void {
-    for (const oldest of this.#cuts) {
+  #cancelOldestSnapshot(): void {
+    for (const oldest of this.#snapshots) {
       oldest.supersede()
-      this.#cuts.delete(oldest)
+      this.#snapshots.delete(oldest)
       return
     }
   }
@@ -260,7 +260,6 @@ function tooLarge(unit: string, actual: number, limit: number): Error {
     },
   )
 }
-
 
 /** Speed of `RecordClock` while it is ahead of the machine's clock. Delays become only slightly longer. */
 const SLOWED = 0.9

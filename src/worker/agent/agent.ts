@@ -58,7 +58,7 @@ export interface AgentWorker {
   measure(serviceIds: readonly string[]): void
   logsWanted(subscription: LogSubscription, send: (batch: LogBatch) => Promise<boolean>): void
   /** Reports whether the managers have a leader, as far as this node can see. The same value may be reported again. */
-  ledChanged(led: boolean): void
+  leaderChanged(hasLeader: boolean): void
   /** Called when the session has ended. Its subscriptions end too. */
   sessionEnded(): void
   /** Reports a refusal by a manager or a connection error. `lastedMs`: time since the welcome. */
@@ -95,7 +95,7 @@ export class Agent {
   #unansweredSessions = 0
   #programmedSequence = 0
   /** Shortest pause before the next session. */
-  #restMs = 0
+  #sessionDelayMs = 0
   /** Sends frames over the session to show that this node is alive, until the first heartbeat is answered. */
   #keepAliveTimer: Timer | undefined
   #frames: Promise<void> = Promise.resolve()
@@ -179,8 +179,8 @@ export class Agent {
   }
 
   /** Delays the next session by this time. The current one continues. */
-  rest(forMs: number): void {
-    this.#restMs = forMs
+  delayNextSession(forMs: number): void {
+    this.#sessionDelayMs = forMs
   }
 
   /** Ends the session. The next one is with another manager if there is one. */
@@ -193,13 +193,13 @@ export class Agent {
     const signal = this.#stopped.signal
     while (!signal.aborted) {
       const next = this.#picker.next()
-      const restMs = this.#restMs
-      this.#restMs = 0
+      const sessionDelayMs = this.#sessionDelayMs
+      this.#sessionDelayMs = 0
       try {
-        await sleep(this.#components.clock, Math.max(restMs, next?.pauseMs ?? NO_MANAGER_PAUSE_MS), signal)
+        await sleep(this.#components.clock, Math.max(sessionDelayMs, next?.pauseMs ?? NO_MANAGER_PAUSE_MS), signal)
         if (next === undefined) continue
         this.#components.heartbeats.prepare()
-        await this.#hold(next.manager)
+        await this.#runSession(next.manager)
       } catch (error) {
         // `stop` also aborts a pause. This is not an error.
         if (error !== signal.reason)
@@ -209,7 +209,7 @@ export class Agent {
   }
 
   /** Opens one session and returns when it has ended. */
-  async #hold(manager: ManagerAddress): Promise<void> {
+  async #runSession(manager: ManagerAddress): Promise<void> {
     const { clock, connect, credentials, logger } = this.#components
     const reconnects = this.#reconnects
     const description = await this.#worker.describe()
@@ -278,7 +278,7 @@ export class Agent {
   #ended(): void {
     this.#session = undefined
     this.#keepAliveTimer?.clear()
-    this.#worker.ledChanged(false)
+    this.#worker.leaderChanged(false)
     this.#components.reporter.detach()
     this.#components.heartbeats.pause()
     this.#worker.sessionEnded()
@@ -333,7 +333,7 @@ export class Agent {
   #heartbeat(sessionId: string, kind: 'healthy' | 'unhealthy' | 'lost', reason: string): void {
     const session = this.#session
     if (session === undefined || session.sessionId !== sessionId) return
-    this.#worker.ledChanged(kind === 'healthy')
+    this.#worker.leaderChanged(kind === 'healthy')
     if (kind !== 'lost') {
       this.#unansweredSessions = 0
       this.#keepAliveTimer?.clear()

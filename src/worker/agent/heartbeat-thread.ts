@@ -17,7 +17,7 @@ export type HeartbeatCommand = { readonly kind: 'follow'; readonly target: Heart
  */
 const NICENESS = -10
 
-function hurry(): void {
+function raisePriority(): void {
   try {
     setPriority(NICENESS)
   } catch {
@@ -27,7 +27,7 @@ function hurry(): void {
 
 const port = parentPort
 if (port !== null) {
-  hurry()
+  raisePriority()
   const clock = systemClock()
   const loop = new HeartbeatLoop(clock, sharedMainLoop(workerData as SharedMainLoop), (report) =>
     port.postMessage(report),

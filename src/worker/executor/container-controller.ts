@@ -99,7 +99,7 @@ class ContainerController {
   readonly #task: () => Task
   #id: string | undefined
   /** Resolves when the container was started, could not be started, or is no longer needed. */
-  readonly #startOver = Promise.withResolvers<undefined>()
+  readonly #startSettled = Promise.withResolvers<undefined>()
 
   constructor(components: ControllerComponents, task: () => Task) {
     this.#components = components
@@ -182,7 +182,7 @@ class ContainerController {
     const health = this.#watchHealth(container.Id)
     try {
       await this.#startOnce(container, signal).finally(() => {
-        this.#startOver.resolve(undefined)
+        this.#startSettled.resolve(undefined)
       })
       await this.#untilHealthy(container.Id, health, signal)
     } finally {
@@ -286,7 +286,7 @@ class ContainerController {
   }
 
   async remove(): Promise<void> {
-    this.#startOver.resolve(undefined)
+    this.#startSettled.resolve(undefined)
     const container = await this.#inspectBriefly()
     if (container !== undefined) await removeContainer(this.#components.engine, container.Id)
   }
@@ -345,19 +345,19 @@ class ContainerController {
       container.State.Error === '' &&
       this.#task().desiredState <= TaskState.RUNNING
     ) {
-      await this.#untilStartOver(signal)
+      await this.#untilStartSettled(signal)
     }
     return id
   }
 
-  async #untilStartOver(signal: AbortSignal): Promise<void> {
+  async #untilStartSettled(signal: AbortSignal): Promise<void> {
     const { promise: aborted, resolve } = Promise.withResolvers<undefined>()
     const onAbort = (): void => {
       resolve(undefined)
     }
     signal.addEventListener('abort', onAbort, { once: true })
     try {
-      if (!signal.aborted) await Promise.race([this.#startOver.promise, aborted])
+      if (!signal.aborted) await Promise.race([this.#startSettled.promise, aborted])
     } finally {
       signal.removeEventListener('abort', onAbort)
     }

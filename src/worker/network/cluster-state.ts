@@ -1,13 +1,14 @@
-/** Converts assignments to the state that the data plane must have. Pure. */
+/** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
 import { networkPluginOf } from '../../base/plugin-names.ts'
+import type { HttpAssignment, HttpEndpoint } from '../../http/contract.ts'
 import type {
   ClusterNetworkState,
   NetworkDefinition,
   PortProtocol as PlaneProtocol,
   SubnetDefinition,
 } from '../../overlay/contract.ts'
-import type { AssignedItems } from '../state/assignment-set.ts'
+import type { AssignedItems, ItemChange } from '../state/assignment-set.ts'
 import type { WatchedPeer } from './peer-watch.ts'
 
 export interface NodeNetworkFacts {
@@ -46,7 +47,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
       name: service.name,
       aliases: service.aliases,
       mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
-      ...(service.virtualAddress === '' ? {} : { virtualAddress: plain(service.virtualAddress) }),
+      ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
       ports: service.ports.map(meshPort),
     })),
     endpoints: [...items.endpoints.values()],
@@ -115,7 +116,7 @@ function subnet(config: {
   return {
     subnet: config.subnet,
     ...(config.range === '' ? {} : { range: config.range }),
-    ...(config.gateway === '' ? {} : { gateway: plain(config.gateway) }),
+    ...(config.gateway === '' ? {} : { gateway: withoutPrefixLength(config.gateway) }),
   }
 }
 
@@ -124,6 +125,40 @@ function meshPort(port: PortConfig): ClusterNetworkState['services'][number]['po
 }
 
 /** Returns the address of a CIDR without the prefix length. */
-export function plain(address: string): string {
+function withoutPrefixLength(address: string): string {
   return address.split('/')[0] ?? address
+}
+
+/**
+ * Returns the state of the HTTP proxy, or undefined while the HTTP ingress is disabled. The proxy gets the same
+ * endpoints as the virtual IPs.
+ *
+ * @param silentNodes nodes that do not answer while the managers have no leader
+ */
+export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<string>): HttpAssignment | undefined {
+  const [listeners] = items.httpListeners.values()
+  if (listeners === undefined) return undefined
+  const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
+  for (const { serviceId, networkId, nodeId, name, address, serving } of items.endpoints.values()) {
+    if (serving && !silentNodes.has(nodeId) && items.networks.get(networkId)?.spec?.ingress === true)
+      endpoints.get(serviceId)?.push({ name, address: withoutPrefixLength(address) })
+  }
+  return {
+    listeners,
+    endpoints,
+    services: [...items.httpServices.values()],
+    certificates: [...items.httpCertificates.values()],
+    challenges: [...items.httpChallenges.values()],
+  }
+}
+
+/**
+ * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the proxy
+ * should get it before the kernel does. That is safe, because the proxy checks such a task before it uses it.
+ */
+export function wakesService({ endpoints, httpServices }: AssignedItems, changes: readonly ItemChange[]): boolean {
+  return changes.some(({ kind, key }) => {
+    const endpoint = kind === 'endpoints' ? endpoints.get(key) : undefined
+    return endpoint?.serving === true && httpServices.get(endpoint.serviceId)?.scalesToZero === true
+  })
 }

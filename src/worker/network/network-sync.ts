@@ -91,8 +91,8 @@ export class NetworkSync {
    * Sets whether the managers have a leader, which could report dead nodes. Without a leader, this node sends no
    * connections to nodes that do not answer.
    */
-  setLed(led: boolean): void {
-    this.#watch.setLed(led)
+  setHasLeader(hasLeader: boolean): void {
+    this.#watch.setHasLeader(hasLeader)
   }
 
   #handOver(sequence: number): void {

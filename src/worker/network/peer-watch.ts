@@ -30,9 +30,9 @@ interface PeerState {
 const PROBE_AFTER_MS = 3_000
 const ROUND_MS = 1_000
 /** Limit for probes per round, that is per second. In large clusters, the other nodes follow in later rounds. */
-const ASKED_A_ROUND = 32
+const PROBES_PER_ROUND = 32
 /** After this many unanswered probes in a row, a node counts as silent. */
-const MISSES = 3
+const MAX_MISSES = 3
 /** Longest pause between probes of a node that never answered. */
 const MAX_PAUSE_MS = 30_000
 /** After this time, a new leader has reported all dead nodes. */
@@ -44,8 +44,8 @@ export class PeerWatch {
   readonly #onChange: () => void
   #peers = new Map<string, PeerState>()
   #silent: ReadonlySet<string> = new Set()
-  #led = true
-  #ledSinceMs = 0
+  #hasLeader = true
+  #leaderChangedAtMs = 0
   #timer: Timer | undefined
   #roundMs = 0
   #asking = false
@@ -79,23 +79,23 @@ export class PeerWatch {
         ]
       }),
     )
-    this.#plan()
+    this.#scheduleRound()
   }
 
   /** Sets whether the managers of this node have a leader. */
-  setLed(led: boolean): void {
-    if (led === this.#led) return
-    this.#led = led
+  setHasLeader(hasLeader: boolean): void {
+    if (hasLeader === this.#hasLeader) return
+    this.#hasLeader = hasLeader
     const nowMs = this.#clock.monotonicMs()
-    this.#ledSinceMs = nowMs
+    this.#leaderChangedAtMs = nowMs
     for (const [nodeId, peerState] of this.#peers) {
       if (!peerState.answered || this.#silent.has(nodeId)) continue
       peerState.misses = 0
-      peerState.dueMs = led ? Infinity : nowMs + PROBE_AFTER_MS
+      peerState.dueMs = hasLeader ? Infinity : nowMs + PROBE_AFTER_MS
     }
     this.#timer?.clear()
     this.#timer = undefined
-    this.#plan()
+    this.#scheduleRound()
   }
 
   close(): void {
@@ -103,7 +103,7 @@ export class PeerWatch {
     this.#timer?.clear()
   }
 
-  #plan(): void {
+  #scheduleRound(): void {
     if (this.#closed || this.#asking || this.#timer !== undefined) return
     const dueMs = Math.min(...[...this.#peers.values()].map((peerState) => peerState.dueMs))
     if (dueMs === Infinity) return
@@ -124,24 +124,26 @@ export class PeerWatch {
       .sort((left, right) => left.dueMs - right.dueMs)
     this.#asking = true
     await Promise.all(
-      due.slice(0, ASKED_A_ROUND).map(async (peerState) => this.#heard(peerState, await this.#ask(peerState.address))),
+      due
+        .slice(0, PROBES_PER_ROUND)
+        .map(async (peerState) => this.#recordProbe(peerState, await this.#ask(peerState.address))),
     )
     this.#asking = false
     if (this.#closed) return
-    this.#judge()
-    this.#plan()
+    this.#updateSilent()
+    this.#scheduleRound()
   }
 
-  #heard(peerState: PeerState, answered: boolean): void {
+  #recordProbe(peerState: PeerState, answered: boolean): void {
     const nowMs = this.#clock.monotonicMs()
     if (answered) {
       peerState.answered = true
       peerState.misses = 0
-      peerState.dueMs = this.#led ? Infinity : nowMs
+      peerState.dueMs = this.#hasLeader ? Infinity : nowMs
     } else if (!peerState.answered) {
       peerState.dueMs = nowMs + Math.min(MAX_PAUSE_MS, ROUND_MS * 2 ** peerState.misses)
       peerState.misses += 1
-    } else if (this.#led && (!isSilent(peerState) || nowMs - this.#ledSinceMs > HANDOVER_MS)) {
+    } else if (this.#hasLeader && (!isSilent(peerState) || nowMs - this.#leaderChangedAtMs > HANDOVER_MS)) {
       peerState.misses = 0
       peerState.dueMs = Infinity
     } else {
@@ -151,7 +153,7 @@ export class PeerWatch {
     }
   }
 
-  #judge(): void {
+  #updateSilent(): void {
     const silent = new Set([...this.#peers].filter(([, peerState]) => isSilent(peerState)).map(([nodeId]) => nodeId))
     if (silent.size === this.#silent.size && [...silent].every((nodeId) => this.#silent.has(nodeId))) return
     this.#silent = silent
@@ -159,4 +161,4 @@ export class PeerWatch {
   }
 }
 
-const isSilent = ({ answered, misses }: PeerState): boolean => answered && misses >= MISSES
+const isSilent = ({ answered, misses }: PeerState): boolean => answered && misses >= MAX_MISSES

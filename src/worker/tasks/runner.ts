@@ -154,11 +154,11 @@ export class TaskRunner {
     } finally {
       this.#operation = undefined
     }
-    await this.#addFacts(outcome)
+    await this.#advanceWithFacts(outcome)
   }
 
   /** Adds container id, pid, exit code and ports to the status if there is a container. */
-  async #addFacts(outcome: Outcome): Promise<void> {
+  async #advanceWithFacts(outcome: Outcome): Promise<void> {
     if (outcome.state !== TaskState.RUNNING && outcome.state < TaskState.COMPLETE) {
       this.#advance(outcome)
       return

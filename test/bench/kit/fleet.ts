@@ -149,7 +149,7 @@ class SimulatedNode implements AgentWorker {
     // Simulated tasks use nothing.
   }
 
-  ledChanged(): void {
+  leaderChanged(): void {
     // There is no data plane.
   }
 

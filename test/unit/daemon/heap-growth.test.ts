@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Task } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL } from '../../../src/daemon/heap-growth.ts'
-import { stateMachineOf } from '../../../src/manager/state-machine.ts'
+import { stateMachineOf } from '../../../src/manager/manager.ts'
 import { batch, createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
 

@@ -48,7 +48,7 @@ class World {
         managersChanged: nothing,
         logsWanted: nothing,
         measure: nothing,
-        ledChanged: nothing,
+        leaderChanged: nothing,
         sessionEnded: nothing,
         sessionFailed: nothing,
       },

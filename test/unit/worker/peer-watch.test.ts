@@ -42,7 +42,7 @@ test('while there is a leader, each node is probed only once', async () => {
 test('without a leader, a node is silent after three missed probes until it answers', async () => {
   const world = new World('a', 'b')
   await world.during(2)
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   world.down.add('a')
   await world.during(2)
   assert.deepEqual(world.asked, [], 'an election takes no longer')
@@ -56,7 +56,7 @@ test('without a leader, a node is silent after three missed probes until it answ
 test('one lost probe does not make a node silent', async () => {
   const world = new World('a')
   await world.during(2)
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   for (let round = 0; round < 20; round += 1) {
     if (round % 3 === 0) world.down.delete('a')
     else world.down.add('a')
@@ -68,7 +68,7 @@ test('one lost probe does not make a node silent', async () => {
 test('a node that never answered is not marked as silent', async () => {
   const world = new World('a', 'walled')
   world.down.add('walled')
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   await world.during(600)
   assert.deepEqual([...world.watch.silent], [])
 })
@@ -76,10 +76,10 @@ test('a node that never answered is not marked as silent', async () => {
 test('when a leader returns, a node stays silent until it answers or the leader had time to report it', async () => {
   const world = new World('a', 'b', 'c')
   await world.during(2)
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   world.down.add('a').add('b')
   await world.during(10)
-  world.watch.setLed(true)
+  world.watch.setHasLeader(true)
   world.down.delete('a')
   world.down.add('c')
   await world.during(10)
@@ -91,7 +91,7 @@ test('when a leader returns, a node stays silent until it answers or the leader 
 test('with 1,000 nodes a round stays small, and nodes that missed a probe come first', async () => {
   const world = new World(...Array.from({ length: 1_000 }, (_, at) => `n${at}`))
   await world.during(60)
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   world.down.add('n5')
   await world.during(3)
   assert.ok((await world.during(1)).length <= 32)
@@ -102,7 +102,7 @@ test('with 1,000 nodes a round stays small, and nodes that missed a probe come f
 test('a node that comes back at another address begins again', async () => {
   const world = new World('a')
   await world.during(2)
-  world.watch.setLed(false)
+  world.watch.setHasLeader(false)
   world.down.add('a').add('new')
   world.watch.follow([{ nodeId: 'a', address: 'new' }])
   await world.during(100)

@@ -61,7 +61,7 @@ export class LeaderHub implements ProgrammedTracker {
   #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
   #nextNumber = 1
   /** Undefined means that it must be counted again. */
-  #unattended: number | undefined
+  #withoutSession: number | undefined
 
   constructor(
     components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger },
@@ -228,7 +228,7 @@ export class LeaderHub implements ProgrammedTracker {
       if (!this.#isCurrent(beat.nodeId, beat.sessionId)) continue
       if (!this.#liveness.heard(beat.nodeId)) continue
       this.#writes.addNode(beat.nodeId, { state: NodeState.READY, message: '' })
-      this.#unattended = undefined
+      this.#withoutSession = undefined
     }
     if (relay.programmedIndex === liveness.programmedStoreIndex && relay.claimedSessions === liveness.sessions) return
     relay.programmedIndex = liveness.programmedStoreIndex
@@ -279,12 +279,12 @@ export class LeaderHub implements ProgrammedTracker {
       const counts = relay.silent ? relay.sessions.size > 0 : relay.claimedSessions > 0
       if (counts && relay.programmedIndex < storeIndex) return false
     }
-    this.#unattended ??= this.#countUnattended()
-    return this.#unattended === 0
+    this.#withoutSession ??= this.#countWithoutSession()
+    return this.#withoutSession === 0
   }
 
   /** Returns the number of nodes that are not known to be down but have no session. */
-  #countUnattended(): number {
+  #countWithoutSession(): number {
     let count = 0
     for (const nodeId of this.#liveness.nodeIds()) {
       const session = this.#sessions.get(nodeId)
@@ -304,7 +304,7 @@ export class LeaderHub implements ProgrammedTracker {
   }
 
   #sessionsChanged(): void {
-    this.#unattended = undefined
+    this.#withoutSession = undefined
     this.#programmedChanged()
   }
 

@@ -28,18 +28,18 @@ export class CatchUp {
   }
 
   /** Sets the index that the leader of `term` asks this member to reach. */
-  aim(term: number, target: number): void {
+  setTarget(term: number, target: number): void {
     this.#term = term
     this.#target = target
   }
 
-  hasAim(term: number): boolean {
+  hasTarget(term: number): boolean {
     return this.#target > 0 && this.#term === term
   }
 
   /** Call when the log agrees with the leader of `term` up to `agreedTo`. */
   noteAgreed(term: number, agreedTo: number): void {
-    if (this.#needed && this.hasAim(term) && agreedTo >= this.#target) this.#needed = false
+    if (this.#needed && this.hasTarget(term) && agreedTo >= this.#target) this.#needed = false
   }
 
   /** Ends the recovery without a leader. Only for the single voter: no other member has more entries. */

@@ -623,10 +623,10 @@ function heardLeader(core: RaftCore, leader: number): void {
 }
 
 /** Asks the leader to reset its record of this member's log (catch-up.ts). Returns true if that was necessary. */
-function asksForAim(core: RaftCore, incoming: Message): boolean {
+function maybeRequestReset(core: RaftCore, incoming: Message): boolean {
   if (!core.catchUp.needed) return false
-  if (incoming.type === 'append' && incoming.context > 0) core.catchUp.aim(incoming.term, incoming.context)
-  if (core.catchUp.hasAim(incoming.term)) return false
+  if (incoming.type === 'append' && incoming.context > 0) core.catchUp.setTarget(incoming.term, incoming.context)
+  if (core.catchUp.hasTarget(incoming.term)) return false
   const { lastIndex, lastTerm } = core.log
   core.send(
     message('append-response', incoming.from, { reject: true, rejectHint: lastIndex, logTerm: lastTerm, context: 1 }),
@@ -635,7 +635,7 @@ function asksForAim(core: RaftCore, incoming: Message): boolean {
 }
 
 function onAppend(core: RaftCore, incoming: Message): void {
-  if (core.diskFull || asksForAim(core, incoming)) return
+  if (core.diskFull || maybeRequestReset(core, incoming)) return
   const { log } = core
   if (incoming.index < log.committed) {
     core.send(message('append-response', incoming.from, { index: log.committed }))
@@ -666,7 +666,7 @@ function onHeartbeat(core: RaftCore, incoming: Message): void {
   const isHeld = commit <= log.committed || (logTerm === 0 ? commit <= log.lastIndex : log.matches(commit, logTerm))
   if (isHeld) log.commitTo(commit)
   else core.catchUp.begin()
-  asksForAim(core, incoming)
+  maybeRequestReset(core, incoming)
   core.send(message('heartbeat-response', incoming.from, { context: incoming.context }))
 }
 
@@ -792,7 +792,7 @@ function announceCommit(core: RaftCore, index: number): void {
  * Sends the entries that the follower is missing. Without new entries it sends an empty append only if `sendIfEmpty`,
  * to carry the commit index. Returns true if something was sent.
  */
-function sendAppend(core: RaftCore, raftId: number, sendIfEmpty: boolean, aim = 0): boolean {
+function sendAppend(core: RaftCore, raftId: number, sendIfEmpty: boolean, catchUpTarget = 0): boolean {
   const progress = core.progress.get(raftId)
   if (progress === undefined || raftId === core.id || progress.isPaused(core.options.maxInflight)) return false
   const previous = progress.next - 1
@@ -802,7 +802,13 @@ function sendAppend(core: RaftCore, raftId: number, sendIfEmpty: boolean, aim = 
   if (entries.length === 0 && !sendIfEmpty) return false
   const { committed } = core.log
   core.send(
-    message('append', raftId, { index: previous, logTerm: previousTerm, entries, commit: committed, context: aim }),
+    message('append', raftId, {
+      index: previous,
+      logTerm: previousTerm,
+      entries,
+      commit: committed,
+      context: catchUpTarget,
+    }),
   )
   progress.sent(entries.length, previous + entries.length)
   progress.commitSent = committed

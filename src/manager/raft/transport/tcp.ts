@@ -102,7 +102,7 @@ class TcpTransport implements Transport {
     const hasNewRoot = credentials.ca !== this.#credentials?.ca
     this.#credentials = credentials
     this.#listener?.setCredentials(credentials)
-    if (hasNewRoot) this.#closeOutside(certificatesOf(credentials.ca))
+    if (hasNewRoot) this.#closeUntrusted(certificatesOf(credentials.ca))
   }
 
   /**
@@ -110,7 +110,7 @@ class TcpTransport implements Transport {
    * because a broken one can cause an election. An impostor cannot keep such a connection: the real member's next
    * connection replaces it.
    */
-  #closeOutside(roots: readonly X509Certificate[]): void {
+  #closeUntrusted(roots: readonly X509Certificate[]): void {
     const ofMembers = [...this.#incoming].flatMap(([raftId, { socket }]) => (this.#links.has(raftId) ? [socket] : []))
     for (const socket of this.#accepted) {
       const certificate = certificateOf(socket)
@@ -242,10 +242,10 @@ class TcpTransport implements Transport {
   #greet(socket: RaftSocket, hello: Hello, rest: Buffer): void {
     const refusal =
       this.#whyUntrusted(socket, hello) ??
-      this.#recoveryBetween(socket, hello) ??
-      this.#demotionOf(socket) ??
-      this.#mistakeIn(hello) ??
-      this.#copyIn(hello)
+      this.#whyOtherGroup(socket, hello) ??
+      this.#whyDemoted(socket) ??
+      this.#whyMisaddressed(hello) ??
+      this.#whyCopied(hello)
     const peer = hello.self
     if (refusal !== undefined || peer === undefined) {
       this.#refuse(socket, refusal ?? 'the peer did not identify itself')
@@ -298,7 +298,7 @@ class TcpTransport implements Transport {
   /**
    * Returns why a manager from before or after a recovery of the cluster is refused. The later group is the valid one.
    */
-  #recoveryBetween(socket: RaftSocket, { recoveredAtMs }: Hello): string | undefined {
+  #whyOtherGroup(socket: RaftSocket, { recoveredAtMs }: Hello): string | undefined {
     const group = groupOfPeer(this.#recoveredAtMs, recoveredAtMs)
     if (group === 'same') return undefined
     if (group === 'later') return 'the cluster was recovered elsewhere: this manager is no longer in its raft group'
@@ -307,13 +307,13 @@ class TcpTransport implements Transport {
   }
 
   /** The peer is not told that it was removed. This manager may have missed that it was promoted again. */
-  #demotionOf(socket: RaftSocket): string | undefined {
+  #whyDemoted(socket: RaftSocket): string | undefined {
     return standingOf(socket, this.#refused) === 'demoted'
       ? "the peer's certificate is from before its demotion"
       : undefined
   }
 
-  #mistakeIn({ to, self }: Hello): string | undefined {
+  #whyMisaddressed({ to, self }: Hello): string | undefined {
     if (to !== this.#options.self.raftId)
       return `the peer expects member ${to}, but this is member ${this.#options.self.raftId}`
     const claimed = self?.raftId ?? 0
@@ -330,7 +330,7 @@ class TcpTransport implements Transport {
    * Refuses a member at a new address while it still answers at its old one. One of the two is a copied machine, and
    * together they could vote twice in a term. A member that has moved is accepted when its old connection is silent.
    */
-  #copyIn({ self }: Hello): string | undefined {
+  #whyCopied({ self }: Hello): string | undefined {
     const present = self && this.#incoming.get(self.raftId)
     if (!present || present.address === self.address || !this.isReachable(self.raftId)) return undefined
     return `member ${self.raftId} still answers at ${present.address}: this is a copy of its machine`
