@@ -17,7 +17,6 @@ const mode: ModeStrategy = {
   updates: true,
   handles: (service) => effectiveMode(service)?.$case === 'global',
   keyOf: (task) => task.nodeId,
-  tasksOf: nodeTasks,
   extraKeys: nodeIds,
   followsNode: ({ object, previous }) => isRelevant(object, previous),
   decide: decideNode,

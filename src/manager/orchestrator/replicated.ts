@@ -18,7 +18,6 @@ const mode: ModeStrategy = {
   updates: true,
   handles: (service) => effectiveMode(service)?.$case === 'replicated',
   keyOf: (task) => task.slot,
-  tasksOf: slotTasks,
   extraKeys: () => [],
   followsNode: () => false,
   decide(context, key) {

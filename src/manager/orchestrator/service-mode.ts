@@ -41,7 +41,6 @@ export interface ModeStrategy {
   readonly updates: boolean
   handles(service: Service): boolean
   keyOf(task: Task): SlotKey
-  tasksOf(view: ReadView, serviceId: string, key: SlotKey): readonly Task[]
   /** Returns further keys to check, even if no task has them. */
   extraKeys(view: ReadView): Iterable<SlotKey>
   /** Returns true if each service must check the key of this node after the change. */

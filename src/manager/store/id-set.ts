@@ -144,8 +144,4 @@ export class IdIndex {
   get(key: string): IdSet | undefined {
     return this.#sets.get(key)
   }
-
-  size(key: string): number {
-    return this.#sets.get(key)?.size ?? 0
-  }
 }

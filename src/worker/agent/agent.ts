@@ -143,10 +143,6 @@ export class Agent {
     return this.#session?.sessionId ? this.#session.manager : undefined
   }
 
-  get sessionId(): string {
-    return this.#session?.sessionId ?? ''
-  }
-
   /** Why this node's heartbeats have not reached the leader for some seconds. '' if they reach it. */
   get trouble(): string {
     const { text = '', sinceMs = 0 } = this.#trouble ?? {}

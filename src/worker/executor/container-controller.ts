@@ -3,6 +3,7 @@ import type { LimitFunction } from 'p-limit'
 import type { LogOptions } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type PortConfig, type Task } from '../../../proto/gen/objects.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
@@ -345,22 +346,9 @@ class ContainerController {
       container.State.Error === '' &&
       this.#task().desiredState <= TaskState.RUNNING
     ) {
-      await this.#untilStartSettled(signal)
+      await untilAborted(this.#startSettled.promise, signal).catch(() => undefined)
     }
     return id
-  }
-
-  async #untilStartSettled(signal: AbortSignal): Promise<void> {
-    const { promise: aborted, resolve } = Promise.withResolvers<undefined>()
-    const onAbort = (): void => {
-      resolve(undefined)
-    }
-    signal.addEventListener('abort', onAbort, { once: true })
-    try {
-      if (!signal.aborted) await Promise.race([this.#startSettled.promise, aborted])
-    } finally {
-      signal.removeEventListener('abort', onAbort)
-    }
   }
 
   /** Subscribes to health events. Call this before reading the state, so that no change is missed. */

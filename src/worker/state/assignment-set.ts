@@ -109,10 +109,6 @@ export class AssignmentSet {
     return this.#seenStoreIndex
   }
 
-  get sequence(): number {
-    return this.#sequence
-  }
-
   /** Starts a new session. Its frames are numbered from 1. */
   sessionStarted(): void {
     this.#sequence = 0

@@ -36,20 +36,12 @@ export class TaskSet {
     this.#executor = executor
   }
 
-  get size(): number {
-    return this.#runners.size
-  }
-
   runner(taskId: string): TaskRunner | undefined {
     return this.#runners.get(taskId)
   }
 
   runners(): Iterable<TaskRunner> {
     return this.#runners.values()
-  }
-
-  statuses(): readonly (readonly [string, TaskStatus])[] {
-    return [...this.#runners].map(([taskId, runner]) => [taskId, runner.status])
   }
 
   /** Adds a new task or updates a known one. */

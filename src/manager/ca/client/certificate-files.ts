@@ -7,7 +7,7 @@
  * written, and `read` tries it too.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { chmod, mkdir, rm } from 'node:fs/promises'
+import { chmod, mkdir } from 'node:fs/promises'
 import path from 'node:path'
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../../base/checked-file.ts'
 import { writeDurably } from '../../../base/durable-file.ts'
@@ -55,10 +55,6 @@ export class CertificateFiles {
     await writeWithSpare(path.join(this.#dir, KEY_FILE), sealKey(credentials.privateKey, unlockKey))
     await writeWithSpare(path.join(this.#dir, CERTIFICATE_FILE), credentials.certificate)
     await removeWithSpare(path.join(this.#dir, PREVIOUS_KEY_FILE))
-  }
-
-  async remove(): Promise<void> {
-    await rm(this.#dir, { recursive: true, force: true })
   }
 
   /** Returns the root certificate, which is never encrypted. Undefined if there is none. */

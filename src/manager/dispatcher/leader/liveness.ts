@@ -42,10 +42,6 @@ export class Liveness {
     this.#timings = timings
   }
 
-  get size(): number {
-    return this.#nodes.size + this.#away.size
-  }
-
   /** Yields every node that is not known to be down. */
   *nodeIds(): Iterable<string> {
     yield* this.#nodes.keys()

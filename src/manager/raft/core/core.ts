@@ -880,8 +880,6 @@ function onRefusal(core: RaftCore, progress: Progress, response: Message): void 
   if (response.context === 1) {
     // The follower lost the end of its log: see catch-up.ts.
     progress.match = 0
-    progress.next = response.rejectHint + 1
-    progress.state = 'replicate'
     progress.becomeProbe()
     progress.next = Math.min(response.rejectHint, core.log.lastIndex) + 1
     sendAppend(core, response.from, true, core.log.lastIndex)

@@ -32,6 +32,17 @@ export interface MemberChangesHost {
   whenApplied(at: Proposed, signal: AbortSignal | undefined): Promise<void>
 }
 
+/** Errors after which a change of an address is tried again. */
+const TEMPORARY_ERRORS = [
+  'not-leader',
+  'lost-leadership',
+  'no-quorum',
+  'membership-change-pending',
+  'proposal-dropped',
+  'raft-stopped',
+  'disk-full',
+]
+
 export class MemberChanges {
   readonly #host: MemberChangesHost
 
@@ -139,15 +150,7 @@ export class MemberChanges {
     try {
       if (memberOf(this.#host.core.configuration, member.raftId) !== undefined) await this.updateMember(member)
     } catch (error) {
-      const expected = [
-        'not-leader',
-        'lost-leadership',
-        'no-quorum',
-        'membership-change-pending',
-        'proposal-dropped',
-        'raft-stopped',
-      ]
-      if (!expected.some((code) => hasCode(error, code)) && !hasCode(error, 'disk-full')) throw error
+      if (!TEMPORARY_ERRORS.some((code) => hasCode(error, code))) throw error
     }
   }
 
