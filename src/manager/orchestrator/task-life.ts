@@ -1,13 +1,5 @@
 /** Predicates on the state of tasks and nodes. Pure. */
-import {
-  NodeAvailability,
-  NodeState,
-  TaskState,
-  type Node,
-  type Service,
-  type Task,
-} from '../../../proto/gen/objects.ts'
-import { effectiveMode } from '../service-state.ts'
+import { NodeAvailability, NodeState, TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -74,11 +66,6 @@ export function createdAtMs(task: Task): number {
 /** Sorts the newest task first. Tasks of the same time are sorted by id, so that every leader uses the same order. */
 export function newestFirst(left: Task, right: Task): number {
   return createdAtMs(right) - createdAtMs(left) || (left.id < right.id ? 1 : left.id > right.id ? -1 : 0)
-}
-
-export function isJob(service: Service): boolean {
-  const mode = effectiveMode(service)?.$case
-  return mode === 'replicatedJob' || mode === 'globalJob'
 }
 
 /** Converts Docker's nanoseconds to milliseconds. */
