@@ -2,7 +2,8 @@
 import type { Annotations } from '../../../../proto/gen/objects.ts'
 import { badField } from '../refusals.ts'
 
-const DNS_NAME = /^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$/
+/** Swarm's expression nests two repetitions. In JavaScript, it would take years for a long invalid name. */
+const DNS_NAME = /^[a-zA-Z0-9](?:[\w-]*[a-zA-Z0-9])?$/
 const PAYLOAD_NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
 /** Limit of a DNS label (RFC 1035). */
 const DNS_NAME_LENGTH = 63

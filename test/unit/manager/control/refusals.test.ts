@@ -34,6 +34,11 @@ const BAD_SPECS: readonly [string, Changes, string, string?][] = [
   ['a name too long', { annotations: { name: 'a'.repeat(64) } }, 'name must be 63 characters or fewer'],
   ['a name that is no DNS label', { annotations: { name: 'a.b' } }, 'name must be valid as a DNS name component'],
   [
+    'a long name with a dot at its end, without blocking the manager',
+    { annotations: { name: `${'a'.repeat(62)}.` } },
+    'name must be valid as a DNS name component',
+  ],
+  [
     'too little memory',
     withTask({ resources: { limits: { memoryBytes: 1024 } } }),
     'invalid memory value 1024: Must be at least 4MiB',
