@@ -75,10 +75,10 @@ export function matchesConstraint(constraint: Constraint, node: Node): boolean {
 export function nodeAttribute(key: string, node: Node): string | undefined {
   const folded = key.toLowerCase()
   if (folded.startsWith(NODE_LABELS) && key.length > NODE_LABELS.length) {
-    return node.spec?.annotations?.labels[key.slice(NODE_LABELS.length)] ?? ''
+    return labelValue(node.spec?.annotations?.labels, key.slice(NODE_LABELS.length))
   }
   if (folded.startsWith(ENGINE_LABELS) && key.length > ENGINE_LABELS.length) {
-    return node.description?.engine?.labels[key.slice(ENGINE_LABELS.length)] ?? ''
+    return labelValue(node.description?.engine?.labels, key.slice(ENGINE_LABELS.length))
   }
   switch (folded) {
     case 'node.id':
@@ -94,6 +94,12 @@ export function nodeAttribute(key: string, node: Node): string | undefined {
     default:
       return undefined
   }
+}
+
+/** Ignores inherited properties, such as `constructor`. */
+function labelValue(labels: Readonly<Record<string, string>> | undefined, name: string): string {
+  const value: unknown = labels?.[name]
+  return typeof value === 'string' ? value : ''
 }
 
 function isKnownKey(key: string): boolean {

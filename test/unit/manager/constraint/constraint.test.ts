@@ -34,6 +34,9 @@ const CASES: readonly (readonly [expression: string, matches: boolean])[] = [
   ['node.labels.missing!=anything', true],
   ['engine.labels.tier==FAST', true],
   ['engine.labels.disk==ssd', false],
+  // Every JavaScript object has these properties.
+  ['node.labels.constructor==acme', false],
+  ['engine.labels.toString!=acme', true],
 ]
 
 for (const [expression, matches] of CASES) {
