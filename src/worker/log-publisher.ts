@@ -15,6 +15,12 @@ export interface LogSource {
 
 type Send = (batch: LogBatch) => Promise<boolean>
 
+interface OpenSubscription {
+  readonly abort: AbortController
+  /** Number of tasks whose logs are still being read. */
+  readers: number
+}
+
 const MERGE_MS = 20
 /** A batch is sent at once when it has this many lines or bytes. */
 const MAX_LINES = 500
@@ -26,7 +32,7 @@ export class LogPublisher {
   readonly #clock: Clock
   readonly #nodeId: string
   readonly #source: (taskId: string) => LogSource | undefined
-  readonly #subscriptions = new Map<string, AbortController>()
+  readonly #subscriptions = new Map<string, OpenSubscription>()
 
   constructor(clock: Clock, nodeId: string, source: (taskId: string) => LogSource | undefined) {
     this.#clock = clock
@@ -38,7 +44,7 @@ export class LogPublisher {
   subscribe(subscription: LogSubscription, send: Send): void {
     const id = subscription.subscriptionId
     if (subscription.cancel) {
-      this.#subscriptions.get(id)?.abort()
+      this.#subscriptions.get(id)?.abort.abort()
       this.#subscriptions.delete(id)
       return
     }
@@ -51,16 +57,20 @@ export class LogPublisher {
       })
       return
     }
-    const abort = this.#subscriptions.get(id) ?? new AbortController()
-    this.#subscriptions.set(id, abort)
+    const open = this.#subscriptions.get(id) ?? { abort: new AbortController(), readers: 0 }
     for (const taskId of subscription.taskIds) {
-      const batcher = new LineBatcher(this.#clock, id, send)
-      void this.#follow(taskId, options, batcher, abort.signal)
+      this.#subscriptions.set(id, open)
+      open.readers += 1
+      void this.#follow(taskId, options, new LineBatcher(this.#clock, id, send), open.abort.signal).finally(() => {
+        open.readers -= 1
+        // The manager sends no cancellation when all tasks have finished.
+        if (open.readers === 0 && this.#subscriptions.get(id) === open) this.#subscriptions.delete(id)
+      })
     }
   }
 
   cancelAll(): void {
-    for (const abort of this.#subscriptions.values()) abort.abort()
+    for (const { abort } of this.#subscriptions.values()) abort.abort()
     this.#subscriptions.clear()
   }
 

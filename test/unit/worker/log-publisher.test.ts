@@ -47,3 +47,21 @@ test("every line has the attributes from the task's log options", async () => {
     ],
   )
 })
+
+test('subscriptions that have sent all their logs do not count towards the limit', async () => {
+  const controller = {
+    ...new FakeExecutor().controller(() => ({ id: 't' }) as LogSource['task']),
+    logs: () => ReadableStream.from<never>([]),
+  }
+  const publisher = new LogPublisher(systemClock(), 'node', () => ({ task: {} as LogSource['task'], controller }))
+  const options = { follow: false, stdout: true, stderr: true, tail: -1, sinceMs: 0, untilMs: 0 }
+  for (let number = 0; number < 300; number += 1) {
+    const { error } = await new Promise<LogBatch>((resolve) => {
+      publisher.subscribe({ subscriptionId: String(number), taskIds: ['t'], options, cancel: false }, (batch) => {
+        resolve(batch)
+        return Promise.resolve(true)
+      })
+    })
+    assert.equal(error, '', `subscription ${number}`)
+  }
+})
