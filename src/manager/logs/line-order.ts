@@ -11,6 +11,9 @@ const MAX_HELD_BYTES = 16 * 1_048_576
 /** Estimates the memory of a line. A container can print millions of empty ones. */
 export const bytesOfLine = ({ data }: LogLine): number => data.length + 100
 
+export const timeNsOf = ({ timestampS, timestampNanos }: LogLine): bigint =>
+  BigInt(timestampS) * 1_000_000_000n + BigInt(timestampNanos)
+
 type Time = Pick<LogLine, 'timestampS' | 'timestampNanos'>
 
 interface Held {

@@ -1,12 +1,12 @@
 /** One request for logs: asks all managers, merges the lines, and reports which logs are missing. */
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
-import type { LogBatch, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
+import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { Store } from '../store/contract.ts'
-import { bytesOfLine, HOLD_MS, LineOrder } from './line-order.ts'
+import { bytesOfLine, HOLD_MS, LineOrder, timeNsOf } from './line-order.ts'
 
 export interface LogManagers {
   /** Opens a stream to every manager, including this one. */
@@ -22,6 +22,14 @@ const MAX_WAITING_BYTES = 64 * 1_048_576
 
 type Missing = LogsReply['missing'][number]
 
+/** Where the lines of a task come from. */
+interface LineSource {
+  channel: Channel<LogBatch, LogSubscription>
+  lastNs: bigint
+  /** Lines up to this time have already come through another manager. -1 while there was none. */
+  movedAfterNs: bigint
+}
+
 export class LogRequest {
   readonly #components: { readonly store: Store; readonly clock: Clock }
   readonly #id: string
@@ -30,6 +38,7 @@ export class LogRequest {
   readonly #wanted = new Map<string, string>()
   readonly #accepted = new Set<string>()
   readonly #finished = new Set<string>()
+  readonly #sources = new Map<string, LineSource>()
   readonly #timers: Timer[] = []
   readonly #order: LineOrder
   #channels: { readonly channel: Channel<LogBatch, LogSubscription>; answered: boolean }[] = []
@@ -85,9 +94,22 @@ export class LogRequest {
     }
     member.channel.onClosed(answered)
     member.channel.onFrame((received) => {
-      this.#received(received)
+      this.#received({ ...received, lines: received.lines.filter((line) => this.#isNew(line, member.channel)) })
       answered()
     })
+  }
+
+  /** Returns false for a repeated line. When a node changes its manager, the new one sends the log from the start. */
+  #isNew(line: LogLine, channel: LineSource['channel']): boolean {
+    const source = this.#sources.get(line.taskId) ?? { channel, lastNs: -1n, movedAfterNs: -1n }
+    this.#sources.set(line.taskId, source)
+    if (source.channel !== channel) {
+      source.channel = channel
+      source.movedAfterNs = source.lastNs
+    }
+    const timeNs = timeNsOf(line)
+    if (timeNs > source.lastNs) source.lastNs = timeNs
+    return timeNs > source.movedAfterNs
   }
 
   async #pump(write: (reply: LogsReply) => Promise<void>, signal: AbortSignal): Promise<void> {

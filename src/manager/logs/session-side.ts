@@ -1,14 +1,15 @@
 /**
  * One manager's part of a log request: asks the agents that have their session here, and forwards their lines.
  *
- * When an agent reconnects to any manager, the logs of a followed task continue where they stopped, without duplicate
- * lines.
+ * When an agent reconnects to this manager, the logs of a followed task continue where they stopped. If it connects to
+ * another manager, they start again, and request.ts drops the repeated lines.
  */
 import type { LogBatch, LogLine, LogOptions, LogSubscription } from '../../../proto/gen/dispatcher.ts'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { Channel } from '../dispatcher/channel.ts'
 import type { SessionLogs } from '../dispatcher/session-logs.ts'
 import type { Store } from '../store/contract.ts'
+import { timeNsOf } from './line-order.ts'
 
 interface WantedTask {
   readonly id: string
@@ -17,8 +18,8 @@ interface WantedTask {
   asked: boolean
   finished: boolean
   lastNs: bigint
-  /** The task was requested again after its node reconnected, so the line at `lastNs` arrives a second time. */
-  resumed: boolean
+  /** Lines up to this time were forwarded before the node reconnected, and may arrive again. -1 before that. */
+  resumedAfterNs: bigint
 }
 
 interface Subscription {
@@ -98,7 +99,7 @@ export class SessionSide {
     for (const id of taskIds) {
       if (subscription.tasks.has(id)) continue
       const { nodeId = '', serviceId = '' } = this.#store.view((view) => view.get('task', id)) ?? {}
-      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, lastNs: 0n, resumed: false }
+      const task: WantedTask = { id, nodeId, serviceId, asked: false, finished: false, lastNs: 0n, resumedAfterNs: -1n }
       subscription.tasks.set(id, task)
       fresh.push(task)
     }
@@ -116,7 +117,7 @@ export class SessionSide {
         const taskIds = group.map((task) => task.id)
         if (!this.#sessions.send(nodeId, { subscriptionId: subscription.id, cancel: false, taskIds, options })) continue
         for (const task of group) {
-          task.resumed = task.asked
+          if (task.asked) task.resumedAfterNs = task.lastNs
           task.asked = true
         }
         accepted.push(...taskIds)
@@ -133,16 +134,12 @@ export class SessionSide {
       const task = subscription.tasks.get(taskId)
       return task?.nodeId === nodeId ? task : undefined
     }
-    const resumedFrom = new Map<string, bigint>()
     const lines = received.lines.flatMap((reported) => {
       const task = own(reported.taskId)
       if (task === undefined) return []
       const line = checkedLine(reported, task)
-      const before = resumedFrom.get(line.taskId) ?? task.lastNs
-      resumedFrom.set(line.taskId, before)
-      const timestampNs = BigInt(line.timestampS) * 1_000_000_000n + BigInt(line.timestampNanos)
-      // Compares only with earlier batches, because lines of one batch may have the same time.
-      if (timestampNs < before || (task.resumed && timestampNs === before)) return []
+      const timestampNs = timeNsOf(line)
+      if (timestampNs <= task.resumedAfterNs) return []
       if (timestampNs > task.lastNs) task.lastNs = timestampNs
       return [line]
     })

@@ -137,6 +137,56 @@ describe('logs of several nodes', () => {
     assert.deepEqual((await asked(() => clock.advance(0))).lines, ['10', '20', '30', '40', '50'])
   })
 
+  /** Adds a session of node1 that sends one batch for each time, and never finishes. */
+  function sessionWithLines(at: SessionLogHub, times: readonly number[]): () => void {
+    const send = ({ frame }: DispatcherFrame): void => {
+      if (frame?.$case !== 'logSubscription' || frame.value.cancel) return
+      for (const time of times) {
+        const sent = batch(frame.value.subscriptionId, 'task1', String(time), time)
+        queueMicrotask(() => at.received('node1', { ...sent, finishedTaskIds: [] }))
+      }
+    }
+    at.opened('node1', send)
+    return () => at.closed('node1', send)
+  }
+
+  /** Follows task1 through the managers with these sessions, and returns its lines. */
+  async function followed(hubs: readonly SessionLogHub[], work?: () => void): Promise<readonly string[]> {
+    const open = (): readonly Channel<LogBatch, LogSubscription>[] =>
+      hubs.map((sessions) => {
+        const { near, far } = channelPair<LogBatch, LogSubscription>()
+        new SessionSide({ store, sessions }).serve(far)
+        return near
+      })
+    const options = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0, untilMs: 0 }
+    const request = new LogRequest({ store, clock }, 'asked', { serviceIds: [], taskIds: ['task1'], options }, options)
+    const abort = new AbortController()
+    const run = request.run({ open }, async (reply) => void replies.push(reply), abort.signal)
+    await clock.advance(1_000)
+    work?.()
+    await clock.advance(1_000)
+    abort.abort()
+    await run
+    return replies.flatMap((reply) => reply.lines.map(({ data }) => data.toString()))
+  }
+
+  test("no line is lost when the node's clock is set back", async () => {
+    sessionWithLines(hub, [20, 10, 11])
+    assert.deepEqual(await followed([hub]), ['20', '10', '11'])
+  })
+
+  for (const where of ['the same', 'another']) {
+    test(`no line is repeated when the node reconnects to ${where} manager`, async () => {
+      const other = new SessionLogHub()
+      const close = sessionWithLines(hub, [10, 20])
+      const lines = await followed([hub, other], () => {
+        close()
+        sessionWithLines(where === 'another' ? other : hub, [10, 20, 30])
+      })
+      assert.deepEqual(lines, ['10', '20', '30'])
+    })
+  }
+
   test('all of them answer', async () => {
     for (const number of [1, 2, 3]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(0)), {
