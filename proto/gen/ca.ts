@@ -60,7 +60,7 @@ export interface CertificateStatus {
     | undefined;
   /** When this manager's Raft group was last recovered. See Hello in raft.proto. */
   readonly recoveredAtMs: number;
-  /** The node's id in the Raft group; 0 if it is no member, whatever its role. Earlier versions do not send it. */
+  /** The node's id in the Raft group; 0 if it is not a member, whatever its role. Earlier versions do not send it. */
   readonly raftId?: number | undefined;
 }
 
@@ -392,7 +392,7 @@ export const CAService = {
     responseSerialize: (value: RootCaCertificate) => Buffer.from(RootCaCertificate.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RootCaCertificate.decode(value),
   },
-  /** Role of the caller: anyone with a token; without one it is a renewal, for the node that the caller's certificate names. */
+  /** Role of the caller: anyone with a join token. Without a token, this renews the certificate of the calling node. */
   issueCertificate: {
     path: "/essaim.v1.CA/IssueCertificate",
     requestStream: false,
@@ -417,7 +417,7 @@ export const CAService = {
 export interface CAServer extends UntypedServiceImplementation {
   /** Role of the caller: anyone. */
   getRootCaCertificate: handleUnaryCall<Empty, RootCaCertificate>;
-  /** Role of the caller: anyone with a token; without one it is a renewal, for the node that the caller's certificate names. */
+  /** Role of the caller: anyone with a join token. Without a token, this renews the certificate of the calling node. */
   issueCertificate: handleUnaryCall<IssueCertificateRequest, IssuedCertificate>;
   /** Role of the caller: worker or manager, about itself. */
   getCertificateStatus: handleUnaryCall<Empty, CertificateStatus>;
@@ -440,7 +440,7 @@ export interface CAClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RootCaCertificate) => void,
   ): ClientUnaryCall;
-  /** Role of the caller: anyone with a token; without one it is a renewal, for the node that the caller's certificate names. */
+  /** Role of the caller: anyone with a join token. Without a token, this renews the certificate of the calling node. */
   issueCertificate(
     request: IssueCertificateRequest,
     callback: (error: ServiceError | null, response: IssuedCertificate) => void,

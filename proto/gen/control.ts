@@ -62,7 +62,7 @@ export interface RemoveRequest {
   readonly force: boolean;
 }
 
-/** Filters as the Engine API has them: ANDed between keys, ORed within one. Unknown keys are refused. */
+/** Filters of the Engine API. An object must match every key, and one value of each key. Unknown keys are refused. */
 export interface ListRequest {
   readonly filters: { [key: string]: ListRequest_FilterValues };
 }
@@ -170,9 +170,9 @@ export interface CreateNetworkRequest {
   readonly spec: NetworkSpec | undefined;
 }
 
-/** The owner of an address on a network. Addresses are in CIDR notation. */
+/** The addresses in use on a network, in CIDR notation. */
 export interface NetworkUsage {
-  /** Of nodes, services and tasks. */
+  /** All addresses of nodes, services and tasks. */
   readonly addresses: readonly string[];
   readonly services: readonly NetworkUsage_ServiceOnNetwork[];
 }
@@ -182,7 +182,7 @@ export interface NetworkUsage_ServiceOnNetwork {
   /** "" in dnsrr mode. */
   readonly virtualAddress: string;
   readonly ports: readonly PortConfig[];
-  /** The running ones. */
+  /** The running tasks. */
   readonly tasks: readonly NetworkUsage_TaskOnNetwork[];
 }
 
@@ -268,9 +268,9 @@ export interface HttpState {
 }
 
 export interface WatchRequest {
-  /** "node", "service", "network", "secret", "config", "task"; none: all. */
+  /** "cluster", "node", "service", "task", "network", "secret" or "config". An empty list means all. */
   readonly kinds: readonly string[];
-  /** Events after this store index, as far as the manager still has them; 0: from now. */
+  /** 0 starts now. Managers keep no past events, so an index below the current one fails with `watch-too-old`. */
   readonly afterStoreIndex: number;
 }
 
@@ -279,7 +279,7 @@ export interface WatchEvent {
   readonly action:
     | StoreAction
     | undefined;
-  /** The object before an update, where there was one. */
+  /** The object before the change. Set only for updates. */
   readonly previous:
     | StoreAction
     | undefined;

@@ -62,7 +62,7 @@ export interface AgentHello {
   /** Highest store index that the agent has received. It refuses older assignments. */
   readonly seenStoreIndex: number;
   readonly featureLevel: number;
-  /** Session that the agent had before, so that statuses can be matched; "" for none. */
+  /** The agent's previous session; "" for none. Managers do not read it. */
   readonly previousSessionId: string;
 }
 
@@ -83,14 +83,14 @@ export interface ProgrammedAck {
 export interface HeartbeatRequest {
   /** With "", the agent only asks whether this manager has a leader. */
   readonly sessionId: string;
-  /** Longest stall of the agent's main loop since the last heartbeat. */
+  /** For how long the agent's main loop has been blocked. The failure detection does not use it. */
   readonly stallMs: number;
   readonly programmedSequence: number;
 }
 
 export interface HeartbeatReply {
   readonly periodMs: number;
-  /** False: the manager has had no leader for two seconds, or does not know the session. */
+  /** False if the manager does not know the session, or has had no leader or no progress for two seconds. */
   readonly healthy: boolean;
   readonly reason: string;
 }
@@ -137,7 +137,10 @@ export interface CertificateNotice {
   readonly renewNow: boolean;
 }
 
-/** What one node has to know. The first frame of a session is complete; later ones change it and are numbered without gaps. */
+/**
+ * What one node has to know. A session starts with a complete set, and later frames change it. Frames are numbered
+ * without gaps.
+ */
 export interface Assignments {
   readonly complete: boolean;
   readonly sequence: number;
@@ -184,7 +187,7 @@ export interface HttpService {
   readonly ports: readonly number[];
   /** The `name:hash` lines of the secrets that `basicauth.usersfile` names, by path. */
   readonly userFiles: { [key: string]: string };
-  /** Whether the leader needs to know its traffic, and whether it stops the last task when there is none. */
+  /** Whether the leader needs to know the service's traffic, and whether it stops the last task without traffic. */
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
 }
@@ -323,7 +326,7 @@ export interface RelaySession {
   readonly address: string;
   readonly description: NodeDescription | undefined;
   readonly closed: boolean;
-  /** The session ended by a refused or reset connection rather than by silence. */
+  /** The connection was reset or missed its heartbeats. The leader does not read this. */
   readonly suspect: boolean;
   /** For a closed session: how long the agent may be absent (see RestartNotice). */
   readonly graceMs: number;

@@ -407,7 +407,10 @@ export interface ContainerSpec {
   readonly capabilityDrop: readonly string[];
   readonly ulimits: readonly Ulimit[];
   readonly oomScoreAdj: number;
-  /** The registry's credentials, base64 as in X-Registry-Auth. In the encrypted log only; never given to a user, never on a worker's disk. */
+  /**
+   * The registry's credentials, in base64 as in X-Registry-Auth. They are stored only in the encrypted log. They are
+   * never returned to a user or written to a worker's disk.
+   */
   readonly registryAuth: string;
   /** The following fields exist only in Essaim. */
   readonly privileged: boolean;
@@ -598,7 +601,7 @@ export interface ScheduleStatus {
   readonly times: string;
   /** 0 until it is planned. */
   readonly nextRunMs: number;
-  /** A clock that shows an earlier time was set back. */
+  /** When the next run was planned. If the clock shows an earlier time, it was set back. */
   readonly plannedAtMs: number;
   readonly lastRunMs: number;
   /** When a run was last left out because an earlier one had not ended. */
@@ -661,7 +664,7 @@ export interface TaskStatus {
     | undefined;
   /** Host-mode ports as the node bound them. */
   readonly ports: readonly PortConfig[];
-  /** The node that reported the status. For states that a manager sets, such as ORPHANED, that manager. */
+  /** The node that reported the status. "" for most states that a manager sets. */
   readonly appliedBy: string;
   readonly appliedAtMs: number;
 }
@@ -763,7 +766,7 @@ export interface NodeDescription {
   readonly volumes: readonly string[];
   /** If true, the scheduler avoids this node for tasks that can run elsewhere. */
   readonly diskNearlyFull: boolean;
-  /** Domain names for which the containers of this node that belong to no service need certificates. */
+  /** Domain names for which this node's standalone containers need certificates. */
   readonly httpDomains: readonly string[];
 }
 
@@ -812,7 +815,7 @@ export interface Node {
   readonly certificate:
     | NodeCertificate
     | undefined;
-  /** The role its certificate carries; follows spec.desired_role. */
+  /** The role in force, which the node's next certificate gets. The leader changes it to spec.desired_role. */
   readonly role: NodeRole;
   /** Small number unique among nodes: conntrack zone, mark and routing table of the mesh. */
   readonly ordinal: number;
@@ -936,7 +939,7 @@ export interface ClusterSpec {
   readonly annotations:
     | Annotations
     | undefined;
-  /** History per slot, the running task included. */
+  /** Number of tasks kept per slot, including the running one. */
   readonly taskHistoryLimit: number;
   readonly raft: ClusterSpec_RaftConfig | undefined;
   readonly heartbeatPeriodNs: number;
@@ -968,7 +971,7 @@ export interface HttpSettings {
   readonly enabled: boolean;
   readonly httpPort: number;
   readonly httpsPort: number;
-  /** Subnets of proxies in front of the cluster, whose X-Forwarded-* headers are believed. */
+  /** Subnets of proxies in front of the cluster, whose X-Forwarded-* headers are trusted. */
   readonly trustedProxies: readonly string[];
   readonly acme: AcmeSettings | undefined;
 }
@@ -999,7 +1002,7 @@ export interface AcmeSettings {
 /** The last attempt to register an account or to get a certificate, if it failed. Times are by the store's clock. */
 export interface AcmeFailure {
   readonly reason: string;
-  /** The authority said no. Otherwise the attempt was interrupted, and the same order can be continued. */
+  /** True if the authority refused. Otherwise the attempt was interrupted, and the same order can be continued. */
   readonly refused: boolean;
   /** Number of such failures in a row. */
   readonly count: number;
