@@ -18,9 +18,10 @@ export function humanDuration(seconds: number): string {
   const hours = Math.round(seconds / HOUR)
   if (hours <= 1) return 'About an hour'
   if (hours < 48) return `${String(hours)} hours`
-  if (seconds < 2 * WEEK) return `${whole(DAY)} days`
-  if (seconds < 2 * MONTH) return `${whole(WEEK)} weeks`
-  if (seconds < 2 * YEAR) return `${whole(MONTH)} months`
+  const rounded = hours * HOUR
+  if (rounded < 2 * WEEK) return `${Math.floor(rounded / DAY)} days`
+  if (rounded < 2 * MONTH) return `${Math.floor(rounded / WEEK)} weeks`
+  if (rounded < 2 * YEAR) return `${Math.floor(rounded / MONTH)} months`
   return `${whole(YEAR)} years`
 }
 

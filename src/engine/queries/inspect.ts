@@ -200,9 +200,8 @@ export function humanDuration(seconds: number): string {
   const hours = Math.round(seconds / HOUR)
   if (hours === 1) return 'About an hour'
   if (hours < 48) return `${hours} hours`
-  const wholeHours = Math.floor(seconds / HOUR)
-  if (wholeHours < 24 * 14) return `${Math.floor(wholeHours / 24)} days`
-  if (wholeHours < 24 * 60) return `${Math.floor(wholeHours / 24 / 7)} weeks`
-  if (wholeHours < 24 * 365 * 2) return `${Math.floor(wholeHours / 24 / 30)} months`
+  if (hours < 24 * 14) return `${Math.floor(hours / 24)} days`
+  if (hours < 24 * 60) return `${Math.floor(hours / 24 / 7)} weeks`
+  if (hours < 24 * 365 * 2) return `${Math.floor(hours / 24 / 30)} months`
   return `${Math.floor(seconds / DAY / 365)} years`
 }

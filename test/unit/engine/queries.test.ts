@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { humanDuration as durationOfClient } from '../../../src/cli/output/units.ts'
+import { humanDuration } from '../../../src/engine/queries/inspect.ts'
+
+for (const [hours, text] of [
+  [47.4, '47 hours'],
+  [47.6, '2 days'],
+  [14 * 24 - 0.4, '2 weeks'],
+  [60 * 24 - 0.4, '2 months'],
+] as const)
+  test(`engine and client show ${hours} hours as "${text}"`, () => {
+    assert.deepEqual([humanDuration(hours * 3_600), durationOfClient(hours * 3_600)], [text, text])
+  })
