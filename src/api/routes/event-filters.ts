@@ -42,8 +42,8 @@ const image: Test = (event, values) => {
 const label: Test = (event, values) =>
   values.every((value) => {
     const [key, wanted] = value.split(/=(.*)/s, 2) as [string, string?]
-    const has = event.Actor.Attributes[key]
-    return has !== undefined && (wanted === undefined || has === wanted)
+    const { Attributes } = event.Actor
+    return Object.hasOwn(Attributes, key) && (wanted === undefined || Attributes[key] === wanted)
   })
 
 const TESTS: Readonly<Record<string, Test>> = {

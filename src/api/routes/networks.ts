@@ -120,8 +120,7 @@ function hasLabels(network: NetworkResource, labels: readonly string[]): boolean
   return labels.every((label) => {
     const equals = label.indexOf('=')
     const name = equals < 0 ? label : label.slice(0, equals)
-    const value = network.Labels[name]
-    return value !== undefined && (equals < 0 || value === label.slice(equals + 1))
+    return Object.hasOwn(network.Labels, name) && (equals < 0 || network.Labels[name] === label.slice(equals + 1))
   })
 }
 

@@ -123,7 +123,7 @@ function integer(key: string, value: string): number {
 
 export function matchesLabel(labels: Readonly<Record<string, string>>, wanted: string): boolean {
   const cut = wanted.indexOf('=')
-  if (cut < 0) return wanted in labels
+  if (cut < 0) return Object.hasOwn(labels, wanted)
   return labels[wanted.slice(0, cut)] === wanted.slice(cut + 1)
 }
 

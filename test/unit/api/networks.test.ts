@@ -264,6 +264,13 @@ describe('networks over the API', () => {
     assert.deepEqual(node.calls, ['cluster remove n25', 'remove front-id'])
   })
 
+  it('prunes nothing for a label that is named like a property of every object', async () => {
+    const node = new Node()
+    node.local.push(definition('old'))
+    const query = { filters: JSON.stringify({ label: ['constructor'] }) }
+    assert.deepEqual((await node.ask('POST', '/networks/prune', query)).body, { NetworksDeleted: [] })
+  })
+
   it('prunes unused networks, with the filters until and label', async () => {
     const node = new Node()
     node.local.push(

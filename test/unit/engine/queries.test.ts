@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { humanDuration as durationOfClient } from '../../../src/cli/output/units.ts'
 import { humanDuration } from '../../../src/engine/queries/inspect.ts'
+import { matchesLabel } from '../../../src/engine/queries/list-filters.ts'
 
 for (const [hours, text] of [
   [47.4, '47 hours'],
@@ -12,3 +13,8 @@ for (const [hours, text] of [
   test(`engine and client show ${hours} hours as "${text}"`, () => {
     assert.deepEqual([humanDuration(hours * 3_600), durationOfClient(hours * 3_600)], [text, text])
   })
+
+test('a label filter does not match the properties that every object has', () => {
+  assert.equal(matchesLabel({}, 'constructor'), false)
+  assert.equal(matchesLabel({ constructor: '' }, 'constructor'), true)
+})
