@@ -30,12 +30,15 @@ const named =
         event.Actor.ID === value || event.Actor.ID.startsWith(value) || event.Actor.Attributes['name'] === value,
     )
 
+/** Removes tag and digest. The port of a registry stays: `localhost:5000/app:1` becomes `localhost:5000/app`. */
+const withoutTag = (name: string): string => name.replace(/@.*/, '').replace(/:[^/]*$/, '')
+
 /** Matches an image's name, with or without its tag. Events of containers have the image in the attribute `image`. */
 const image: Test = (event, values) => {
   const names =
     event.Type === 'image' ? [event.Actor.ID, event.Actor.Attributes['name']] : [event.Actor.Attributes['image']]
   return names.some(
-    (name) => name !== undefined && values.some((value) => name === value || name.split(':')[0] === value),
+    (name) => name !== undefined && values.some((value) => name === value || withoutTag(name) === value),
   )
 }
 

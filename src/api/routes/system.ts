@@ -10,6 +10,8 @@ import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
 
 /** Maximum number of queued events. A client that reads too slowly is disconnected at this limit. */
 const EVENT_QUEUE_LIMIT = 10_000
+/** About 25 days. A longer timer of Node fires at once. */
+const MAX_TIMER_MS = 2 ** 31 - 1
 /** Number of past events that are kept for `--since`, as in dockerd. */
 export const EVENT_HISTORY_LIMIT = 256
 
@@ -139,7 +141,12 @@ async function follow(
     else queue.push(event)
     wake()
   })
-  const timer = until === undefined ? undefined : setTimeout(end, Math.max(0, until / 1e6 - deps.now()))
+  let timer: NodeJS.Timeout | undefined
+  const endAt = (atMs: number): void => {
+    const leftMs = Math.max(0, atMs - deps.now())
+    timer = leftMs > MAX_TIMER_MS ? setTimeout(endAt, MAX_TIMER_MS, atMs) : setTimeout(end, leftMs)
+  }
+  if (until !== undefined) endAt(until / 1e6)
   ctx.signal.addEventListener('abort', end, { once: true })
   try {
     for (;;) {
