@@ -6,7 +6,7 @@
  * <root>/<hash of id>/cache.json  id, times, number of uses
  */
 import { createHash } from 'node:crypto'
-import { chownSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
@@ -133,8 +133,10 @@ export class CacheFolders {
     const folder = join(this.#root, name, 'data')
     const known = this.#facts(name)
     if (known === undefined) {
-      mkdirSync(folder, { recursive: true, mode })
+      mkdirSync(folder, { recursive: true })
       chownSync(folder, uid, gid)
+      // Unlike `mkdir`, `chmod` ignores the umask.
+      chmodSync(folder, mode)
     }
     const nowMs = this.#clock.wallMs()
     const facts: CacheFacts = {
