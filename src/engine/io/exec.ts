@@ -29,7 +29,7 @@ import { accountsOf } from '../files/running-root.ts'
 import { environment } from '../lifecycle/spec-input.ts'
 import { inputOf } from './output.ts'
 
-/** Number of finished execs per container that can still be inspected. Beyond it, the oldest is removed. */
+/** Number of execs per container that are kept besides the running ones. Beyond it, the oldest is removed. */
 const KEPT_EXECS = 64
 /** How long a resize waits for an exec to start. dockerd waits equally long before it reports an error. */
 const RESIZE_TIMEOUT_MS = 10_000
@@ -95,12 +95,10 @@ export class ExecTable {
   }
 
   #forgetOldest(container: Container): void {
-    if (container.execIds.size < KEPT_EXECS) return
-    for (const id of container.execIds) {
-      if (this.#execs.get(id)?.state === 'running') continue
+    const idle = [...container.execIds].filter((id) => this.#execs.get(id)?.state !== 'running')
+    for (const id of idle.slice(0, 1 - KEPT_EXECS)) {
       this.#execs.delete(id)
       container.execIds.delete(id)
-      return
     }
   }
 

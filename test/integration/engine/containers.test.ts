@@ -207,6 +207,20 @@ test('exec runs beside the first process, with its own exit code', async () => {
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test('many running execs do not displace one that waits for its start', async () => {
+  const id = await node.create({ Cmd: ['sleep', '1000'] })
+  await node.startContainer(id)
+  const create = async (): Promise<string> =>
+    (await node.call('POST', `/containers/${id}/exec`, { Cmd: ['sleep', '1000'] })).json<{ Id: string }>().Id
+  const start = async (exec: string): Promise<number> =>
+    (await node.call('POST', `/exec/${exec}/start`, { Detach: true })).status
+  for (let count = 0; count < 64; count += 1) assert.equal(await start(await create()), 200)
+  const waiting = await create()
+  await create()
+  assert.equal(await start(waiting), 200)
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
 test("an exec's terminal may be resized before it is there", async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'] })
   await node.startContainer(id)
