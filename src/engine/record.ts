@@ -103,6 +103,14 @@ export interface ContainerRecord {
   readonly progress: ContainerProgress
 }
 
+export interface StoredContainers {
+  readonly records: readonly ContainerRecord[]
+  /** Ids of the folders without a complete record, which interrupted creations leave. */
+  readonly broken: readonly string[]
+  /** Ids of the containers whose record could not be read. It may be intact. */
+  readonly unreadable: readonly string[]
+}
+
 /** The file has one record per line. The last complete line is valid. */
 const FILE = 'container.jsonl'
 /**
@@ -247,24 +255,32 @@ export class RecordStore {
     }
   }
 
-  /** Returns all records, and the folders without one, which interrupted creations left. */
-  load(): { readonly records: readonly ContainerRecord[]; readonly broken: readonly string[] } {
+  /** Reads the folders of all containers. */
+  load(): StoredContainers {
     const records: ContainerRecord[] = []
     const broken: string[] = []
+    const unreadable: string[] = []
     for (const id of readdirSync(this.#root)) {
-      const record = this.#newest(id)
-      if (record) records.push(record)
-      else broken.push(id)
+      try {
+        const record = this.#newest(id)
+        if (record) records.push(record)
+        else broken.push(id)
+      } catch (error) {
+        this.#logger.error({ container: id, reason: messageOf(error) }, "cannot read a container's record")
+        unreadable.push(id)
+      }
     }
-    return { records, broken }
+    return { records, broken, unreadable }
   }
 
+  /** Returns undefined if there is no complete record. @throws the system's error, such as EIO */
   #newest(id: string): ContainerRecord | undefined {
     let bytes: Buffer
     try {
       bytes = readFileSync(this.#path(id))
-    } catch {
-      return undefined
+    } catch (error) {
+      if (['ENOENT', 'ENOTDIR'].includes(systemErrorCode(error) ?? '')) return undefined
+      throw error
     }
     for (let end = bytes.lastIndexOf(NEWLINE); end >= 0;) {
       const before = end === 0 ? -1 : bytes.lastIndexOf(NEWLINE, end - 1)

@@ -22,7 +22,7 @@ export async function recover(
   health: HealthMonitor,
   forwarding: LogForwarding,
 ): Promise<void> {
-  const { records, broken } = context.records.load()
+  const { records, broken, unreadable } = context.records.load()
   const containers = records.map((record) => adopt(context, record))
   const known = new Set(containers.map((container) => container.id))
   // Remove processes first, because they use everything else.
@@ -30,7 +30,8 @@ export async function recover(
   await removeOrphanedNetworks(context, known)
   removeOrphanedFolders(context, known)
   removeLeftParts(context.options.execRoot)
-  await removeOrphanedSnapshots(context, known)
+  // A disk may fail for a moment. The next start finds these containers again, with their files.
+  await removeOrphanedSnapshots(context, new Set([...known, ...unreadable]))
   for (const id of broken) {
     context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')
     await context.records.remove(id)

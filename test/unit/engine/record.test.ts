@@ -1,6 +1,6 @@
 /** The record of a container on the disk. */
 import assert from 'node:assert/strict'
-import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, it } from 'node:test'
@@ -66,6 +66,15 @@ describe('record of a container', () => {
       }),
     )
   }
+
+  it(
+    'is not broken when it cannot be read',
+    withStore((open, file) => {
+      // Reading address 0 of a process fails with EIO.
+      symlinkSync('/proc/self/mem', file)
+      assert.deepEqual(open().load(), { records: [], broken: [], unreadable: [ID] })
+    }),
+  )
 
   it(
     'is broken when its first line was cut off',
