@@ -408,8 +408,9 @@ export class Sandboxes {
     } catch (thrown) {
       this.#o.programmer.invalidate()
       throw explainKernelError(thrown)
+    } finally {
+      this.#releaseAddress(endpoint)
     }
-    this.#releaseAddress(endpoint)
   }
 
   rename(containerId: string, containerName: string): void {
@@ -427,9 +428,15 @@ export class Sandboxes {
     if (record === undefined) return
     this.#o.state.putSandbox({ ...record, ready: false })
     await this.#o.resolvers.stop(containerId)
-    await this.#takeDown(record)
-    this.#releaseAddresses(record)
-    await this.#o.ports.release(record.ports)
+    // Ports that were lost while the daemon was stopped may belong to another container by now.
+    const hasLostPorts = this.#o.state.noticeKeys('ports').some(({ subject }) => subject === containerId)
+    try {
+      await this.#takeDown(record)
+    } finally {
+      // The record is gone in any case, so nothing would release them later.
+      this.#releaseAddresses(record)
+      if (!hasLostPorts) await this.#o.ports.release(record.ports)
+    }
   }
 
   /** Removes a sandbox. The rules are removed first, so that no traffic is sent to a disappearing namespace. */
