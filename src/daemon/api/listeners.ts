@@ -184,7 +184,7 @@ async function clearStaleSocket(path: string): Promise<void> {
 function listen(server: Server, options: ListenPlan['listen'], host: string): Promise<void> {
   // Other users must never be able to open the socket, not even between bind and chmod.
   const before = process.umask(0o177)
-  return new Promise<void>((resolve, reject) => {
+  const listening = new Promise<void>((resolve, reject) => {
     server.once('error', (error) => {
       const reason = systemErrorCode(error) === 'EADDRINUSE' ? 'the address is already in use' : error.message
       reject(failedPrecondition('listen', `cannot listen on ${host}: ${reason}`, { cause: error }))
@@ -192,7 +192,10 @@ function listen(server: Server, options: ListenPlan['listen'], host: string): Pr
     server.listen({ ...options, backlog: BACKLOG }, resolve)
     // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
     server.on('error', () => undefined)
-  }).finally(() => process.umask(before))
+  })
+  // Node has bound a Unix socket by now. The mask applies to the whole process, which may be starting containers.
+  process.umask(before)
+  return listening
 }
 
 /** Answers clients that use plain HTTP on a TLS port, with the message of Go's server, which dockerd uses. */
