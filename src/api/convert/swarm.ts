@@ -1,5 +1,6 @@
 /** Converts the swarm between the Engine API and the cluster object. */
 import { X509Certificate } from 'node:crypto'
+import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { LONG_CERTIFICATES_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../engine-api/cluster.ts'
@@ -87,7 +88,7 @@ export function updatedSpec(
 
 /** Merges a request into the current spec. Omitted fields do not change. */
 export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): ClusterSpec {
-  const base = before ?? ClusterSpec.fromPartial({})
+  const base = before ?? ClusterSpec.fromPartial({ taskHistoryLimit: DEFAULT_HISTORY_LIMIT })
   const ca = given.CAConfig ?? {}
   return {
     ...base,

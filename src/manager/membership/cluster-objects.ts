@@ -2,6 +2,7 @@
  * Creates the first objects of a cluster, and sets the defaults of its spec. The defaults are swarm's where it has
  * them.
  */
+import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Random } from '../../base/random.ts'
 import { ClusterSpec, Cluster, Node, NodeAvailability, NodeRole, IssuanceState } from '../../../proto/gen/objects.ts'
@@ -13,14 +14,14 @@ const DEFAULT_DATA_PATH_PORT = 4789
 const DEFAULT_ADDRESS_POOL = '10.0.0.0/8'
 const DEFAULT_SUBNET_SIZE = 24
 
-/** Adds the defaults to a spec. Zero means the default for every number. */
+/** Adds the defaults to a spec. Zero means the default for every number, except for the limit of the task history. */
 export function completeSpec(spec: ClusterSpec | undefined): ClusterSpec {
   const given = spec ?? ClusterSpec.fromPartial({})
   const name = given.annotations?.name ?? ''
   return {
     ...given,
     annotations: { labels: {}, ...given.annotations, name: name === '' ? 'default' : name },
-    taskHistoryLimit: given.taskHistoryLimit === 0 ? 5 : given.taskHistoryLimit,
+    taskHistoryLimit: spec?.taskHistoryLimit ?? DEFAULT_HISTORY_LIMIT,
     nodeCertExpiryNs:
       given.nodeCertExpiryNs === 0 && given.nodeCertExpiryMs === 0
         ? DEFAULT_CERTIFICATE_LIFE_MS * 1e6

@@ -2,6 +2,7 @@
  * Removes tasks from the store: stopped tasks with the desired state REMOVE, the oldest tasks in the history of each
  * slot, and tasks of removed services. Marks tasks as ORPHANED when their node was removed or has been down for a day.
  */
+import { DEFAULT_HISTORY_LIMIT } from '../../base/cluster-defaults.ts'
 import { NodeState, TaskState, type Cluster, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
@@ -10,8 +11,6 @@ import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { StoreStep } from './steps.ts'
 import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from './task-life.ts'
 
-/** Docker's default for `--task-history-limit`. */
-const DEFAULT_HISTORY_LIMIT = 5
 
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
 const ORPHAN_AFTER_MS = 24 * 3_600_000

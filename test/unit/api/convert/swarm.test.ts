@@ -27,6 +27,12 @@ for (const hours of [1, 2160, 2501, 2502, 8760, 20 * 8760]) {
   })
 }
 
+test('the task history can be switched off', () => {
+  const usual = completeSpec(mergeSpec(undefined, {}))
+  const none = completeSpec(mergeSpec(usual, { Orchestration: { TaskHistoryRetentionLimit: 0 } }))
+  assert.deepEqual([usual.taskHistoryLimit, none.taskHistoryLimit], [5, 0])
+})
+
 test("a validity beyond Docker's maximum duration is refused", () => {
   assert.throws(() => mergeSpec(undefined, { CAConfig: { NodeCertExpiry: 2 ** 63 } }), { code: 'certificate-expiry' })
 })
