@@ -1,4 +1,4 @@
-/** The filters of `node ls`. A node must match every key, and at least one value of each key. */
+/** The filters of `node ls`. A node must match every key. As in swarm, it needs all labels, but only one value of other keys. */
 import { invalidArgument } from '../../base/errors.ts'
 import type { ListRequest } from '../../../proto/gen/control.ts'
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
@@ -23,9 +23,11 @@ export function nodeFilter(request: ListRequest): (node: Node) => boolean {
     if (!test) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
     if (key === 'role') values.forEach(roleOf)
     if (key === 'membership') values.forEach(membershipOf)
-    return { test, values }
+    return { test, values, needsAll: key.endsWith('label') }
   })
-  return (node) => entries.every(({ test, values }) => values.length === 0 || values.some((value) => test(node, value)))
+  return (node) => entries.every(({ test, values, needsAll }) => {
+ const fits = (value: string): boolean => test(node, value)
+ return needsAll || values.length === 0 ? values.every(fits) : values.some(fits) })
 }
 
 export function nodeName(node: Node): string {

@@ -239,6 +239,7 @@ describe('nodes', () => {
     assert.deepEqual(await ids({ role: ['worker'] }), ['w1', 'w2'])
     assert.deepEqual(await ids({ id: ['w1', 'm'] }), ['m1', 'w1'])
     assert.deepEqual(await ids({ id: ['w1', 'm'], 'node.label': ['zone=a'] }), ['w1'])
+    assert.deepEqual(await ids({ 'node.label': ['zone=a', 'missing'] }), [])
     assert.deepEqual(await ids({ membership: ['pending'] }), [])
     await assert.rejects(ids({ role: ['boss'] }), { message: "invalid role filter: 'boss'" })
     await assert.rejects(ids({ colour: ['red'] }), { message: "invalid filter 'colour'" })
