@@ -62,8 +62,6 @@ export interface AgentHello {
   /** Highest store index that the agent has received. It refuses older assignments. */
   readonly seenStoreIndex: number;
   readonly featureLevel: number;
-  /** The agent's previous session; "" for none. Managers do not read it. */
-  readonly previousSessionId: string;
 }
 
 export interface StatusBatch {
@@ -83,8 +81,6 @@ export interface ProgrammedAck {
 export interface HeartbeatRequest {
   /** With "", the agent only asks whether this manager has a leader. */
   readonly sessionId: string;
-  /** For how long the agent's main loop has been blocked. The failure detection does not use it. */
-  readonly stallMs: number;
   readonly programmedSequence: number;
 }
 
@@ -326,8 +322,6 @@ export interface RelaySession {
   readonly address: string;
   readonly description: NodeDescription | undefined;
   readonly closed: boolean;
-  /** The connection was reset or missed its heartbeats. The leader does not read this. */
-  readonly suspect: boolean;
   /** For a closed session: how long the agent may be absent (see RestartNotice). */
   readonly graceMs: number;
 }
@@ -356,7 +350,6 @@ export interface RelayLiveness {
 export interface RelayLiveness_Beat {
   readonly nodeId: string;
   readonly sessionId: string;
-  readonly stallMs: number;
 }
 
 export interface RelayDescription {
@@ -554,7 +547,7 @@ export const RestartNotice = {
 };
 
 function createBaseAgentHello(): AgentHello {
-  return { description: undefined, seenStoreIndex: 0, featureLevel: 0, previousSessionId: "" };
+  return { description: undefined, seenStoreIndex: 0, featureLevel: 0 };
 }
 
 export const AgentHello = {
@@ -567,9 +560,6 @@ export const AgentHello = {
     }
     if (message.featureLevel !== 0) {
       writer.uint32(24).int64(message.featureLevel);
-    }
-    if (message.previousSessionId !== "") {
-      writer.uint32(34).string(message.previousSessionId);
     }
     return writer;
   },
@@ -602,13 +592,6 @@ export const AgentHello = {
 
           message.featureLevel = safeInteger(reader.int64() as unknown as number);
           continue;
-        case 4:
-          if (tag !== 34) {
-            break;
-          }
-
-          message.previousSessionId = reader.string();
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -628,7 +611,6 @@ export const AgentHello = {
       : undefined;
     message.seenStoreIndex = object.seenStoreIndex ?? 0;
     message.featureLevel = object.featureLevel ?? 0;
-    message.previousSessionId = object.previousSessionId ?? "";
     return message;
   },
 };
@@ -793,16 +775,13 @@ export const ProgrammedAck = {
 };
 
 function createBaseHeartbeatRequest(): HeartbeatRequest {
-  return { sessionId: "", stallMs: 0, programmedSequence: 0 };
+  return { sessionId: "", programmedSequence: 0 };
 }
 
 export const HeartbeatRequest = {
   encode(message: HeartbeatRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.sessionId !== "") {
       writer.uint32(10).string(message.sessionId);
-    }
-    if (message.stallMs !== 0) {
-      writer.uint32(16).int64(message.stallMs);
     }
     if (message.programmedSequence !== 0) {
       writer.uint32(24).int64(message.programmedSequence);
@@ -823,13 +802,6 @@ export const HeartbeatRequest = {
           }
 
           message.sessionId = reader.string();
-          continue;
-        case 2:
-          if (tag !== 16) {
-            break;
-          }
-
-          message.stallMs = safeInteger(reader.int64() as unknown as number);
           continue;
         case 3:
           if (tag !== 24) {
@@ -853,7 +825,6 @@ export const HeartbeatRequest = {
   fromPartial(object: DeepPartial<HeartbeatRequest>): HeartbeatRequest {
     const message = createBaseHeartbeatRequest() as any;
     message.sessionId = object.sessionId ?? "";
-    message.stallMs = object.stallMs ?? 0;
     message.programmedSequence = object.programmedSequence ?? 0;
     return message;
   },
@@ -3118,7 +3089,7 @@ export const RelayUp = {
 };
 
 function createBaseRelaySession(): RelaySession {
-  return { nodeId: "", sessionId: "", address: "", description: undefined, closed: false, suspect: false, graceMs: 0 };
+  return { nodeId: "", sessionId: "", address: "", description: undefined, closed: false, graceMs: 0 };
 }
 
 export const RelaySession = {
@@ -3137,9 +3108,6 @@ export const RelaySession = {
     }
     if (message.closed !== false) {
       writer.uint32(40).bool(message.closed);
-    }
-    if (message.suspect !== false) {
-      writer.uint32(48).bool(message.suspect);
     }
     if (message.graceMs !== 0) {
       writer.uint32(56).int64(message.graceMs);
@@ -3189,13 +3157,6 @@ export const RelaySession = {
 
           message.closed = reader.bool();
           continue;
-        case 6:
-          if (tag !== 48) {
-            break;
-          }
-
-          message.suspect = reader.bool();
-          continue;
         case 7:
           if (tag !== 56) {
             break;
@@ -3224,7 +3185,6 @@ export const RelaySession = {
       ? NodeDescription.fromPartial(object.description)
       : undefined;
     message.closed = object.closed ?? false;
-    message.suspect = object.suspect ?? false;
     message.graceMs = object.graceMs ?? 0;
     return message;
   },
@@ -3432,7 +3392,7 @@ export const RelayLiveness = {
 };
 
 function createBaseRelayLiveness_Beat(): RelayLiveness_Beat {
-  return { nodeId: "", sessionId: "", stallMs: 0 };
+  return { nodeId: "", sessionId: "" };
 }
 
 export const RelayLiveness_Beat = {
@@ -3442,9 +3402,6 @@ export const RelayLiveness_Beat = {
     }
     if (message.sessionId !== "") {
       writer.uint32(18).string(message.sessionId);
-    }
-    if (message.stallMs !== 0) {
-      writer.uint32(24).int64(message.stallMs);
     }
     return writer;
   },
@@ -3470,13 +3427,6 @@ export const RelayLiveness_Beat = {
 
           message.sessionId = reader.string();
           continue;
-        case 3:
-          if (tag !== 24) {
-            break;
-          }
-
-          message.stallMs = safeInteger(reader.int64() as unknown as number);
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -3493,7 +3443,6 @@ export const RelayLiveness_Beat = {
     const message = createBaseRelayLiveness_Beat() as any;
     message.nodeId = object.nodeId ?? "";
     message.sessionId = object.sessionId ?? "";
-    message.stallMs = object.stallMs ?? 0;
     return message;
   },
 };

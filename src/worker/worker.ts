@@ -231,8 +231,7 @@ class TaskWorker implements NodeWorker {
   #makeAgent(): Agent {
     const { clock, random, logger, credentials, overrides } = this.#components
     const thread = this.#options.heartbeatThread
-    const own = (): Heartbeats =>
-      thread === undefined ? inlineHeartbeats(clock) : threadedHeartbeats({ clock, logger }, thread)
+    const own = (): Heartbeats => (thread === undefined ? inlineHeartbeats(clock) : threadedHeartbeats(logger, thread))
     const heartbeats = overrides?.heartbeats ?? own()
     const connect = overrides?.connect ?? connectDispatcher
     const dial = (address: string): string => this.#components.dialAddress?.(address) ?? address

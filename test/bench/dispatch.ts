@@ -39,7 +39,7 @@ function simulate(address: string, credentials: AgentCredentials): SimulatedAgen
     stream.on('data', ({ frame }: DispatcherFrame) => {
       if (frame?.$case === 'welcome') {
         const { sessionId, heartbeatPeriodMs } = frame.value
-        timer = setInterval(() => beats.write({ sessionId, stallMs: 0, programmedSequence: 0 }), heartbeatPeriodMs)
+        timer = setInterval(() => beats.write({ sessionId, programmedSequence: 0 }), heartbeatPeriodMs)
       } else if (frame?.$case === 'assignments') {
         resolve()
         const updates = frame.value.changes.flatMap(({ removed, item }) =>
@@ -61,7 +61,7 @@ function simulate(address: string, credentials: AgentCredentials): SimulatedAgen
   stream.write({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1, previousSessionId: '' },
+      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1 },
     },
   })
   return {

@@ -15,8 +15,7 @@ import {
   type WorkerComponents,
 } from '../../src/worker/index.ts'
 import type { ConnectDispatcher, DispatcherLink } from '../../src/worker/agent/connection.ts'
-import { HeartbeatLoop, type HeartbeatReport } from '../../src/worker/agent/heartbeat-loop.ts'
-import type { Heartbeats } from '../../src/worker/agent/heartbeats.ts'
+import { inlineHeartbeats } from '../../src/worker/agent/heartbeats.ts'
 import type { AgentDatabase } from '../../src/worker/state/level-database.ts'
 import { FakeExecutor } from '../kit/fake-executor.ts'
 import { FakePlane } from '../kit/fake-plane.ts'
@@ -79,7 +78,7 @@ export class SimWorker {
       logger: silentLogger,
       executor: () => this.#executor(life, clock),
       describeNode: () => Promise.resolve(this.#description()),
-      overrides: { connect, heartbeats: heartbeatsOf(clock, connect), database: this.#database(life) },
+      overrides: { connect, heartbeats: inlineHeartbeats(clock, connect), database: this.#database(life) },
     }
   }
 
@@ -247,29 +246,6 @@ class AgentStream extends EventEmitter {
 
   cancel(): void {
     this.#channel?.close()
-  }
-}
-
-/** Runs the production heartbeat loop. It only stalls when the whole machine does. */
-function heartbeatsOf(clock: Clock, connect: ConnectDispatcher): Heartbeats {
-  let programmed = 0
-  let listener: (report: HeartbeatReport) => void = () => undefined
-  const facts = { takeStallMs: () => 0, programmedSequence: () => programmed }
-  const loop = new HeartbeatLoop(clock, facts, (report) => listener(report), connect)
-  return {
-    prepare: () => undefined,
-    follow: (target) => loop.follow(target),
-    setProgrammed: (sequence) => {
-      programmed = sequence
-    },
-    pause: () => loop.stop(),
-    onReport: (next) => {
-      listener = next
-    },
-    stop: () => {
-      loop.stop()
-      return Promise.resolve()
-    },
   }
 }
 

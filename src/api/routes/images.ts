@@ -267,7 +267,7 @@ async function load(ctx: RouteContext, images: ImageRouteService): Promise<void>
 
 async function save(ctx: RouteContext, images: ImageRouteService, names: readonly string[]): Promise<void> {
   if (names.length === 0) throw invalidArgument('bad-parameter', 'no image name was given')
-  const archive = await images.save(names, { signal: ctx.signal, platforms: platformsOf(ctx) })
+  const archive = await images.save(names, { platforms: platformsOf(ctx) })
   await sendStream(ctx, archive, { contentType: 'application/x-tar' })
 }
 

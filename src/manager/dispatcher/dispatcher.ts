@@ -27,7 +27,7 @@ import { newClusterObjectId } from '../../base/ids.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
 import { untilServable } from './admission.ts'
 import { AssignmentBoard } from './assignments/board.ts'
-import type { Channel, CloseReason } from './channel.ts'
+import type { Channel } from './channel.ts'
 import type {
   PeerIdentity,
   Dispatcher,
@@ -159,7 +159,7 @@ class ManagerDispatcher implements Dispatcher {
     this.#abort.abort()
     for (const unsubscribe of this.#unsubscribe) unsubscribe()
     for (const session of [...this.#sessions.values()]) {
-      this.#close(session, 'ended', unavailable('manager-stopping', 'this manager is stopping'))
+      this.#close(session, unavailable('manager-stopping', 'this manager is stopping'))
     }
     this.#link.stop()
     this.#outbox.stop()
@@ -205,10 +205,10 @@ class ManagerDispatcher implements Dispatcher {
     if (gone) {
       this.#link.hub?.nodeRemoved(node.id)
       if (session !== undefined)
-        this.#close(session, 'ended', notFound('node-removed', `node ${node.id} was removed from the cluster`))
+        this.#close(session, notFound('node-removed', `node ${node.id} was removed from the cluster`))
     } else if (session !== undefined && session.graceMs > 0) {
       // The announced restart is committed, so the agent may now disconnect.
-      if ((node.status?.restartGraceMs ?? 0) > 0) this.#close(session, 'ended')
+      if ((node.status?.restartGraceMs ?? 0) > 0) this.#close(session)
     } else if (session !== undefined) {
       if (concernsOwnNode(previous, node)) session.send({ $case: 'node', value: node })
       const cluster = this.#components.store.view((view) => view.cluster())
@@ -285,10 +285,10 @@ class ManagerDispatcher implements Dispatcher {
     const helloTimer = this.#components.clock.after(HELLO_MS, () =>
       channel.close(invalidArgument('hello-missing', 'the first message of a session must be hello')),
     )
-    channel.onClosed((reason) => {
+    channel.onClosed(() => {
       helloTimer.clear()
       gone.abort()
-      if (session !== undefined) this.#close(session, reason)
+      if (session !== undefined) this.#close(session)
     })
     channel.onFrame(({ frame }) => {
       if (!greeted && frame?.$case === 'hello') {
@@ -333,11 +333,7 @@ class ManagerDispatcher implements Dispatcher {
     if (board === undefined) throw failedPrecondition('dispatcher-stopped', 'the dispatcher is not running')
     const earlier = this.#byNode.get(nodeId)
     if (earlier !== undefined)
-      this.#close(
-        earlier,
-        'ended',
-        conflict('session-superseded', 'a newer session of this node has replaced this one'),
-      )
+      this.#close(earlier, conflict('session-superseded', 'a newer session of this node has replaced this one'))
     const session = new AgentSession({
       id: newClusterObjectId(random),
       nodeId,
@@ -402,7 +398,7 @@ class ManagerDispatcher implements Dispatcher {
   #receive(session: AgentSession, { frame }: AgentFrame): void {
     if (session.closed) return
     // Any frame shows that the node is alive, even if its heartbeats are lost.
-    if (frame?.$case !== 'restartNotice') this.#heard(session, 0)
+    if (frame?.$case !== 'restartNotice') this.#heard(session)
     switch (frame?.$case) {
       case 'statuses':
         this.#outbox.statuses(session, {
@@ -424,7 +420,7 @@ class ManagerDispatcher implements Dispatcher {
         break
       case 'restartNotice':
         session.graceMs = frame.value.graceMs
-        this.#outbox.closed(session, false)
+        this.#outbox.closed(session)
         break
       case 'hello':
       case undefined:
@@ -435,7 +431,7 @@ class ManagerDispatcher implements Dispatcher {
   #described(session: AgentSession, description: NodeDescription): void {
     const refusal = descriptionRefusal(description)
     if (refusal) {
-      this.#close(session, 'ended', refusal)
+      this.#close(session, refusal)
       return
     }
     session.description = description
@@ -444,21 +440,21 @@ class ManagerDispatcher implements Dispatcher {
 
   #end(sessionId: string, error: EssaimError): void {
     const session = this.#sessions.get(sessionId)
-    if (session !== undefined) this.#close(session, 'ended', error)
+    if (session !== undefined) this.#close(session, error)
   }
 
-  #close(session: AgentSession, reason: CloseReason, error?: EssaimError): void {
+  #close(session: AgentSession, error?: EssaimError): void {
     if (session.closed) return
     session.closed = true
     this.#sessions.delete(session.id)
     if (this.#byNode.get(session.nodeId) === session) this.#byNode.delete(session.nodeId)
     this.#board?.close(session.feed)
-    this.#outbox.closed(session, reason === 'reset')
+    this.#outbox.closed(session)
     this.#outbox.programmedChanged()
     this.logs.closed(session.nodeId, session.channel.send)
     session.channel.close(error)
     this.#components.logger.debug(
-      { nodeId: session.nodeId, sessionId: session.id, reason, code: error?.code ?? '' },
+      { nodeId: session.nodeId, sessionId: session.id, code: error?.code ?? '' },
       'agent session closed',
     )
   }
@@ -468,7 +464,7 @@ class ManagerDispatcher implements Dispatcher {
     const nowMs = this.#components.clock.monotonicMs()
     for (const session of this.#sessions.values()) {
       if (nowMs - session.heardMs > limitMs)
-        this.#close(session, 'reset', unavailable('heartbeat-missed', 'the session missed its heartbeats'))
+        this.#close(session, unavailable('heartbeat-missed', 'the session missed its heartbeats'))
     }
   }
 
@@ -491,15 +487,15 @@ class ManagerDispatcher implements Dispatcher {
     const session = this.#sessions.get(request.sessionId)
     if (request.sessionId !== '' && session?.nodeId !== caller.nodeId) return 'unknown-session'
     if (session !== undefined) {
-      this.#heard(session, request.stallMs)
+      this.#heard(session)
       if (session.programmed(request.programmedSequence)) this.#outbox.programmedChanged()
     }
     return this.#problem()
   }
 
-  #heard(session: AgentSession, stallMs: number): void {
+  #heard(session: AgentSession): void {
     session.heardMs = this.#components.clock.monotonicMs()
-    this.#outbox.beat(session, stallMs)
+    this.#outbox.beat(session)
   }
 
   /** Returns why this manager cannot serve agents well; '' if it can. */

@@ -143,15 +143,14 @@ export class RelayOutbox {
         address: session.address,
         description: session.description,
         closed: false,
-        suspect: false,
         graceMs: 0,
       },
     })
-    this.#beats.set(session.nodeId, { nodeId: session.nodeId, sessionId: session.id, stallMs: 0 })
-    if (session.graceMs > 0) this.closed(session, false)
+    this.beat(session)
+    if (session.graceMs > 0) this.closed(session)
   }
 
-  closed(session: RelayedSession, suspect: boolean): void {
+  closed(session: RelayedSession): void {
     this.#send({
       $case: 'session',
       value: {
@@ -160,7 +159,6 @@ export class RelayOutbox {
         address: '',
         description: undefined,
         closed: true,
-        suspect,
         graceMs: session.graceMs,
       },
     })
@@ -175,8 +173,8 @@ export class RelayOutbox {
     })
   }
 
-  beat(session: RelayedSession, stallMs: number): void {
-    this.#beats.set(session.nodeId, { nodeId: session.nodeId, sessionId: session.id, stallMs })
+  beat(session: RelayedSession): void {
+    this.#beats.set(session.nodeId, { nodeId: session.nodeId, sessionId: session.id })
   }
 
   statuses(session: RelayedSession, batch: StatusBatch): void {

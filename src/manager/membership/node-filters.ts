@@ -25,9 +25,11 @@ export function nodeFilter(request: ListRequest): (node: Node) => boolean {
     if (key === 'membership') values.forEach(membershipOf)
     return { test, values, needsAll: key.endsWith('label') }
   })
-  return (node) => entries.every(({ test, values, needsAll }) => {
- const fits = (value: string): boolean => test(node, value)
- return needsAll || values.length === 0 ? values.every(fits) : values.some(fits) })
+  return (node) =>
+    entries.every(({ test, values, needsAll }) => {
+      const fits = (value: string): boolean => test(node, value)
+      return needsAll || values.length === 0 ? values.every(fits) : values.some(fits)
+    })
 }
 
 export function nodeName(node: Node): string {

@@ -11,7 +11,6 @@ import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { StoreStep } from './steps.ts'
 import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from './task-life.ts'
 
-
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
 const ORPHAN_AFTER_MS = 24 * 3_600_000
 

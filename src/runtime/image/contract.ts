@@ -171,10 +171,7 @@ export interface ImageService {
   pull(reference: string, options: PullOptions): Promise<void>
   push(reference: string, options: PushOptions): Promise<void>
   /** Returns a tar archive that `docker load`, skopeo and `load` can read. */
-  save(
-    references: readonly string[],
-    options: { readonly platforms?: readonly string[]; readonly signal?: AbortSignal },
-  ): Promise<Readable>
+  save(references: readonly string[], options: { readonly platforms?: readonly string[] }): Promise<Readable>
   /** Emits the event that a build has created an image. */
   announceBuilt(id: string): void
   /** Creates an image from a container (`docker commit`) and returns its id. */

@@ -90,7 +90,6 @@ export class Agent {
   #probing = false
   /** Number of calls of `reconnect`. */
   #reconnects = 0
-  #lastSessionId = ''
   /** Number of successive sessions that ended before a heartbeat was answered. */
   #unansweredSessions = 0
   #programmedSequence = 0
@@ -215,7 +214,6 @@ export class Agent {
       description,
       seenStoreIndex: this.#worker.seenStoreIndex(),
       featureLevel: FEATURE_LEVEL,
-      previousSessionId: this.#lastSessionId,
     }
     let welcomedMs = clock.monotonicMs()
     await new Promise<void>((resolve) => {
@@ -248,7 +246,6 @@ export class Agent {
   #welcomed(session: ManagerSession, welcome: Welcome): void {
     const { clock, heartbeats, reporter, credentials, logger } = this.#components
     logger.info({ manager: session.manager.address, sessionId: welcome.sessionId }, 'session with a manager opened')
-    this.#lastSessionId = welcome.sessionId
     this.#picker.replace(welcome.managers?.managers ?? [])
     this.#programmedSequence = 0
     heartbeats.setProgrammed(0)
@@ -384,6 +381,6 @@ function knowsLeader(
     stream.on('data', (reply: HeartbeatReply) => done(reply.healthy))
     stream.on('error', () => done(false))
     stream.on('end', () => done(false))
-    stream.write({ sessionId: '', stallMs: 0, programmedSequence: 0 })
+    stream.write({ sessionId: '', programmedSequence: 0 })
   })
 }

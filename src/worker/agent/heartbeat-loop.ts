@@ -27,14 +27,6 @@ export interface HeartbeatReport {
   readonly reason: string
 }
 
-/**
- * Facts that the main thread shares: how long its event loop has been blocked, and which assignments are programmed.
- */
-export interface MainLoopFacts {
-  takeStallMs(): number
-  programmedSequence(): number
-}
-
 /** After this time without an answer, the agent changes to another manager. */
 const SILENCE_MS = 1_000
 /** Interval between checks for an answer. It wakes an idle node rarely, and is still short compared with SILENCE_MS. */
@@ -44,22 +36,23 @@ const LATE_MS = 200
 
 export class HeartbeatLoop {
   readonly #clock: Clock
-  readonly #facts: MainLoopFacts
+  readonly #programmedSequence: () => number
   readonly #report: (report: HeartbeatReport) => void
   readonly #connect: ConnectDispatcher
   #client: DispatcherLink | undefined
   #timers: Timer[] = []
   #target: HeartbeatTarget | undefined
 
+  /** @param programmedSequence returns the sequence of the last assignments that the data plane has applied */
   constructor(
     clock: Clock,
-    facts: MainLoopFacts,
+    programmedSequence: () => number,
     report: (report: HeartbeatReport) => void,
     connect: ConnectDispatcher = connectDispatcher,
   ) {
     this.#clock = clock
     this.#connect = connect
-    this.#facts = facts
+    this.#programmedSequence = programmedSequence
     this.#report = report
   }
 
@@ -118,11 +111,7 @@ export class HeartbeatLoop {
   }
 
   #beat(stream: ClientDuplexStream<HeartbeatRequest, HeartbeatReply>, target: HeartbeatTarget): void {
-    stream.write({
-      sessionId: target.sessionId,
-      stallMs: Math.round(this.#facts.takeStallMs()),
-      programmedSequence: this.#facts.programmedSequence(),
-    })
+    stream.write({ sessionId: target.sessionId, programmedSequence: this.#programmedSequence() })
   }
 
   stop(): void {

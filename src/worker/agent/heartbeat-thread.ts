@@ -6,7 +6,6 @@ import { setPriority } from 'node:os'
 import { parentPort, workerData } from 'node:worker_threads'
 import { systemClock } from '../../base/clock.ts'
 import { HeartbeatLoop, type HeartbeatTarget } from './heartbeat-loop.ts'
-import { sharedMainLoop, type SharedMainLoop } from './main-loop.ts'
 
 /** Commands of the main thread. */
 export type HeartbeatCommand = { readonly kind: 'follow'; readonly target: HeartbeatTarget } | { readonly kind: 'stop' }
@@ -28,9 +27,12 @@ function raisePriority(): void {
 const port = parentPort
 if (port !== null) {
   raisePriority()
-  const clock = systemClock()
-  const loop = new HeartbeatLoop(clock, sharedMainLoop(workerData as SharedMainLoop), (report) =>
-    port.postMessage(report),
+  // One cell of shared memory, to which the main thread writes.
+  const programmed = workerData as BigInt64Array
+  const loop = new HeartbeatLoop(
+    systemClock(),
+    () => Number(Atomics.load(programmed, 0)),
+    (report) => port.postMessage(report),
   )
   port.on('message', (command: HeartbeatCommand) => {
     if (command.kind === 'follow') loop.follow(command.target)

@@ -6,9 +6,9 @@ import { Worker } from 'node:worker_threads'
 import type { Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import type { ConnectDispatcher } from './connection.ts'
 import { HeartbeatLoop, type HeartbeatReport, type HeartbeatTarget } from './heartbeat-loop.ts'
 import type { HeartbeatCommand } from './heartbeat-thread.ts'
-import { MainLoopMarks, sharedMainLoop } from './main-loop.ts'
 
 export interface Heartbeats {
   /**
@@ -27,24 +27,21 @@ export interface Heartbeats {
  * Runs heartbeats on their own thread. If the thread ends, the heartbeats are reported as lost, and the next session
  * starts a new one.
  */
-export function threadedHeartbeats(
-  components: { readonly clock: Clock; readonly logger: Logger },
-  threadUrl: URL,
-): Heartbeats {
-  const marks = new MainLoopMarks(components.clock)
+export function threadedHeartbeats(logger: Logger, threadUrl: URL): Heartbeats {
+  const programmed = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT))
   let listener: (report: HeartbeatReport) => void = () => undefined
   let worker: Worker | undefined
   let sessionId = ''
   const spawn = (): Worker => {
     const thread = new Worker(threadUrl, {
-      workerData: marks.shared,
+      workerData: programmed,
       name: 'heartbeat',
       resourceLimits: { maxYoungGenerationSizeMb: 3 },
     })
     const died = (reason: string): void => {
       if (worker !== thread) return
       worker = undefined
-      components.logger.error({ reason }, 'the heartbeat thread ended')
+      logger.error({ reason }, 'the heartbeat thread ended')
       listener({ sessionId, kind: 'lost', reason })
     }
     thread.on('message', (report: HeartbeatReport) => listener(report))
@@ -59,18 +56,16 @@ export function threadedHeartbeats(
       worker ??= spawn()
     },
     follow(target) {
-      marks.start()
       worker ??= spawn()
       sessionId = target.sessionId
       post({ kind: 'follow', target })
     },
-    setProgrammed: (sequence) => marks.setProgrammed(sequence),
+    setProgrammed: (sequence) => void Atomics.store(programmed, 0, BigInt(sequence)),
     pause: () => post({ kind: 'stop' }),
     onReport: (next) => {
       listener = next
     },
     async stop() {
-      marks.stop()
       const thread = worker
       worker = undefined
       await thread?.terminate()
@@ -79,23 +74,26 @@ export function threadedHeartbeats(
 }
 
 /** Runs heartbeats on the agent's own event loop. */
-export function inlineHeartbeats(clock: Clock): Heartbeats {
-  const marks = new MainLoopMarks(clock)
+export function inlineHeartbeats(clock: Clock, connect?: ConnectDispatcher): Heartbeats {
+  let programmed = 0
   let listener: (report: HeartbeatReport) => void = () => undefined
-  const loop = new HeartbeatLoop(clock, sharedMainLoop(marks.shared), (report) => listener(report))
+  const loop = new HeartbeatLoop(
+    clock,
+    () => programmed,
+    (report) => listener(report),
+    connect,
+  )
   return {
     prepare: () => undefined,
-    follow(target) {
-      marks.start()
-      loop.follow(target)
+    follow: (target) => loop.follow(target),
+    setProgrammed: (sequence) => {
+      programmed = sequence
     },
-    setProgrammed: (sequence) => marks.setProgrammed(sequence),
     pause: () => loop.stop(),
     onReport: (next) => {
       listener = next
     },
     stop() {
-      marks.stop()
       loop.stop()
       return Promise.resolve()
     },

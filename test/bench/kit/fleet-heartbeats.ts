@@ -14,16 +14,15 @@ export interface FleetReport {
   readonly report: HeartbeatReport
 }
 
-/** A simulated node never stalls. It reports its programmed sequence in its session instead. */
-const FACTS = { takeStallMs: () => 0, programmedSequence: () => 0 }
-
 const loops = new Map<string, HeartbeatLoop>()
 
 parentPort?.on('message', ({ nodeId, target }: FleetCommand) => {
   const loop =
     loops.get(nodeId) ??
-    new HeartbeatLoop(systemClock(), FACTS, (report) =>
-      parentPort?.postMessage({ nodeId, report } satisfies FleetReport),
+    new HeartbeatLoop(
+      systemClock(),
+      () => 0,
+      (report) => parentPort?.postMessage({ nodeId, report } satisfies FleetReport),
     )
   loops.set(nodeId, loop)
   if (target === undefined) loop.stop()

@@ -200,7 +200,7 @@ test('the status of another node is refused', LIMIT, async () => {
   stream.write({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1, previousSessionId: '' },
+      value: { description: undefined, seenStoreIndex: 0, featureLevel: 1 },
     },
   })
   const status = TaskStatus.fromPartial({ state: TaskState.FAILED, error: 'forged' })

@@ -32,7 +32,7 @@ function beating(periodMs: number): {
   const connect = (() => ({ heartbeat: () => wire, close: () => undefined })) as unknown as ConnectDispatcher
   const loop = new HeartbeatLoop(
     clock,
-    { takeStallMs: () => 0, programmedSequence: () => 0 },
+    () => 0,
     (report) => reports.push(report),
     connect,
   )

@@ -144,7 +144,7 @@ function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 
     heard: () => reply,
     beat() {
       reply = undefined
-      heart.near.send({ sessionId: session.id, stallMs: 0, programmedSequence: session.sequence })
+      heart.near.send({ sessionId: session.id, programmedSequence: session.sequence })
       return reply
     },
   }
@@ -167,7 +167,7 @@ function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 
   near.send({
     frame: {
       $case: 'hello',
-      value: { description: undefined, seenStoreIndex, featureLevel: 1, previousSessionId: '' },
+      value: { description: undefined, seenStoreIndex, featureLevel: 1 },
     },
   })
   return session

@@ -34,14 +34,13 @@ test('a stalled leader neither times out followers nor extends the time of dead 
       address: '',
       description: undefined,
       closed: false,
-      suspect: false,
       graceMs: 0,
     }
     near.send({ frame: { $case: 'session', value } })
   }
   const relay = async (forMs: number, alive: readonly string[]): Promise<void> => {
     for (let at = 0; at < forMs; at += RELAY_MS) {
-      const beats = alive.map((nodeId) => ({ nodeId, sessionId: nodeId, stallMs: 0 }))
+      const beats = alive.map((nodeId) => ({ nodeId, sessionId: nodeId }))
       near.send({
         frame: {
           $case: 'liveness',
@@ -79,7 +78,7 @@ test('after a recovery, a node is disconnected until it times out or connects', 
   const { near, far } = channelPair<RelayDown, RelayUp>()
   hub.attach('follower', far)
   const session = { nodeId: 'back', sessionId: 's', address: '', description: undefined }
-  near.send({ frame: { $case: 'session', value: { ...session, closed: false, suspect: false, graceMs: 0 } } })
+  near.send({ frame: { $case: 'session', value: { ...session, closed: false, graceMs: 0 } } })
   const states = (): readonly (NodeState | undefined)[] =>
     store.view((view) => ['gone', 'back'].map((id) => view.get('node', id)?.status?.state))
   const pass = async (forMs: number): Promise<void> => {

@@ -36,7 +36,7 @@ test('heartbeats wait for a limited number of statuses, and every status arrives
       status: undefined,
     }))
     outbox.statuses(session, { sequence: 1, updates })
-    outbox.beat(session, 0)
+    outbox.beat(session)
   }
   await clock.advance(1_000)
 
