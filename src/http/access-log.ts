@@ -6,11 +6,11 @@ import { SerialQueue } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { AccessLogEntry } from '../engine-api/http.ts'
 
-/** A larger file is renamed to `<name>.log.1`, which replaces the one before. */
+/** A larger file is renamed to `<name>.log.1`, which replaces the previous one. */
 const FILE_LIMIT_BYTES = 10 * 1024 * 1024
-/** Entries that wait for the disk. Further ones are dropped: a slow disk must not slow down requests. */
+/** At most this many entries wait for the disk. Further entries are dropped, so a slow disk cannot fill the memory. */
 const PENDING_LIMIT = 50_000
-/** Files that nobody has written for this long are deleted, such as those of removed services. */
+/** A file is deleted this long after its last write. This removes the logs of removed services. */
 const RETENTION_MS = 14 * 24 * 3_600_000
 
 export class AccessLog {

@@ -4,7 +4,7 @@
  *     labels ──routes/──► routes ──haproxy/──► HAProxy ──► tasks, over the ingress network
  *
  * The agent assigns the cluster's services, tasks and certificates, and the engine has the node's own containers. One
- * loop makes HAProxy match both. HAProxy keeps serving while essaimd is away. A new essaimd leaves it alone until the
+ * loop makes HAProxy match both. HAProxy keeps serving while essaimd is down. A new essaimd leaves it alone until the
  * first assignment, because private keys are never stored on a node's disk.
  */
 import { join } from 'node:path'
@@ -14,13 +14,20 @@ import { failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
+import type { ContainerSummary } from '../engine-api/containers.ts'
 import type { NodeHttpReport, TraceStep } from '../engine-api/http.ts'
 import { AccessLog } from './access-log.ts'
-import { mayHaveRoutes, routedContainer, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
-import { certificateRequests, linkRoutes, sourceOfService, warningsOf } from './routes/index.ts'
+import {
+  certificateRequests,
+  linkRoutes,
+  parseRoutes,
+  sourceOfService,
+  wantsRoutes,
+  warningsOf,
+} from './routes/index.ts'
 import type { Labels, Route, RouteSource } from './routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
@@ -246,4 +253,44 @@ export class HttpProxy implements AssignedProxy {
       ...{ Status: status, Bytes: bytes, DurationMs: durationMs, Router: router.name, Task: server },
     })
   }
+}
+
+/** A container that belongs to no service. Only the proxy of its own node serves its routes. */
+interface RoutedContainer {
+  readonly source: RouteSource
+  /** Empty while the container is paused or not healthy. */
+  readonly endpoints: readonly HttpEndpoint[]
+}
+
+const mayHaveRoutes = (labels: Labels): boolean => !('com.docker.swarm.task.id' in labels) && wantsRoutes(labels)
+
+/**
+ * Reads the routes of a container. Returns undefined if it has none. Labels that it inherits from its image do not count:
+ * otherwise the author of an image could take over any host name.
+ */
+function routedContainer(container: ContainerSummary, imageLabels: Labels): RoutedContainer | undefined {
+  const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
+  // An image that repeats the user's label must not remove the password from the user's router.
+  const protectsOwn = (key: string): boolean => isOwn(key.replace(/\.(middlewares|entrypoints)$/i, '.rule'))
+  const own = Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key))
+  const labels = Object.fromEntries(own)
+  if (!wantsRoutes(labels)) return undefined
+  const name = container.Names[0]?.slice(1) ?? container.Id
+  const [service, project] = [labels['com.docker.compose.service'], labels['com.docker.compose.project']]
+  const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
+  const declarations = parseRoutes(service && project ? `${service}-${project}` : name, labels, ports)
+  const address = addressOf(container, labels['traefik.docker.network'] ?? '')
+  const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
+  return {
+    source: { kind: 'container', id: container.Id, name, declarations, userFiles: {}, scalesToZero: false },
+    endpoints: isReady && address !== undefined ? [{ name, address }] : [],
+  }
+}
+
+function addressOf(
+  { HostConfig, NetworkSettings: { Networks } }: ContainerSummary,
+  preferred: string,
+): string | undefined {
+  if (HostConfig.NetworkMode === 'host') return '127.0.0.1'
+  return [Networks[preferred], ...Object.values(Networks)].find((network) => network?.IPAddress)?.IPAddress
 }

@@ -49,13 +49,13 @@ export class RouteMeter {
   }
 }
 
-/** Returns the latency that the given share of the requests stays within, or null without requests. */
+/** Returns a percentile of the latencies, in milliseconds. `share` is 0.99 for p99. Returns null without requests. */
 export function percentile(latencies: RouteFigures['Latencies'], share: number): number | null {
   let left = share * latencies.reduce((sum, [, count]) => sum + count, 0)
   return latencies.toSorted(([a], [b]) => a - b).find(([, count]) => (left -= count) <= 0)?.[0] ?? null
 }
 
-/** A rate is computed over at least this time, however often it is asked for. */
+/** A rate covers at least this time, even if the counters are read more often. */
 const RATE_WINDOW_MS = 1_000
 
 /** Computes the traffic of each service from successive readings of the counters. */

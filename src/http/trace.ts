@@ -1,4 +1,4 @@
-/** Explains the way of a request through this node's proxy, step by step, without sending it to an application. */
+/** Explains step by step how this node's proxy would handle a request. No application gets the request. */
 import { connect } from 'node:net'
 import type { TraceStep } from '../engine-api/http.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
@@ -16,7 +16,7 @@ export interface TracedProxy {
 }
 
 const CONNECT_TIMEOUT_MS = 2_000
-/** Only this many tasks are tried, and this many other routers named. */
+/** A trace tries at most this many tasks, and lists at most this many other routers. */
 const LISTED_LIMIT = 20
 
 const step = (Step: string, Result: TraceStep['Result'], Detail: string): TraceStep => ({ Step, Result, Detail })

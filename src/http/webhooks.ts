@@ -42,7 +42,7 @@ export class WebhookServer {
     this.#perNode = new RateLimit(components, PER_NODE)
   }
 
-  /** Does nothing if the server listens already. Only root and HAProxy can reach the socket's folder. */
+  /** Does nothing if the server is already listening. Only root and HAProxy can reach the socket's folder. */
   async listen(path: string): Promise<void> {
     if (this.#server?.listening === true && existsSync(path)) return
     this.close()

@@ -112,20 +112,26 @@ async function changes(): Promise<Row[]> {
     return node.serve(all, { certificates })
   })
   const memory = pssOf([node.pid])
-  const process = await medianMs(3, (round) =>
-    add(
-      routed(`own${round}`, {
-        [`routers.own${round}.middlewares`]: 'm',
-        'middlewares.m.addprefix.prefix': `/${round}`,
-      }),
-    ),
+  const addWith = (name: string, labels: Record<string, string>) => add(routed(name, labels))
+  const middleware = await medianMs(11, (round) =>
+    addWith(`m${round}`, { [`routers.m${round}.middlewares`]: 'm', 'middlewares.m.addprefix.prefix': `/${round}` }),
+  )
+  const rule = await medianMs(11, (round) =>
+    addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
+  )
+  const bothMemory = pssOf([node.pid, node.interimPid])
+  const anyHost = await medianMs(3, (round) =>
+    addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
   assert.deepEqual(node.warnings, [])
   return [
     row('1,000 routes and certificates: add one of each', route, 'ms'),
     row('the same: replace a task', task, 'ms'),
-    row('the same: add a route that needs a new process', process, 'ms'),
+    row('the same: add a route with a new middleware', middleware, 'ms'),
+    row('the same: add a route with a complex rule', rule, 'ms'),
+    row('the same: add a rule without a host', anyHost, 'ms'),
     row('the same: memory of HAProxy', memory, 'MB'),
+    row('the same: with the interim process', bothMemory, 'MB'),
   ]
 }
 

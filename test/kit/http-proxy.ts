@@ -35,16 +35,22 @@ export function routed(
   }
 }
 
+const OTHER_SERVICES = Array.from({ length: 50 }, (_, at) => routed(`unused${at}`))
+
 export class TestProxy implements AsyncDisposable {
+  /** Adds so many routes that the proxy uses an interim process. */
+  static hasManyRoutes = false
   readonly folder = mkdtempSync(join(tmpdir(), 'proxy-'))
   /** What the proxy has logged as a warning. */
   readonly warnings: unknown[] = []
+  /** How far the proxy's clock is ahead. */
+  skippedMs = 0
   proxy = this.#create()
 
   #create(): HttpProxy {
     return new HttpProxy(
       {
-        clock: systemClock(),
+        clock: { ...systemClock(), monotonicMs: () => performance.now() + this.skippedMs },
         logger: { ...silentLogger, warn: (facts: unknown) => void this.warnings.push(facts) },
         engine: { list: async () => [], events: () => () => undefined },
         memory: { mount: mountMemory, unmount: detachMount },
@@ -56,7 +62,8 @@ export class TestProxy implements AsyncDisposable {
     )
   }
 
-  serve(services: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
+  serve(own: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
+    const services = TestProxy.hasManyRoutes ? [...own, ...OTHER_SERVICES] : own
     return this.proxy.assign({
       listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [] },
       endpoints: new Map(
@@ -72,11 +79,20 @@ export class TestProxy implements AsyncDisposable {
     this.proxy = this.#create()
   }
 
-  /** The pid of the newest HAProxy process. */
+  /** The pid of the newest main process of HAProxy. */
   get pid(): number {
-    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith('.pid'))
-    const newest = files.sort((a, b) => parseInt(b) - parseInt(a))[0]!
-    return Number(readFileSync(join(this.folder, 'http', newest), 'utf8'))
+    return this.#newestPid('.pid')
+  }
+
+  /** The pid of the newest interim process, or 0. */
+  get interimPid(): number {
+    return this.#newestPid('.interim-pid')
+  }
+
+  #newestPid(ending: string): number {
+    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith(ending))
+    const newest = files.sort((a, b) => parseInt(b) - parseInt(a))[0]
+    return newest === undefined ? 0 : Number(readFileSync(join(this.folder, 'http', newest), 'utf8'))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -4,12 +4,12 @@
  * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
-import { CERTIFICATE_LIST } from './frontends.ts'
+import { CERTIFICATE_LIST, socketFile, type Role } from './frontends.ts'
 import { listEntry, pemOf, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
-import { BUFFER_BYTES, SCRIPT } from './script.ts'
+import { BUFFER_BYTES, script } from './script.ts'
 
-export const CONFIGURATION_FILE = '../haproxy.cfg'
+export const configurationFile = (role: Role): string => `../${role}.cfg`
 export const SELF_SIGNED_FILE = '../self-signed.pem'
 const SCRIPT_FILE = '../essaim.lua'
 
@@ -29,7 +29,7 @@ fd-hard-limit 65536
 hard-stop-after 6h
 max-spread-checks 10ms
 tune.bufsize ${BUFFER_BYTES}
-# Looking a result up in this cache takes longer than comparing with the one pattern that a condition has.
+# Each condition has one pattern. Comparing with it is faster than a lookup in this cache.
 tune.pattern.cache-size 0
 # For normalize-uri.
 expose-experimental-directives
@@ -74,10 +74,10 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
   ]
   const certificates = [...layout.certificates]
   return new Map([
-    [CONFIGURATION_FILE, `${sections.join('\n\n')}\n`],
-    [SCRIPT_FILE, SCRIPT],
+    [configurationFile(layout.role), `${sections.join('\n\n')}\n`],
+    [SCRIPT_FILE, script(socketFile(layout.role, 'internal'))],
     [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
-    // The first certificate is the one for all other names.
+    // The first certificate is the default for unknown names.
     [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],
     ...certificates.map(([file, certificate]) => [file, pemOf(certificate)] as const),
   ])

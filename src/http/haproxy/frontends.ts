@@ -1,7 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
-import { ambiguityRules, matchingRules, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { matches, word } from './syntax.ts'
 
@@ -15,7 +15,11 @@ export interface Listeners {
 export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 export const WEBHOOK_SOCKET = 'webhooks.sock'
-export const SCHEMES = ['http', 'https'] as const
+
+/** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
+export type Role = 'main' | 'interim'
+
+export const socketFile = (role: Role, name: string): string => `${name}.${role === 'main' ? 'sock' : role}`
 
 /** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
 const NORMALISATION = [
@@ -26,7 +30,7 @@ const NORMALISATION = [
   'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
 ]
 
-/** After a task has accepted one of these, the client could send it further requests that no router sees. */
+/** Through a tunnel, a client could send requests to a task that no router sees. */
 const NO_TUNNELS = [
   'http-request deny deny_status 405 if METH_CONNECT',
   'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
@@ -62,15 +66,20 @@ const ANSWER_CHALLENGE = [
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
-export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
+export function frontendSections(role: Role, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
   const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
   return [
     ...SCHEMES.flatMap((scheme) => [
-      ...frontend(scheme, listeners, routes),
-      ...successor(scheme),
-      ...tracer(scheme, matching[scheme]),
+      `frontend ${scheme}`,
+      ...(role === 'main' ? bindPort(scheme, listeners) : []),
+      `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
+      ...frontendRules(scheme, listeners, routes),
+      // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
+      ...passingBackend(`successor-${scheme}`, socketFile('main', scheme)),
+      ...passingBackend(interimBackend(scheme), socketFile('interim', scheme)),
+      ...tracer(role, scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
       'http-request set-log-level silent',
       ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
@@ -82,23 +91,27 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
     `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
     // The script fetches error pages and asks login services here.
     'frontend internal',
-    'bind unix@internal.sock mode 666',
+    `bind unix@${socketFile(role, 'internal')} mode 666`,
     `http-request set-var(txn.backend) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
     'http-request del-header essaim-route',
     'use_backend %[var(txn.backend)]',
   ]
 }
 
-function frontend(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
-  const port = listeners.ports[scheme]
+function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly string[] {
+  const port = ports[scheme]
   const tls = scheme === 'https' ? ` ssl crt-list ${CERTIFICATE_LIST} alpn h2,http/1.1` : ''
+  return port === 0 ? [] : [`bind 0.0.0.0:${port}${hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]
+}
+
+/** Another process may run these rules again on a request that they have changed. The result must be the same. */
+function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   const matching = matchingRules(routes, scheme)
   return [
-    `frontend ${scheme}`,
-    ...(port === 0 ? [] : [`bind 0.0.0.0:${port}${listeners.hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]),
-    `bind unix@${scheme}.sock mode 666 accept-proxy`,
     'log ring@requests len 2048 local0',
     `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
+    // Converting the address to text is slow, so it is done once for each connection.
+    'tcp-request session set-var(sess.peer) src,concat()',
     // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
     'http-request allow if { stopping }',
     ...UNAMBIGUOUS_HEADERS,
@@ -121,46 +134,46 @@ function frontend(scheme: Scheme, listeners: Listeners, routes: readonly PlacedR
   ]
 }
 
-/** Replaces what the client claims about itself, unless the client is a trusted proxy. */
+/** Returns rules that replace the client's `X-Forwarded-*` headers, unless the client is a trusted proxy. */
 function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners): readonly string[] {
   // CGI and PHP do not tell "-" from "_".
   const claims = ['x-forwarded -m beg', 'x_forwarded -m beg', 'x_real -m beg', 'x-real_ip', 'forwarded'].map(
     (name) => `http-request del-header ${name}`,
   )
-  const facts = Object.entries({ for: '%ci', proto: scheme, host: '%[req.fhdr(host)]', port: ports[scheme] }).map(
+  const peer = '%[var(sess.peer)]'
+  const facts = Object.entries({ host: '%[req.fhdr(host)]', for: peer, proto: scheme, port: ports[scheme] }).map(
     ([name, value]) => ({ name, rule: `http-request add-header x-forwarded-${name} ${value}` }),
   )
-  const realAddress = 'http-request set-header x-real-ip %ci'
-  if (trustedProxies.length === 0) return [...claims, ...facts.map(({ rule }) => rule), realAddress]
+  if (trustedProxies.length === 0)
+    return [...claims, `http-request set-header x-real-ip ${peer}`, ...facts.map(({ rule }) => rule)]
   return [
     ...trustedProxies.map((range) => `acl trusted src ${word(range)}`),
     ...claims.map((rule) => `${rule} unless trusted`),
     'http-request set-src req.hdr_ip(x-forwarded-for,-1) if trusted',
     ...facts.map(({ name, rule }) => `${rule} unless { req.fhdr(x-forwarded-${name}) -m found }`),
-    realAddress,
+    'http-request set-header x-real-ip %ci',
   ]
 }
 
-/**
- * A replaced process keeps its open connections, but its routes and tasks can no longer be changed. So it passes every
- * further request to the current process, with the client's address (PROXY protocol).
- */
-function successor(scheme: Scheme): readonly string[] {
+/** Returns a backend that passes requests to another process, with the address of their connection (PROXY protocol). */
+function passingBackend(name: string, socket: string): readonly string[] {
   return [
-    `backend successor-${scheme}`,
+    `backend ${name}`,
     'http-request set-log-level silent',
+    // The other process must see a trusted proxy's own address, or it would remove that proxy's headers.
+    'http-request set-src var(sess.peer)',
     'http-reuse never',
     'use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }',
-    `server h1 unix@${scheme}.sock send-proxy-v2`,
-    `server h2 unix@${scheme}.sock send-proxy-v2 proto h2 weight 0`,
+    `server h1 unix@${socket} send-proxy-v2`,
+    `server h2 unix@${socket} send-proxy-v2 proto h2 weight 0`,
   ]
 }
 
-/** Answers a request with the backend that it would get, for `essaim http trace`. */
-function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] {
+/** Returns a frontend that answers with the name of the request's backend, for `essaim http trace`. */
+function tracer(role: Role, scheme: Scheme, matching: readonly string[]): readonly string[] {
   return [
     `frontend trace-${scheme}`,
-    `bind unix@trace-${scheme}.sock mode 600 accept-proxy`,
+    `bind unix@${socketFile(role, `trace-${scheme}`)} mode 600 accept-proxy`,
     ...NORMALISATION,
     ...matching,
     'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',

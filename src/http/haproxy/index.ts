@@ -1,9 +1,9 @@
 /**
  * Keeps HAProxy in a wanted state. This folder is the only one that knows HAProxy.
  *
- * `apply` changes the running process if it can (layout.ts), and otherwise replaces it (launcher.ts). Neither loses a
- * request. One bad route, one bad certificate or one busy port does not affect the others. Calls of `apply`, `tidy` and
- * `remove` must not overlap.
+ * `apply` changes the running process if it can (layout.ts). Otherwise it starts an interim process beside it, or replaces
+ * it (launcher.ts). No request is lost. One bad route, one bad certificate or one busy port does not affect the others.
+ * Calls of `apply`, `tidy` and `remove` must not overlap.
  */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -15,10 +15,11 @@ import type { Clock } from '../../base/clock.ts'
 import { messageOf, unavailable } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
-import { WEBHOOK_SOCKET } from './frontends.ts'
+import { socketFile, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
-import { listEntry, pemOf, planChange, planStart, type Backend, type Wanted, type WantedRoute } from './layout.ts'
-import { conditionsOf } from './matching.ts'
+import { interimPart, listEntry, pemOf, planChange, planStart } from './layout.ts'
+import type { Backend, Layout, Wanted, WantedRoute } from './layout.ts'
+import { conditionsOf, interimBackend } from './matching.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad } from './process.ts'
 import { PLAIN_PROFILE, profileOf } from './profile.ts'
 import { fingerprint } from './syntax.ts'
@@ -40,7 +41,7 @@ export interface HaproxyComponents {
   readonly listener: ProcessListener
 }
 
-/** A request whose route is wanted. */
+/** A request for `match`. */
 export interface Probe {
   readonly scheme: Scheme
   readonly method: string
@@ -51,19 +52,33 @@ export interface Probe {
 
 /** HAProxy may report refused lines, refused ports and a silent predecessor one after another. */
 const START_ATTEMPTS = 5
-/** When more lines were refused, they are forgotten and found again. */
+/** Above this number of refused lines, the list is cleared. HAProxy then reports the current ones again. */
 const REFUSED_LIMIT = 10_000
 const PROBE_TIMEOUT_MS = 5_000
+/** With fewer routes and certificates, a main process starts almost as quickly as an interim process. */
+const LARGE_SIZE = 50
+/**
+ * The interim process costs its requests a second hop, so a new main process follows. Changes wait while that starts.
+ * It therefore starts after a pause without changes, or at the latest after the limit.
+ */
+const INTERIM_PAUSE_MS = 30_000
+const INTERIM_LIMIT_MS = 600_000
 
 export class Haproxy {
   /** Ports on which another program listens. */
   readonly busyPorts = new Set<number>()
   readonly #components: HaproxyComponents
   readonly #launcher: Launcher
-  #current: HaproxyProcess | undefined
+  #main: HaproxyProcess | undefined
+  /** Serves the hosts that the main process diverts. */
+  #interim: HaproxyProcess | undefined
+  /** When the main process began to divert hosts, and when the state last changed. */
+  #divertedMs = 0
+  #changedMs = 0
+  #mustRetireInterim = false
   /** Earlier processes that still have connections. */
   readonly #replaced = new Set<HaproxyProcess>()
-  /** Lines of the configuration that HAProxy has refused. Only it can tell whether a regular expression is valid. */
+  /** Lines of the configuration that HAProxy has refused. Only HAProxy can tell whether a regular expression is valid. */
   readonly #refused = new Set<string>()
   /** The file of each certificate. '' if OpenSSL refuses it. */
   readonly #files = new WeakMap<HttpCertificate, string>()
@@ -79,39 +94,50 @@ export class Haproxy {
   }
 
   get isRunning(): boolean {
-    return this.#current?.isConnected ?? false
+    return this.#main?.isConnected ?? false
   }
 
   /** @throws failed-precondition `haproxy-missing`; unavailable `proxy-start` */
   async apply(state: ProxyState): Promise<void> {
-    const current = this.#current
-    const next = current?.isConnected === true ? planChange(current.layout, this.#wanted(state)) : undefined
-    if (current === undefined || next === undefined) return this.#start(state)
-    await current.change(next).catch(async (error: unknown) => {
-      this.#components.logger.warn({ error: messageOf(error) }, 'HAProxy cannot be changed, so it is replaced')
-      await this.#start(state)
+    const { clock, logger } = this.#components
+    const isChanged = await this.#change(state).catch((error: unknown) => {
+      logger.warn({ error: messageOf(error) }, 'HAProxy cannot be changed, so it is replaced')
+      return false
     })
+    this.#changedMs = clock.monotonicMs()
+    if (isChanged) return
+    if (this.#refused.size > REFUSED_LIMIT) this.#refused.clear()
+    this.#main = await this.#start(this.#main, () => this.#wanted(state))
+    if (this.#interim !== undefined) this.#replaced.add(this.#interim)
+    this.#interim = undefined
+    // The old main process may just have connected to the interim process, so that one accepts until the next `tidy`.
+    this.#mustRetireInterim = true
+    await this.#main.connections()
   }
 
-  /** Frees what is no longer used. Returns true if `apply` is due: the process is lost, or a busy port is free now. */
+  /** Frees unused resources. Returns true if `apply` is due: a process is lost or outdated, or a busy port is free now. */
   async tidy(): Promise<boolean> {
+    if (this.#mustRetireInterim && this.#interim === undefined) this.#launcher.retireInterim()
+    this.#mustRetireInterim = false
     for (const process of this.#replaced) {
       if ((await process.connections().catch(() => 0)) > 0) continue
       process.disconnect()
       this.#replaced.delete(process)
     }
-    // The second question notices a process that hangs. Either failure disconnects it.
-    await Promise.allSettled([this.#current?.deleteUnusedServers(), this.#current?.connections()])
+    // `connections` detects a process that hangs. A failure of either call disconnects the process.
+    await Promise.allSettled(this.#active().flatMap((each) => [each.deleteUnusedServers(), each.connections()]))
     const busy = this.busyPorts.size
     for (const port of this.busyPorts) if (await isFree(port)) this.busyPorts.delete(port)
-    return !this.isRunning || this.busyPorts.size < busy
+    const isLost = !this.isRunning || this.#interim?.isConnected === false
+    return isLost || this.#isInterimOver() || this.busyPorts.size < busy
   }
 
   /** Lets the processes run on without essaimd. */
   disconnect(): void {
     for (const process of this.#processes()) process.disconnect()
     this.#replaced.clear()
-    this.#current = undefined
+    this.#main = undefined
+    this.#interim = undefined
   }
 
   /** Ends all processes, including those of an earlier essaimd. */
@@ -123,13 +149,19 @@ export class Haproxy {
 
   /** Returns the routes in force, each with the servers that fail its health check. */
   async routes(): Promise<readonly (Backend & { readonly unhealthy: readonly string[] })[]> {
-    const current = this.#current
-    if (current?.isConnected !== true) return []
-    const down = await current.unhealthy()
-    return [...current.layout.backends.values()].map((each) => ({
-      ...each,
-      unhealthy: each.servers.filter((address) => down.has(`${each.backend}/${address}`)),
-    }))
+    const routes = await Promise.all(
+      this.#active()
+        .filter((process) => process.isConnected)
+        .map(async (process) => {
+          const down = await process.unhealthy()
+          return [...process.layout.backends.values()].map((each) => ({
+            ...each,
+            unhealthy: each.servers.filter((address) => down.has(`${each.backend}/${address}`)),
+          }))
+        }),
+    )
+    // Both processes may have the same route.
+    return [...new Map(routes.flat().map((each) => [each.route.id, each])).values()]
   }
 
   /** Returns the load of the chosen routes. A route occurs once for each process. */
@@ -138,36 +170,71 @@ export class Haproxy {
   }
 
   /** Asks HAProxy which route a request would take. No task sees the request. */
-  async match({ scheme, method, path, headers, client }: Probe): Promise<Route | undefined> {
-    const createConnection = () => {
-      const socket = connect(this.#launcher.path(`trace-${scheme}.sock`))
-      socket.write(`PROXY ${isIPv6(client) ? 'TCP6' : 'TCP4'} ${client} ${client} 1 1\r\n`)
-      return socket
+  async match(probe: Probe): Promise<Route | undefined> {
+    for (const { layout } of this.#active()) {
+      const backend = await backendFor(probe, this.#launcher.path(socketFile(layout.role, `trace-${probe.scheme}`)))
+      if (backend !== interimBackend(probe.scheme)) return layout.backends.get(backend)?.route
     }
-    const call = request({ method, path, headers, createConnection, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
-    const [response] = (await once(call.on('error', () => undefined).end(), 'response')) as [IncomingMessage]
-    call.destroy()
-    return this.#current?.layout.backends.get(String(response.headers['essaim-backend']))?.route
+    return undefined
+  }
+
+  #active(): readonly HaproxyProcess[] {
+    return [this.#main, this.#interim].filter((process) => process !== undefined)
   }
 
   #processes(): readonly HaproxyProcess[] {
-    return [...this.#replaced, ...(this.#current === undefined ? [] : [this.#current])]
+    return [...this.#replaced, ...this.#active()]
   }
 
-  async #start(state: ProxyState): Promise<void> {
+  #isInterimOver(): boolean {
+    const endMs = Math.min(this.#changedMs + INTERIM_PAUSE_MS, this.#divertedMs + INTERIM_LIMIT_MS)
+    return this.#interim !== undefined && this.#components.clock.monotonicMs() >= endMs
+  }
+
+  /** Applies the state without a new main process. Returns false if one is needed. */
+  async #change(state: ProxyState): Promise<boolean> {
+    const main = this.#main
+    if (main?.isConnected !== true || this.#isInterimOver()) return false
+    const wanted = this.#wanted(state)
+    const next = planChange(main.layout, wanted)
+    if (next === undefined) return false
+    if (next.diverted.size > 0) {
+      if (wanted.routes.length + wanted.certificates.size < LARGE_SIZE) return false
+      // The main process loads new certificates while the interim process starts.
+      const results = await Promise.allSettled([
+        main.change({ ...main.layout, certificates: next.certificates }),
+        this.#changeInterim(wanted, next.diverted),
+      ])
+      for (const result of results) if (result.status === 'rejected') throw result.reason
+    }
+    return change(main, next)
+  }
+
+  async #changeInterim(wanted: Wanted, hosts: ReadonlySet<string>): Promise<void> {
+    const interim = this.#interim
+    const part = interimPart(wanted, hosts)
+    const next = interim?.isConnected === true ? planChange(interim.layout, part) : undefined
+    if (interim !== undefined && next?.diverted.size === 0 && (await change(interim, next))) return
+    if (interim === undefined) this.#divertedMs = this.#components.clock.monotonicMs()
+    this.#interim = await this.#start(interim, () => ({
+      ...part,
+      routes: part.routes.map((each) => this.#unlessRefused(each)),
+    }))
+    await this.#interim.connections()
+  }
+
+  /** Starts a process that replaces `previous`. Calls `wanted` for each attempt, because a failure changes its result. */
+  async #start(previous: HaproxyProcess | undefined, wanted: () => Wanted): Promise<HaproxyProcess> {
     const { clock, logger, listener } = this.#components
-    if (this.#refused.size > REFUSED_LIMIT) this.#refused.clear()
     for (let attempt = 1; ; attempt += 1) {
-      const layout = planStart(this.#wanted(state))
+      const layout = planStart(wanted())
       const launch = await this.#launcher.start(layout)
       if ('adminSocket' in launch) {
-        // A replaced process confirms with its reply that it has handled the signal, and uses no stale route any more.
-        await this.#current?.connections().catch(() => undefined)
-        if (this.#current !== undefined) this.#replaced.add(this.#current)
-        this.#current = new HaproxyProcess(launch.adminSocket, layout, clock, listener)
-        await this.#current.connections()
-        logger.debug({ routes: layout.backends.size }, 'a new HAProxy process runs')
-        return
+        // The reply confirms that the replaced process has handled the signal, and uses no stale route any more.
+        await previous?.connections().catch(() => undefined)
+        if (previous !== undefined) this.#replaced.add(previous)
+        logger.debug({ role: layout.role, routes: layout.backends.size }, 'a new HAProxy process runs')
+        return new HaproxyProcess(launch.adminSocket, layout, clock, listener)
       }
       if (attempt === START_ATTEMPTS) throw unavailable('proxy-start', `HAProxy does not start: ${launch.error}`)
       for (const line of launch.refusedLines) this.#refused.add(line.replace(/^server \S+ \S+ /, ''))
@@ -182,6 +249,7 @@ export class Haproxy {
     const ports = { http: usable(httpPort), https: usable(httpsPort) }
     const files = certificates.map((certificate) => [this.#fileOf(certificate), certificate] as const)
     return {
+      role: 'main',
       listeners: { ports, trustedProxies, hasIpv6: existsSync('/proc/net/if_inet6') },
       routes: routes.map(({ route, servers }) => this.#unlessRefused({ route, servers, profile: profileOf(route) })),
       certificates: new Map(files.filter(([file]) => file !== '')),
@@ -189,7 +257,7 @@ export class Haproxy {
     }
   }
 
-  /** Turns a route with a refused line into one that answers 503, or that matches nothing if its rule is the cause. */
+  /** Disables a route that has a refused line. The route answers 503, or matches nothing if its rule is the cause. */
   #unlessRefused(wanted: WantedRoute): WantedRoute {
     if (this.#refused.size === 0) return wanted
     const { route, profile } = wanted
@@ -222,6 +290,24 @@ export class Haproxy {
     this.#files.set(certificate, file)
     return file
   }
+}
+
+/** Returns false if the process must be replaced after all: only a replaced process passes waiting requests on. */
+async function change(process: HaproxyProcess, next: Layout): Promise<boolean> {
+  await process.change(next)
+  return !(await process.hasStrandedRequests())
+}
+
+async function backendFor({ method, path, headers, client }: Probe, traceSocket: string): Promise<string> {
+  const createConnection = () => {
+    const socket = connect(traceSocket)
+    socket.write(`PROXY ${isIPv6(client) ? 'TCP6' : 'TCP4'} ${client} ${client} 1 1\r\n`)
+    return socket
+  }
+  const call = request({ method, path, headers, createConnection, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
+  const [response] = (await once(call.on('error', () => undefined).end(), 'response')) as [IncomingMessage]
+  call.destroy()
+  return String(response.headers['essaim-backend'])
 }
 
 function isFree(port: number): Promise<boolean> {

@@ -1,8 +1,8 @@
 /**
  * Starts and ends the HAProxy processes of a node.
  *
- * They outlive essaimd, as containers do. The only record of them is their pid files, so an essaimd that was killed at
- * any moment finds them again. A new process takes over the listening sockets of the old one, so that no connection is
+ * They outlive essaimd, as containers do. Their pid files are the only record, so essaimd finds them again after a crash
+ * at any moment. A new process takes over the listening sockets of the old one, so that no connection is
  * refused or lost. Source: HAProxy 2.6 management guide, section 4.
  */
 import { execFile } from 'node:child_process'
@@ -11,7 +11,8 @@ import { join } from 'node:path'
 import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId, shortId } from '../../base/ids.ts'
 import { identify, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
-import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
+import { configurationFile, renderFiles, SELF_SIGNED_FILE } from './files.ts'
+import type { Role } from './frontends.ts'
 import type { Layout } from './layout.ts'
 
 /** Mounts and unmounts a folder whose files never reach a disk or swap space. */
@@ -32,7 +33,8 @@ interface Found {
   readonly identity: ProcessIdentity
 }
 
-/** Replaced processes keep their open connections. Beyond this number, the oldest one is ended. */
+const PID_ENDINGS: Readonly<Record<Role, string>> = { main: '.pid', interim: '.interim-pid' }
+/** Replaced processes keep their open connections. Beyond this number in one role, the oldest one is ended. */
 const REPLACED_LIMIT = 16
 /** A start with a thousand certificates takes some seconds. */
 const START_TIMEOUT_MS = 60_000
@@ -54,33 +56,41 @@ export class Launcher {
   }
 
   /**
-   * Starts a process. If that fails, the earlier process continues.
+   * Starts a process, which replaces the earlier one in its role. If the start fails, the earlier process continues.
    * @throws failed-precondition `haproxy-missing`
    */
   async start(layout: Layout): Promise<Launch> {
     await this.#prepareFolder()
-    const earlier = this.#running()
+    const { role } = layout
+    const earlier = this.#running(role)
     const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
     const name = `${(earlier.at(-1)?.generation ?? 0) + 1}-${shortId(newLocalId())}`
     const files = renderFiles(layout, `${name}.sock`)
     for (const [file, content] of files) writeFileSync(this.path(file), content, { mode: 0o600 })
+    const pidFile = `../${name}${PID_ENDINGS[role]}`
     const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
-    const errors = await this.#run(['-D', '-f', CONFIGURATION_FILE, '-p', `../${name}.pid`, ...takeOver])
+    const errors = await this.#run(['-D', '-f', configurationFile(role), '-p', pidFile, ...takeOver])
     for (const file of layout.certificates.keys()) rmSync(this.path(file))
     if (errors === undefined) {
       this.#replace(earlier)
       return { adminSocket: this.path(`${name}.sock`) }
     }
-    this.#forget(name)
-    // A process that does not hand over its sockets hangs, or has closed them. Only its end is sure to free the ports.
+    this.#forget(name, role)
+    // The earlier process hangs or has closed its sockets. Killing it is the only sure way to free the ports.
     if (previous !== undefined && errors.includes('sockets from the old')) signalProcess(previous.identity, 'SIGKILL')
-    return failureOf(errors, files.get(CONFIGURATION_FILE) ?? '')
+    return failureOf(errors, files.get(configurationFile(role)) ?? '')
+  }
+
+  /** Tells the interim process to stop accepting. It ends after its last connection. */
+  retireInterim(): void {
+    if (existsSync(this.#folder)) this.#replace(this.#running('interim'))
   }
 
   /** Ends all processes with their connections, and removes their files. */
   removeAll(): void {
     if (!existsSync(this.#folder)) return
-    for (const { identity } of this.#running()) signalProcess(identity, 'SIGKILL')
+    for (const { identity } of [...this.#running('main'), ...this.#running('interim')])
+      signalProcess(identity, 'SIGKILL')
     this.#replaced.clear()
     this.#memory.unmount(this.#folder)
     rmSync(this.#folder, { recursive: true, force: true })
@@ -120,21 +130,21 @@ export class Launcher {
   }
 
   /** Returns the running processes, oldest first. Removes the files of those that have ended. */
-  #running(): readonly Found[] {
+  #running(role: Role): readonly Found[] {
     const found = readdirSync(this.#folder).flatMap((file) => {
-      if (!file.endsWith('.pid')) return []
-      const name = file.slice(0, -'.pid'.length)
+      if (!file.endsWith(PID_ENDINGS[role])) return []
+      const name = file.slice(0, -PID_ENDINGS[role].length)
       const identity = identify(Number(readFileSync(join(this.#folder, file), 'utf8')))
       if (identity !== undefined && commandLineOf(identity.pid).includes(file))
         return { name, identity, generation: parseInt(name) }
-      this.#forget(name)
+      this.#forget(name, role)
       return []
     })
     return found.sort((a, b) => a.generation - b.generation)
   }
 
-  #forget(name: string): void {
-    for (const file of [`../${name}.pid`, `${name}.sock`]) rmSync(this.path(file), { force: true })
+  #forget(name: string, role: Role): void {
+    for (const file of [`../${name}${PID_ENDINGS[role]}`, `${name}.sock`]) rmSync(this.path(file), { force: true })
     this.#replaced.delete(name)
   }
 }
@@ -155,7 +165,7 @@ function failureOf(errors: string, configuration: string): Launch {
   const lines = configuration.split('\n')
   return {
     error: alerts[0]?.replace(/^.*? : /, '') ?? 'it has ended without a message',
-    refusedLines: numbers(/haproxy\.cfg:(\d+)\]/).map((number) => lines[number - 1] ?? ''),
+    refusedLines: numbers(/\.cfg:(\d+)\]/).map((number) => lines[number - 1] ?? ''),
     refusedPorts: numbers(/cannot bind socket.*:(\d+)\]\.?$/),
   }
 }

@@ -3,12 +3,16 @@
  *
  * A new process costs time and memory, so most changes use HAProxy's runtime API: tasks, certificates, and entries of the
  * route table. That API cannot add backends, so each process starts with spare ones. A backend serves only one route in
- * its life: its counters and its waiting requests can never end up with another.
+ * its life, so another route never gets its counters or its waiting requests.
+ *
+ * The API cannot add rules either. If a route needs new rules, its hosts are diverted: the main process still ends TLS
+ * for them, and passes their requests to an interim process. That process has only the routes of these hosts and no
+ * certificates, so it starts quickly. The next main process serves all hosts itself again.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import type { Route } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
-import { routeTable, TABLE_FILE } from './matching.ts'
+import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type Role } from './frontends.ts'
+import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 
 export interface WantedRoute {
@@ -19,9 +23,10 @@ export interface WantedRoute {
 }
 
 export interface Wanted {
+  readonly role: Role
   readonly listeners: Listeners
   readonly routes: readonly WantedRoute[]
-  /** By the name of a file, which changes with the content. */
+  /** The keys are file names. A name changes with the file's content. */
   readonly certificates: ReadonlyMap<string, HttpCertificate>
   readonly challenges: readonly HttpChallenge[]
 }
@@ -30,8 +35,10 @@ export interface Backend extends WantedRoute {
   readonly backend: string
 }
 
-export interface Layout extends Pick<Wanted, 'listeners' | 'certificates'> {
+export interface Layout extends Pick<Wanted, 'role' | 'listeners' | 'certificates'> {
   readonly frontends: string
+  /** The hosts whose requests go to the interim process. */
+  readonly diverted: ReadonlySet<string>
   /** The backends that serve a route, by name. */
   readonly backends: ReadonlyMap<string, Backend>
   readonly spares: readonly Pick<Backend, 'backend' | 'profile'>[]
@@ -45,58 +52,88 @@ export interface Command {
 }
 
 /** Spare backends for routes without options. Every profile in use also gets one for every four routes. */
-const PLAIN_SPARES = 32
+const PLAIN_SPARES: Readonly<Record<Role, number>> = { main: 32, interim: 2 }
 
 /** Plans a new process. */
 export function planStart(wanted: Wanted): Layout {
   const backends = wanted.routes.map((route, index) => ({ ...route, backend: `b${index}` }))
   const groups = Map.groupBy(backends, ({ profile }) => profile.key).values()
   const profiles = [
-    ...Array.from({ length: PLAIN_SPARES }, () => PLAIN_PROFILE),
+    ...Array.from({ length: PLAIN_SPARES[wanted.role] }, () => PLAIN_PROFILE),
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  return layoutOf(wanted, backends, spares)
+  const frontends = frontendSections(wanted.role, wanted.listeners, backends).join('\n')
+  return layoutOf(wanted, backends, { frontends, spares, diverted: new Set() })
 }
 
-/** Plans a change of the running process. Returns undefined if the change needs a new process. */
+/** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
 export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
-  const byRoute = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
+  if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
+  const { backends, spares, misfits } = place(current, wanted.routes)
+  if (!misfits.every(namesItsHosts)) return undefined
+  const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
+  return layoutOf(wanted, backends, { frontends: current.frontends, spares, diverted })
+}
+
+/** Returns the state that the interim process needs to serve the hosts. */
+export function interimPart(wanted: Wanted, hosts: ReadonlySet<string>): Wanted {
+  const isDiverted = (condition: Condition): boolean => isExactHost(condition) && hosts.has(condition.value)
+  const mayMatch = ({ route }: WantedRoute): boolean =>
+    !namesItsHosts(route) || route.router.terms.some((term) => term.some(isDiverted))
+  return { ...wanted, role: 'interim', routes: wanted.routes.filter(mayMatch), certificates: new Map() }
+}
+
+/** Is false for an internal route, which has no terms: it works for other routes, whatever their hosts. */
+const namesItsHosts = ({ router: { terms } }: Route): boolean =>
+  terms.length > 0 && terms.every((term) => term.some(isExactHost))
+
+/** Finds a backend for each route. `misfits` are the routes for which the process lacks rules or has outdated ones. */
+function place(current: Layout, routes: readonly WantedRoute[]) {
+  const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
-  const takeSpare = ({ key }: Profile): string | undefined => {
-    const at = spares.findIndex(({ profile }) => profile.key === key)
+  const choose = ({ route, profile }: WantedRoute): string | undefined => {
+    const [before, conditions] = [earlier.get(route.id), conditionsKey(route)]
+    if (before?.profile.key === profile.key && conditionsKey(before.route) === conditions) {
+      earlier.delete(route.id)
+      return before.backend
+    }
+    const at = conditions === '' ? spares.findIndex((spare) => spare.profile.key === profile.key) : -1
     return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
   }
   const backends: Backend[] = []
-  for (const { route, profile, servers } of wanted.routes) {
-    const before = byRoute.get(route.id)
-    const backend = before?.profile.key === profile.key ? before.backend : takeSpare(profile)
-    if (backend === undefined) return undefined
-    backends.push({ route, profile, servers, backend })
+  const misfits: Route[] = []
+  for (const wanted of routes) {
+    const { route, profile, servers } = wanted
+    const backend = choose(wanted)
+    if (backend === undefined) misfits.push(route)
+    else backends.push({ route, profile, servers, backend })
   }
-  const next = layoutOf(wanted, backends, spares)
-  return next.frontends === current.frontends ? next : undefined
+  for (const { route } of earlier.values()) if (conditionsKey(route) !== '') misfits.push(route)
+  return { backends, spares, misfits }
 }
 
-function layoutOf(wanted: Wanted, backends: readonly Backend[], spares: Layout['spares']): Layout {
-  const { listeners, challenges } = wanted
-  const table = routeTable(backends)
+function layoutOf(
+  { role, listeners, certificates, challenges }: Wanted,
+  backends: readonly Backend[],
+  rest: Pick<Layout, 'frontends' | 'spares' | 'diverted'>,
+): Layout {
+  const table = routeTable(backends, rest.diverted)
   for (const { token, keyAuthorization } of challenges) {
     // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
     if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))
       table.set(`${CHALLENGE_PATH}${token}?`, keyAuthorization)
   }
   return {
-    ...{ listeners, spares, table },
-    certificates: listeners.ports.https === 0 ? new Map() : wanted.certificates,
-    frontends: frontendSections(listeners, backends).join('\n'),
+    ...{ ...rest, role, listeners, table },
+    certificates: listeners.ports.https === 0 ? new Map() : certificates,
     backends: new Map(backends.map((backend) => [backend.backend, backend])),
   }
 }
 
 /**
- * Returns the commands for a change, in groups that are sent together. What is new is ready before requests are led to
- * it, and what is old goes last.
+ * Returns the commands for a change, in groups that are sent together. New servers and certificates are added before the
+ * table leads requests to them. Old servers are disabled last.
  */
 export function commandsFor(before: Layout, after: Layout): readonly (readonly Command[])[] {
   return [
@@ -114,8 +151,11 @@ interface Server extends Pick<Backend, 'backend' | 'profile'> {
 }
 
 export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
+  if (layout.backends === other.backends) return []
   return [...layout.backends.values()].flatMap(({ backend, profile, servers }) => {
-    const known = new Set(other.backends.get(backend)?.servers)
+    const others = other.backends.get(backend)?.servers ?? []
+    if (servers.every((address, at) => address === others[at])) return []
+    const known = new Set(others)
     const addresses = servers.filter((address) => !known.has(address))
     return addresses.map((address) => ({ backend, profile, address, id: `${backend}/${address}` }))
   })
@@ -144,12 +184,13 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
 
 /** `/admin` is added before `/` and removed after it, so that its requests never reach the route without a password. */
 function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
-  const changed = [...after].filter(([key, value]) => before.get(key) !== value)
+  if (before === after) return []
+  const changed = [...after.keys()].filter((key) => before.get(key) !== after.get(key))
   const removed = [...before.keys()].filter((key) => !after.has(key))
   return [
     ...changed
-      .sort(([a], [b]) => b.length - a.length)
-      .map(([key, value]) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${value}`),
+      .sort((a, b) => b.length - a.length)
+      .map((key) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${after.get(key) ?? ''}`),
     ...removed.sort((a, b) => a.length - b.length).map((key) => `del map ${TABLE_FILE} ${key}`),
   ].map((text) => ({ text: text.replaceAll(';', '\\;') }))
 }
@@ -161,6 +202,7 @@ export const pemOf = ({ keyPem, chainPem }: HttpCertificate): string =>
 export const listEntry = (file: string, { domains }: HttpCertificate): string => `${file} ${domains.join(' ')}\n`
 
 function certificateCommands(before: Layout['certificates'], after: Layout['certificates']): readonly Command[] {
+  if (before === after) return []
   const added = [...after].filter(([file]) => !before.has(file))
   const removed = [...before.keys()].filter((file) => !after.has(file))
   return [

@@ -12,16 +12,27 @@
  * The value is the backend and the route's priority. All other rules become conditions in the configuration. They
  * replace the result of the table if their priority is higher.
  */
-import { isExactHost, PRIORITY_LIMIT, type Condition, type Route, type Scheme, type Term } from '../routes/index.ts'
-import { waitsForTasks } from './profile.ts'
+import { isExactHost, PRIORITY_LIMIT } from '../routes/index.ts'
+import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
 import { bounded, fingerprint, matches, word } from './syntax.ts'
 
 export const TABLE_FILE = '../routes.map'
+export const SCHEMES = ['http', 'https'] as const
 
 export interface PlacedRoute {
   readonly route: Route
   readonly backend: string
 }
+
+/** The host has no colon, so it cannot pose as the start of a path. */
+const HOST = 'req.fhdr(host),field(1,:),lower,rtrim(.)'
+/** The host for which the route was chosen. A middleware may have changed the header since. */
+export const ROUTED_HOST = 'var(txn.key),field(2,:)'
+
+export const waitsForTasks = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
+
+/** Names the backend that passes requests to the interim process. */
+export const interimBackend = (scheme: Scheme): string => `interim-${scheme}`
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
@@ -30,12 +41,12 @@ interface Reading {
   readonly path: string
   readonly key: string
   readonly result: string
-  /** The requests to which it applies. '' for all. */
+  /** Selects the requests that are read this way. '' selects all. */
   readonly condition: string
 }
 
 const LITERAL: Reading = { path: 'path', key: 'txn.key', result: 'txn.route', condition: '' }
-/** As some applications see it: `%2F` and a backslash are slashes, and `;` starts a parameter that does not count. */
+/** Some applications read `%2F` and a backslash as slashes, and ignore a parameter that starts with `;`. */
 const LOOSE: Reading = {
   path: 'var(txn.loose)',
   key: 'txn.loose_key',
@@ -46,17 +57,45 @@ const LOOSE: Reading = {
 const ENCODED_SLASH = String.raw`%2F|%5C|\x5C`
 const ANY_SLASH = `(/|${ENCODED_SLASH})`
 
-/** A rule whose path has such a sign wants its literal meaning. */
-const isLiteral = ({ router }: Route): boolean =>
-  router.terms
-    .flat()
-    .some(
-      ({ subject, test, value, negated }) =>
-        subject === 'path' && test !== 'regexp' && !negated && /;|%2F|%5C/i.test(value),
-    )
+/** A router's rule, divided between the table and the configuration. */
+interface DividedRule {
+  /** `site` is `<scheme>:<host>:`, and `key` is the site followed by the path. */
+  readonly entries: readonly { readonly site: string; readonly key: string }[]
+  /** The terms that do not fit into the table. */
+  readonly others: readonly Term[]
+  /** Whether a path in the rule has a character with two readings. The rule then means it literally. */
+  readonly isLiteral: boolean
+}
 
-const valueOf = ({ route, backend }: PlacedRoute): string =>
-  `${backend}:${route.router.priority}${isLiteral(route) ? ':literal' : ''}${waitsForTasks(route) ? ':waits' : ''}`
+const dividedRules = new WeakMap<Router, DividedRule>()
+
+/** The result is cached, because every change needs it for all routes. */
+function divide(router: Router): DividedRule {
+  const known = dividedRules.get(router)
+  if (known !== undefined) return known
+  const { terms, schemes } = router
+  const hasTwoReadings = ({ subject, test, value, negated }: Condition): boolean =>
+    subject === 'path' && test !== 'regexp' && !negated && /;|%2F|%5C/i.test(value)
+  const divided = {
+    entries: terms
+      .flatMap((term) => tableKey(term) ?? [])
+      .flatMap(({ host, path }) => schemes.map((scheme) => tableEntry(scheme, host, path))),
+    others: terms.filter((term) => tableKey(term) === undefined),
+    isLiteral: terms.flat().some(hasTwoReadings),
+  }
+  dividedRules.set(router, divided)
+  return divided
+}
+
+const tableEntry = (scheme: Scheme, host: string, path: string) => ({
+  site: `${scheme}:${host}:`,
+  key: `${scheme}:${host}:${path}`,
+})
+
+function valueOf({ route, backend }: PlacedRoute): string {
+  const flags = `${divide(route.router).isLiteral ? ':literal' : ''}${waitsForTasks(route) ? ':waits' : ''}`
+  return `${backend}:${route.router.priority}${flags}`
+}
 
 /** Returns the host and the path's part of the key, or undefined if the term does not fit into the table. */
 function tableKey(term: Term): { readonly host: string; readonly path: string } | undefined {
@@ -68,36 +107,45 @@ function tableKey(term: Term): { readonly host: string; readonly path: string } 
   return { host: host.value, path: path.test === 'equals' ? `${path.value}?` : path.value }
 }
 
-export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {
+/** All requests for the `diverted` hosts go to the interim process, because no route has a higher priority. */
+export function routeTable(routes: readonly PlacedRoute[], diverted: Iterable<string> = []): Map<string, string> {
   const table = new Map<string, string>()
-  const pathsOfSite = new Map<string, string[]>()
+  const keysOfSite = new Map<string, string[]>()
+  const add = ({ site, key }: DividedRule['entries'][number], value: string): void => {
+    const keys = keysOfSite.get(site)
+    // The longest prefix wins the lookup. So a path is left out if a route with a higher priority covers it.
+    if (keys?.some((earlier) => key.startsWith(earlier)) === true) return
+    if (keys === undefined) keysOfSite.set(site, [key])
+    else keys.push(key)
+    table.set(key, value)
+  }
+  for (const host of diverted)
+    for (const scheme of SCHEMES) add(tableEntry(scheme, host, ''), `${interimBackend(scheme)}:${PRIORITY_LIMIT}`)
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
-    const { terms, schemes } = placed.route.router
-    if (terms.length === 0) table.set(`internal:${fingerprint(placed.route.id)}`, placed.backend)
-    for (const { host, path } of terms.flatMap((term) => tableKey(term) ?? [])) {
-      for (const site of schemes.map((scheme) => `${scheme}:${host}:`)) {
-        const paths = pathsOfSite.get(site) ?? []
-        // The longest prefix wins the lookup. So a path is left out if a route with a higher priority covers it.
-        if (paths.some((earlier) => path.startsWith(earlier))) continue
-        paths.push(path)
-        pathsOfSite.set(site, paths)
-        table.set(site + path, valueOf(placed))
-      }
-    }
+    const { id, router } = placed.route
+    if (router.terms.length === 0) table.set(`internal:${fingerprint(id)}`, placed.backend)
+    const value = valueOf(placed)
+    for (const entry of divide(router).entries) add(entry, value)
   }
   return table
 }
 
-/** A condition in HAProxy's words. */
+/** Returns a text that changes whenever the route's conditions in the configuration do. '' if it has none. */
+export function conditionsKey(route: Route): string {
+  const { others } = divide(route.router)
+  return others.length === 0 ? '' : JSON.stringify([others, route.router.schemes, valueOf({ route, backend: '' })])
+}
+
+/** A condition in HAProxy's syntax. */
 interface ProxyCondition {
   readonly holds: string
-  /** For a regular expression: is true if PCRE gives up on it, which `holds` cannot tell from "no match". */
+  /** True if PCRE gives up on the regular expression. `holds` cannot tell that from "no match". */
   readonly isUndecided?: string
 }
 
 /** Returns the conditions for the terms of a route that do not fit into the table. */
 export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (readonly ProxyCondition[])[] {
-  const others = router.terms.filter((term) => tableKey(term) === undefined)
+  const { others } = divide(router)
   // Patterns come last, so that they see only the requests that the other conditions accept.
   const ordered = others.map((term) =>
     term.toSorted((a, b) => Number(a.test === 'regexp') - Number(b.test === 'regexp')),
@@ -107,7 +155,7 @@ export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (r
 
 function proxyCondition({ subject, name, test, value, negated }: Condition, path: string): ProxyCondition {
   const sample = {
-    host: 'var(txn.host) -i',
+    host: `${ROUTED_HOST} -i`,
     path,
     method: 'capture.req.method',
     header: `req.fhdr(${name})`,
@@ -122,11 +170,7 @@ function proxyCondition({ subject, name, test, value, negated }: Condition, path
 
 /** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
 export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  return [
-    // The host has no colon, so it cannot pose as the start of a path.
-    'http-request set-var(txn.host) req.fhdr(host),field(1,:),lower,rtrim(.)',
-    ...readingRules(routes, scheme, LITERAL),
-  ]
+  return readingRules(routes, scheme, LITERAL)
 }
 
 /**
@@ -153,7 +197,7 @@ function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: R
   const unrouted = `unrouted-${scheme}:${-PRIORITY_LIMIT - 1}`
   const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
   return [
-    `http-request set-var-fmt(${key}) ${scheme}:%[var(txn.host)]:%[${path}]?${suffix}`,
+    `http-request set-var-fmt(${key}) ${scheme}:%[${HOST}]:%[${path}]?${suffix}`,
     `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted})${suffix}`,
     ...others.flatMap((placed) =>
       conditionsOf(placed.route, reading).flatMap((term) => termRules(placed, term, result)),
@@ -161,7 +205,7 @@ function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: R
   ]
 }
 
-/** One rule for each condition, because a line can have only 64 words. Does nothing while `result` is not set. */
+/** Returns one rule for each condition, because a line can have only 64 words. They do nothing if `result` is unset. */
 function termRules(placed: PlacedRoute, conditions: readonly ProxyCondition[], result: string): readonly string[] {
   const isCandidate = '{ var(txn.candidate) -m found }'
   const isBetter = `{ var(${result}),field(2,:) -m int lt ${placed.route.router.priority} }`

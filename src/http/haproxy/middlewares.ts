@@ -1,5 +1,6 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
+import { ROUTED_HOST } from './matching.ts'
 import { argument, bounded, fingerprint, literal, matches, word } from './syntax.ts'
 
 export interface Rules {
@@ -23,11 +24,11 @@ const COMPRESSIBLE = [
 /** The scheme that the visitor uses, even behind a trusted proxy. */
 const SCHEME = 'req.hdr(x-forwarded-proto)'
 
-/** A full table of counters takes about 15 MB. The oldest entries then make room. */
+/** A full table of counters takes about 15 MB. HAProxy then removes the oldest entries. */
 const COUNTER_TABLE = 'stick-table type binary len 20 size 100k'
 const TOO_MANY = 'http-request return status 429 content-type text/plain string "Too Many Requests\\n"'
 
-/** @param position position in `all`, the router's list, which keeps the variables of middlewares apart */
+/** Returns the rules of the middleware at `position` in the router's list. The position makes its variables unique. */
 export function rulesOf(middleware: Middleware, position: number, all: readonly Middleware[]): Rules {
   const variable = `txn.step${position}`
   const counter = all.slice(0, position).filter(isLimit).length
@@ -145,7 +146,7 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
   return {
     request: [
       `http-request lua.forward_auth ${words.join(' ')}`,
-      // HAProxy goes on with the next rule if a script fails.
+      // HAProxy continues with the next rule if a script fails.
       `http-request deny deny_status 503 unless ${isSet(variable)}`,
       ...withoutLookalikes(responseHeaders),
     ],
@@ -155,10 +156,9 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
   }
 }
 
-/** Returns the rules that connect one of the request's counters to its entry in a table. Routes share the tables. */
+/** Returns the rules that link one counter of the request to an entry in a table. Routes share the tables. */
 function track(key: LimitKey, variable: string, counter: number, table: string): readonly string[] {
-  const value =
-    key.subject === 'header' ? `req.fhdr(${key.name},1)` : { client: 'src', host: 'var(txn.host)' }[key.subject]
+  const value = key.subject === 'header' ? `req.fhdr(${key.name},1)` : { client: 'src', host: ROUTED_HOST }[key.subject]
   return [
     `http-request set-var-fmt(${variable}) %[be_id]:${counter}:%[${value}]`,
     `http-request track-sc${counter} var(${variable}),sha1 table ${table}`,
@@ -206,7 +206,7 @@ export function redirect(location: string, permanent: boolean, condition: string
 /** Returns the log format of the request's URL with another scheme and port. */
 export function urlWith(scheme: string, port: number | undefined): string {
   const isDefault = port === undefined || port === (scheme === 'https' ? 443 : 80)
-  return `${scheme}://%[var(txn.host)]${isDefault ? '' : `:${port}`}%[pathq]`
+  return `${scheme}://%[${ROUTED_HOST}]${isDefault ? '' : `:${port}`}%[pathq]`
 }
 
 function redirectScheme({ scheme, port, permanent }: Of<'redirectScheme'>): Rules {

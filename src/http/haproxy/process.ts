@@ -10,7 +10,7 @@ import { WAITING_LINE } from './script.ts'
 
 /** A request that has ended. */
 export interface LoggedRequest {
-  /** The number of requests for which this one stands. It is above 1 if the route's requests are sampled. */
+  /** How many requests this entry represents. It is above 1 if the route's requests are sampled. */
   readonly weight: number
   readonly status: number
   /** How long the task took until the headers of its response. -1 if no task answered. */
@@ -45,21 +45,28 @@ export interface RouteLoad {
 const LOG_LINE = /^(\S+) (\S+) (-?\d+) (-?\d+) (-?\d+) (\d+) (\S+) (\S+) (\S+) (https?):([^:]*):([^?]*)/
 
 export class HaproxyProcess {
-  layout: Layout
+  #layout: Layout
   readonly #api: RuntimeApi
   readonly #log: Socket
   /** Disabled servers. They can be deleted when their last connection has ended. */
   readonly #disabled = new Set<string>()
+  /** The route of each backend. A removed route stays here, because its open requests still count. */
+  readonly #routes = new Map<string, Route>()
   /** The number of requests of each backend at the previous call of `load`. */
   readonly #counted = new Map<string, number>()
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
-    this.layout = layout
+    this.#layout = layout
+    for (const { backend, route } of layout.backends.values()) this.#routes.set(backend, route)
     this.#log = followLog(adminSocket, (line) => this.#logged(line, listener))
     this.#api = new RuntimeApi(adminSocket, clock, () => {
       this.#log.destroy()
       listener.lost()
     })
+  }
+
+  get layout(): Layout {
+    return this.#layout
   }
 
   get isConnected(): boolean {
@@ -71,10 +78,11 @@ export class HaproxyProcess {
     this.#api.close()
   }
 
-  /** After a failure, the state of the process is unknown. It is disconnected, and the caller must replace it. */
+  /** Applies the layout. A failure leaves the process in an unknown state: it is disconnected and must be replaced. */
   async change(next: Layout): Promise<void> {
-    const before = this.layout
-    this.layout = next
+    const before = this.#layout
+    this.#layout = next
+    for (const { backend, route } of next.backends.values()) this.#routes.set(backend, route)
     for (const group of commandsFor(before, next)) {
       const replies = await this.#api.askAll(group.map(({ text }) => text))
       const failed = group.findIndex(({ success = /^$/ }, at) => !success.test(replies[at] ?? ''))
@@ -94,6 +102,11 @@ export class HaproxyProcess {
     }
   }
 
+  /** Returns whether a request waits in a backend that has lost its route, and will never get a task. */
+  async hasStrandedRequests(): Promise<boolean> {
+    return (await this.#waiting()).some((backend) => !this.#layout.backends.has(backend))
+  }
+
   /** Returns the number of connections from clients. */
   async connections(): Promise<number> {
     return Number(/^CurrConns: (\d+)/m.exec(await this.#api.ask('show info'))?.[1])
@@ -107,25 +120,29 @@ export class HaproxyProcess {
 
   /** Returns the load of the chosen routes. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
-    const { backends } = this.layout
-    if (!backends.values().some(({ route }) => isChosen(route))) return []
-    // Waiting requests are read first, so that one that gets its task meanwhile is not missed by both questions.
-    const waiting = Map.groupBy((await this.#api.ask('waiting')).split(' '), (backend) => backend)
+    if (!this.#routes.values().some(isChosen)) return []
+    // In the opposite order, both commands could miss a request that gets its task between them.
+    const waiting = Map.groupBy(await this.#waiting(), (backend) => backend)
     return (await this.#api.statistics('-1 2 -1')).flatMap((row) => {
       const [backend, total] = [row('pxname'), Number(row('stot'))]
       const requests = total - (this.#counted.get(backend) ?? 0)
       this.#counted.set(backend, total)
-      const route = backends.get(backend)?.route
+      const route = this.#routes.get(backend)
       if (route === undefined || !isChosen(route)) return []
       return { route, requests, active: Number(row('scur')), waiting: waiting.get(backend)?.length ?? 0 }
     })
+  }
+
+  /** Returns the backend of each request that waits for a task. */
+  async #waiting(): Promise<readonly string[]> {
+    return (await this.#api.ask('waiting')).match(/\S+/g) ?? []
   }
 
   #logged(line: string, listener: ProcessListener): void {
     if (line === WAITING_LINE) listener.waiting()
     const [, backend = '', rate, status, latencyMs, durationMs, bytes, ...texts] = LOG_LINE.exec(line) ?? []
     const [client = '', server = '', method = '', scheme = '', host = '', path = ''] = texts
-    const route = this.layout.backends.get(backend)?.route
+    const route = this.#routes.get(backend)
     if (route === undefined) return
     listener.request(route, {
       weight: Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND),

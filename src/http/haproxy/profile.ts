@@ -2,12 +2,13 @@
  * A profile is the part of a backend that HAProxy cannot change while it runs: middlewares, cookie and health check.
  * It names no route and no task, so a spare backend can take any new route with the same profile.
  */
-import type { Balancer, Route } from '../routes/index.ts'
+import type { Balancer, Route, Router } from '../routes/index.ts'
+import { waitsForTasks } from './matching.ts'
 import { rulesOf } from './middlewares.ts'
 import { word } from './syntax.ts'
 
 export interface Profile {
-  /** Equal for equal profiles. */
+  /** Two profiles are equal if their keys are equal. */
   readonly key: string
   readonly lines: readonly string[]
   readonly sections: readonly string[]
@@ -42,9 +43,19 @@ export const PLAIN_PROFILE = withKey({
   ...{ isChecked: false, isSticky: false, startsDown: false },
 })
 
-export const waitsForTasks = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
+const profiles = new WeakMap<Router, { readonly inputs: readonly unknown[]; readonly profile: Profile }>()
 
+/** Returns the profile of a route. The result is cached, because every change needs it for all routes. */
 export function profileOf(route: Route): Profile {
+  const inputs = [route.balancer, waitsForTasks(route), route.middlewares.length, ...route.middlewares]
+  const known = profiles.get(route.router)
+  if (known?.inputs.every((input, at) => input === inputs[at]) === true) return known.profile
+  const profile = newProfile(route)
+  profiles.set(route.router, { inputs, profile })
+  return profile
+}
+
+function newProfile(route: Route): Profile {
   const { balancer, router } = route
   const rules = route.middlewares.map(rulesOf)
   const check = checkOptions(balancer, waitsForTasks(route))

@@ -6,7 +6,7 @@ import { SerialQueue } from '../../base/lifecycle.ts'
 
 /** A process that is silent for this long counts as lost, and is replaced. */
 const REPLY_TIMEOUT_MS = 15_000
-/** HAProxy faces the internet, so essaimd does not trust it with its memory. Statistics need 400 bytes per task. */
+/** HAProxy faces the internet, so a longer reply closes the connection. Statistics need 400 bytes per task. */
 const REPLY_LIMIT = 64 * 1024 * 1024
 const PROMPT = '\n> '
 

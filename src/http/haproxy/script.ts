@@ -9,7 +9,8 @@ export const BUFFER_BYTES = 32_768
 /** The log line with which the script says that a request has started to wait. */
 export const WAITING_LINE = 'waiting'
 
-export const SCRIPT = String.raw`
+/** Returns the script. `internalSocket` is where it sends its own requests. */
+export const script = (internalSocket: string): string => String.raw`
 local function now_ms()
   local now = core.now()
   return now.sec * 1000 + now.usec // 1000
@@ -76,7 +77,7 @@ local function is_password(txn, password, hash, userlist)
   return txn.sf:http_auth(userlist) == "1"
 end
 
--- Password hashes are slow on purpose, and the thread serves nobody meanwhile. So a valid password is remembered, and
+-- Password hashes are slow on purpose, and they block the thread. So a valid password is remembered, and
 -- after each check the next one waits four times as long as it took. Guessing then costs at most a fifth of the time.
 local accepted = {} -- hash -> SHA-256 of hash and password
 local next_check_ms = 0
@@ -131,7 +132,7 @@ local function fetch(route, path, headers, timeout_seconds)
   end
   local socket = core.tcp()
   socket:settimeout(timeout_seconds)
-  if not socket:connect("unix@internal.sock") then return end
+  if not socket:connect("unix@${internalSocket}") then return end
   socket:send(table.concat(lines, "\r\n") .. "\r\n\r\n")
   local text = socket:receive(RESPONSE_LIMIT_BYTES) or ""
   socket:close()
@@ -152,13 +153,14 @@ local function is_success(answer) return answer.status // 100 == 2 end
 -- If the page cannot be fetched or is too large, the client gets the original response.
 core.register_action("error_page", { "http-req", "http-res" }, function(txn, route, path)
   local status = txn.f:status() or 503
-  local page = fetch(route, (path:gsub("{status}", status)), { host = { txn:get_var("txn.host") or "" } }, 5)
+  local host = (txn:get_var("txn.key") or ""):match(":([^:]*)") or ""
+  local page = fetch(route, (path:gsub("{status}", status)), { host = { host } }, 5)
   if not (page and is_success(page) and page.body) then return end
   local headers = { ["content-type"] = page.headers["content-type"] or { "text/html" } }
   txn:done(txn:reply({ status = status, headers = headers, body = page.body }))
 end, 2)
 
--- Returns the headers of the question to a login service: those of the request, and what the request asks for.
+-- Returns the headers for a login service: the client's headers, and the method and URI of its request.
 local function login_headers(txn, host, chosen)
   local headers = {}
   for name, values in pairs(txn.http:req_get_headers()) do

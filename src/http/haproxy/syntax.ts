@@ -1,6 +1,6 @@
 /**
- * Quotes text for HAProxy. Labels are hostile input: their text reaches the configuration only through this file, unless
- * the label parser has restricted it to letters, digits and harmless signs.
+ * Quotes text for HAProxy. Labels are hostile input: their text must pass through this file before it reaches the
+ * configuration. The exception is text that the label parser has restricted to letters, digits and harmless characters.
  *
  * Source: HAProxy 2.6 configuration manual, section 2.2.
  */
@@ -19,7 +19,7 @@ export const literal = (text: string): string => text.replaceAll('%', '%%')
 /** Returns the text as an argument of a converter. The whole expression must still pass through `word`. */
 export const argument = (text: string): string => `"${text.replaceAll(/["\\]/g, '\\$&')}"`
 
-/** Limits the backtracking of a user's pattern, so that no request keeps a thread busy. PCRE then gives up. */
+/** Limits the backtracking of a user's pattern, so that no request keeps a thread busy. PCRE gives up at the limit. */
 export const bounded = (pattern: string): string => `(*LIMIT_MATCH=100000)${pattern}`
 
 /** Returns a condition that compares a sample with a value. */

@@ -1,10 +1,10 @@
-/** Reads labels such as `traefik.http.routers.web.rule` as a tree, and remembers which of them nobody has read. */
+/** Reads labels such as `traefik.http.routers.web.rule` as a tree, and tracks the unread labels. */
 import ipaddr from 'ipaddr.js'
 import { hasCode, invalidArgument } from '../../base/errors.ts'
 
 export type Labels = Readonly<Record<string, string>>
 
-/** The characters of RFC 9110's tokens that names use in practice. None has a meaning in the proxy's configuration. */
+/** Allows the token characters of RFC 9110 that real names use. None has a meaning in the proxy's configuration. */
 export const HEADER_NAME = /^\w[\w.-]*$/
 
 /** Longer values are refused. The proxy's buffers could not hold a header that is made from them. */
@@ -27,7 +27,7 @@ export function isAddressRange(text: string): boolean {
  */
 export class LabelTree {
   readonly prefix: string
-  /** By the part of the key after the prefix. */
+  /** The keys here lack the prefix. */
   readonly #values: ReadonlyMap<string, string>
   /** Full keys. All subtrees share this set. */
   readonly #unread: Set<string>
@@ -59,7 +59,7 @@ export class LabelTree {
     return [...new Set(this.keys().map((key) => key.replace(/\..*/s, '')))]
   }
 
-  /** Returns the full keys that nobody has read, and counts them as read. */
+  /** Returns the full keys of the unread labels, and marks them as read. */
   takeUnread(): readonly string[] {
     return this.keys()
       .map((key) => this.prefix + key)

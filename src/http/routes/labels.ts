@@ -8,7 +8,6 @@ import { hasCode } from '../../base/errors.ts'
 import { LabelTree, type Labels } from './label-tree.ts'
 import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
 import { hostsOf, parseRule, type Term } from './rule.ts'
-import { fromVersion1 } from './version-1.ts'
 
 export type Scheme = 'http' | 'https'
 
@@ -48,7 +47,7 @@ export interface HealthCheck {
   readonly timeoutMs: number
 }
 
-/** Takes the place of something whose labels are invalid. */
+/** Replaces a router, balancer or middleware whose labels are invalid. */
 export interface Invalid {
   readonly problem: string
 }
@@ -63,7 +62,7 @@ export interface Declarations {
 
 /** A service with more Traefik labels gets no routes, so that it cannot keep every node busy. */
 const LABEL_LIMIT = 1_000
-/** The same for the size of all its rules in normal form: their values, and some bytes for each condition. */
+/** Limits the size of a service's rules in normal form: their values, plus `CONDITION_BYTES` for each condition. */
 const RULES_LIMIT_BYTES = 256 * 1024
 const CONDITION_BYTES = 100
 
@@ -77,18 +76,18 @@ const ENTRY_POINTS: Readonly<Record<Scheme, readonly string[]>> = {
 /** These labels choose a network or one of several Traefiks. Essaim has one proxy, which reaches every task. */
 const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
 
-/** All options of Traefik's routers. Any other is a typing error, perhaps of the label that asks for a password. */
+/** All options of Traefik's routers. Any other option is a typing error, perhaps in the label that requires a password. */
 const ROUTER_OPTIONS = 'entrypoints middlewares observability parentrefs priority rule rulesyntax service tls'.split(
   ' ',
 )
 
-/** Returns the labels that are meant for the proxy, also if `traefik` is misspelled, so that they cause warnings. */
+/** Returns the labels for the proxy. Includes labels with a misspelled `traefik`, so that they cause warnings. */
 export function routeLabels(labels: Labels): Labels {
   const isMeant = (key: string): boolean => /^(traefik|essaim\.http|[^.]+\.http\.(routers|middlewares))\./i.test(key)
   return Object.fromEntries(Object.entries(labels).filter(([key]) => isMeant(key)))
 }
 
-/** Returns whether the labels ask for routes: by `traefik.enable=true`, or by declaring something without it. */
+/** Returns whether the labels ask for routes: by `traefik.enable=true`, or by routing labels without `traefik.enable`. */
 export function wantsRoutes(labels: Labels): boolean {
   const keys = Object.keys(labels)
   const enable = keys.find((key) => key.toLowerCase() === 'traefik.enable')
@@ -218,7 +217,7 @@ class LabelReader {
 }
 
 function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (readonly string[])[] {
-  // The cluster has one certificate authority, which stands for every resolver.
+  // The cluster has one certificate authority, which replaces every resolver.
   tls.text('certresolver')
   const named = tls
     .names()
@@ -273,4 +272,56 @@ function readHealthCheck(labels: LabelTree): HealthCheck {
     intervalMs: Math.max(labels.durationMs('interval') ?? 30_000, SHORTEST_INTERVAL_MS),
     timeoutMs: labels.durationMs('timeout') || 5_000,
   }
+}
+
+/**
+ * Translates the labels of Traefik 1 to those of Traefik 3. The router and the service get the given name.
+ * Source: https://doc.traefik.io/traefik/migration/v1-to-v2/
+ */
+function fromVersion1(labels: Labels, name: string): Labels {
+  const router = `traefik.http.routers.${name}`
+  const balancer = `traefik.http.services.${name}.loadbalancer`
+  const middleware = `traefik.http.middlewares.${name}`
+  const renamed = new Map([
+    ['port', `${balancer}.server.port`],
+    ['protocol', `${balancer}.server.scheme`],
+    ['backend.loadbalancer.stickiness', `${balancer}.sticky.cookie`],
+    ['backend.healthcheck.path', `${balancer}.healthcheck.path`],
+    ['backend.healthcheck.interval', `${balancer}.healthcheck.interval`],
+    ['frontend.passhostheader', `${balancer}.passhostheader`],
+    ['frontend.entrypoints', `${router}.entrypoints`],
+    ['frontend.priority', `${router}.priority`],
+    ['frontend.redirect.entrypoint', `${middleware}-1.redirectscheme.scheme`],
+    ['frontend.whitelist.sourcerange', `${middleware}-2.ipallowlist.sourcerange`],
+    ['frontend.whitelistsourcerange', `${middleware}-2.ipallowlist.sourcerange`],
+    ['frontend.auth.basic', `${middleware}-3.basicauth.users`],
+  ])
+  const translate = (key: string, value: string): Labels => {
+    const old = key.toLowerCase().replace(/^traefik\./, '')
+    if (old === 'frontend.rule') return ruleLabels(value, router, `${middleware}-5`)
+    const section = old
+      .replace(/^frontend\.auth\.(basic|digest|forward)\./, `${middleware}-3.$1auth.`)
+      .replace(/^frontend\.headers\./, `${middleware}-4.headers.`)
+    return { [renamed.get(old) ?? (section === old ? key : section)]: value }
+  }
+  const entries = Object.entries(labels).flatMap(([key, value]) => Object.entries(translate(key, value)))
+  const added = entries.flatMap(([key]) => (key.startsWith(middleware) && !(key in labels) ? [key.split('.')[3]] : []))
+  const [key, named] = entries.find(([each]) => each.toLowerCase() === `${router}.middlewares`) ?? [
+    `${router}.middlewares`,
+    '',
+  ]
+  if (added.length > 0) entries.push([key, [named, ...[...new Set(added)].sort()].join()])
+  return Object.fromEntries(entries)
+}
+
+/** Translates a rule such as `Host:a.example.org,b.example.org;PathPrefixStrip:/shop`. */
+function ruleLabels(rule: string, router: string, middleware: string): Labels {
+  const labels: Record<string, string> = {}
+  const matchers = rule.split(';').flatMap((part) => {
+    const [matcher = '', values = ''] = part.trim().split(/:(.*)/s)
+    if (matcher.endsWith('Strip')) labels[`${middleware}.stripprefix.prefixes`] = values
+    const quoted = values.split(',').map((value) => `\`${value.trim()}\``)
+    return matcher === '' ? [] : `${matcher.replace(/Strip$/, '')}(${quoted.join(', ')})`
+  })
+  return { ...labels, [`${router}.rule`]: matchers.join(' && ') }
 }

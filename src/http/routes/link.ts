@@ -31,7 +31,7 @@ export interface Route {
   readonly middlewares: readonly Middleware[]
   /** Undefined if the route has no tasks to send requests to. */
   readonly balancer: Balancer | undefined
-  /** The sources whose tasks get the requests. There are several if they declare the same route, as replicas do. */
+  /** The sources whose tasks get the requests. Sources that declare the same route share it, as replicas do. */
   readonly targets: readonly RouteSource[]
   /** Why the route answers every request with 503. '' if it works. */
   readonly problem: string
@@ -42,10 +42,11 @@ const MIDDLEWARE_LIMIT = 64
 /** HAProxy has three counters for each request. */
 const MOST_LIMITS = 3
 
-/** Returns the routes. Of routes with the same priority, the first one wins. */
+/** Returns the routes. If two routes have the same priority, the first one wins. */
 export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
-  const key = ({ kind, name }: RouteSource): string => `${kind === 'service' ? 0 : 1}${name}`
-  const ordered = sources.toSorted((a, b) => (key(a) < key(b) ? -1 : 1))
+  const isBefore = (a: RouteSource, b: RouteSource): boolean =>
+    a.kind === b.kind ? a.name < b.name : a.kind === 'service'
+  const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
   const linker = new Linker(ordered)
   const routes = ordered.flatMap((source) => source.declarations.routers.map((router) => linker.route(source, router)))
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
@@ -107,7 +108,7 @@ class Namespace<T extends object> {
 }
 
 class Linker {
-  /** Routes that match no request. Through them, the proxy fetches error pages and asks login services. */
+  /** These routes match no request. The proxy uses them to fetch error pages and to call login services. */
   readonly internalRoutes = new Map<string, Route>()
   readonly #sources: readonly RouteSource[]
   readonly #balancers
@@ -165,7 +166,7 @@ class Linker {
     return this.#internalRoute(login, `${scheme}.${port}.login`, balancer, [login])
   }
 
-  /** @param name must have a dot, which the name of a declared router cannot have */
+  /** Adds an internal route and returns its id. `name` must have a dot, so that no declared router has the same name. */
   #internalRoute(source: RouteSource, name: string, balancer: Balancer, targets: readonly RouteSource[]): string {
     const id = routeId(source, name)
     const router = { ...MATCHES_NOTHING, name }
@@ -182,8 +183,8 @@ const MATCHES_NOTHING: Omit<Router, 'name'> = {
 }
 
 /**
- * Finds the source that Traefik would reach under a host name. The proxy is on none of the user's networks and cannot ask
- * their DNS, so it goes by the names that stacks (`auth_login`) and Compose (`auth-login-1`) give to the service `login`.
+ * Finds the source that Traefik would reach under a host name. The proxy is not on the user's networks and cannot use
+ * their DNS. So it compares names: stacks call the service `login` `auth_login`, and Compose calls it `auth-login-1`.
  *
  * @throws invalid-argument `http-label` if no source or more than one has the name
  */

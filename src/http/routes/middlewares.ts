@@ -36,15 +36,15 @@ export type Middleware =
       readonly kind: 'forwardAuth'
       /** The login service, which decides about each request. */
       readonly server: { readonly scheme: 'http' | 'https'; readonly host: string; readonly port: number }
-      /** Path and query of the question. */
+      /** Path and query of the request to the login service. */
       readonly path: string
       /** Id of the route to the login service. `linkRoutes` sets it. */
       readonly route: string
-      /** The headers that the login service sees, in lower case. It sees all if there are none. */
+      /** The headers that the login service gets, in lower case. An empty list means all headers. */
       readonly requestHeaders: readonly string[]
-      /** Headers of its answer that the application gets, in lower case. */
+      /** Headers of its response that the application gets, in lower case. */
       readonly responseHeaders: readonly string[]
-      /** Cookies of its answer that the client gets. */
+      /** Cookies of its response that the client gets. */
       readonly cookies: readonly string[]
     }
   | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
@@ -167,7 +167,7 @@ function limitKey(labels: LabelTree, usual: 'client' | 'host'): LimitKey {
   const name = labels.token('sourcecriterion.requestheadername')
   if (name !== undefined) return { subject: 'header', name }
   if (labels.flag('sourcecriterion.requesthost')) return { subject: 'host' }
-  // Its options have no effect and cause warnings. `--trusted-proxy` decides who the client is.
+  // The options of `ipstrategy` have no effect and cause warnings. `--trusted-proxy` decides who the client is.
   return { subject: labels.isOn('sourcecriterion.ipstrategy') ? 'client' : usual }
 }
 
@@ -205,7 +205,7 @@ function errorPage(labels: LabelTree): readonly Middleware[] {
   return [{ kind: 'errorPage', statuses, service, path: labels.path('query') ?? '/' }]
 }
 
-/** The hashes of htpasswd. A bcrypt cost above 12 would stop a thread of the proxy for too long. */
+/** The hashes of htpasswd. A bcrypt cost above 12 would block a thread of the proxy for too long. */
 const HASH = /^(\$(apr1|1|5|6)\$[\w./]{1,16}\$[\w./]{22,86}|\$2[aby]\$(0[4-9]|1[0-2])\$[\w./]{53}|\{SHA\}[\w+/]{27}=)$/
 
 /** Parses `name:hash`. Returns undefined for anything else. */

@@ -32,7 +32,7 @@ export function parseRule(rule: string): readonly Term[] {
   return terms
 }
 
-/** Returns the host names for which a rule asks. */
+/** Returns the exact host names in a rule. */
 export function hostsOf(terms: readonly Term[]): readonly string[] {
   return [...new Set(terms.flatMap((term) => term.filter(isExactHost).map(({ value }) => value)))]
 }
@@ -40,7 +40,7 @@ export function hostsOf(terms: readonly Term[]): readonly string[] {
 export const isExactHost = ({ subject, test, negated }: Condition): boolean =>
   subject === 'host' && test === 'equals' && !negated
 
-/** Recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan). */
+/** Parses by recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan). */
 class RuleParser {
   readonly #tokens: readonly string[]
   #at = 0
@@ -90,7 +90,7 @@ class RuleParser {
     return token.startsWith('`') ? token.slice(1, -1) : token.slice(1, -1).replaceAll(/\\(["\\])/g, '$1')
   }
 
-  /** Consumes the token. Undefined stands for the end of the rule. */
+  /** Consumes the token. Undefined means the end of the rule. */
   expect(token: string | undefined): void {
     if (!this.#take(token)) throw this.#unexpected(token === undefined ? '"&&" or "||"' : `"${token}"`)
   }
@@ -121,7 +121,7 @@ function and(left: readonly Term[], right: readonly Term[]): readonly Term[] {
   return terms
 }
 
-/** Converts the values of a matcher to conditions, of which a request must meet one. */
+/** Converts the values of a matcher to conditions. A request must meet one of them. */
 type Matcher = (values: readonly string[]) => readonly Omit<Condition, 'negated'>[]
 
 const anyOf =

@@ -370,9 +370,9 @@ test('responses are compressed, while events, uploads and WebSockets stream', as
   const response = await once(session.request({ ...tunnel, 'sec-websocket-version': '13' }), 'response')
   assert.partialDeepStrictEqual(response[0], { ':status': 200 }, 'a WebSocket over HTTP/2 (RFC 8441)')
   session.destroy()
-  const before = node.pid
+  const before = [node.pid, node.interimPid]
   await node.serve([withMiddleware('addprefix', { prefix: '/needs-a-new-process' })])
-  assert.notEqual(node.pid, before)
+  assert.notDeepEqual([node.pid, node.interimPid], before)
   socket.send('still here')
   assert.equal(String((await once(socket, 'message'))[0]), 'still here')
   socket.terminate()
