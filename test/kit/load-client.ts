@@ -4,15 +4,18 @@
  *     node load-client.ts <requests per second> <keep-alive connections> <url> …
  *
  * Some requests use a new connection, and the others use keep-alive. Slow responses do not lower the rate. No request is
- * retried.
+ * retried. The client writes HTTP itself: with `node:https`, it needs more processor time than it gets beside a cluster.
+ * Every response must have a `Content-Length`.
  */
-import * as http from 'node:http'
-import * as https from 'node:https'
-import { createSecureContext } from 'node:tls'
+import { connect, type Socket } from 'node:net'
+import { connect as connectTls, createSecureContext } from 'node:tls'
 
 /** How the requests of a client ended. */
 export interface LoadResult {
   readonly answered: number
+  /** How long the client has sent requests. */
+  readonly seconds: number
+  readonly slowestMs: number
   /** Requests that were not sent because too many were outstanding. */
   readonly skipped: number
   /** Counts by error message. */
@@ -34,20 +37,15 @@ export interface Loss {
 const TICK_MS = 10
 const TIMEOUT_MS = 15_000
 /** Above this number, the machine is too busy for the rate, and more requests would only time out. */
-const MAX_OUTSTANDING = 300
+const MAX_OUTSTANDING = 1_000
 const MAX_LOSSES = 20
 
 const [rate = '500', kept = '10', ...urls] = process.argv.slice(2)
 const perTick = (Number(rate) * TICK_MS) / 1_000
 const isTls = urls[0]?.startsWith('https:') === true
-const { Agent, get } = isTls ? https : http
-/** With a TLS handshake for every second request, two processors reach only 320 requests/s. */
 const requestsPerNewConnection = isTls ? 5 : 2
 // One context for all connections: a new one costs more than the handshake.
-const tls = { rejectUnauthorized: false, secureContext: createSecureContext() }
-const fresh = new Agent({ ...tls, keepAlive: false })
-// Connections are used in turn, so that none is idle for long.
-const keeping = new Agent({ ...tls, keepAlive: true, maxSockets: Number(kept), scheduling: 'fifo' })
+const tls = { rejectUnauthorized: false, secureContext: createSecureContext({ ecdhCurve: 'X25519' }) }
 const failures: Record<string, number> = {}
 const bodies: Record<string, number> = {}
 const losses: Loss[] = []
@@ -56,55 +54,110 @@ let outstanding = 0
 let asked = 0
 let due = 0
 let skipped = 0
+let slowestMs = 0
 
 function count(counts: Record<string, number>, key: string): void {
   counts[key] = (counts[key] ?? 0) + 1
 }
 
-function ask(url: string, agent: http.Agent): void {
-  const kind = agent === fresh ? 'new connection' : 'kept connection'
-  outstanding += 1
-  const askedMs = performance.now()
-  let localPort = 0
-  let over = false
-  const end = (failure?: string): void => {
-    if (over) return
-    over = true
+/** A connection with at most one open request. */
+class Connection {
+  readonly socket: Socket
+  readonly #url: URL
+  readonly #isKept: boolean
+  readonly #onFree: (connection: Connection) => void
+  #askedMs: number | undefined
+  #received = ''
+  #localPort = 0
+
+  /** Calls `onFree` after each response, and when the connection has closed. */
+  constructor(url: URL, isKept: boolean, onFree: (connection: Connection) => void) {
+    this.#url = url
+    this.#isKept = isKept
+    this.#onFree = onFree
+    const address = { host: url.hostname, port: Number(url.port) || (isTls ? 443 : 80) }
+    this.socket = isTls ? connectTls({ ...address, ...tls }) : connect(address)
+    this.socket.setNoDelay().setTimeout(TIMEOUT_MS, () => this.socket.destroy(new Error('no answer in time')))
+    this.socket.on('connect', () => (this.#localPort = this.socket.localPort ?? 0))
+    this.socket.on('data', (bytes: Buffer) => this.#receive(bytes.toString('latin1')))
+    this.socket.on('error', (error) => this.#finish(error.message))
+    this.socket.on('end', () => this.socket.destroy())
+    this.socket.on('close', () => {
+      this.#finish('closed without an answer')
+      onFree(this)
+    })
+  }
+
+  ask(askedMs: number): void {
+    this.#askedMs = askedMs
+    const { pathname, host } = this.#url
+    const connection = this.#isKept ? 'keep-alive' : 'close'
+    this.socket.write(`GET ${pathname} HTTP/1.1\r\nHost: ${host}\r\nConnection: ${connection}\r\n\r\n`)
+  }
+
+  #receive(text: string): void {
+    this.#received += text
+    const [, status, head = '', body = ''] = /^HTTP\/1.1 (\d+)(.*?)\r\n\r\n(.*)$/s.exec(this.#received) ?? []
+    if (body.length !== Number(/^content-length: *(\d+)/im.exec(head)?.[1])) return
+    this.#received = ''
+    count(bodies, body)
+    this.#finish(status === '200' ? undefined : `status ${status ?? ''}`)
+    if (!this.#isKept || /^connection: *close/im.test(head)) this.socket.destroy()
+    else this.#onFree(this)
+  }
+
+  #finish(failure: string | undefined): void {
+    if (this.#askedMs === undefined) return
+    const afterMs = Math.round(performance.now() - this.#askedMs)
+    this.#askedMs = undefined
     outstanding -= 1
+    slowestMs = Math.max(slowestMs, afterMs)
     if (failure === undefined) {
       answered += 1
       return
     }
-    const reason = `${kind}: ${failure}`
+    const reason = `${this.#isKept ? 'kept' : 'new'} connection: ${failure}`
     count(failures, reason)
-    if (losses.length >= MAX_LOSSES) return
-    losses.push({
-      at: new Date().toISOString(),
-      afterMs: Math.round(performance.now() - askedMs),
-      remote: url,
-      localPort,
-      reason,
-    })
+    const loss = { at: new Date().toISOString(), afterMs, remote: this.#url.href, localPort: this.#localPort, reason }
+    if (losses.length < MAX_LOSSES) losses.push(loss)
   }
-  const call = get(url, { agent, timeout: TIMEOUT_MS }, (response) => {
-    let body = ''
-    response.setEncoding('utf8')
-    response.on('data', (chunk: string) => (body += chunk))
-    response.on('error', (error) => end(error.message))
-    response.on('end', () => {
-      count(bodies, body)
-      end(response.statusCode === 200 ? undefined : `status ${response.statusCode ?? 0}`)
-    })
-  })
-  call.on('socket', (socket) => {
-    localPort = socket.localPort ?? 0
-    if (localPort === 0) socket.once('connect', () => (localPort = socket.localPort ?? 0))
-  })
-  call.on('timeout', () => call.destroy(new Error('no answer in time')))
-  call.on('error', (error) => end(error.message))
 }
 
-let lastTick = performance.now()
+/** The kept connections to one URL. They are used in turn, so that none is idle for long. */
+class Pool {
+  readonly url: URL
+  readonly #all = new Set<Connection>()
+  #idle: Connection[] = []
+  /** The start times of the requests that wait for a connection. */
+  readonly #waiting: number[] = []
+
+  constructor(url: string) {
+    this.url = new URL(url)
+  }
+
+  ask(askedMs: number): void {
+    this.#waiting.push(askedMs)
+    this.#serve()
+  }
+
+  #free(connection: Connection): void {
+    if (connection.socket.destroyed) this.#all.delete(connection)
+    else this.#idle.push(connection)
+    this.#serve()
+  }
+
+  #serve(): void {
+    this.#idle = this.#idle.filter(({ socket }) => !socket.destroyed)
+    if (this.#waiting.length === 0 || (this.#idle.length === 0 && this.#all.size >= Number(kept))) return
+    const connection = this.#idle.shift() ?? new Connection(this.url, true, (free) => this.#free(free))
+    this.#all.add(connection)
+    connection.ask(this.#waiting.shift()!)
+  }
+}
+
+const pools = urls.map((url) => new Pool(url))
+const startMs = performance.now()
+let lastTick = startMs
 const timer = setInterval(() => {
   const now = performance.now()
   due += ((now - lastTick) / TICK_MS) * perTick
@@ -116,8 +169,10 @@ const timer = setInterval(() => {
       continue
     }
     asked += 1
-    const url = urls[asked % urls.length]
-    if (url !== undefined) ask(url, asked % requestsPerNewConnection === 0 ? fresh : keeping)
+    outstanding += 1
+    const pool = pools[asked % pools.length]!
+    if (asked % requestsPerNewConnection === 0) new Connection(pool.url, false, () => undefined).ask(now)
+    else pool.ask(now)
   }
 }, TICK_MS)
 
@@ -127,7 +182,8 @@ process.stdin.on('end', () => {
   const finish = setInterval(() => {
     if (outstanding > 0) return
     clearInterval(finish)
-    process.stdout.write(JSON.stringify({ answered, skipped, failures, bodies, losses } satisfies LoadResult))
-    keeping.destroy()
+    const seconds = (lastTick - startMs) / 1_000
+    const result: LoadResult = { answered, seconds, slowestMs, skipped, failures, bodies, losses }
+    process.stdout.write(JSON.stringify(result), () => process.exit())
   }, TICK_MS)
 })

@@ -47,7 +47,6 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
   for (const url of urls) await eventually(url, async () => (await cluster.curl(url, '--insecure')) === 'v1')
 
   using load = startLoad(cluster, urls)
-  const startMs = performance.now()
   for (let version = 2; version <= UPDATES + 1; version += 1) await rollOut(manager, version)
 
   await manager.docker('node', 'update', '--availability', 'drain', 'm1')
@@ -65,11 +64,11 @@ test('five rolling updates, a drain, a leader failure and 100 route changes lose
 
   for (let change = 1; change <= ROUTE_CHANGES; change += 1) await changeRoutes(cluster, manager, change)
 
-  const { answered, skipped, failures, bodies, losses } = await load.stop()
-  const rate = Math.round(answered / ((performance.now() - startMs) / 1_000))
+  const { answered, seconds, slowestMs, skipped, failures, bodies, losses } = await load.stop()
   t.diagnostic(
-    `${answered} requests were answered (${rate}/s); ${skipped} were not sent because the machine was too busy`,
+    `${answered} requests were answered (${Math.round(answered / seconds)}/s); the slowest took ${slowestMs} ms`,
   )
   assert.deepEqual(failures, {}, JSON.stringify(losses))
+  assert.equal(skipped, 0, 'requests were not sent, because too many were unanswered')
   assert.equal(Object.keys(bodies).length, UPDATES + 1)
 })
