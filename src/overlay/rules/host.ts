@@ -150,6 +150,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       // the kernel checks it.
       `iifname != "lo" ${ip} daddr ${words.loopback} drop`,
       `iifname != "lo" ${ip} saddr ${words.loopback} drop`,
+      ...forgedSources(builder, input, words),
       PASSING_RULE,
       ...refuseNodeProbes(input, ingress),
       ...encryptedOnly(input, 'iifname'),
@@ -175,6 +176,22 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
   return builder.build()
+}
+
+/**
+ * Drops packets from outside that claim to come from one of our bridges. The routing table decides which addresses are
+ * there, so a part of a bridge's subnet can still be routed to another machine.
+ */
+function forgedSources(builder: RulesetBuilder, { bridges }: HostRulesInput, words: FamilyWords): readonly string[] {
+  const outside = 'iifname != @e_ours'
+  if (words.family === 'ip') return [`${outside} fib saddr oifname @e_ours drop`]
+  // Only in IPv4 does the kernel itself drop packets with the host's addresses. Every link has link-local addresses.
+  const gateways = bridges.flatMap(({ addresses }) => addresses).filter((address) => !address.startsWith('fe80:'))
+  builder.set('e_gateways', `type ${words.address}`, gateways)
+  return [
+    `${outside} ip6 saddr != fe80::/16 fib saddr oifname @e_ours drop`,
+    `${outside} iifname != "lo" ip6 saddr @e_gateways drop`,
+  ]
 }
 
 /**

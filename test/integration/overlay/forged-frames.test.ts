@@ -1,10 +1,10 @@
-/** A container sends frames that take unusual ways through a bridge. */
+/** A container sends frames that take unusual ways through a bridge, and a machine on the LAN poses as a container. */
 import assert from 'node:assert/strict'
 import { after, before, it } from 'node:test'
 import type { SandboxState } from '../../../src/overlay/index.ts'
 import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
 import { sendFrames, type Datagram } from './frames.ts'
-import { addressOf, Lab, networkRequest, sandboxRequest } from './hosts.ts'
+import { addressOf, Lab, networkRequest, sandboxRequest, sh } from './hosts.ts'
 
 const lab = new Lab(1)
 const host = lab.hosts[0]!
@@ -85,3 +85,35 @@ it('a VLAN tag does not hide a forged address', () =>
     7003,
     [[0x8100], [0x88a8], [0x8100, 0x8100], [0x88a8, 0x8100]].map((tags) => ({ tags, source: addressOf(victim) })),
   ))
+
+const PRINT_SENDERS = `const socket = require('node:dgram').createSocket('udp6')
+  socket.on('message', (_, { address }) => console.log(address.replace('::ffff:', '')))
+  socket.bind(53, () => console.log('ready'))`
+
+it('a machine on the LAN cannot send to a published port with the address of a container or a gateway', async () => {
+  const subnets = [{ subnet: '172.30.0.0/16' }, { subnet: 'fd00:30::/64' }]
+  const { id } = await host.plane.createNetwork(networkRequest('dual', { ipv6: true, subnets }))
+  const ports = [{ protocol: 'udp', containerPort: 53, hostAddress: '', hostPort: 5353 }] as const
+  const server = await host.plane.createSandbox(sandboxRequest('server', [id], { ports }))
+  const listener = lab.companion(server.netnsPath, [process.execPath, '-e', PRINT_SENDERS])
+  assert.equal(await listener.line(), 'ready')
+  const outside = (command: string): string => sh(`nsenter --net=${lab.outside} ${command}`)
+  outside('ip addr add fd00:198::10/64 dev eth0 nodad')
+  // A part of each subnet is really on that machine.
+  host.sh(`sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0
+    ip addr add fd00:198::11/64 dev eth0 nodad
+    ip route add 172.30.9.0/24 via 198.18.0.10; ip route add fd00:30::900/120 via fd00:198::10`)
+  const macAddress = host.sh("ip -brief link show eth0 | awk '{ print $3 }'").trim()
+  for (const [target, routed, ...forged] of [
+    [host.address, '172.30.9.9', '172.30.0.77', '172.30.0.1', addressOf(victim)],
+    ['fd00:198::11', 'fd00:30::909', 'fd00:30::77', 'fd00:30::1'],
+  ] as const) {
+    outside(`ip neigh replace ${target} lladdr ${macAddress} dev eth0`)
+    for (const source of [...forged, routed]) {
+      const [own, to] = source.includes(':') ? [`[${source}]`, `UDP6:[${target}]`] : [source, `UDP4:${target}`]
+      outside(`ip addr add ${source} dev eth0 ${source.includes(':') ? 'nodad' : ''}`)
+      outside(`sh -c 'echo | socat -u - ${to}:5353,bind=${own}'`)
+    }
+    assert.equal(await listener.line(), routed)
+  }
+})

@@ -86,6 +86,7 @@ const SELECTORS: Readonly<Record<string, Selector>> = {
   'rt ip nexthop': { type: TYPES.ipv4_addr, load: (slot) => x.loadRoute(x.RT.nexthop4, slot) },
   'rt ip6 nexthop': { type: TYPES.ipv6_addr, load: (slot) => x.loadRoute(x.RT.nexthop6, slot) },
   'fib daddr type': { type: TYPES.fib_addrtype, load: x.loadAddressKind },
+  'fib saddr oifname': { type: TYPES.ifname, load: x.loadWayBack },
 }
 
 /** Statements by their words. If two start with the same words, the longer one must come first. */

@@ -85,11 +85,17 @@ export const setConnection = (key: number, direction?: number): Expression =>
     if (direction !== undefined) w.attr(3, Uint8Array.of(direction))
   })
 
+const FIB_SADDR = 1
 const FIB_DADDR = 2
+const FIB_RESULT_OIFNAME = 2
 const FIB_RESULT_ADDRTYPE = 3
 /** Loads the type of the destination address: local, broadcast … */
 export const loadAddressKind = (slot: number): Expression =>
   expression('fib', (w) => w.attrU32BE(3, FIB_DADDR).attrU32BE(2, FIB_RESULT_ADDRTYPE).attrU32BE(1, registerAt(slot)))
+
+/** Loads the name of the interface through which a reply would leave. */
+export const loadWayBack = (slot: number): Expression =>
+  expression('fib', (w) => w.attrU32BE(3, FIB_SADDR).attrU32BE(2, FIB_RESULT_OIFNAME).attrU32BE(1, registerAt(slot)))
 
 /** Ends the rule when the register differs from the value. With `unequal`, ends it when they are equal. */
 export const compare = (value: Buffer, unequal: boolean): Expression =>
