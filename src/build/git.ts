@@ -2,15 +2,17 @@
  * Clones build contexts from git repositories. Addresses have Docker's form: `https://host/name.git#branch:folder`.
  *
  * A repository is untrusted input to a large program. So git runs as a user without rights and without configuration
- * files, and all its processes end with it.
+ * files, and all its processes end with it. It connects only through git-proxy.ts.
  */
 import { execFile } from 'node:child_process'
-import { chownSync, lstatSync } from 'node:fs'
+import { chmodSync, chownSync, lstatSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
+import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
+import { DOWNLOAD_HEADER } from '../runtime/registry/index.ts'
 import { resolveWithin } from '../runtime/snapshot/index.ts'
+import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
 
 const run = promisify(execFile)
 
@@ -24,7 +26,23 @@ const GIT_MEMORY_KIB = 2 << 20
 const NOBODY = 65_534
 
 /** Shell script that runs git. It mounts the folder on /tmp, because `nobody` cannot reach it below the data root. */
-const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git "$@"`
+const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git -c "http.extraHeader=${DOWNLOAD_HEADER}: 1" "$@"`
+
+/** Path of `TUNNEL_SCRIPT` in the folder. A repository cannot put files there. */
+const TUNNEL = '.git/tunnel'
+
+/** No configuration, hooks or prompts. Only network protocols are allowed, also for submodules. */
+const ENVIRONMENT = {
+  PATH: process.env['PATH'] ?? '/usr/bin:/bin',
+  HOME: '/nonexistent',
+  LC_ALL: 'C',
+  GIT_ALLOW_PROTOCOL: 'http:https:git',
+  GIT_CONFIG_GLOBAL: '/dev/null',
+  GIT_CONFIG_NOSYSTEM: '1',
+  GIT_PROXY_COMMAND: `/tmp/${TUNNEL}`,
+  GIT_TEMPLATE_DIR: '',
+  GIT_TERMINAL_PROMPT: '0',
+}
 
 /** Exit code of a shell and of setpriv if the program does not exist. */
 const NO_SUCH_PROGRAM = 127
@@ -36,7 +54,8 @@ export function isRepository(text: string): boolean {
 /**
  * Clones a repository and its submodules into an empty folder.
  * @returns the requested subfolder
- * @throws failed-precondition `git-missing`; invalid-argument `bad-context`
+ * @throws failed-precondition `git-missing`; invalid-argument `bad-context`; permission-denied `link-local-address`,
+ * `loopback-address`
  */
 export async function cloneRepository(text: string, folder: string, signal: AbortSignal): Promise<string> {
   const [address = '', fragment = ''] = text.split('#', 2)
@@ -48,14 +67,7 @@ export async function cloneRepository(text: string, folder: string, signal: Abor
       `cannot fetch ${address}: a build has no keys for SSH; use https://, or send the files as the context`,
     )
   const url = address.startsWith('github.com/') ? `https://${address}` : address
-  chownSync(folder, NOBODY, NOBODY)
-  await git(folder, ['init', '--quiet'], signal)
-  // Submodules may have addresses relative to this one.
-  await git(folder, ['remote', 'add', 'origin', url], signal)
-  const wanted = reference === '' ? 'HEAD' : reference
-  await git(folder, ['fetch', '--quiet', '--depth', '1', '--no-tags', 'origin', wanted], signal)
-  await git(folder, ['checkout', '--quiet', 'FETCH_HEAD'], signal)
-  await git(folder, ['submodule', '--quiet', 'update', '--init', '--recursive', '--depth', '1'], signal)
+  await checkOut(url, reference === '' ? 'HEAD' : reference, folder, signal)
   await run('chown', ['--recursive', '--no-dereference', '0:0', folder])
   await rm(join(folder, '.git'), { recursive: true, force: true })
   const found = resolveWithin(folder, subfolder)
@@ -64,13 +76,44 @@ export async function cloneRepository(text: string, folder: string, signal: Abor
   return found
 }
 
+async function checkOut(url: string, reference: string, folder: string, signal: AbortSignal): Promise<void> {
+  // Only for `http:` does the parser convert a host to its usual form.
+  using proxy = new GitProxy(URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? '')
+  const env = { ...ENVIRONMENT, ...(await proxy.listen()) }
+  const git = (...args: readonly string[]): Promise<void> => runGit(folder, args, env, signal)
+  chownSync(folder, NOBODY, NOBODY)
+  await git('init', '--quiet')
+  writeFileSync(join(folder, TUNNEL), TUNNEL_SCRIPT)
+  chmodSync(join(folder, TUNNEL), 0o755)
+  // Submodules may have addresses relative to this one.
+  await git('remote', 'add', 'origin', url)
+  try {
+    await git('fetch', '--quiet', '--depth', '1', '--no-tags', 'origin', reference)
+    await git('checkout', '--quiet', 'FETCH_HEAD')
+    await git('submodule', '--quiet', 'update', '--init', '--recursive', '--depth', '1')
+  } catch (error) {
+    signal.throwIfAborted()
+    const { failure: cause } = proxy
+    if (cause === undefined) throw error
+    if (cause instanceof EssaimError) throw cause
+    throw invalidArgument('bad-context', `unable to prepare context: git cannot connect: ${messageOf(cause)}`, {
+      cause,
+    })
+  }
+}
+
 /** Runs git in the folder. When this returns or throws, git and its child processes have ended. */
-async function git(folder: string, args: readonly string[], signal: AbortSignal): Promise<void> {
+async function runGit(
+  folder: string,
+  args: readonly string[],
+  env: NodeJS.ProcessEnv,
+  signal: AbortSignal,
+): Promise<void> {
   signal.throwIfAborted()
   const running = run(
     'unshare',
     ['--mount', '--pid', '--fork', '--kill-child', '--', 'sh', '-c', GIT_AS_NOBODY, folder, ...args],
-    { env: environment(), timeout: GIT_TIMEOUT_MS, killSignal: 'SIGKILL' },
+    { env, timeout: GIT_TIMEOUT_MS, killSignal: 'SIGKILL' },
   )
   const end = (): void => void running.child.kill('SIGKILL')
   signal.addEventListener('abort', end, { once: true })
@@ -90,24 +133,5 @@ async function git(folder: string, args: readonly string[], signal: AbortSignal)
     )
   } finally {
     signal.removeEventListener('abort', end)
-  }
-}
-
-/**
- * Returns an environment without configuration, hooks or prompts. Only network protocols are allowed, also for
- * submodules.
- */
-function environment(): NodeJS.ProcessEnv {
-  const proxies = Object.entries(process.env).filter(([name]) => /^(?:https?|no|all)_proxy$/i.test(name))
-  return {
-    ...Object.fromEntries(proxies),
-    PATH: process.env['PATH'] ?? '/usr/bin:/bin',
-    HOME: '/nonexistent',
-    LC_ALL: 'C',
-    GIT_ALLOW_PROTOCOL: 'http:https:git',
-    GIT_CONFIG_GLOBAL: '/dev/null',
-    GIT_CONFIG_NOSYSTEM: '1',
-    GIT_TEMPLATE_DIR: '',
-    GIT_TERMINAL_PROMPT: '0',
   }
 }

@@ -12,6 +12,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ManagerMetrics } from '../../proto/gen/local.ts'
+import { DOWNLOAD_HEADER } from '../runtime/registry/index.ts'
 import type { ProductVersion } from './api/info.ts'
 import type { HostInfo } from './api/host-info.ts'
 import { parseMetricsAddress } from './config/network-configuration.ts'
@@ -87,6 +88,10 @@ export class MetricsServer implements Startable {
   #listen(registry: Registry): Promise<Server> {
     const { logger } = this.#components
     const server = createServer((request, response) => {
+      if (DOWNLOAD_HEADER in request.headers) {
+        response.writeHead(403).end()
+        return
+      }
       if (request.method !== 'GET' || request.url?.split('?')[0] !== '/metrics') {
         response.writeHead(404, { 'Content-Type': 'text/plain; charset=utf-8' }).end('404 page not found\n')
         return

@@ -13,6 +13,7 @@ import { AttackedHost } from './attacked-host.ts'
 const host = new AttackedHost('b')
 const { machine, daemon } = host
 const API = '127.0.0.1:2375'
+const METRICS = '127.0.0.1:9323'
 /** A folder of the host that no build may touch. */
 const outside = host.path('outside')
 /** A relative path that leads to this folder from any folder of a build. */
@@ -26,7 +27,7 @@ before(async () => {
   writeFileSync(join(hidden, 'secret'), 'of the host')
   mkdirSync(outside)
   chmodSync(outside, 0o777)
-  await host.start(['--host', `unix://${daemon.socket}`, '--host', `tcp://${API}`])
+  await host.start(['--host', `unix://${daemon.socket}`, '--host', `tcp://${API}`, '--metrics-addr', METRICS])
 })
 after(() => host.remove())
 
@@ -153,6 +154,13 @@ test('ADD cannot read from the Engine API on TCP, and FROM cannot call it', asyn
   assert.equal(machine.run('curl', '--silent', `http://${API}/_ping`), 'OK')
   assert.match(await build(`FROM scratch\nADD http://${API}/containers/json /x`), /status code >= 400: 403/)
   assert.match(await build(`FROM ${API}/x`), /cannot download from the Engine API/)
+})
+
+test('neither ADD nor git can read the metrics, and git cannot call the Engine API', async () => {
+  assert.match(machine.run('curl', '--silent', `http://${METRICS}/metrics`), /engine_daemon/)
+  assert.match(await build(`FROM scratch\nADD http://${METRICS}/metrics /x`), /status code >= 400: 403/)
+  for (const path of [`${API}/containers/json`, `${METRICS}/metrics`])
+    assert.match(await build(`FROM scratch\nADD http://${path}?.git /x`), /error: 403/)
 })
 
 describe('a step is not taken from the cache of another step', () => {
@@ -304,7 +312,7 @@ describe('a git repository', () => {
 })
 
 describe('an image from elsewhere', () => {
-  test('cannot pose as a cached build step', async () => {
+  test('CVE-2024-24557: cannot pose as a cached build step', async () => {
     const file: RawMember = { name: 'f', data: 'honest' }
     const [, made = ''] = /Successfully built (\w+)/.exec(await build('FROM scratch\nCOPY f /f', file)) ?? []
     const { Config } = (await host.call('GET', `/images/${made}/json`)).json<{ readonly Config: object }>()

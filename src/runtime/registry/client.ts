@@ -11,7 +11,7 @@ import { ACCEPTED_MANIFESTS } from '../image/manifest.ts'
 import { isTag } from '../image/reference.ts'
 import { Credentials, readText } from './credentials.ts'
 import type { RegistryEndpoint } from './endpoints.ts'
-import { DOWNLOAD_HEADER } from './link-local.ts'
+import { DOWNLOAD_HEADER } from './destinations.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 export interface RegistryRequest {

@@ -10,7 +10,7 @@ import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { lookupWithoutLinkLocal, refuseLinkLocal, refusePlainHttp } from './link-local.ts'
+import { refusePlainHttp, RegistryPolicy } from './destinations.ts'
 import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
@@ -113,14 +113,14 @@ function makeDispatcher(
     readonly key: readonly string[]
   },
 ): Dispatcher {
-  const registryHost = registry.hostname
+  const policy = new RegistryPolicy(registry.hostname)
   const secure = {
     rejectUnauthorized: tls.verify,
     ...(tls.ca.length === 0 ? {} : { ca: [...rootCertificates, ...tls.ca] }),
     ...(tls.cert.length === 0 ? {} : { cert: [...tls.cert], key: [...tls.key] }),
   }
   const options = {
-    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup: lookupWithoutLinkLocal(registryHost) },
+    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup: policy.lookup },
     headersTimeout: HEADERS_TIMEOUT_MS,
     bodyTimeout: BODY_TIMEOUT_MS,
     keepAliveTimeout: KEEP_ALIVE_MS,
@@ -135,7 +135,7 @@ function makeDispatcher(
     ? new undici.EnvHttpProxyAgent({ ...options, requestTls: secure })
     : new undici.Agent(options)
   return dispatcher.compose(
-    refuseLinkLocal(registryHost),
+    policy.interceptor,
     ...(registry.protocol === 'https:' && tls.verify ? [refusePlainHttp] : []),
   )
 }

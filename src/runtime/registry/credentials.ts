@@ -6,7 +6,7 @@ import type { Dispatcher } from 'undici'
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError, unauthenticated } from '../../base/errors.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
-import { DOWNLOAD_HEADER } from './link-local.ts'
+import { DOWNLOAD_HEADER } from './destinations.ts'
 import { networkError, registryError } from './registry-error.ts'
 
 /** Lifetime of a token whose answer does not state one. Source: distribution's token specification. */

@@ -7,12 +7,22 @@ import { unavailable } from '../../base/errors.ts'
 export const LEAST_BYTES = 64 * 1024
 const PERIOD_S = 60
 
-/** Returns an interceptor that fails slow answers with `transfer-too-slow`, which may be retried. */
-export function requireLeastRate(clock: Clock): Dispatcher.DispatcherComposeInterceptor {
-  return (dispatch) => (options, handler) => dispatch(options, watched(handler, clock, String(options.origin)))
+/**
+ * Returns an interceptor that fails slow answers with `transfer-too-slow`, which may be retried.
+ *
+ * @param fromRequest also limits the wait for the headers to one period; not for uploads
+ */
+export function requireLeastRate(clock: Clock, { fromRequest = false } = {}): Dispatcher.DispatcherComposeInterceptor {
+  return (dispatch) => (options, handler) =>
+    dispatch(options, watched(handler, clock, String(options.origin), fromRequest))
 }
 
-function watched(handler: Dispatcher.DispatchHandler, clock: Clock, origin: string): Dispatcher.DispatchHandler {
+function watched(
+  handler: Dispatcher.DispatchHandler,
+  clock: Clock,
+  origin: string,
+  fromRequest: boolean,
+): Dispatcher.DispatchHandler {
   let timer: Timer | undefined
   let [bytes, waitedS] = [0, 0]
   const tick = (controller: Dispatcher.DispatchController): void => {
@@ -25,10 +35,15 @@ function watched(handler: Dispatcher.DispatchHandler, clock: Clock, origin: stri
     controller.abort(unavailable('transfer-too-slow', message))
   }
   return {
-    onRequestStart: (controller, context) => handler.onRequestStart?.(controller, context),
-    onResponseStart(controller, ...head) {
+    onRequestStart(controller, context) {
+      if (fromRequest) timer ??= clock.every(1_000, () => tick(controller))
+      handler.onRequestStart?.(controller, context)
+    },
+    onResponseStart(controller, status, ...head) {
+      // A server can send any number of interim answers (1xx).
+      if (status >= 200) waitedS = 0
       timer ??= clock.every(1_000, () => tick(controller))
-      handler.onResponseStart?.(controller, ...head)
+      handler.onResponseStart?.(controller, status, ...head)
     },
     onResponseData(controller, chunk) {
       bytes += chunk.length

@@ -1,9 +1,9 @@
-/** Downloads an archive for `docker import URL`. */
+/** Downloads a file for `docker import URL`, `ADD URL` or the context of a build. */
 import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, unavailable } from '../../base/errors.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { DOWNLOAD_HEADER, lookupWithoutLinkLocal, refuseLinkLocal } from './link-local.ts'
+import { DOWNLOAD_HEADER, DownloadPolicy } from './destinations.ts'
 import { networkError } from './registry-error.ts'
 
 const MOST_REDIRECTS = 5
@@ -11,15 +11,17 @@ const MOST_REDIRECTS = 5
 /**
  * Returns the body of the answer. A URL without a scheme uses HTTP, as in Docker.
  *
- * @throws invalid-argument `bad-url`; unavailable `download-failed`; permission-denied `link-local-address`
+ * @throws invalid-argument `bad-url`; unavailable `download-failed`, `transfer-too-slow`; permission-denied
+ * `link-local-address`, `loopback-address`
  */
 export async function openRemoteArchive(text: string, clock: Clock, signal?: AbortSignal): Promise<Readable> {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
   if (url === null) throw invalidArgument('bad-url', `invalid URL: ${text}`)
   const { EnvHttpProxyAgent, interceptors, request } = await import('./undici.ts')
-  const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: lookupWithoutLinkLocal() } }).compose(
-    requireLeastRate(clock),
-    refuseLinkLocal(),
+  const policy = new DownloadPolicy(url.hostname)
+  const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: policy.lookup } }).compose(
+    requireLeastRate(clock, { fromRequest: true }),
+    policy.interceptor,
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),
   )
   try {

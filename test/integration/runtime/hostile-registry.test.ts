@@ -122,7 +122,7 @@ const challenge =
   }
 
 const attacks: readonly (readonly [string, () => Readonly<Record<string, Answer>>, RegExp])[] = [
-  ['an image that is also an index', () => ({ [MANIFEST]: send(both) }), /both an image and an index/],
+  ['an image that is also an index (CVE-2021-41190)', () => ({ [MANIFEST]: send(both) }), /both an image and an index/],
   ['an index that is also an image', () => ({ [MANIFEST]: send(both, MEDIA.ociIndex) }), /both an image and an index/],
   ['a manifest without end', () => ({ [MANIFEST]: endless() }), /more than 4194304 bytes/],
   ['a config without end', () => ({ [CONFIG]: endless() }), /more than \d+ bytes/],
@@ -198,6 +198,20 @@ test('a registry that sends a few bytes a minute does not hold a pull open', asy
     await assert.rejects(store.images.pull(`${registry}/x:1`, {}), { code: 'transfer-too-slow' })
   }
   await assert.rejects(buffer(await store.images.openUrl(`http://${registry}/token`)), { code: 'transfer-too-slow' })
+})
+
+test('a web server that never finishes its headers does not hold a download open', async () => {
+  const slowly =
+    (first: string, next: string): Answer =>
+    (_, { socket }) => {
+      socket.write(first)
+      const timer = hurried.every(10_000, () => socket.write(next))
+      socket.once('close', () => timer.clear())
+    }
+  answers = { '/1': slowly('HTTP/1.1 200 OK\r\nA: ', 'a'), '/2': slowly('', 'HTTP/1.1 102 Processing\r\n\r\n') }
+  const store = await openStore(place, 'headers', {}, hurried)
+  for (const path of Object.keys(answers))
+    await assert.rejects(store.images.openUrl(`http://${registry}${path}`), { code: 'transfer-too-slow' })
 })
 
 test('a slow reader is not taken for a slow server', async () => {

@@ -1,0 +1,114 @@
+/**
+ * Decides which addresses pulls and downloads may reach. Registries, web servers and repositories can influence where
+ * requests go: through redirects, token servers, submodules and host names. Clouds give a machine its credentials at the
+ * link-local address 169.254.169.254, and many services trust every client on the loopback interface.
+ */
+import { lookup } from 'node:dns'
+import { BlockList, isIP, type LookupFunction } from 'node:net'
+import { hostname } from 'node:os'
+import type { Dispatcher } from 'undici'
+import { permissionDenied } from '../../base/errors.ts'
+
+/** Marks the requests of pulls and downloads. The Engine API and the metrics refuse them. */
+export const DOWNLOAD_HEADER = 'essaim-download'
+
+const LINK_LOCAL = new BlockList()
+LINK_LOCAL.addSubnet('169.254.0.0', 16, 'ipv4')
+LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
+// AWS, Google and Alibaba have the same service at these addresses.
+for (const address of ['fd00:ec2::254', 'fd20:ce::254']) LINK_LOCAL.addAddress(address, 'ipv6')
+LINK_LOCAL.addAddress('100.100.100.200')
+
+const LOOPBACK = new BlockList()
+LOOPBACK.addSubnet('127.0.0.0', 8, 'ipv4')
+// A connection to the unspecified address also leads to this machine.
+LOOPBACK.addSubnet('0.0.0.0', 8, 'ipv4')
+LOOPBACK.addSubnet('::', 127, 'ipv6')
+
+/** Removes the brackets of an IPv6 address. */
+export const bareHost = (host: string): string => host.replace(/^\[(.*)\]$/, '$1')
+
+/** Returns false for host names. */
+function isIn(list: BlockList, host: string): boolean {
+  const family = isIP(bareHost(host))
+  return family !== 0 && list.check(bareHost(host), family === 6 ? 'ipv6' : 'ipv4')
+}
+
+/** Returns whether a reader sees that the host is this machine. */
+function namesThisMachine(host: string): boolean {
+  return isIn(LOOPBACK, host) || /(^|\.)localhost\.?$/.test(host) || host === hostname().toLowerCase()
+}
+
+/** Checks hosts before a connection, and their addresses when they are resolved. */
+abstract class DestinationPolicy {
+  /** Returns an error if `host` must not be reached at `address`. Before a name is resolved, `address` is that name. */
+  protected abstract refusal(host: string, address: string): Error | undefined
+
+  /** @throws permission-denied `link-local-address`, `loopback-address` */
+  check(host: string): void {
+    const refusal = this.refusal(host, host)
+    if (refusal) throw refusal
+  }
+
+  readonly interceptor: Dispatcher.DispatcherComposeInterceptor = (dispatch) => (options, handler) => {
+    const host = new URL(options.origin ?? '').hostname
+    const refusal = this.refusal(host, host)
+    if (refusal === undefined) return dispatch(options, handler)
+    handler.onResponseError?.(null as never, refusal)
+    return true
+  }
+
+  readonly lookup: LookupFunction = (host, options, callback) => {
+    lookup(host, options, (error, found, family) => {
+      const addresses = error ? [] : typeof found === 'string' ? [found] : found.map(({ address }) => address)
+      const refusal = addresses.map((address) => this.refusal(host, address)).find((each) => each !== undefined)
+      callback(refusal ?? error, found, family)
+    })
+  }
+}
+
+function linkLocalRefusal(host: string, address: string): Error | undefined {
+  if (!isIn(LINK_LOCAL, address)) return undefined
+  return permissionDenied('link-local-address', `refused to connect to ${host}: its address is link-local`)
+}
+
+/** Refuses link-local addresses, except that of the registry itself. */
+export class RegistryPolicy extends DestinationPolicy {
+  readonly #registry: string
+
+  constructor(registryHost: string) {
+    super()
+    this.#registry = registryHost
+  }
+
+  protected refusal(host: string, address: string): Error | undefined {
+    return host === this.#registry ? undefined : linkLocalRefusal(host, address)
+  }
+}
+
+/** Refuses link-local addresses. Allows loopback addresses only if the user has asked for this machine. */
+export class DownloadPolicy extends DestinationPolicy {
+  readonly #isLocal: boolean
+
+  /** @param firstHost host in the address that the user has given */
+  constructor(firstHost: string) {
+    super()
+    this.#isLocal = namesThisMachine(firstHost)
+  }
+
+  protected refusal(host: string, address: string): Error | undefined {
+    if (this.#isLocal || !isIn(LOOPBACK, address)) return linkLocalRefusal(host, address)
+    return permissionDenied('loopback-address', `refused to connect to ${host}: it leads to this machine's loopback`, {
+      hint: 'to download from this machine, name it as localhost or 127.0.0.1',
+    })
+  }
+}
+
+/** Refuses plain HTTP. A registry with a certificate could otherwise name any service of this machine as its token server. */
+export const refusePlainHttp: Dispatcher.DispatcherComposeInterceptor = (dispatch) => (options, handler) => {
+  const { protocol, origin } = new URL(options.origin ?? '')
+  if (protocol === 'https:') return dispatch(options, handler)
+  const refused = permissionDenied('not-encrypted', `the registry refers to ${origin}, which is not encrypted`)
+  handler.onResponseError?.(null as never, refused)
+  return true
+}
