@@ -13,6 +13,7 @@ import { routesOf } from './api/api-routes.ts'
 import type { Configuration } from './config/configuration.ts'
 import { checkListeners, openListeners, type ApiListeners } from './api/listeners.ts'
 import { checkDefaultRuntime } from './config/part-settings.ts'
+import { raiseEpollLimit } from './epoll-limit.ts'
 import { Parts } from './parts.ts'
 import { changedForRestart, pickReloadable, reloadAttributes } from './config/reload.ts'
 import { taskContainers } from './node/task-containers.ts'
@@ -60,6 +61,7 @@ export function createEssaimd({ configuration, logger, clock = systemClock() }: 
     async start() {
       // Check these first: a start that is refused because of its settings must not change anything.
       checkListeners(listening)
+      raiseEpollLimit(logger)
       await startParts(parts)
       listeners = await openListeners(listening, api, logger)
     },
