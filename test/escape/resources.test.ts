@@ -178,3 +178,18 @@ test('a folder with more names than essaimd keeps in memory is measured complete
   assert.equal(Volumes[0]?.UsageData.Size, 135)
   await remove(id)
 })
+
+test('long command lines of one container do not break docker top for another', async () => {
+  const forks = '$0 = "x" x 100000; for (1..200) { defined($child = fork) or die; sleep 1000 unless $child }'
+  // The argument makes room for the long name.
+  const Cmd = ['perl', '-e', `$| = 1; ${forks} print "ready"; sleep 1000`, 'x'.repeat(100_000)]
+  const attacker = await host.launch('', { Cmd, HostConfig: { Binds: HOST_PROGRAMS } })
+  await host.printed(attacker, 'ready')
+  const id = await host.launch('exec sleep 1000')
+  // With `ww`, ps prints whole command lines. With a tree or a sort key, it cannot be asked for certain processes.
+  for (const args of ['auxww', 'auxfww', '-efww --sort=pid']) {
+    const reply = await host.call('GET', `/containers/${id}/top?ps_args=${encodeURIComponent(args)}`)
+    assert.equal(reply.json<{ Processes: unknown[] }>().Processes.length, 1)
+  }
+  await Promise.all([remove(id), remove(attacker)])
+})

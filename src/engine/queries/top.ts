@@ -1,11 +1,14 @@
 /** Implements `docker top`: runs the host's `ps` and selects the container's processes. */
-import { execFile } from 'node:child_process'
-import { promisify } from 'node:util'
-import { internalError, invalidArgument, messageOf } from '../../base/errors.ts'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { text } from 'node:stream/consumers'
+import { EssaimError, internalError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { ContainerTop } from '../../engine-api/containers.ts'
 
-const run = promisify(execFile)
 const PS_TIMEOUT_MS = 10_000
+/** A longer list of the container's own processes is refused. */
+const MAX_BYTES = 16 << 20
 
 /** @throws invalid-argument `bad-ps-arguments` */
 export async function listProcesses(pids: readonly number[], psArguments: string): Promise<ContainerTop> {
@@ -14,31 +17,34 @@ export async function listProcesses(pids: readonly number[], psArguments: string
   // container.
   if (args.some((arg) => /^-?(o|p|q|C|G|g|s|t|U|u)?pid\s*=/.test(arg) || /=\S*[A-Za-z]/.test(arg)))
     throw invalidArgument('bad-ps-arguments', `specifying "${psArguments}" is not allowed`)
-  // Select with `-q`, because other containers' processes could exceed the output limit. `ps` refuses `-q` together
-  // with sorting or trees, so try again without it.
-  const text = await ps([...args, '-q', pids.join()])
-    .catch(() => ps(args))
-    .catch((cause: unknown) => {
-      throw internalError('ps-failed', `error running ps: ${messageOf(cause)}`, { cause })
-    })
-  return parsePs(text, new Set(pids))
+  try {
+    // `-q` spares ps the other processes of the machine, but excludes sorting and trees.
+    return await ps([...args, '-q', pids.join()], new Set(pids)).catch(() => ps(args, new Set(pids)))
+  } catch (cause) {
+    if (cause instanceof EssaimError) throw cause
+    throw internalError('ps-failed', `error running ps: ${messageOf(cause)}`, { cause })
+  }
 }
 
-async function ps(args: readonly string[]): Promise<string> {
-  const env = { ...process.env, COLUMNS: '4096' }
-  return (await run('ps', args, { timeout: PS_TIMEOUT_MS, maxBuffer: 16 << 20, env })).stdout
-}
-
-function parsePs(text: string, pids: ReadonlySet<number>): ContainerTop {
-  const [header = '', ...lines] = text.split('\n').filter((line) => line.trim() !== '')
-  const titles = header.trim().split(/\s+/)
-  const pidColumn = titles.indexOf('PID')
-  if (pidColumn < 0) throw invalidArgument('bad-ps-arguments', "Couldn't find PID field in ps output")
-  const processes = lines
-    .map((line) => {
-      const fields = line.trim().split(/\s+/)
-      return [...fields.slice(0, titles.length - 1), fields.slice(titles.length - 1).join(' ')]
-    })
-    .filter((fields) => pids.has(Number(fields[pidColumn])))
-  return { Titles: titles, Processes: processes }
+/** Keeps only the lines of these processes, because other containers can make the output as long as they like. */
+async function ps(args: readonly string[], pids: ReadonlySet<number>): Promise<ContainerTop> {
+  const child = spawn('ps', args, { timeout: PS_TIMEOUT_MS, env: { ...process.env, COLUMNS: '4096' } })
+  const rows: string[][] = []
+  let titles: string[] | undefined
+  let bytes = 0
+  createInterface({ input: child.stdout }).on('line', (line) => {
+    const fields = line.trim().split(/\s+/)
+    if (titles === undefined) titles = fields
+    else if (pids.has(Number(fields[titles.indexOf('PID')]))) {
+      bytes += line.length
+      if (bytes > MAX_BYTES) child.kill()
+      else rows.push([...fields.slice(0, titles.length - 1), fields.slice(titles.length - 1).join(' ')])
+    }
+  })
+  const [complaint, [status]] = await Promise.all([text(child.stderr), once(child, 'close') as Promise<unknown[]>])
+  if (bytes > MAX_BYTES) throw new Error(`its output is longer than ${MAX_BYTES >> 20} MiB`)
+  if (status !== 0) throw new Error(complaint.trim() || 'it has not finished')
+  if (titles?.includes('PID') !== true)
+    throw invalidArgument('bad-ps-arguments', "Couldn't find PID field in ps output")
+  return { Titles: titles, Processes: rows }
 }
