@@ -92,6 +92,8 @@ export interface ContainerProgress {
   stoppedByUser: boolean
   /** Host ids that the current run uses. Absent if its root is root on the host. */
   remapped?: { readonly uids: IdRange; readonly gids: IdRange }
+  /** Host folders that the container could write to, and that its mounts name only through a link or a volume. */
+  writableFolders?: readonly string[]
   /** Addresses on the cluster's networks that the current run holds. */
   attachments?: readonly Attachment[]
   health?: Health

@@ -22,10 +22,17 @@ export interface Copy {
   readonly signal: AbortSignal | undefined
 }
 
-function jobOf(context: EngineContext, { container, reference, path, signal }: Copy, { view, mayHang }: HeldView) {
+function jobOf(
+  context: EngineContext,
+  { container, reference, path, signal }: Copy,
+  { view, mayHang, linkRules }: HeldView,
+) {
   const remapping = remappingOf(context, container)
   const ids = remapping && { uids: remapping.uids, gids: remapping.gids }
-  return { request: { view, path, reference, ids }, options: { mayHang, clock: context.options.clock, signal } }
+  return {
+    request: { view, path, reference, ids, linkRules },
+    options: { mayHang, clock: context.options.clock, signal },
+  }
 }
 
 export async function statArchive(context: EngineContext, copy: Copy): Promise<PathStat> {

@@ -2,10 +2,12 @@
 import { closeSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, messageOf } from '../../base/errors.ts'
-import { mayHang, type FilesView } from '../../runtime/file-jobs/index.ts'
-import { OPEN_FOLDER, sharedPathOf } from '../../runtime/tree/index.ts'
+import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs/index.ts'
+import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
+import { OPEN_FOLDER, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import { hostPathMapper, type EngineContext } from '../context.ts'
+import { findHostSource } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
 import { RunningRoot } from './running-root.ts'
@@ -16,6 +18,7 @@ export interface HeldView extends Disposable {
   readonly mayHang: boolean
   /** False if the path is read-only in the container. */
   readonly writable: boolean
+  readonly linkRules: LinkRules | undefined
 }
 
 /**
@@ -38,8 +41,19 @@ export function holdView(context: EngineContext, container: Container, path: str
       ? runningView(acquired.use(new RunningRoot(container)), clean)
       : await stoppedView(context, container, { mount, path: clean }, acquired)
     const held = acquired.move()
-    return { ...found, writable, [Symbol.dispose]: () => held.dispose() }
+    return { ...found, writable, linkRules: linkRulesOf(container, found.view), [Symbol.dispose]: () => held.dispose() }
   })
+}
+
+function linkRulesOf({ mounts, facts: { hostConfig } }: Container, view: FilesView): LinkRules | undefined {
+  if (!mounts.some(({ kind }) => kind === 'bind' || kind === 'volume')) return undefined
+  const requested = { privileged: hostConfig.Privileged, add: hostConfig.CapAdd ?? [], drop: hostConfig.CapDrop ?? [] }
+  const inner = mounts.map(({ destination }) => posix.relative(view.base, destination))
+  return {
+    isRootfs: view.base === '/',
+    rootOverrides: planCapabilities(requested, ALL_CAPABILITIES).includes('CAP_DAC_OVERRIDE'),
+    covered: view.isOfProcess ? [] : inner.map((path) => `/${path}`),
+  }
 }
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
@@ -68,7 +82,10 @@ async function stoppedView(
     return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }
   }
   const root = await mountSource(context, container, mount)
-  return { view: { ...part, root }, mayHang: mayHang(root) }
+  const found = mount.kind === 'bind' ? await findHostSource(context, container, root, mount) : undefined
+  const exposed = found?.part
+  const folder = exposed ? { root: exposed.root, subpath: exposed.path, resolve: RESOLVE_NO_SYMLINKS } : { root }
+  return { view: { ...part, ...folder }, mayHang: mayHang(root) }
 }
 
 function releaseView({ options }: EngineContext, container: Container): void {
@@ -99,7 +116,9 @@ async function mountSource(context: EngineContext, container: Container, mount: 
   if (name === undefined) return source
   const { volumes } = context.options
   const place = hostPathMapper(context, container)
-  const volume = place(await volumes.mount(name, container.id))
+  const volume = place(
+    await volumes.mount(name, container.id, (device) => findHostSource(context, container, device, mount)),
+  )
   // Docker fills a new volume with the image's files when it creates the container. Here that happens at the first use.
   if (fillsVolume(container, mount) && subpath === undefined)
     await volumes.copyUp({ volume: name, rootfs: await mountRootfs(context, container), destination, place })

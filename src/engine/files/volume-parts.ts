@@ -1,11 +1,11 @@
-/** Mounts folders and files within volumes and images (`subpath`) at a place that only the host can change. */
+/** Mounts folders and files within volumes, images (`subpath`) and shared host folders at a place that only the host can change. */
 import { existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { systemErrorCode } from '../../base/errors.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
-import { MS_PRIVATE } from '../../runtime/snapshot/linux/syscalls.ts'
+import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/snapshot/linux/syscalls.ts'
 
 /**
  * Provides paths of folders within volumes to the OCI runtime. In the volume itself, other containers could replace the
@@ -22,12 +22,13 @@ export class VolumeParts implements Disposable {
   }
 
   /** Mounts a folder or file of a volume. @returns the path of the mount. @throws not-found `no-such-subpath` */
-  async mount(root: string, path: string): Promise<string> {
+  async mount(root: string, path: string, { propagates = false, resolve = 0 } = {}): Promise<string> {
     const target = join(this.#folder, String(this.#count))
     this.#count += 1
     mkdirSync(this.#folder, { recursive: true, mode: 0o700 })
     const options = { mayHang: mayHang(root), clock: this.#clock }
-    await runFileJob('bindPart', { root, path, target, propagation: MS_PRIVATE }, options)
+    const propagation = propagates ? MS_SHARED : MS_PRIVATE
+    await runFileJob('bindPart', { root, path, target, propagation, resolve }, options)
     return target
   }
 
@@ -45,10 +46,21 @@ export function removeLeftParts(execRoot: string): void {
 /** Removes only the mount points. If a mount is still there, its files belong to the user. */
 function removeParts(folder: string): void {
   for (const name of namesIn(folder)) {
+    makePrivate(join(folder, name))
     detachMount(join(folder, name))
     removeEmpty(join(folder, name))
   }
   removeEmpty(folder)
+}
+
+/** Keeps the unmounting from spreading to the host's own mounts in the folder. */
+function makePrivate(path: string): void {
+  try {
+    mount('', path, '', MS_PRIVATE | MS_REC, '')
+  } catch (error) {
+    // Nothing is mounted there.
+    if (systemErrorCode(error) !== 'EINVAL') throw error
+  }
 }
 
 function removeEmpty(path: string): void {

@@ -4,9 +4,10 @@ import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
-import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
+import { RESOLVE_NO_SYMLINKS } from '../../runtime/tree/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { Container } from '../container.ts'
@@ -14,6 +15,7 @@ import type { MemoryFile } from '../contract.ts'
 import type { MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
+import { noteWritable } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
 
@@ -67,7 +69,7 @@ async function adoptVolume(volumes: VolumeService, containerId: string, requeste
   return { ...record, name: volume.Name, driver: volume.Driver, source: volume.Mountpoint }
 }
 
-function kindOf(path: string, clock: Clock): Promise<'folder' | 'other' | 'missing'> {
+function kindOf(path: string, clock: Clock): Promise<BindSource['kind']> {
   return runFileJob('kindOf', path, { mayHang: mayHang(path), clock })
 }
 
@@ -88,6 +90,7 @@ interface MountContext {
   readonly rootfs: string
   readonly remapping: Remapping | undefined
   readonly parts: VolumeParts
+  readonly findHostSource: (source: string, mount: MountRecord) => Promise<BindSource>
   readonly snapshots: SnapshotService
   readonly clock: Clock
 }
@@ -106,7 +109,7 @@ export async function mountSources(
     const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
     if (isUntrusted) refuseSystemFolder(context.rootfs, mount.destination)
     const { source, isFolder } = await sourceOf(volumes, container, mount, context)
-    sources.set(mount.destination, mount.subpath === undefined ? source : mount.source)
+    sources.set(mount.destination, mount.subpath === undefined && mount.kind !== 'bind' ? source : mount.source)
     planned.push({
       kind: mount.kind,
       source: remapping?.mapped(source) ?? source,
@@ -149,21 +152,35 @@ async function sourceOf(
     const image = { containerId: container.id, imageId, place }
     return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
   }
-  if (mount.kind === 'bind' || name === undefined) return await hostSource(mount.source, context)
-  const path = await volumes.mount(name, container.id)
+  if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
+  const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
+  const device = volumes.inspect(name).Options?.['device']
+  if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
   if (fillsVolume(container, mount))
     await volumes.copyUp({ volume: name, subpath, rootfs, destination, ...(remapping && { place }) })
   return subpath === undefined ? { source: path, isFolder: true } : await partOf(place(path), subpath)
 }
 
 /** Creates a folder if the path does not exist. */
-async function hostSource(source: string, { remapping, clock }: MountContext): ReturnType<typeof sourceOf> {
-  const kind = await kindOf(source, clock)
+async function hostSource(
+  container: Container,
+  mount: MountRecord,
+  context: MountContext,
+): ReturnType<typeof sourceOf> {
+  const { remapping, clock, parts } = context
+  const { source, rw, propagation } = mount
+  const { kind, real, part } = await context.findHostSource(source, mount)
+  if (rw && real !== source) noteWritable(container, real)
   if (kind === 'missing') {
-    const owner = remapping?.owner({ uid: 0, gid: 0 })
-    await runFileJob('makeFolder', { path: source, owner }, { mayHang: mayHang(source), clock })
+    const [owner, options] = [remapping?.owner({ uid: 0, gid: 0 }), { mayHang: mayHang(source), clock }]
+    await (part
+      ? runFileJob('makePart', { ...part, owner }, options)
+      : runFileJob('makeFolder', { path: source, owner }, options))
   }
-  return { source, isFolder: kind !== 'other' }
+  const isFolder = kind !== 'other'
+  if (part === undefined) return { source, isFolder }
+  const options = { propagates: /shared|slave/.test(propagation), resolve: RESOLVE_NO_SYMLINKS }
+  return { source: await parts.mount(remapping?.mapped(part.root) ?? part.root, part.path, options), isFolder }
 }
 
 export async function unmountSources(volumes: VolumeService, container: Container): Promise<void> {

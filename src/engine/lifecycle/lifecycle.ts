@@ -39,6 +39,7 @@ import type { LogForwarding } from '../io/log-forwarding.ts'
 import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
 import type { ContainerProgress } from '../record.ts'
+import { findHostSource } from '../files/host-sources.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { releaseVolumes, memoryMounts, mountShm, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
@@ -143,6 +144,7 @@ export class Lifecycle {
         rootfs: rootfs.merged,
         remapping,
         parts,
+        findHostSource: (source, mount) => findHostSource(this.#context, container, source, mount),
         snapshots: options.snapshots,
         clock: options.clock,
       })),

@@ -9,6 +9,7 @@ import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import {
   conflict,
+  EssaimError,
   invalidArgument,
   messageOf,
   notFound,
@@ -17,18 +18,10 @@ import {
 } from '../../base/errors.ts'
 import { entryTar } from '../snapshot/archive.ts'
 import { extractInto } from '../snapshot/extract-into.ts'
-import {
-  OPEN_FOLDER,
-  OPEN_PATH,
-  openInRoot,
-  openTopOf,
-  readLink,
-  statInRoot,
-  toBytes,
-  type Owner,
-} from '../tree/index.ts'
+import { OPEN_FOLDER, OPEN_PATH, openTopOf, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
 import { openPart } from '../volume/device-mounts.ts'
+import { GuardedLinks, type LinkRules } from './guarded-links.ts'
 
 const O_NOFOLLOW = constants.O_NOFOLLOW
 
@@ -40,6 +33,8 @@ export interface FilesView {
   readonly isOfProcess?: boolean
   /** The folder within `root` that is mounted. By default, `root` itself. */
   readonly subpath?: string | undefined
+  /** Further restrictions of openat2(2) for `subpath`. */
+  readonly resolve?: number
   /** Where that folder is mounted in the container. */
   readonly base: string
   /** The path below that folder. */
@@ -48,6 +43,7 @@ export interface FilesView {
 
 interface OpenView extends FilesView, Disposable {
   readonly rootFd: number
+  readonly links: GuardedLinks
 }
 
 export interface PathStat {
@@ -65,16 +61,17 @@ interface CopyRequest {
   readonly reference: string
   /** Undefined without `--userns-remap`. */
   readonly ids: IdRanges | undefined
+  readonly linkRules: LinkRules | undefined
 }
 
-function open(view: FilesView): OpenView {
+function open({ view, linkRules, ids }: CopyRequest): OpenView {
   const rootFd = openRoot(view)
-  return { ...view, rootFd, [Symbol.dispose]: () => closeSync(rootFd) }
+  return { ...view, rootFd, links: new GuardedLinks(rootFd, linkRules, ids), [Symbol.dispose]: () => closeSync(rootFd) }
 }
 
-function openRoot({ root, isOfProcess, subpath, base }: FilesView): number {
+function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
   if (isOfProcess) return openTopOf(root)
-  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER)
+  if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
   try {
     return openSync(root, OPEN_FOLDER)
   } catch (cause) {
@@ -96,7 +93,7 @@ function followsLink(path: string): boolean {
 
 function openAsked(opened: OpenView, asked: string, reference: string): number {
   try {
-    return openInRoot(opened.rootFd, opened.path, followsLink(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
+    return opened.links.open(toBytes(opened.path), followsLink(asked) ? OPEN_FOLDER : OPEN_PATH | O_NOFOLLOW)
   } catch (cause) {
     if (followsLink(asked) && systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', `${asked}: not a directory`, { cause })
@@ -111,8 +108,10 @@ function openAsked(opened: OpenView, asked: string, reference: string): number {
 function targetOf(opened: OpenView, link: number): string {
   let fd: number
   try {
-    fd = openInRoot(opened.rootFd, opened.path, OPEN_PATH)
-  } catch {
+    fd = opened.links.open(toBytes(opened.path), OPEN_PATH)
+  } catch (error) {
+    if (error instanceof EssaimError) throw error
+    opened.links.checkDangling(toBytes(opened.path), fstatSync(link))
     return readLink(link).toString()
   }
   try {
@@ -122,30 +121,41 @@ function targetOf(opened: OpenView, link: number): string {
   }
 }
 
+/** Returns '' for a link that must not be followed. The link itself can still be copied. */
+function allowedTargetOf(opened: OpenView, link: number): string {
+  try {
+    return targetOf(opened, link)
+  } catch (error) {
+    if (error instanceof EssaimError) return ''
+    throw error
+  }
+}
+
 /** Returns the path of an open file in the container, for messages. The file may be moved at any time. */
 function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
   const [root, path] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
   return posix.join(base, posix.relative(root, path))
 }
 
-export function statArchive({ view, path, reference }: CopyRequest): PathStat {
-  using opened = open(view)
-  const fd = openAsked(opened, path, reference)
+/** Clients follow the reported link themselves, so it is checked here. */
+export function statArchive(request: CopyRequest): PathStat {
+  using opened = open(request)
+  const fd = openAsked(opened, request.path, request.reference)
   try {
-    return statOf(opened, path, fd)
+    return statOf(request.path, fd, () => targetOf(opened, fd))
   } finally {
     closeSync(fd)
   }
 }
 
-function statOf(opened: OpenView, path: string, fd: number): PathStat {
+function statOf(path: string, fd: number, linkTarget: () => string): PathStat {
   const facts = fstatSync(fd)
   return {
     name: posix.basename(posix.join('/', path)) || '/',
     size: facts.size,
     mode: goMode(facts),
     mtime: facts.mtime.toISOString(),
-    linkTarget: facts.isSymbolicLink() ? targetOf(opened, fd) : '',
+    linkTarget: facts.isSymbolicLink() ? linkTarget() : '',
   }
 }
 
@@ -165,15 +175,16 @@ function goMode(facts: Stats): number {
   return kinds.reduce((mode, [holds, bit]) => (holds ? mode + 2 ** bit : mode), facts.mode & 0o777)
 }
 
-export function getArchive({ view, path, reference, ids }: CopyRequest): {
+export function getArchive(request: CopyRequest): {
   readonly stat: PathStat
   readonly archive: Readable
 } {
-  using opened = open(view)
+  const { path, reference, ids } = request
+  using opened = open(request)
   // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
   const fd = openAsked(opened, path, reference)
   try {
-    const stat = statOf(opened, path, fd)
+    const stat = statOf(path, fd, () => allowedTargetOf(opened, fd))
     const skipped = kernelDevices(opened)
     const archive = entryTar(fd, toBytes(nameInArchive(path)), {
       owner: ids && ((owner) => ownerInside(owner, ids)),
@@ -204,17 +215,23 @@ interface PutRequest extends CopyRequest {
 }
 
 export async function putArchive(
-  { view, path, reference, ids, owner, noOverwriteDirNonDir }: PutRequest,
+  request: PutRequest,
   { upload, signal }: { readonly upload?: Readable | undefined; readonly signal?: AbortSignal | undefined },
 ): Promise<void> {
-  using opened = open(view)
+  const { path, reference, ids, owner, noOverwriteDirNonDir } = request
+  using opened = open(request)
   try {
     closeSync(openTarget(opened, path, reference))
-    await extractInto(upload ?? Readable.from([]), opened.rootFd, toBytes(opened.path), {
-      noOverwriteDirNonDir,
-      owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
-      signal,
-    })
+    await extractInto(
+      upload ?? Readable.from([]),
+      (folder) => opened.links.open(folder, OPEN_FOLDER),
+      toBytes(opened.path),
+      {
+        noOverwriteDirNonDir,
+        owner: (source) => (ids ? ownerOnHost(owner ?? source, ids) : (owner ?? source)),
+        signal,
+      },
+    )
   } catch (error) {
     throw systemErrorCode(error) === 'ENOSPC'
       ? resourceExhausted('no-space', `${messageOf(error)}: no space left on device`, { cause: error })
@@ -224,7 +241,7 @@ export async function putArchive(
 
 function openTarget(opened: OpenView, path: string, reference: string): number {
   try {
-    return openInRoot(opened.rootFd, opened.path, constants.O_RDONLY | constants.O_DIRECTORY)
+    return opened.links.open(toBytes(opened.path), constants.O_RDONLY | constants.O_DIRECTORY)
   } catch (cause) {
     if (systemErrorCode(cause) === 'ENOTDIR')
       throw invalidArgument('not-a-folder', 'extraction point is not a directory', { cause })

@@ -6,7 +6,7 @@ import { mountTable } from '../snapshot/overlay-mount.ts'
 const REMOTE_TYPE =
   /^(nfs4?|cifs|smb3|ceph|9p|fuse(blk)?(\..*)?|virtiofs|vboxsf|afs|lustre|gfs2|ocfs2|beegfs|gpfs|pvfs2|autofs)$/
 /** As many as the kernel follows. */
-const MAX_LINKS = 40
+export const MAX_LINKS = 40
 
 function remotePoints(pid?: number): readonly string[] {
   return mountTable(pid).flatMap(({ path, type }) => (REMOTE_TYPE.test(type) ? path : []))
@@ -39,7 +39,7 @@ function touchesRemote(path: string, points: readonly string[], linksLeft: numbe
 }
 
 /** Returns undefined when there is no link at the path. */
-function targetOf(path: string): string | undefined {
+export function targetOf(path: string): string | undefined {
   try {
     return readlinkSync(path)
   } catch {

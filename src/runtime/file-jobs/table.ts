@@ -1,11 +1,12 @@
 /** Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. */
-import { chownSync, closeSync, mkdirSync, statSync } from 'node:fs'
+import { chownSync, closeSync, mkdirSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
-import { openTopOf, readAccounts, type Owner } from '../tree/index.ts'
+import { makeFolderInRoot, openTopOf, readAccounts, type Owner } from '../tree/index.ts'
 import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
+import { findBindSource, kindOf } from './bind-sources.ts'
 
 export interface JobStreams {
   readonly upload?: Readable | undefined
@@ -20,10 +21,17 @@ const JOBS = {
   mountDevice,
   bindPart,
   unmount: (path: string) => unmount(path, MNT_DETACH),
-  kindOf(path: string): 'folder' | 'other' | 'missing' {
-    const found = statSync(path, { throwIfNoEntry: false })
-    return found === undefined ? 'missing' : found.isDirectory() ? 'folder' : 'other'
-  },
+  kindOf,
+  findBindSource,
+  makePart: ({
+    root,
+    path,
+    owner,
+  }: {
+    readonly root: string
+    readonly path: string
+    readonly owner: Owner | undefined
+  }) => makeFolderInRoot(root, path, owner),
   makeFolder({ path, owner }: { readonly path: string; readonly owner: Owner | undefined }): void {
     mkdirSync(path, { recursive: true, mode: 0o755 })
     if (owner) chownSync(path, owner.uid, owner.gid)

@@ -4,10 +4,10 @@
  * overlayfs does the merging: a mount of only these layers shows the files that remain of them. It cannot show what they
  * delete, so that is found by comparing the whole image with its base.
  */
-import { closeSync, fstatSync, openSync } from 'node:fs'
+import { closeSync, openSync } from 'node:fs'
 import { Readable } from 'node:stream'
 import { folderTar, whiteoutOf } from '../snapshot/archive.ts'
-import { entriesBelow, entriesOf, OPEN_FOLDER, openEntry, openInRoot } from '../tree/index.ts'
+import { entriesBelow, entriesOf, OPEN_FOLDER, openEntry, openFolderAt, openInRoot } from '../tree/index.ts'
 import type { ImageStore } from './image-store.ts'
 import { nowText, recordImage } from './make-image.ts'
 import type { ImageDocument } from './manifest.ts'
@@ -79,29 +79,11 @@ async function* difference(folders: Readonly<Record<'before' | 'added' | 'after'
 /** @param prefix path of a folder of `after`, as a byte string that is empty or ends with a slash */
 async function* whiteouts(before: number, after: number, prefix: string): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
-  const old = folderAt(before, prefix)
+  const old = openFolderAt(before, prefix)
   if (old === undefined) return
   stack.adopt(old, closeSync)
   const fresh = stack.adopt(openInRoot(after, Buffer.from(prefix, 'latin1'), OPEN_FOLDER), closeSync)
   for await (const name of entriesOf(old)) if (!has(fresh, name) && has(old, name)) yield whiteoutOf(prefix + name)
-}
-
-/** Opens a folder without following links. Returns undefined if the path leads to something else. */
-function folderAt(root: number, path: string): number | undefined {
-  let folder: number | undefined = openInRoot(root, '', OPEN_FOLDER)
-  for (const name of path.split('/').slice(0, -1)) {
-    const parent: number = folder
-    try {
-      folder = openEntry(parent, name)
-    } finally {
-      closeSync(parent)
-    }
-    if (folder === undefined) return undefined
-    if (fstatSync(folder).isDirectory()) continue
-    closeSync(folder)
-    return undefined
-  }
-  return folder
 }
 
 /** overlayfs may list a whiteout among the names of a folder, but it cannot be opened. */

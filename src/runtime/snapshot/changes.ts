@@ -2,11 +2,23 @@
  * Determines what a container has changed in its root filesystem, by comparing its writable folder with the layers
  * below.
  */
-import { closeSync, fstatSync, lstatSync, openSync, readdirSync, type Stats } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { closeSync, lstatSync, openSync, type Stats } from 'node:fs'
+import { dirname } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { resourceExhausted } from '../../base/errors.ts'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
-import { attributeNames, getAttribute, OPEN_FOLDER, openEntry, toBytes, walk, within } from '../tree/index.ts'
+import {
+  attributeNames,
+  entriesBelow,
+  entriesOf,
+  getAttribute,
+  OPEN_FOLDER,
+  openFolderAt,
+  toText,
+  walk,
+  within,
+  withRoot,
+} from '../tree/index.ts'
 import { OPAQUE } from './linux/syscalls.ts'
 
 const MODIFIED = 0
@@ -15,6 +27,8 @@ const DELETED = 2
 /** The list is built in memory. Some 400,000 usual paths fit, and a longer list is refused. */
 const MAX_LIST_BYTES = 32 << 20
 const ENTRY_BYTES = 20
+/** A path up to this length is resolved in a few microseconds. */
+const SHORT_PATH = 256
 /** Beyond this number of files with several hard links, each further link counts as a file. */
 const MAX_LINKED_FILES = 1_000_000
 
@@ -29,53 +43,88 @@ export function isOpaque(folder: number): boolean {
   return attributeNames(folder).includes(OPAQUE) && getAttribute(folder, OPAQUE) === 'y'
 }
 
-/**
- * Returns the entry that the lower folders (topmost first) show at `path`. A whiteout, a file in place of a folder, or
- * an opaque folder hides the entries further down.
- */
-function lowerEntry(lowerDirs: readonly string[], path: string): Stats | undefined {
-  const parts = path.split('/').filter((part) => part !== '')
-  for (const lower of lowerDirs) {
-    const found = lookIn(lower, parts)
-    if (found !== 'go-on') return found
-  }
-  return undefined
+/** A folder of the writable layer. Paths and names are byte strings. */
+interface Level {
+  /** Empty for the root. */
+  readonly path: string
+  /** Roots of the lower layers that show something in this folder, topmost first. */
+  readonly layers: readonly number[]
+  /** Whether it, or a folder above, has replaced a lower folder. */
+  readonly isReplaced: boolean
 }
 
-/**
- * Looks for a path in one layer. Returns `go-on` when the next layer decides. It goes from folder to folder by
- * descriptors, because resolving the whole path for each part takes seconds in a deep tree.
- */
-function lookIn(lower: string, parts: readonly string[]): Stats | undefined | 'go-on' {
-  let here = openSync(lower, OPEN_FOLDER)
-  try {
-    let hidesRest = false
-    for (const [index, part] of parts.entries()) {
-      const inner = openEntry(here, toBytes(part))
-      if (inner === undefined) return hidesRest ? undefined : 'go-on'
-      closeSync(here)
-      here = inner
-      const stats = fstatSync(here)
-      if (isWhiteout(stats)) return undefined
-      if (index === parts.length - 1) return stats
-      if (!stats.isDirectory()) return undefined
-      hidesRest ||= isOpaque(here)
+/** Looks names up in the lower layers. The cost of one name does not depend on the depth of its folder. */
+class LowerFolders implements Disposable {
+  #level: Level | undefined
+  /** The folder of `#level` in each of its layers. */
+  #open: { readonly layer: number; readonly fd: number }[] = []
+
+  /** Opens a folder in its layers. The kernel resolves the whole path, so other work can run in between. */
+  async enter(level: Level): Promise<void> {
+    if (level === this.#level) return
+    this[Symbol.dispose]()
+    this.#level = level
+    for (const layer of level.layers) {
+      if (level.path.length > SHORT_PATH) await setImmediate()
+      const fd = openFolderAt(layer, level.path)
+      if (fd !== undefined) this.#open.push({ layer, fd })
     }
-    return 'go-on'
-  } finally {
-    closeSync(here)
+  }
+
+  /**
+   * Returns the entry that the layers show, and for a folder the layers that fill it. A whiteout, a file or an opaque
+   * folder hides the entries further down.
+   */
+  find(name: string): { readonly stats: Stats | undefined; readonly layers: readonly number[] } {
+    let topmost: Stats | undefined
+    const layers: number[] = []
+    for (const { layer, fd } of this.#open) {
+      const stats = lstatSync(within(fd, name), { throwIfNoEntry: false })
+      if (stats === undefined) continue
+      if (!isWhiteout(stats)) topmost ??= stats
+      if (!stats.isDirectory()) break
+      layers.push(layer)
+      if (withRoot(within(fd, name), isOpaque)) break
+    }
+    return { stats: topmost, layers }
+  }
+
+  /** Yields the names that the layers show, some of them several times. */
+  async *names(): AsyncGenerator<string> {
+    for (const { fd } of this.#open) for await (const name of entriesOf(fd)) if (this.find(name).stats) yield name
+  }
+
+  [Symbol.dispose](): void {
+    for (const { fd } of this.#open.splice(0)) closeSync(fd)
   }
 }
 
-/** Returns the names that the lower folders show in a folder. */
-function lowerNames(lowerDirs: readonly string[], path: string): readonly string[] {
-  const folders = lowerDirs.filter((lower) => lowerEntry([lower], path)?.isDirectory() === true)
-  const names = new Set(folders.flatMap((lower) => readdirSync(join(lower, path))))
-  return [...names].filter((name) => lowerEntry(lowerDirs, `${path}/${name}`) !== undefined)
+class ChangeList {
+  readonly #kinds = new Map<string, 0 | 1 | 2>()
+  #bytes = 0
+
+  /** As in Docker, the parent folders of a change count as modified. @param path a byte string */
+  add(path: string, kind: 0 | 1 | 2): void {
+    if (this.#kinds.has(path)) return
+    this.#kinds.set(path, kind)
+    this.#bytes += path.length + ENTRY_BYTES
+    if (this.#bytes > MAX_LIST_BYTES)
+      throw resourceExhausted(
+        'too-many-changes',
+        `the list of changed files is longer than ${MAX_LIST_BYTES >> 20} MiB`,
+      )
+    if (dirname(path) !== '/') this.add(dirname(path), MODIFIED)
+  }
+
+  sorted(): readonly FilesystemChange[] {
+    return [...this.#kinds]
+      .map(([path, Kind]) => ({ Path: toText(path), Kind }))
+      .sort((a, b) => (a.Path < b.Path ? -1 : 1))
+  }
 }
 
 /**
- * Returns the changes, sorted by path. As in Docker, the parent folders of a change count as modified.
+ * Returns the changes, sorted by path.
  *
  * @throws resource-exhausted `too-many-changes`
  */
@@ -83,34 +132,32 @@ export async function readChanges(
   upperDir: string,
   lowerDirs: readonly string[],
 ): Promise<readonly FilesystemChange[]> {
-  const kinds = new Map<string, 0 | 1 | 2>()
-  /** Folders that replaced a lower folder, and the folders in them. */
-  const replaced = new Set<string>()
-  let bytes = 0
-  await walk(upperDir, (path, stats, { fd }) => {
-    bytes += path.length + ENTRY_BYTES
-    if (bytes > MAX_LIST_BYTES)
-      throw resourceExhausted(
-        'too-many-changes',
-        `the list of changed files is longer than ${MAX_LIST_BYTES >> 20} MiB`,
-      )
-    const kind = kindOf(path, stats, lowerDirs)
-    if (stats.isDirectory() && (replaced.has(dirname(path)) || isOpaque(fd))) {
-      replaced.add(path)
-      for (const name of lowerNames(lowerDirs, path))
-        if (lstatSync(within(fd, toBytes(name)), { throwIfNoEntry: false }) === undefined)
-          kinds.set(`${path}/${name}`, DELETED)
-    }
-    if (kind === undefined) return
-    kinds.set(path, kind)
-    for (let parent = dirname(path); parent !== '/' && !kinds.has(parent); parent = dirname(parent))
-      kinds.set(parent, MODIFIED)
-  })
-  return [...kinds].map(([Path, Kind]) => ({ Path, Kind })).sort((a, b) => (a.Path < b.Path ? -1 : 1))
+  using roots = new DisposableStack()
+  const open = (folder: string): number => roots.adopt(openSync(folder, OPEN_FOLDER), closeSync)
+  using lower = new LowerFolders()
+  const changes = new ChangeList()
+  const top: Level = { path: '', layers: lowerDirs.map(open), isReplaced: false }
+  const around: Level[] = []
+  for await (const { path, stats, fd } of entriesBelow(open(upperDir), '/')) {
+    const slash = path.lastIndexOf('/')
+    while ((around.at(-1)?.path.length ?? 0) > slash) around.pop()
+    const parent = around.at(-1) ?? top
+    await lower.enter(parent)
+    const below = lower.find(path.slice(slash + 1))
+    const kind = kindOf(stats, below.stats)
+    if (kind !== undefined) changes.add(path, kind)
+    if (!stats.isDirectory()) continue
+    const level = { path, layers: below.layers, isReplaced: parent.isReplaced || isOpaque(fd) }
+    around.push(level)
+    if (!level.isReplaced) continue
+    await lower.enter(level)
+    for await (const name of lower.names())
+      if (lstatSync(within(fd, name), { throwIfNoEntry: false }) === undefined) changes.add(`${path}/${name}`, DELETED)
+  }
+  return changes.sorted()
 }
 
-function kindOf(path: string, stats: Stats, lowerDirs: readonly string[]): 0 | 1 | 2 | undefined {
-  const below = lowerEntry(lowerDirs, path)
+function kindOf(stats: Stats, below: Stats | undefined): 0 | 1 | 2 | undefined {
   if (isWhiteout(stats)) return below === undefined ? undefined : DELETED
   if (below === undefined) return ADDED
   const untouched =

@@ -39,21 +39,22 @@ const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK
 const MAX_ENTRIES = 10_000_000
 
 /**
- * Unpacks into the folder `path` below `rootFd`. Restores owners, permissions, times and extended attributes. Replaces
+ * Unpacks into the folder at `path`. Restores owners, permissions, times and extended attributes. Replaces
  * existing files and merges folders. After an error, the entries that were already unpacked stay, as in Docker.
  *
+ * @param openPath opens a folder (OPEN_FOLDER) by its path in the container, and decides which links are followed
  * @param path path as a byte string (latin1)
  * @throws invalid-argument `bad-archive`, `overwrite-refused`; conflict `replaced-meanwhile`; the signal's reason;
  * the system's error
  */
 export async function extractInto(
   archive: Readable,
-  rootFd: number,
+  openPath: (path: string) => number,
   path: string,
   options: ExtractIntoOptions,
 ): Promise<void> {
   const parser = new TarParser(MAX_ENTRIES, 'latin1')
-  const writer = new EntryWriter(rootFd, path, options)
+  const writer = new EntryWriter(openPath, path, options)
   try {
     const { stream } = await decompress(archive)
     for await (const chunk of stream as AsyncIterable<Buffer>) {
@@ -90,9 +91,9 @@ class EntryWriter {
   #file: { readonly fd: number; readonly writer: FileWriter; readonly attributes: Attributes } | undefined
   #steps = 0
 
-  constructor(rootFd: number, path: string, options: ExtractIntoOptions) {
+  constructor(openPath: (path: string) => number, path: string, options: ExtractIntoOptions) {
     this.#options = options
-    this.#folders = new TargetFolders(rootFd, path, options.owner({ uid: 0, gid: 0 }))
+    this.#folders = new TargetFolders(openPath, path, options.owner({ uid: 0, gid: 0 }))
   }
 
   async begin(header: TarHeader): Promise<void> {

@@ -7,7 +7,7 @@
 import { closeSync, fstatSync, lchownSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, invalidArgument } from '../../base/errors.ts'
-import { identityOf, OPEN_FOLDER, openEntry, openInRoot, toText, within, type Owner } from '../tree/index.ts'
+import { identityOf, openEntry, toText, within, type Owner } from '../tree/index.ts'
 
 /** Maximum number of folders. They stay in memory until the end, some 500 bytes each. */
 const MAX_FOLDERS = 500_000
@@ -27,18 +27,21 @@ interface Opened<Note> {
 
 /** All names and paths are byte strings. */
 export class TargetFolders<Note> {
-  readonly #rootFd: number
+  readonly #openPath: (path: string) => number
   readonly #owner: Owner
   readonly #target: Opened<Note>
   /** The folders from below the target to the current one. The next entry is usually near the last one. */
   readonly #opened: Opened<Note>[] = []
   #count = 0
 
-  /** @param owner owner of the missing parent folders that are created */
-  constructor(rootFd: number, path: string, owner: Owner) {
-    this.#rootFd = rootFd
+  /**
+   * @param openPath opens a folder by its path in the container, and follows links
+   * @param owner owner of the missing parent folders that are created
+   */
+  constructor(openPath: (path: string) => number, path: string, owner: Owner) {
+    this.#openPath = openPath
     this.#owner = owner
-    const fd = openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER)
+    const fd = openPath(path)
     this.#target = { name: path, fd, known: { identity: identityOf(fd) } }
   }
 
@@ -111,7 +114,7 @@ export class TargetFolders<Note> {
       closeSync(fd)
       if (!followsLink || before?.note !== undefined) throw replaced(name)
       const path = posix.join(this.#target.name, ...this.#opened.map((each) => each.name), name)
-      fd = openInRoot(this.#rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER)
+      fd = this.#openPath(path)
     }
     const identity = identityOf(fd)
     const known = before ?? { identity }

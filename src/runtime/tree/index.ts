@@ -13,6 +13,7 @@
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
 export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
+export { followLinks, type Trail } from './links.ts'
 export { ENTRIES_AT_ONCE, entriesOf, toBytes, toText, within } from './names.ts'
 export { freeLater, removeEntry, removeWhere } from './remove.ts'
 export {
@@ -25,6 +26,7 @@ export {
   openInRoot,
   PATH_MAX,
   readLink,
+  RESOLVE_NO_SYMLINKS,
   setAttribute,
   startWriteback,
 } from './syscalls.ts'
@@ -33,6 +35,7 @@ export {
   isEmptyFolder,
   makeFolderInRoot,
   openFileInRoot,
+  openFolderAt,
   openNewFolder,
   openTopOf,
   readAccounts,

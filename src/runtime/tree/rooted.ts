@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Owner } from './attributes.ts'
-import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_XDEV } from './syscalls.ts'
+import { OPEN_FOLDER, OPEN_PATH, openInRoot, PATH_MAX, RESOLVE_NO_SYMLINKS, RESOLVE_NO_XDEV } from './syscalls.ts'
 
 /** Maximum size of a text file. */
 const MAX_TEXT_BYTES = 4 << 20
@@ -29,7 +29,7 @@ const KERNEL_FILE_SYSTEMS = [0x9fa0, 0x62656572]
  *
  * @param root a path that only the host can change
  */
-export function withRoot<T>(root: string, action: (rootFd: number) => T): T {
+export function withRoot<T>(root: string | Buffer, action: (rootFd: number) => T): T {
   const fd = openSync(root, constants.O_RDONLY | constants.O_DIRECTORY)
   try {
     return action(fd)
@@ -97,6 +97,20 @@ export function statInRoot(rootFd: number, path: string): Stats | undefined {
     return fstatSync(fd)
   } finally {
     closeSync(fd)
+  }
+}
+
+/**
+ * Opens a folder without following links. Returns undefined if the path leads to something else.
+ *
+ * @param path a byte string
+ */
+export function openFolderAt(rootFd: number, path: string): number | undefined {
+  try {
+    return openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_FOLDER, RESOLVE_NO_SYMLINKS)
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'ENAMETOOLONG'].includes(systemErrorCode(error) ?? '')) return undefined
+    throw error
   }
 }
 

@@ -31,6 +31,8 @@ const cSyncFileRange = onPool('int sync_file_range(int fd, int64_t offset, int64
 const SYS_OPENAT2 = 437
 const RESOLVE_IN_ROOT = 0x10
 const RESOLVE_NO_MAGICLINKS = 0x02
+/** Fails with ELOOP instead of following a link. */
+export const RESOLVE_NO_SYMLINKS = 0x04
 /** Fails with EXDEV instead of entering another mount. */
 export const RESOLVE_NO_XDEV = 0x01
 const O_CLOEXEC = 0o2000000

@@ -6,6 +6,7 @@
  * `mount`). This is harmless when the volume is still mounted.
  */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../engine-api/volumes.ts'
+import type { BindSource } from '../file-jobs/index.ts'
 
 export type VolumeFilters = ReadonlyMap<string, readonly string[]>
 
@@ -113,9 +114,10 @@ export interface VolumeService {
    * Returns the path to bind into the container. A volume with driver options (`type`, `o`, `device`) is mounted when
    * its first container starts.
    *
+   * @param findSource checks the host folder of a volume with `o=bind`
    * @throws failed-precondition `volume-mount-failed`
    */
-  mount(name: string, containerId: string): Promise<string>
+  mount(name: string, containerId: string, findSource?: FindSource): Promise<string>
   /** Ends a container's use of the volume. Unmounts it when no other container uses it. */
   unmount(name: string, containerId: string): Promise<void>
 
@@ -127,3 +129,5 @@ export interface VolumeService {
 
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }
+
+export type FindSource = (source: string) => Promise<BindSource>

@@ -13,7 +13,7 @@ import {
   mount,
   unmount,
 } from '../snapshot/linux/syscalls.ts'
-import { OPEN_PATH, openInRoot, withRoot } from '../tree/index.ts'
+import { OPEN_PATH, openInRoot, RESOLVE_NO_SYMLINKS, withRoot } from '../tree/index.ts'
 import { type VolumeMount, withServerAddress } from './mount-options.ts'
 
 /**
@@ -24,15 +24,21 @@ import { type VolumeMount, withServerAddress } from './mount-options.ts'
 export async function mountDevice({
   plan,
   path,
+  part,
 }: {
   readonly plan: VolumeMount
   readonly path: string
+  /** The folder of a bind mount, if a container could replace it with a link. */
+  readonly part: { readonly root: string; readonly path: string } | undefined
 }): Promise<void> {
   let isMounted = false
   try {
+    using stack = new DisposableStack()
+    const fd = part && stack.adopt(openPart(part.root, part.path, OPEN_PATH, RESOLVE_NO_SYMLINKS), closeSync)
+    const device = fd === undefined ? plan.device : `/proc/self/fd/${fd}`
     const data =
       plan.serverName === undefined ? plan.data : withServerAddress(plan.data, (await lookup(plan.serverName)).address)
-    mount(plan.device, path, plan.type, plan.isBind ? plan.flags | MS_REC : plan.flags, plan.isBind ? '' : data)
+    mount(device, path, plan.type, plan.isBind ? plan.flags | MS_REC : plan.flags, plan.isBind ? '' : data)
     isMounted = true
     // Without this, unmounting the volume would also unmount the host's mounts inside it, because systemd makes
     // mounts shared.
@@ -72,13 +78,15 @@ export interface PartMount {
   readonly path: string
   /** A path that only the host can change. It is created if it is missing. */
   readonly target: string
-  /** MS_PRIVATE or MS_SLAVE. With a shared mount, unmounting would also unmount what the host has mounted inside. */
+  /** Make a shared mount private before you unmount it. Otherwise what the host has mounted inside goes with it. */
   readonly propagation: number
+  /** Further restrictions of openat2(2). */
+  readonly resolve?: number | undefined
 }
 
 /** Mounts a folder or file below a root. @throws not-found `no-such-subpath`; the system's error */
-export function bindPart({ root, path, target, propagation }: PartMount): void {
-  const fd = openPart(root, path, OPEN_PATH)
+export function bindPart({ root, path, target, propagation, resolve }: PartMount): void {
+  const fd = openPart(root, path, OPEN_PATH, resolve)
   try {
     if (fstatSync(fd).isDirectory()) mkdirSync(target, { recursive: true, mode: 0o700 })
     else if (!existsSync(target)) closeSync(openSync(target, 'wx', 0o600))
@@ -95,10 +103,10 @@ export function bindPart({ root, path, target, propagation }: PartMount): void {
  * @returns a descriptor that the caller closes
  * @throws not-found `no-such-subpath`
  */
-export function openPart(volume: string, subpath: string, flags: number): number {
+export function openPart(volume: string, subpath: string, flags: number, resolve = 0): number {
   return withRoot(volume, (rootFd) => {
     try {
-      return openInRoot(rootFd, subpath, flags)
+      return openInRoot(rootFd, subpath, flags, resolve)
     } catch (cause) {
       throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: no such file or directory`, {
         cause,

@@ -11,6 +11,7 @@ import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../snapshot/changes.ts'
 import { isInMountTable } from '../snapshot/overlay-mount.ts'
 import type {
+  FindSource,
   CopyUpRequest,
   ExternalVolume,
   VolumeEvent,
@@ -277,12 +278,12 @@ export class Volumes implements VolumeService {
     return [...this.#need(name).referrers]
   }
 
-  async mount(name: string, containerId: string): Promise<string> {
+  async mount(name: string, containerId: string, findSource?: FindSource): Promise<string> {
     const volume = this.#need(name)
     const path = this.#path(volume)
     await this.#changes.run(name, async () => {
       if (volume.external) await mountByPlugin(this.#ofPlugin(volume))
-      else await this.#maybeMountDevice(volume)
+      else await this.#maybeMountDevice(volume, findSource)
       volume.users.add(containerId)
     })
     this.#emit('mount', name, {
@@ -295,11 +296,12 @@ export class Volumes implements VolumeService {
     return path
   }
 
-  async #maybeMountDevice(volume: VolumeState): Promise<void> {
+  async #maybeMountDevice(volume: VolumeState, findSource: FindSource | undefined): Promise<void> {
     const [plan, path] = [planVolumeMount(volume.options ?? {}), this.#path(volume)]
     if (plan === undefined || isInMountTable(path)) return
     const waits = plan.isBind ? mayHang(plan.device) : plan.type !== 'tmpfs'
-    await runFileJob('mountDevice', { plan, path }, { mayHang: waits, clock: this.#clock })
+    const part = plan.isBind ? (await findSource?.(plan.device))?.part : undefined
+    await runFileJob('mountDevice', { plan, path, part }, { mayHang: waits, clock: this.#clock })
   }
 
   async unmount(name: string, containerId: string): Promise<void> {

@@ -1,12 +1,13 @@
 /** With `--userns-remap`, root in a container is unprivileged on the host, and the container works as usual. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
-import { chmodSync, mkdirSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { ContainerInspect } from '../../../src/engine-api/containers.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
+import { rawTar } from '../../kit/raw-tar.ts'
 
 const FIRST = 300_000
 const ACCOUNT_FILES = ['/etc/subuid', '/etc/subgid']
@@ -38,6 +39,7 @@ before(async () => {
     'echo',
     'tar',
     'head',
+    'ln',
   ])
 })
 after(async () => {
@@ -144,6 +146,21 @@ test("the container's user owns the secrets of its service", async () => {
       (await daemon.call('GET', '/services/keeper/logs?stdout=1')).text.includes('hidden'),
   )
   assert.equal((await daemon.call('POST', '/swarm/leave?force=1')).status, 200)
+})
+
+test("a link of the container's root does not lead docker cp to files of the host's root", async () => {
+  const [shared, inner] = [join(machine.folder, 'linked'), join(machine.folder, 'linked/inner')]
+  mkdirSync(inner, { recursive: true })
+  const script = 'mkdir /v/app; chown 33 /v/app; ln -s /v/app /good; ln -s /h /bad; echo ready; exec sleep 1000'
+  const id = await create(script, { HostConfig: { Binds: [`${shared}:/h`, `${inner}:/inner`, 'linked:/v'] } })
+  await eventually('the links', async () =>
+    (await daemon.call('GET', `/containers/${id}/logs?stdout=1`)).text.includes('ready'),
+  )
+  const put = async (path: string): Promise<number> =>
+    (await daemon.call('PUT', `/containers/${id}/archive?path=${path}`, rawTar({ name: 'copied' }))).status
+  assert.deepEqual([await put('/good'), await put('/bad'), await put('/inner')], [200, 403, 200])
+  assert.deepEqual(readdirSync(shared), ['inner'])
+  await daemon.call('DELETE', `/containers/${id}?force=1`)
 })
 
 test('files have the owners that the container sees, wherever they are looked at', async () => {

@@ -19,6 +19,7 @@ import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import { extractInto, folderTar, type ExtractIntoOptions } from '../../../src/runtime/snapshot/index.ts'
+import { OPEN_FOLDER, openInRoot } from '../../../src/runtime/tree/index.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { RAW_END, rawMember } from '../../kit/raw-tar.ts'
 
@@ -35,7 +36,7 @@ async function unpack(
 ): Promise<void> {
   const rootFd = openSync(container, 'r')
   try {
-    await extractInto(archive, rootFd, path, {
+    await extractInto(archive, (folder) => openInRoot(rootFd, Buffer.from(folder, 'latin1'), OPEN_FOLDER), path, {
       owner: (source) => source,
       noOverwriteDirNonDir: false,
       ...options,

@@ -1,0 +1,69 @@
+/** Finds the links on a path. The kernel follows them without telling which ones there were. */
+import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
+import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { identityOf } from './attributes.ts'
+import { OPEN_PATH, openInRoot, readLink, RESOLVE_NO_SYMLINKS } from './syscalls.ts'
+
+/** Maximum number of names on a path and in its links. Each is opened from the root. */
+const MAX_STEPS = 512
+
+export interface Step {
+  /** Path from the root without links, as a byte string. */
+  readonly path: string
+  readonly stats: Stats
+  readonly identity: string
+}
+
+export interface Trail {
+  readonly links: readonly Stats[]
+  /** The root, the folders below it, and last the place to which the path leads. */
+  readonly way: readonly Step[]
+}
+
+/**
+ * Follows a path like `openInRoot`, as far as it exists. The tree may change meanwhile, so compare the end of the way
+ * with the file that you have opened.
+ *
+ * @param path a byte string
+ * @throws invalid-argument `too-many-links`; the system's error
+ */
+export function followLinks(rootFd: number, path: string, followsLast: boolean): Trail {
+  const links: Stats[] = []
+  const way: Step[] = [{ path: '', stats: fstatSync(rootFd), identity: identityOf(rootFd) }]
+  const names = namesOf(path)
+  for (let name = names.shift(), steps = 0; name !== undefined; name = names.shift(), steps += 1) {
+    if (steps === MAX_STEPS) throw invalidArgument('too-many-links', 'the links on the path are too long to be checked')
+    if (name === '..') {
+      if (way.length > 1) way.pop()
+      continue
+    }
+    const found = lookAt(rootFd, `${way.at(-1)?.path ?? ''}/${name}`)
+    if (found === undefined) break
+    if (found.target === undefined || (names.length === 0 && !followsLast)) way.push(found)
+    else {
+      links.push(found.stats)
+      names.unshift(...namesOf(found.target))
+      if (found.target.startsWith('/')) way.length = 1
+    }
+  }
+  return { links, way }
+}
+
+const namesOf = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.')
+
+function lookAt(rootFd: number, path: string): (Step & { readonly target: string | undefined }) | undefined {
+  let fd: number
+  try {
+    fd = openInRoot(rootFd, Buffer.from(path, 'latin1'), OPEN_PATH | constants.O_NOFOLLOW, RESOLVE_NO_SYMLINKS)
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(systemErrorCode(error) ?? '')) return undefined
+    throw error
+  }
+  try {
+    const stats = fstatSync(fd)
+    const target = stats.isSymbolicLink() ? readLink(fd).toString('latin1') : undefined
+    return { path, stats, target, identity: identityOf(fd) }
+  } finally {
+    closeSync(fd)
+  }
+}
