@@ -87,7 +87,7 @@ const HOSTILE_TREES = {
       },
       {
         selector:
-          'CallExpression[callee.name="join"] > :matches(Identifier[name=/^(rootfs|merged|upperDir)$/], MemberExpression[property.name=/^(rootfs|merged|upperDir)$/])',
+          ':matches(CallExpression[callee.name=/^(join|resolve)$/], CallExpression[callee.property.name=/^(join|resolve)$/], TemplateLiteral[quasis.1.value.raw=/^\\u002f/], BinaryExpression[operator="+"]) > :matches(Identifier[name=/^(rootfs|merged|upperDir)$/], MemberExpression[property.name=/^(rootfs|merged|upperDir)$/])',
         message:
           'The path may contain a symbolic link: use openInRoot, readTextInRoot or statInRoot (src/runtime/tree).',
       },

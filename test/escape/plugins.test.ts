@@ -37,7 +37,8 @@ test('a plugin cannot supply the files of /dev or /proc', async () => {
     symlinkSync('own', join(root, 'dev'))
   }
   const bind = { type: 'bind', source: host.machine.folder, destination: '/proc/../dev' }
-  const attacks = [{ plant: linkDevices }, { config: { propagatedMount: '/proc/sys' } }, { config: { mounts: [bind] } }]
+  const propagated = ['/dev', '/dev/pts', '/proc/sys'].map((propagatedMount) => ({ config: { propagatedMount } }))
+  const attacks = [{ plant: linkDevices }, ...propagated, { config: { mounts: [bind] } }]
   for (const [index, attack] of attacks.entries())
     assert.match((await enable(`system${index}`, attack)).text, /a system folder/)
 })

@@ -105,6 +105,11 @@ test('CVE-2021-30465: a volume has a link where another volume is mounted', asyn
   }
 })
 
+test('CVE-2022-23648: the path of a volume in an image leads to the host, whose files would fill the volume', async () => {
+  await host.importImage('climber:1', () => undefined, [`VOLUME /${upToVictim}`])
+  assertHostUntouched(await attempt(throughPath(victim), { Image: 'climber:1' }))
+})
+
 test('CVE-2024-21626: the working folder is a descriptor that the runtime has left open', async () => {
   const id = await host.launch('exec sleep 1000')
   const look = `cat ${upToVictim}/secret`
@@ -154,7 +159,7 @@ test('CVE-2022-0811: the value or name of a sysctl hides another one, which is t
   }
 })
 
-test('CVE-2022-24769, CVE-2022-27650: no capability is inheritable', async () => {
+test('CVE-2022-24769, CVE-2022-27650, CVE-2022-29162: no capability is inheritable', async () => {
   const look = ['grep', 'CapInh', '/proc/self/status']
   const id = await host.launch('exec sleep 1000')
   for (const { output } of [await host.exec(id, look), await host.run(look.join(' '))])

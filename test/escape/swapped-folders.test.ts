@@ -40,7 +40,7 @@ const READERS: Readonly<Record<string, (id: string) => Promise<string>>> = {
 }
 
 for (const [command, read] of Object.entries(READERS))
-  test(`docker ${command} reads nothing of the host through an exchanged folder`, async (t) => {
+  test(`CVE-2018-15664: docker ${command} reads nothing of the host through an exchanged folder`, async (t) => {
     const id = await swapping(host.path('outside'), `cd /d/part/inner; echo mine | tee ${NAMES.join(' ')}`)
     t.after(() => host.call('DELETE', `/containers/${id}?force=1`))
     for (let round = 0; round < ROUNDS; round += 1) assert.ok(!(await read(id)).includes(SECRET))

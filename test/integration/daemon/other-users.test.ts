@@ -76,7 +76,7 @@ test('only one manager process can use a folder, and killing it frees the folder
   await eventually('the next manager to lead', isLeader, TIMEOUT_MS)
 })
 
-test('other users read and write nothing of a node with containers and a service', async () => {
+test('CVE-2021-41091, CVE-2021-41103: other users read and write nothing of a node with containers and a service', async () => {
   const Data = Buffer.from('password').toString('base64')
   const ConfigID = await made('/configs/create', { Name: 'settings', Data })
   const SecretID = await made('/secrets/create', { Name: 'password', Data })

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { gzipSync, zstdCompressSync } from 'node:zlib'
+import { crc32, gzipSync, zstdCompressSync } from 'node:zlib'
 import { decompress, gzip } from '../../../../src/runtime/snapshot/compression.ts'
 
 const zeros = Buffer.alloc(16 << 20)
@@ -26,6 +26,16 @@ for (const [name, bomb] of Object.entries(bombs)) {
     assert.deepEqual(await buffer(stream), zeros)
   })
 }
+
+test('xz: an archive that asks for a gigabyte of memory is refused', async () => {
+  const archive = execFileSync('xz', ['--threads=1'], { input: 'small' })
+  // The block header follows the 12 bytes of the stream header. 36 means a dictionary of 1 GiB. Source: .xz format, 5.3.1.
+  archive[16] = 36
+  archive.writeUInt32LE(crc32(archive.subarray(12, 20)), 20)
+  assert.equal(execFileSync('xz', ['-dc'], { input: archive, encoding: 'utf8' }), 'small')
+  const { stream } = await decompress(Readable.from([archive]))
+  await assert.rejects(buffer(stream), { code: 'bad-archive', message: /limit/ })
+})
 
 test('GNU gzip reads what is compressed in parallel', async () => {
   for (const sizes of [[], [1], [100_000, 7, 40_000, 300_000, 1, 65_536]]) {
