@@ -59,14 +59,19 @@ class LowerFolders implements Disposable {
   /** The folder of `#level` in each of its layers. */
   #open: { readonly layer: number; readonly fd: number }[] = []
 
-  /** Opens a folder in its layers. The kernel resolves the whole path, so other work can run in between. */
+  /** Opens a folder in its layers. On the way up, the kernel resolves whole paths, and other work runs in between. */
   async enter(level: Level): Promise<void> {
     if (level === this.#level) return
-    this[Symbol.dispose]()
+    const slash = level.path.lastIndexOf('/')
+    const isChild = level.path.slice(0, slash) === this.#level?.path && slash >= 0
+    using stack = new DisposableStack()
+    const parents = new Map(this.#open.splice(0).map(({ layer, fd }) => [layer, stack.adopt(fd, closeSync)]))
     this.#level = level
     for (const layer of level.layers) {
-      if (level.path.length > SHORT_PATH) await setImmediate()
-      const fd = openFolderAt(layer, level.path)
+      const parent = isChild ? parents.get(layer) : undefined
+      const path = parent === undefined ? level.path : level.path.slice(slash)
+      if (path.length > SHORT_PATH) await setImmediate()
+      const fd = openFolderAt(parent ?? layer, path)
       if (fd !== undefined) this.#open.push({ layer, fd })
     }
   }
