@@ -187,7 +187,7 @@ test('long command lines of one container do not break docker top for another', 
   await host.printed(attacker, 'ready')
   const id = await host.launch('exec sleep 1000')
   // With `ww`, ps prints whole command lines. With a tree or a sort key, it cannot be asked for certain processes.
-  for (const args of ['auxww', 'auxfww', '-efww --sort=pid']) {
+  for (const args of ['auxww', 'auxfww', '-efww --sort pid']) {
     const reply = await host.call('GET', `/containers/${id}/top?ps_args=${encodeURIComponent(args)}`)
     assert.equal(reply.json<{ Processes: unknown[] }>().Processes.length, 1)
   }

@@ -183,13 +183,17 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
  * there, so a part of a bridge's subnet can still be routed to another machine.
  */
 function forgedSources(builder: RulesetBuilder, { bridges }: HostRulesInput, words: FamilyWords): readonly string[] {
+  if (bridges.length === 0) return []
   const outside = 'iifname != @e_ours'
-  if (words.family === 'ip') return [`${outside} fib saddr oifname @e_ours drop`]
+  // nft cannot compare this name with a named set of interfaces, and would not load the rules that it has listed.
+  const names = bridges.map(({ name }) => quoted(name))
+  const leadsBack = `fib saddr oifname ${names.length === 1 ? names.join() : `{ ${names.join(', ')} }`}`
+  if (words.family === 'ip') return [`${outside} ${leadsBack} drop`]
   // Only in IPv4 does the kernel itself drop packets with the host's addresses. Every link has link-local addresses.
   const gateways = bridges.flatMap(({ addresses }) => addresses).filter((address) => !address.startsWith('fe80:'))
   builder.set('e_gateways', `type ${words.address}`, gateways)
   return [
-    `${outside} ip6 saddr != fe80::/16 fib saddr oifname @e_ours drop`,
+    `${outside} ip6 saddr != fe80::/16 ${leadsBack} drop`,
     `${outside} iifname != "lo" ip6 saddr @e_gateways drop`,
   ]
 }
