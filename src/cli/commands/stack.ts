@@ -1,4 +1,5 @@
 /** The commands `essaim stack …`. */
+import { text as readText } from 'node:stream/consumers'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
@@ -43,10 +44,7 @@ const COMPOSE_FILE: OptionSpec = {
 }
 
 async function readStdin(cli: Cli, files: readonly string[]): Promise<string> {
-  if (!files.includes('-')) return ''
-  let text = ''
-  for await (const chunk of cli.stdin as AsyncIterable<Buffer>) text += chunk.toString()
-  return text
+  return files.includes('-') ? await readText(cli.stdin) : ''
 }
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']

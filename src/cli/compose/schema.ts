@@ -7,7 +7,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import { placeOf, type Path } from './interpolate.ts'
 
 export type ComposeShape =
-  | { readonly is: 'text' | 'number' | 'bool' | 'scalar' | 'any' }
+  | { readonly is: 'text' | 'number' | 'bool' | 'scalar' | 'nothing' | 'any' }
   | { readonly is: 'list'; readonly of: ComposeShape }
   | { readonly is: 'map'; readonly of: ComposeShape }
   | { readonly is: 'object'; readonly keys: Readonly<Record<string, ComposeShape>> }
@@ -17,6 +17,7 @@ const text: ComposeShape = { is: 'text' }
 const number: ComposeShape = { is: 'number' }
 const bool: ComposeShape = { is: 'bool' }
 const scalar: ComposeShape = { is: 'scalar' }
+const nothing: ComposeShape = { is: 'nothing' }
 const any: ComposeShape = { is: 'any' }
 const list = (of: ComposeShape): ComposeShape => ({ is: 'list', of })
 const map = (of: ComposeShape): ComposeShape => ({ is: 'map', of })
@@ -103,7 +104,7 @@ const serviceNetworks = either(
   map(
     either(
       'nothing or a map',
-      any,
+      nothing,
       object({
         aliases: list(text),
         ipv4_address: text,
@@ -111,6 +112,9 @@ const serviceNetworks = either(
         priority: number,
         driver_opts: map(scalar),
         mac_address: text,
+        interface_name: text,
+        gw_priority: number,
+        link_local_ips: list(text),
       }),
     ),
   ),
@@ -176,7 +180,9 @@ export const SERVICE_KEYS: Readonly<Record<string, ComposeShape>> = {
   container_name: text,
   build: any,
   profiles: list(text),
-  devices: list(any),
+  devices: list(
+    either('a device or a map in the long syntax', text, object({ source: text, target: text, permissions: text })),
+  ),
   privileged: bool,
   shm_size: size,
   pid: text,
@@ -262,11 +268,11 @@ const FILE_KEYS: Readonly<Record<string, ComposeShape>> = {
   version: scalar,
   name: text,
   services: map(object(SERVICE_KEYS)),
-  networks: map(either('nothing or a map', any, network)),
+  networks: map(either('nothing or a map', nothing, network)),
   volumes: map(
     either(
       'nothing or a map',
-      any,
+      nothing,
       object({ name: text, driver: text, driver_opts: map(scalar), external: externalShape, labels: listOrMap }),
     ),
   ),
@@ -293,6 +299,8 @@ function problem(value: unknown, shape: ComposeShape, path: Path): Problem | und
   switch (shape.is) {
     case 'any':
       return undefined
+    case 'nothing':
+      return value === null ? undefined : must('empty')
     case 'text':
       return typeof value === 'string' || value === null ? undefined : must('a string')
     case 'scalar':

@@ -189,8 +189,11 @@ function containerSpec(name: string, image: string, service: Tree, context: Serv
 }
 
 function devices(value: unknown): readonly Record<string, unknown>[] | undefined {
-  return listOf(value)?.map((text) => {
-    const [host = '', container = host, permissions = 'rwm'] = isDeviceName(text) ? [text] : text.split(':')
+  if (!Array.isArray(value) || value.length === 0) return undefined
+  return (value as readonly (string | Partial<Record<'source' | 'target' | 'permissions', string>>)[]).map((entry) => {
+    const short = (text: string): readonly string[] => (isDeviceName(text) ? [text] : text.split(':'))
+    const [host = '', container = host, permissions = 'rwm'] =
+      typeof entry === 'string' ? short(entry) : [entry.source, entry.target, entry.permissions]
     return { PathOnHost: host, PathInContainer: container, CgroupPermissions: permissions }
   })
 }

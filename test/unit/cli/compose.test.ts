@@ -471,6 +471,18 @@ describe('an error is reported with its file, its place and what is allowed', ()
       'services: { web: { image: x, deploy: { resources: { limits: { cpu: 1 } } } } }',
       /services\.web\.deploy\.resources\.limits Additional property cpu is not allowed \(allowed: cpus, memory/,
     ],
+    'an unknown key of a network': [
+      'services: { web: { image: x } }\nnetworks: { back: { intern: true } }',
+      /networks\.back Additional property intern is not allowed/,
+    ],
+    'an unknown key of a volume': [
+      'services: { web: { image: x } }\nvolumes: { data: { extern: true } }',
+      /volumes\.data Additional property extern is not allowed/,
+    ],
+    "an unknown key of a service's network": [
+      'services: { web: { image: x, networks: { default: { alias: [www] } } } }',
+      /services\.web\.networks\.default Additional property alias is not allowed/,
+    ],
     'a line further down': [
       'services:\n  web:\n    image: x\n    deploy:\n      replicas: 2\n      nosuch: 1\n',
       /\.yml:6: services\.web\.deploy Additional property nosuch/,
@@ -697,4 +709,12 @@ networks:
   assert.deepEqual([at(closed, 'request.Internal'), at(closed, 'request.Attachable')], [true, undefined])
   assert.equal(shared?.external, true)
   assert.deepEqual(at(services[0], 'TaskTemplate.ContainerSpec.Healthcheck'), { Test: ['NONE'] })
+})
+
+test('devices can be written in the short and in the long syntax', () => {
+  const spec = service('devices: ["/dev/full:/dev/a:r", { source: /dev/zero, permissions: rw }]')
+  assert.deepEqual(at(spec, 'TaskTemplate.ContainerSpec.Devices'), [
+    { PathOnHost: '/dev/full', PathInContainer: '/dev/a', CgroupPermissions: 'r' },
+    { PathOnHost: '/dev/zero', PathInContainer: '/dev/zero', CgroupPermissions: 'rw' },
+  ])
 })
