@@ -16,8 +16,8 @@ import type { ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
-import { decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
-import { updateConfigOf } from './update-status.ts'
+import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
+import { isRollingBack, updateConfigOf } from './update-status.ts'
 import { isDrained, isLost, newestFirst } from './task-life.ts'
 
 export interface LoopComponents {
@@ -195,12 +195,25 @@ class ServiceLoop extends RoundLoop {
       state.iteration = service.jobStatus?.iteration
       state.unread = true
     }
+    if (this.#maybeRollBack(view, service, state, budget)) return false
     if (state.unread) this.#readKeys(view, service, state)
     if (!this.#decideSlots(view, service, state, budget)) return false
     const balanced = this.#mode.balance(this.#context(view, service), state, Math.max(0, budget.changes))
     this.#apply(view, balanced.steps, budget)
     if (!balanced.done) return false
     return !this.#mode.updates || this.#update(view, service, state, budget)
+  }
+
+  /**
+   * Starts the rollback of an update that has failed. This comes before the slots, which would replace the failed task
+   * with another one of the failed spec.
+   */
+  #maybeRollBack(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
+    const failed = state.progress && decideFailure(service, state.progress, this.#components.clock.wallMs())
+    if (failed === undefined || !isRollingBack(failed)) return false
+    state.progress = undefined
+    this.#apply(view, [{ type: 'service', service: failed }], budget)
+    return true
   }
 
   #readKeys(view: WriteView, service: Service, state: ServiceState): void {

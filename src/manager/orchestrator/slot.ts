@@ -75,7 +75,8 @@ export function decideSlot(input: SlotInput): SlotDecision {
   if (!shouldRestart(cause, input.tasks, input.job)) return decideUnrestarted(input, classes, cause, stops)
   // The delay slows down repeated failures. It does not apply if the task has an old spec or lost its node.
   const delayMs = classes.failed.includes(cause) && !input.isDirty(cause) ? restartDelayMs(cause) : 0
-  return { ...UNCHANGED, steps: [...stops, createReplacement(input, delayMs)] }
+  const create = createReplacement(input, delayMs)
+  return { ...UNCHANGED, steps: [...stops, create], incomingId: input.isDirty(cause) ? create.task.id : undefined }
 }
 
 const UNCHANGED: SlotDecision = {

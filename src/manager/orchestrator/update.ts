@@ -175,7 +175,7 @@ export interface UpdateInput {
   readonly progress: UpdateProgress | undefined
   /** Slots whose task does not match the service's spec. */
   readonly outdated: ReadonlySet<SlotKey>
-  /** Tasks created by a previous leader's update that are not running yet, by slot. */
+  /** Replacements that are not running yet, by slot: from a previous leader's update, or for a task that has failed. */
   readonly incoming: ReadonlyMap<SlotKey, Pick<Task, 'id'>>
   readonly nowMs: number
 }
@@ -201,7 +201,7 @@ export function decideUpdate(input: UpdateInput): UpdateDecision {
   const progress = current ?? begin(input)
   const config = updateConfigOf(service)
   const stuckAtMs = progress.checkStuck(config, nowMs)
-  const failed = decideFailure(service, progress, config, nowMs)
+  const failed = decideFailure(service, progress, nowMs)
   if (failed !== undefined) return { ...NOTHING, service: failed }
   const left = [...outdated].filter((key) => !progress.wasAttempted(key)).sort(byKey)
   if (left.length === 0) return decideEnd(service, progress, config, nowMs, stuckAtMs)
@@ -223,12 +223,8 @@ function begin({ service, outdated, incoming, nowMs }: UpdateInput): UpdateProgr
 }
 
 /** Returns the service after its failure action, or undefined if no action is needed. */
-function decideFailure(
-  service: Service,
-  progress: UpdateProgress,
-  config: UpdateConfig,
-  nowMs: number,
-): Service | undefined {
+export function decideFailure(service: Service, progress: UpdateProgress, nowMs: number): Service | undefined {
+  const config = updateConfigOf(service)
   const last = progress.failures.at(-1)
   if (last === undefined || config.failureAction === FailureAction.CONTINUE) return undefined
   if (progress.failures.length / Math.max(1, progress.total) <= config.maxFailureRatio) return undefined
