@@ -95,7 +95,7 @@ const devices: Filter = (requirement) => {
  * all is accepted, as in swarm.
  */
 const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
-  const explain = (driver: string) => (nodes: number) => `missing plugin ${driver} ${onNodes(nodes)}`
+  const explain = (driver: string) => (nodes: number) => `missing plugin ${onNodes(nodes)}: ${driver}`
   const needs =
     (type: 'Volume' | 'Network') =>
     (driver: string): NodeCheck => ({

@@ -280,7 +280,7 @@ esac`
       eventually(text, async () =>
         (await docker('service ps --no-trunc --format "{{.CurrentState}} {{.Error}}" app')).includes(text),
       )
-    await shows('missing plugin scratch')
+    await shows('missing plugin on 1 node: scratch')
     await docker('plugin enable scratch')
     await shows('Running')
     await docker('swarm leave --force')

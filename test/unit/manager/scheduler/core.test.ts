@@ -184,7 +184,7 @@ test('a task on the network of a plugin needs a node with that plugin', () => {
   const core = coreWith({ a: {} })
   core.setNetwork(Network.fromPartial({ id: 'net', spec: { driver: { name: 'lan' } } }))
   add(core, 1, { networks: ['net'] })
-  assert.equal(core.decide(0, 100).refusals[0]?.reason, 'no suitable node (missing plugin lan on 1 node)')
+  assert.equal(core.decide(0, 100).refusals[0]?.reason, 'no suitable node (missing plugin on 1 node: lan)')
 })
 
 test('named generic resources are handed out once each and come back', () => {
