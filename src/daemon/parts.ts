@@ -12,7 +12,7 @@ import { EVENT_HISTORY_LIMIT } from '../api/routes/system.ts'
 import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../api/router.ts'
 import { createControlClient, type ControlClient } from '../api/control-client.ts'
 import { createApiServer } from '../api/server.ts'
-import { sleep, type Clock } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
 import { systemRandom } from '../base/ids.ts'
 import type { Logger } from '../base/logger.ts'
 import { Buildkit } from '../build/buildkit/index.ts'
@@ -39,6 +39,7 @@ import { BlobExchange, memberCheck } from './node/exchange.ts'
 import { callManager } from './node/call-manager.ts'
 import { ClusterWorker } from './node/agent.ts'
 import { nodeTlsInfo } from './node/tls-info.ts'
+import { untilSettled } from './node/settling.ts'
 import { ClusterEvents } from './events/cluster-events.ts'
 import type { Configuration } from './config/configuration.ts'
 import { DiskCollection, percentInUse } from './disk-collection.ts'
@@ -301,12 +302,7 @@ function swarmOf(parts: Parts): SwarmNode {
       random: systemRandom,
       logger: logger.child({ part: 'swarm' }),
       findsTwin: (query) => parts.blobs.twins.finds(query),
-      settled: async (nodeId, signal) => {
-        await Promise.all([
-          parts.clusterEvents.untilActive(signal),
-          untilDescribed(parts.control, clock, nodeId, signal),
-        ])
-      },
+      settled: (identity, signal) => untilSettled(parts, identity, signal),
     },
     {
       dataRoot,
@@ -315,19 +311,6 @@ function swarmOf(parts: Parts): SwarmNode {
       defaultAdvertiseAddr: configuration.defaultAdvertiseAddress,
     },
   )
-}
-
-const DESCRIPTION_POLL_MS = 20
-
-/** Resolves when the managers have the node's description from its agent. Rejects with the signal's reason. */
-async function untilDescribed(
-  control: Pick<ControlClient, 'getNode'>,
-  clock: Clock,
-  nodeId: string,
-  signal: AbortSignal,
-): Promise<void> {
-  while (((await control.getNode({ reference: nodeId }, signal)).description?.hostname ?? '') === '')
-    await sleep(clock, DESCRIPTION_POLL_MS, signal)
 }
 
 function blobsOf(parts: Parts): BlobExchange {

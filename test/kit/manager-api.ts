@@ -108,6 +108,7 @@ export class ManagerApi implements AsyncDisposable {
         handle: async (ctx) => ctx.json(200, { Swarm: { LocalNodeState: 'active', ControlAvailable: this.isManager } }),
       },
       ...serviceRoutes({
+        pinsImages: true,
         control,
         resolveImage: async (image) =>
           image.startsWith('known')

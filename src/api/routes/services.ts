@@ -20,6 +20,8 @@ export interface PinnedImage {
 
 export interface ServiceRouteDeps {
   readonly control: ControlClient
+  /** False leaves the names of images as the client sent them. */
+  readonly pinsImages: boolean
   /**
    * Returns an image's digest from the registry, or else from this node's own image. Returns undefined when neither has
    * the image.
@@ -144,6 +146,7 @@ async function readSpec(
     ...(current && { current }),
   })
   if (sent.task !== undefined) checkTaskSettings(sent.task)
+  if (!deps.pinsImages) return { spec: sent, warnings: [] }
   // The credentials belong to the registry of the main image, so they are not used here.
   const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime

@@ -1,7 +1,7 @@
 /** Creates all routes of the Engine API from the services of this node. */
 import { join } from 'node:path'
 import type { Node } from '../../../proto/gen/objects.ts'
-import { createControlClient } from '../../api/control-client.ts'
+import { createControlClient, type ControlClient } from '../../api/control-client.ts'
 import { clusterNetworks } from '../../api/convert/networks.ts'
 import { buildRoutes } from '../../api/routes/build.ts'
 import { configRoutes } from '../../api/routes/configs.ts'
@@ -44,7 +44,7 @@ import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../engine-api/containers.ts'
 import type { ImageConfig } from '../../engine-api/images.ts'
 import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
-import { createImageResolver } from './image-resolver.ts'
+import { createImageResolver, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
 import { toolVersions } from './tool-versions.ts'
 
@@ -77,11 +77,9 @@ export interface RouteParts {
 const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
 export function routesOf(parts: RouteParts): readonly ApiRoute[] {
-  const { engine, images, volumes, plane, swarm, bus, clock } = parts
+  const { engine, images, volumes, swarm, bus, clock } = parts
   const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
-  const engineOf = (node: Node): RemoteEngine | undefined =>
-    node.id === swarm.identity()?.nodeId ? undefined : remoteEngine({ clock, identity: () => swarm.identity() }, node)
-  const resolver = createImageResolver(images, { control, remoteEngine: engineOf })
+  const resolver = createImageResolver(images, { control, remoteEngine: (node) => engineOf(parts, node) })
   return [
     ...systemRoutes(systemDeps(parts)),
     ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
@@ -100,6 +98,18 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...distributionRoutes({ images: resolver }),
     ...pluginRoutes(parts.plugins.managed),
     ...volumeRoutes({ volumes }),
+    // essaimd answers before its manager does. dockerd does not, so scripts use the swarm right after a restart.
+    ...clusterRoutes(parts, control, resolver).map((route): ApiRoute => ({
+      ...route,
+      handle: (ctx) => swarm.resumed().then(() => route.handle(ctx)),
+    })),
+  ]
+}
+
+/** Returns the routes whose answers depend on this node's manager. */
+function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
+  const { engine, plane, swarm, bus, clock } = parts
+  return [
     ...networkRoutes({
       plane,
       engine,
@@ -117,6 +127,8 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...nodeRoutes({ control }),
     ...serviceRoutes({
       control,
+      // dockerd's switch for the same purpose.
+      pinsImages: process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] !== '1',
       resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
       localNetworkName: (reference) => localNetwork(plane, reference),
       generateName: () => madeUpName(systemRandom, 0),
@@ -124,8 +136,15 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
-    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: engineOf }),
+    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: (node) => engineOf(parts, node) }),
   ]
+}
+
+/** Returns undefined for this node itself. */
+function engineOf({ clock, swarm }: RouteParts, node: Node): RemoteEngine | undefined {
+  return node.id === swarm.identity()?.nodeId
+    ? undefined
+    : remoteEngine({ clock, identity: () => swarm.identity() }, node)
 }
 
 /** Returns the routes for this node's own containers. */

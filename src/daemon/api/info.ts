@@ -154,6 +154,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
  * @param agentFailure why the node's agent does not work; '' if it does
  */
 export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise<SwarmInfo> {
+  await swarm.resumed()
   const status = swarm.status()
   const cluster = await swarm.cluster()
   // As in Docker, the join tokens are not shown.

@@ -36,10 +36,10 @@ export interface SwarmStatus {
 
 export interface SwarmComponents {
   /**
-   * Waits until a new cluster has this node's description and cluster events are published. `init` and `restore` call
-   * it before they return, so that the user's next command sees a complete node.
+   * Called after an init, a join or a leave, before the command returns, with a time limit. It ensures that the next
+   * command finds the result, and that no cluster event is missed. `identity` is undefined after a leave.
    */
-  settled?(nodeId: string, signal: AbortSignal): Promise<void>
+  settled?(identity: Pick<SwarmIdentity, 'nodeId' | 'role'> | undefined, signal: AbortSignal): Promise<void>
   /** See `TwinSearch`. Absent if the node does not serve other nodes. */
   findsTwin?(query: TwinQuery): Promise<boolean>
   readonly clock: Clock

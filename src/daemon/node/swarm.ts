@@ -94,6 +94,7 @@ export class SwarmNode {
   readonly #stopping = new AbortController()
   /** Why the cluster has removed this node. '' if it has not. */
   #removal = ''
+  #resumed: Promise<void> = Promise.resolve()
 
   constructor(components: SwarmComponents, options: SwarmOptions) {
     this.#components = components
@@ -132,6 +133,7 @@ export class SwarmNode {
       // the key, and is written again when the manager starts.
       await this.#state.removeBackup()
       await this.#loop.resume()
+      this.#resumed = this.ready()
     })
   }
 
@@ -223,6 +225,14 @@ export class SwarmNode {
     await this.#supervisor.waitFor(({ phase }) => !isStarting(phase), AbortSignal.any(limits)).catch(() => undefined)
   }
 
+  /**
+   * Resolves when the manager of the last run serves again, is locked or has failed. Unlike `ready`, all callers share
+   * one time limit, so a manager without a majority delays them only just after the start of essaimd.
+   */
+  resumed(): Promise<void> {
+    return this.#resumed
+  }
+
   get managerPid(): number | undefined {
     return this.#supervisor.pid
   }
@@ -234,7 +244,7 @@ export class SwarmNode {
     const nodeId = await this.#queue.run(() =>
       this.#membership.record && request.forceNewCluster ? this.#forceNewCluster(request) : this.#initNew(request),
     )
-    await this.#settled(nodeId)
+    await this.#settled()
     return nodeId
   }
 
@@ -257,7 +267,7 @@ export class SwarmNode {
       await state.removeBackup()
       return nodeId
     })
-    await this.#settled(restored)
+    await this.#settled()
     return restored
   }
 
@@ -267,8 +277,8 @@ export class SwarmNode {
     return this.#supervisor.stream(LocalManagerService.snapshot, { key }, signal)
   }
 
-  join(request: JoinParameters): Promise<void> {
-    return this.#queue.run(async () => {
+  async join(request: JoinParameters): Promise<void> {
+    await this.#queue.run(async () => {
       if (this.#membership.record) throw alreadyInSwarm()
       const remotes = remoteAddresses(request.remoteAddrs)
       const addresses = await addressesTowards(request, remotes, this.#options)
@@ -282,10 +292,11 @@ export class SwarmNode {
       await this.#loop.adopt(issued, { ...addressFields(addresses), asked: askedOf(request) })
       if (issued.role === 'manager') await this.#waitForJoinedManager()
     })
+    await this.#settled()
   }
 
-  leave(options: { readonly force: boolean }): Promise<void> {
-    return this.#queue.run(async () => {
+  async leave(options: { readonly force: boolean }): Promise<void> {
+    await this.#queue.run(async () => {
       if (!this.#membership.record) throw notInSwarm()
       await this.#checkLeave(options.force)
       this.#loop.forget()
@@ -296,6 +307,7 @@ export class SwarmNode {
       await this.#state.removeAll({ keepRoot: false })
       this.#membership.emit()
     })
+    await this.#settled()
   }
 
   async unlock(unlockKey: string): Promise<void> {
@@ -338,10 +350,10 @@ export class SwarmNode {
 
   // ------------------------------------------------------------------------------------------ init
 
-  async #settled(nodeId: string): Promise<void> {
+  async #settled(): Promise<void> {
     const limit = AbortSignal.any([this.#stopping.signal, AbortSignal.timeout(SETTLE_MS)])
     // The cluster works even if this fails.
-    await this.#components.settled?.(nodeId, limit).catch(() => undefined)
+    await this.#components.settled?.(this.#membership.record, limit).catch(() => undefined)
   }
 
   async #initNew(request: InitParameters): Promise<string> {

@@ -30,6 +30,7 @@ export function concernsOwnNode(before: Node | undefined, after: Node): boolean 
       node.spec?.annotations,
       node.attachments,
       node.ordinal,
+      node.status?.state,
     ])
   return text(before) !== text(after)
 }

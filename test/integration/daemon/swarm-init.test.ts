@@ -1,5 +1,6 @@
 /** What a client finds on a single node after `docker swarm init`. */
 import assert from 'node:assert/strict'
+import { readFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -50,8 +51,45 @@ test("essaimd stops without waiting for a task's grace period, and the next one 
   await eventually('the first signal', async () => (await docker(`logs ${id}`)).includes('asked'))
   assert.equal(await daemon.end(), 0)
   await daemon.start()
-  await eventually('the manager', () => docker('node ls'))
   await eventually('the end of the task', async () => (await docker('ps -q')) === '')
+})
+
+for (const [command, expected] of [
+  ['node ls', /Leader/],
+  ['network ls', /ingress/],
+  ['info', /Swarm: active/],
+] as const) {
+  test(`"docker ${command}" right after a restart waits for the manager`, LIMIT, async () => {
+    await daemon.end()
+    await daemon.start()
+    assert.match(await dockerOf(daemon)(command), expected)
+  })
+}
+
+test('a locked manager can be unlocked right after a restart', LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  await docker('swarm update --autolock')
+  const UnlockKey = await docker('swarm unlock-key -q')
+  const keyFile = join(daemon.folder, 'data/swarm/certificates/swarm-node.key')
+  await eventually('the encrypted key', async () => (await readFile(keyFile, 'utf8')).includes('ENCRYPTED'))
+  await daemon.end()
+  await daemon.start()
+  const reply = await daemon.call('POST', '/swarm/unlock', { UnlockKey })
+  assert.equal(reply.status, 200, reply.text)
+  await docker('swarm update --autolock=false')
+  await eventually('the plain key', async () => !(await readFile(keyFile, 'utf8')).includes('ENCRYPTED'))
+})
+
+test('with DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1, only clients pin images', LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  const imageOf = async (name: string): Promise<string> => {
+    await docker(`service create -d --name ${name} --replicas 0 --no-resolve-image box:1 sh`)
+    return docker(`service inspect ${name} -f {{.Spec.TaskTemplate.ContainerSpec.Image}}`)
+  }
+  assert.match(await imageOf('pinned'), /^box:1@sha256:/)
+  await daemon.end()
+  await daemon.start({ env: { DOCKER_SERVICE_PREFER_OFFLINE_IMAGE: '1' } })
+  assert.equal(await imageOf('unpinned'), 'box:1')
 })
 
 test(
@@ -93,9 +131,29 @@ test('a running container is disconnected from an overlay when its node leaves t
   await docker('run -d --name stays --network bridge box:1 nc -ll -p 80 -e echo')
   await docker('network connect later stays')
   await docker('swarm leave --force')
-  const networks = (): Promise<string> =>
-    docker('inspect stays -f', '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}')
-  await eventually('the disconnection', async () => (await networks()) === 'bridge')
+  const networks = '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}'
+  assert.equal(await docker('inspect stays -f', networks), 'bridge')
+  assert.doesNotMatch(await docker('network ls'), /later/)
   assert.doesNotMatch(await docker('exec stays ip address'), /10\.77\.0\./)
   await docker('restart -t 0 stays')
+})
+
+test('a worker is ready when its join returns', LIMIT, async (t) => {
+  const other = new Machine('joiner')
+  t.after(() => other.remove())
+  machine.run('ip', ...`link add name wire up type veth peer name wire netns ${other.name}`.split(' '))
+  machine.run('ip', ...'address add 198.51.100.1/24 dev wire'.split(' '))
+  other.run('sh', '-ec', 'ip link set wire up; ip address add 198.51.100.2/24 dev wire')
+  const worker = other.daemon()
+  await worker.start()
+  const docker = dockerOf(daemon)
+  await docker('swarm init --advertise-addr wire')
+  const JoinToken = await docker('swarm join-token -q worker')
+  const reply = await worker.call('POST', '/swarm/join', { RemoteAddrs: ['198.51.100.1'], JoinToken })
+  assert.equal(reply.status, 200, reply.text)
+  const nodes = (await daemon.call('GET', '/nodes')).json<{ readonly Status: { readonly State: string } }[]>()
+  assert.deepEqual(
+    nodes.map(({ Status }) => Status.State),
+    ['ready', 'ready'],
+  )
 })
