@@ -157,12 +157,11 @@ export class TaskRunner {
     await this.#advanceWithFacts(outcome)
   }
 
-  /** Adds container id, pid, exit code and ports to the status if there is a container. */
+  /**
+   * Adds container id, pid, exit code and ports to the status if there is a container. A prepared task has one too, so
+   * that users find the container of a task that does not become healthy.
+   */
   async #advanceWithFacts(outcome: Outcome): Promise<void> {
-    if (outcome.state !== TaskState.RUNNING && outcome.state < TaskState.COMPLETE) {
-      this.#advance(outcome)
-      return
-    }
     let facts: Pick<TaskStatus, 'container' | 'ports'> = this.#status
     try {
       facts = await this.#controller.facts()

@@ -52,6 +52,13 @@ test('a task goes through its states one by one', async () => {
   assert.equal(states('t1').at(-1), S.COMPLETE)
 })
 
+test('a task names its container before it runs', async () => {
+  const { tasks, reported } = setUp()
+  tasks.put(assignedTask({ id: 't1', nodeId: 'w1' }))
+  await settle()
+  assert.equal(reported.find(({ status }) => status.state === S.STARTING)?.status.container?.containerId, 'c-t1')
+})
+
 test('a replacement stays READY until it is to run', async () => {
   const { tasks, states } = setUp()
   const task = assignedTask({ id: 't1', nodeId: 'w1', desiredState: S.READY })
