@@ -66,8 +66,8 @@ describe('a name that leads out of its folder', () => {
     const url = await served('alone', 'FROM box:1\nLABEL alone=yes')
     const path = encodeURIComponent(`${climbing}/dockerfile`)
     const text = await post(`remote=${url}&dockerfile=${path}`, Buffer.alloc(0))
-    assert.match(text, /Successfully built/)
     assert.deepEqual(readdirSync(outside), [])
+    assert.match(text, /Successfully built/)
   })
 
   test('of a here-document', async () => {
