@@ -186,9 +186,9 @@ test('long command lines of one container do not break docker top for another', 
   const attacker = await host.launch('', { Cmd, HostConfig: { Binds: HOST_PROGRAMS } })
   await host.printed(attacker, 'ready')
   const id = await host.launch('exec sleep 1000')
-  // With `ww`, ps prints whole command lines. With a tree or a sort key, it cannot be asked for certain processes.
-  for (const args of ['auxww', 'auxfww', '-efww --sort pid']) {
-    const reply = await host.call('GET', `/containers/${id}/top?ps_args=${encodeURIComponent(args)}`)
+  // A wide output spares the test 4,000 more processes. With a tree or a sort key, it cannot be asked for certain processes.
+  for (const args of ['aux', 'auxf', '-ef --sort pid']) {
+    const reply = await host.call('GET', `/containers/${id}/top?ps_args=${encodeURIComponent(`${args} --cols 100000`)}`)
     assert.equal(reply.json<{ Processes: unknown[] }>().Processes.length, 1)
   }
   await Promise.all([remove(id), remove(attacker)])
