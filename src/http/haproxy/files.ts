@@ -4,12 +4,12 @@
  * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
-import { CERTIFICATE_LIST, socketFile, type Role } from './frontends.ts'
+import { CERTIFICATE_LIST, socketFile, type ProcessRole } from './frontends.ts'
 import { listEntry, pemOf, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 
-export const configurationFile = (role: Role): string => `../${role}.cfg`
+export const configurationFile = (role: ProcessRole): string => `../${role}.cfg`
 export const SELF_SIGNED_FILE = '../self-signed.pem'
 const SCRIPT_FILE = '../essaim.lua'
 

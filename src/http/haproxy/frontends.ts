@@ -17,9 +17,9 @@ export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 export const WEBHOOK_SOCKET = 'webhooks.sock'
 
 /** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
-export type Role = 'main' | 'interim'
+export type ProcessRole = 'main' | 'interim'
 
-export const socketFile = (role: Role, name: string): string => `${name}.${role === 'main' ? 'sock' : role}`
+export const socketFile = (role: ProcessRole, name: string): string => `${name}.${role === 'main' ? 'sock' : role}`
 
 /** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
 const NORMALISATION = [
@@ -66,7 +66,11 @@ const ANSWER_CHALLENGE = [
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
-export function frontendSections(role: Role, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
+export function frontendSections(
+  role: ProcessRole,
+  listeners: Listeners,
+  routes: readonly PlacedRoute[],
+): readonly string[] {
   const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
   const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
@@ -170,7 +174,7 @@ function passingBackend(name: string, socket: string): readonly string[] {
 }
 
 /** Returns a frontend that answers with the name of the request's backend, for `essaim http trace`. */
-function tracer(role: Role, scheme: Scheme, matching: readonly string[]): readonly string[] {
+function tracer(role: ProcessRole, scheme: Scheme, matching: readonly string[]): readonly string[] {
   return [
     `frontend trace-${scheme}`,
     `bind unix@${socketFile(role, `trace-${scheme}`)} mode 600 accept-proxy`,

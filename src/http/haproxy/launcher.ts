@@ -12,7 +12,7 @@ import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId, shortId } from '../../base/ids.ts'
 import { identify, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
 import { configurationFile, renderFiles, SELF_SIGNED_FILE } from './files.ts'
-import type { Role } from './frontends.ts'
+import type { ProcessRole } from './frontends.ts'
 import type { Layout } from './layout.ts'
 
 /** Mounts and unmounts a folder whose files never reach a disk or swap space. */
@@ -33,7 +33,7 @@ interface Found {
   readonly identity: ProcessIdentity
 }
 
-const PID_ENDINGS: Readonly<Record<Role, string>> = { main: '.pid', interim: '.interim-pid' }
+const PID_ENDINGS: Readonly<Record<ProcessRole, string>> = { main: '.pid', interim: '.interim-pid' }
 /** Replaced processes keep their open connections. Beyond this number in one role, the oldest one is ended. */
 const REPLACED_LIMIT = 16
 /** A start with a thousand certificates takes some seconds. */
@@ -130,7 +130,7 @@ export class Launcher {
   }
 
   /** Returns the running processes, oldest first. Removes the files of those that have ended. */
-  #running(role: Role): readonly Found[] {
+  #running(role: ProcessRole): readonly Found[] {
     const found = readdirSync(this.#folder).flatMap((file) => {
       if (!file.endsWith(PID_ENDINGS[role])) return []
       const name = file.slice(0, -PID_ENDINGS[role].length)
@@ -143,7 +143,7 @@ export class Launcher {
     return found.sort((a, b) => a.generation - b.generation)
   }
 
-  #forget(name: string, role: Role): void {
+  #forget(name: string, role: ProcessRole): void {
     for (const file of [`../${name}${PID_ENDINGS[role]}`, `${name}.sock`]) rmSync(this.path(file), { force: true })
     this.#replaced.delete(name)
   }

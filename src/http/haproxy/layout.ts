@@ -11,7 +11,7 @@
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type Role } from './frontends.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type ProcessRole } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 
@@ -23,7 +23,7 @@ export interface WantedRoute {
 }
 
 export interface Wanted {
-  readonly role: Role
+  readonly role: ProcessRole
   readonly listeners: Listeners
   readonly routes: readonly WantedRoute[]
   /** The keys are file names. A name changes with the file's content. */
@@ -52,7 +52,7 @@ export interface Command {
 }
 
 /** Spare backends for routes without options. Every profile in use also gets one for every four routes. */
-const PLAIN_SPARES: Readonly<Record<Role, number>> = { main: 32, interim: 2 }
+const PLAIN_SPARES: Readonly<Record<ProcessRole, number>> = { main: 32, interim: 2 }
 
 /** Plans a new process. */
 export function planStart(wanted: Wanted): Layout {
