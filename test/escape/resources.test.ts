@@ -180,13 +180,12 @@ test('a folder with more names than essaimd keeps in memory is measured complete
 })
 
 test('long command lines of one container do not break docker top for another', async () => {
-  const forks = '$0 = "x" x 100000; for (1..200) { defined($child = fork) or die; sleep 1000 unless $child }'
-  // The argument makes room for the long name.
+  const forks = 'for (1..200) { defined($child = fork) or die; sleep 1000 unless $child }'
   const Cmd = ['perl', '-e', `$| = 1; ${forks} print "ready"; sleep 1000`, 'x'.repeat(100_000)]
   const attacker = await host.launch('', { Cmd, HostConfig: { Binds: HOST_PROGRAMS } })
   await host.printed(attacker, 'ready')
   const id = await host.launch('exec sleep 1000')
-  // A wide output spares the test 4,000 more processes. With a tree or a sort key, it cannot be asked for certain processes.
+  // Wide lines spare the test 4,000 more processes. With a tree or a sort key, ps lists those of all containers.
   for (const args of ['aux', 'auxf', '-ef --sort pid']) {
     const reply = await host.call('GET', `/containers/${id}/top?ps_args=${encodeURIComponent(`${args} --cols 100000`)}`)
     assert.equal(reply.json<{ Processes: unknown[] }>().Processes.length, 1)
