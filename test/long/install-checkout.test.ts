@@ -19,7 +19,7 @@ test('from a checkout, one command for each machine', async () => {
   const [first, second] = all.machines as [DebianMachine, DebianMachine]
   const fromCheckout = async (machine: DebianMachine, command: string): Promise<string> => {
     await assert.rejects(machine.run(`cd ${CHECKOUT}; ${command} 2>&1`), ({ stdout }: { stdout: string }) =>
-      /no systemd.*: run \/usr\/sbin\/essaimd, then this again/.test(stdout),
+      /no systemd.*: start \/usr\/sbin\/essaimd, then run this script again/.test(stdout),
     )
     await machine.start()
     return machine.run(`cd ${CHECKOUT}; ${command} 2>&1`)

@@ -190,7 +190,7 @@ test('SIGHUP applies valid reloadable settings, ignores the others, and stops no
     return daemon.stderr.includes('"level":"debug"')
   })
   for (const [settings, says] of [
-    ['{"labels":', /not reloaded/],
+    ['{"labels":', /cannot reload the configuration/],
     ['{"mtu": 9000}', /specified both as a flag and in the configuration file/],
     ['{"default-runtime": "nope"}', /specified both|does not exist/],
   ] as const)
