@@ -10,7 +10,9 @@ export const BUFFER_BYTES = 32_768
 export const WAITING_LINE = 'waiting'
 
 /** Returns the script. `internalSocket` is where it sends its own requests. */
-export const script = (internalSocket: string): string => String.raw`
+export const script = (internalSocket: string): string => `local INTERNAL_SOCKET = "unix@${internalSocket}"\n${BODY}`
+
+const BODY = String.raw`
 local function now_ms()
   local now = core.now()
   return now.sec * 1000 + now.usec // 1000
@@ -132,7 +134,7 @@ local function fetch(route, path, headers, timeout_seconds)
   end
   local socket = core.tcp()
   socket:settimeout(timeout_seconds)
-  if not socket:connect("unix@${internalSocket}") then return end
+  if not socket:connect(INTERNAL_SOCKET) then return end
   socket:send(table.concat(lines, "\r\n") .. "\r\n\r\n")
   local text = socket:receive(RESPONSE_LIMIT_BYTES) or ""
   socket:close()
