@@ -53,8 +53,9 @@ async function deploy(page: string, change: (yaml: string) => string): Promise<v
 const until = (what: string, isDone: () => Promise<boolean>): Promise<boolean> =>
   eventually(what, () => delay(300).then(isDone))
 const inspect = async (name: string): Promise<Service> => (await m1.api('GET', `/services/${name}`)).body as Service
+/** The client rounds `--until` down to a whole second, so the limit must lie in the future. */
 const events = (name: string): Promise<string> =>
-  m1.docker('events', '--since', '1h', '--until', '0s', '--filter', `service=${name}`)
+  m1.docker('events', '--since', '1h', '--until=-1s', '--filter', `service=${name}`)
 const running = (name: string, count: number): Promise<boolean> =>
   until(`${count} tasks of ${name}`, async () => (await runningTasksOf(m1, name)).length === count)
 const completed = (name: string, count: number): Promise<boolean> =>
