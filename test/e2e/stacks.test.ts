@@ -369,6 +369,7 @@ services:
 })
 
 test('a deployment on a worker says that it needs a manager', async () => {
+  writeFileSync(file, `services: { web: { image: '${IMAGE}' } }`)
   const args = ['-H', `unix://${cluster.host('w1').socket}`, 'stack', 'deploy', '--compose-file', file, 'misplaced']
   const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), args, { env: { IMAGE } })
   assert.equal(status, 1)
