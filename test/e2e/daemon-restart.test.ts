@@ -34,14 +34,16 @@ before(async () => {
   await cluster.formSwarm(['m1'])
   await manager.docker('swarm', 'update', '--dispatcher-heartbeat', HEARTBEAT)
   await cluster.importDemoImage(IMAGE)
-  // The first container creates the permanent objects: the default bridge and the ingress network.
+  // The first container and the first task create the permanent objects, such as the default bridge.
   await worker.docker('run', '--rm', IMAGE, 'true')
   await createService('web', '--publish', '8080:7', IMAGE, ...ECHO)
   await settledTasks(manager, 'web', 1)
   await manager.docker('service', 'rm', 'web')
   clean = await eventually('nothing to run', async () => {
     const now = await snapshotOf(worker)
-    return !now['processes']?.includes('nc') && now
+    // The ingress network goes a little later than the last published port, and changes the text of a rule.
+    const hasOverlay = now['rules']?.some((line) => /"ov\d+"/.test(line))
+    return !now['processes']?.includes('nc') && !hasOverlay && now
   })
 })
 after(async () => cluster[Symbol.asyncDispose]())
