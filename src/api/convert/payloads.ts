@@ -34,12 +34,12 @@ const TEMPLATING_SINCE = 37
 
 const SECRET_TREE = new FieldTree(SECRET_FIELDS)
 
-export function secretSpecFromJson(body: unknown, version: number): SecretSpec {
-  const json = SECRET_TREE.read(body, version) as SecretSpecJson
+/** Converts the fields that secrets and configs share. */
+function commonSpec(kind: 'secret' | 'config', json: ConfigSpecJson, version: number): ConfigSpec {
   if (json.Templating && version < TEMPLATING_SINCE) {
     throw invalidArgument(
       'bad-field',
-      `secret templating is not supported on the specified API version: 1.${version}`,
+      `${kind} templating is not supported on the specified API version: 1.${version}`,
       { facts: { field: 'Templating' } },
     )
   }
@@ -47,8 +47,12 @@ export function secretSpecFromJson(body: unknown, version: number): SecretSpec {
     annotations: { name: json.Name ?? '', labels: { ...json.Labels } },
     data: Buffer.from(json.Data ?? '', 'base64'),
     templating: driverFromJson(json.Templating),
-    driver: driverFromJson(json.Driver),
   }
+}
+
+export function secretSpecFromJson(body: unknown, version: number): SecretSpec {
+  const json = SECRET_TREE.read(body, version) as SecretSpecJson
+  return { ...commonSpec('secret', json, version), driver: driverFromJson(json.Driver) }
 }
 
 /** Leaves out the data: the API never returns it. */
@@ -66,19 +70,7 @@ export function secretToJson(secret: Secret): SecretJson {
 const CONFIG_TREE = new FieldTree(CONFIG_FIELDS)
 
 export function configSpecFromJson(body: unknown, version: number): ConfigSpec {
-  const json = CONFIG_TREE.read(body, version) as ConfigSpecJson
-  if (json.Templating && version < TEMPLATING_SINCE) {
-    throw invalidArgument(
-      'bad-field',
-      `config templating is not supported on the specified API version: 1.${version}`,
-      { facts: { field: 'Templating' } },
-    )
-  }
-  return {
-    annotations: { name: json.Name ?? '', labels: { ...json.Labels } },
-    data: Buffer.from(json.Data ?? '', 'base64'),
-    templating: driverFromJson(json.Templating),
-  }
+  return commonSpec('config', CONFIG_TREE.read(body, version) as ConfigSpecJson, version)
 }
 
 /** Leaves `Data` out if the config came without it, as in a list. */
