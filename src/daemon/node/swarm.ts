@@ -118,6 +118,10 @@ export class SwarmNode {
       configuration: (record) =>
         this.#managerConfiguration(addressesOf(record), { kind: 'join', managers: this.#membership.otherManagers() }),
     })
+    this.#supervisor.onState((state) => {
+      const isRestarting = state === undefined && this.#supervisor.running
+      if (isRestarting) this.#resumed = this.ready()
+    })
   }
 
   /** Continues from the last run: adopts or starts the manager, and reports the identity. */
@@ -226,8 +230,8 @@ export class SwarmNode {
   }
 
   /**
-   * Resolves when the manager of the last run serves again, is locked or has failed. Unlike `ready`, all callers share
-   * one time limit, so a manager without a majority delays them only just after the start of essaimd.
+   * Resolves when a restarted manager serves again, is locked or has failed. Unlike `ready`, all callers share one time
+   * limit, so a manager without a majority delays them only just after the restart of essaimd or of its own process.
    */
   resumed(): Promise<void> {
     return this.#resumed

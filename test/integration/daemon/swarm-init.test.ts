@@ -4,6 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { eventually } from '../../kit/cluster.ts'
 import { commandsOf } from '../../kit/page.ts'
 import { until } from '../manager/swarm-nodes.ts'
@@ -65,6 +66,15 @@ for (const [command, expected] of [
     assert.match(await dockerOf(daemon)(command), expected)
   })
 }
+
+test("a command waits for the manager's process after it was killed", LIMIT, async ({ signal }) => {
+  const { pid } = JSON.parse(await readFile(join(daemon.folder, 'exec/manager.pid'), 'utf8')) as { pid: number }
+  const from = daemon.stderr.length
+  process.kill(pid, 'SIGKILL')
+  while (!daemon.stderr.slice(from).includes('manager process')) await delay(5, undefined, { signal })
+  const reply = await daemon.call('GET', '/nodes')
+  assert.equal(reply.status, 200, reply.text)
+})
 
 test('a locked manager can be unlocked right after a restart', LIMIT, async () => {
   const docker = dockerOf(daemon)
