@@ -55,6 +55,8 @@ export class GitProxy implements Disposable {
   constructor(host: string) {
     this.#policy = new DownloadPolicy(host)
     this.#server.maxConnections = MAX_CONNECTIONS
+    // For example EMFILE when a connection is accepted. Without a listener, it would end essaimd.
+    this.#server.on('error', (error) => (this.failure = error))
     this.#server.on('request', (asked, answer) => this.#serve(asked, answer, () => this.#forward(asked, answer)))
     this.#server.on('connect', (asked, client) => this.#serve(asked, client, () => this.#tunnel(asked, client)))
   }
