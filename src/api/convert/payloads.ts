@@ -70,7 +70,7 @@ export function secretToJson(secret: Secret): SecretJson {
 const CONFIG_TREE = new FieldTree(CONFIG_FIELDS)
 
 export function configSpecFromJson(body: unknown, version: number): ConfigSpec {
-  return commonSpec('config', CONFIG_TREE.read(body, version) as ConfigSpecJson, version)
+  return commonSpec('config', CONFIG_TREE.read(body, version), version)
 }
 
 /** Leaves `Data` out if the config came without it, as in a list. */
