@@ -1,7 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
-import type { Scheme } from '../routes/index.ts'
-import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import type { Route, Scheme } from '../routes/index.ts'
+import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { matches, word } from './syntax.ts'
 
@@ -66,11 +66,7 @@ const ANSWER_CHALLENGE = [
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
-export function frontendSections(
-  role: ProcessRole,
-  listeners: Listeners,
-  routes: readonly PlacedRoute[],
-): readonly string[] {
+export function frontendSections(role: ProcessRole, listeners: Listeners, routes: readonly Route[]): readonly string[] {
   const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
   const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
@@ -109,7 +105,7 @@ function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly strin
 }
 
 /** Another process may run these rules again on a request that they have changed. The result must be the same. */
-function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
+function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Route[]): readonly string[] {
   const matching = matchingRules(routes, scheme)
   return [
     'log ring@requests len 2048 local0',

@@ -12,7 +12,7 @@
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
 import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type ProcessRole } from './frontends.ts'
-import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
+import { priorityIn, routeTable, ruleKey, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 
 export interface WantedRoute {
@@ -37,6 +37,8 @@ export interface Backend extends WantedRoute {
 
 export interface Layout extends Pick<Wanted, 'role' | 'listeners' | 'certificates'> {
   readonly frontends: string
+  /** The keys of the conditions that `frontends` has. */
+  readonly rules: ReadonlySet<string>
   /** The hosts whose requests go to the interim process. */
   readonly diverted: ReadonlySet<string>
   /** The backends that serve a route, by name. */
@@ -63,8 +65,9 @@ export function planStart(wanted: Wanted): Layout {
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  const frontends = frontendSections(wanted.role, wanted.listeners, backends).join('\n')
-  return layoutOf(wanted, backends, { frontends, spares, diverted: new Set() })
+  const ruled = wanted.routes.map(({ route }) => route).filter((route) => ruleKey(route) !== '')
+  const frontends = frontendSections(wanted.role, wanted.listeners, ruled).join('\n')
+  return layoutOf(wanted, backends, { frontends, rules: new Set(ruled.map(ruleKey)), spares, diverted: new Set() })
 }
 
 /** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
@@ -73,7 +76,7 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
   const { backends, spares, misfits } = place(current, wanted.routes)
   if (!misfits.every(namesItsHosts)) return undefined
   const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
-  return layoutOf(wanted, backends, { frontends: current.frontends, spares, diverted })
+  return layoutOf(wanted, backends, { frontends: current.frontends, rules: current.rules, spares, diverted })
 }
 
 /** Returns the state that the interim process needs to serve the hosts. */
@@ -88,17 +91,16 @@ export function interimPart(wanted: Wanted, hosts: ReadonlySet<string>): Wanted 
 const namesItsHosts = ({ router: { terms } }: Route): boolean =>
   terms.length > 0 && terms.every((term) => term.some(isExactHost))
 
-/** Finds a backend for each route. `misfits` are the routes for which the process lacks rules or has outdated ones. */
+/** Finds a backend for each route. `misfits` are the routes for which the process lacks conditions or a backend. */
 function place(current: Layout, routes: readonly WantedRoute[]) {
   const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
   const choose = ({ route, profile }: WantedRoute): string | undefined => {
-    const [before, conditions] = [earlier.get(route.id), conditionsKey(route)]
-    if (before?.profile.key === profile.key && conditionsKey(before.route) === conditions) {
-      earlier.delete(route.id)
-      return before.backend
-    }
-    const at = conditions === '' ? spares.findIndex((spare) => spare.profile.key === profile.key) : -1
+    if (!hasConditions(current, route)) return undefined
+    const before = earlier.get(route.id)
+    earlier.delete(route.id)
+    if (before?.profile.key === profile.key) return before.backend
+    const at = spares.findIndex((spare) => spare.profile.key === profile.key)
     return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
   }
   const backends: Backend[] = []
@@ -109,14 +111,18 @@ function place(current: Layout, routes: readonly WantedRoute[]) {
     if (backend === undefined) misfits.push(route)
     else backends.push({ route, profile, servers, backend })
   }
-  for (const { route } of earlier.values()) if (conditionsKey(route) !== '') misfits.push(route)
   return { backends, spares, misfits }
+}
+
+function hasConditions({ rules }: Layout, route: Route): boolean {
+  const key = ruleKey(route)
+  return key === '' || rules.has(key)
 }
 
 function layoutOf(
   { role, listeners, certificates, challenges }: Wanted,
   backends: readonly Backend[],
-  rest: Pick<Layout, 'frontends' | 'spares' | 'diverted'>,
+  rest: Pick<Layout, 'frontends' | 'rules' | 'spares' | 'diverted'>,
 ): Layout {
   const table = routeTable(backends, rest.diverted)
   for (const { token, keyAuthorization } of challenges) {
@@ -182,16 +188,21 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
   ]
 }
 
-/** `/admin` is added before `/` and removed after it, so that its requests never reach the route without a password. */
+/**
+ * The entry that wins is added first and removed last. So the requests for `/admin` never reach the route for `/`, which
+ * has no password.
+ */
 function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
   if (before === after) return []
   const changed = [...after.keys()].filter((key) => before.get(key) !== after.get(key))
   const removed = [...before.keys()].filter((key) => !after.has(key))
+  const weakestFirst = (keys: readonly string[], table: Layout['table']): readonly string[] =>
+    keys.toSorted((a, b) => priorityIn(table.get(a)) - priorityIn(table.get(b)) || a.length - b.length)
   return [
-    ...changed
-      .sort((a, b) => b.length - a.length)
+    ...weakestFirst(changed, after)
+      .toReversed()
       .map((key) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${after.get(key) ?? ''}`),
-    ...removed.sort((a, b) => a.length - b.length).map((key) => `del map ${TABLE_FILE} ${key}`),
+    ...weakestFirst(removed, before).map((key) => `del map ${TABLE_FILE} ${key}`),
   ].map((text) => ({ text: text.replaceAll(';', '\\;') }))
 }
 

@@ -77,6 +77,21 @@ test('a rule outside the route table comes and goes, and only a rule without a h
   assert.notEqual(node.pid, pid)
 })
 
+test('a removed rule has no effect any more, although its conditions stay in the process', async () => {
+  await using node = new TestProxy()
+  const slow = routed('slow', { 'routers.slow.rule': 'PathRegexp(`^(/[a-z]+)+/admin`)' }, { addresses: ['127.0.0.5'] })
+  const undecided = `http://app.test${'/a'.repeat(10_000)}/admin`
+  const answers = async () => [(await received('http://app.test/a/admin')).task, await statusOf(undecided)]
+  await node.serve([routed('app'), slow])
+  const { pid } = node
+  assert.deepEqual(await answers(), ['127.0.0.5', 400])
+  await node.serve([routed('app')])
+  // The request now reaches the application, which finds its path too long.
+  assert.deepEqual(await answers(), ['127.0.0.2', 431])
+  await node.serve([routed('app'), slow])
+  assert.deepEqual([await answers(), node.pid, node.interimPid], [['127.0.0.5', 400], pid, 0])
+})
+
 test('a trusted proxy keeps its headers through the interim process, and other clients do not', async () => {
   await using node = new TestProxy()
   const listeners = { httpPort: 80, httpsPort: 443, trustedProxies: ['127.0.0.8/32'] }
