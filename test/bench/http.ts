@@ -119,10 +119,10 @@ async function changes(): Promise<Row[]> {
   const rule = await medianMs(11, (round) =>
     addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
   )
-  const bothMemory = pssOf([node.pid, node.interimPid])
-  const anyHost = await medianMs(3, (round) =>
+  const anyHost = await medianMs(11, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
+  const bothMemory = pssOf([node.pid, node.interimPid])
   assert.deepEqual(node.warnings, [])
   return [
     row('1,000 routes and certificates: add one of each', route, 'ms'),

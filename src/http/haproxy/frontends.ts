@@ -1,7 +1,15 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
 import type { Route, Scheme } from '../routes/index.ts'
-import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE } from './matching.ts'
+import {
+  ambiguityRules,
+  interimBackend,
+  matchingRules,
+  RETURNED,
+  ROUTED_HOST,
+  SCHEMES,
+  TABLE_FILE,
+} from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { matches, word } from './syntax.ts'
 
@@ -14,6 +22,11 @@ export interface Listeners {
 
 export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
+/** Regular expressions. The main process passes requests for the matching hosts to the interim process. */
+export const DIVERTED_LIST = '../diverted-hosts.list'
+/** Regular expressions for the key of a request (matching.ts). Other requests skip most rules. */
+export const UNUSUAL_LIST = '../unusual-requests.list'
+export const UNUSUAL_PATH = String.raw`[%;\x5C]|/[/.]`
 export const WEBHOOK_SOCKET = 'webhooks.sock'
 
 /** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
@@ -49,14 +62,16 @@ const UNAMBIGUOUS_HEADERS = [
 const WAITS = '{ var(txn.route) -m end :waits }'
 
 /**
- * Most requests need none of the rules for tunnels, odd paths, `/.well-known/` and idle services. Those rules would
- * cost them a twentieth of the proxy's time.
+ * Most requests need none of the rules for tunnels, odd paths, `/.well-known/`, idle services and diverted hosts. Those
+ * rules would cost them a twentieth of the proxy's time.
  */
 const IS_ORDINARY = [
-  `!${matches('path', 'reg', String.raw`[%;\x5C]|/[/.]`)}`,
+  `!{ var(txn.key) -m reg -f ${UNUSUAL_LIST} }`,
   '!METH_CONNECT !{ req.hdr(upgrade) -m found }',
   `!${WAITS}`,
 ].join(' ')
+
+const IS_DIVERTED = `{ ${ROUTED_HOST} -i -m reg -f ${DIVERTED_LIST} } !{ so_name -m str ${RETURNED} }`
 
 const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
 const ANSWER_CHALLENGE = [
@@ -76,9 +91,13 @@ export function frontendSections(role: ProcessRole, listeners: Listeners, routes
       ...(role === 'main' ? bindPort(scheme, listeners) : []),
       `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
       ...frontendRules(scheme, listeners, routes),
+      ...(role === 'main' ? acceptReturned(scheme) : returnToMain(scheme)),
+      `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
       // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
       ...passingBackend(`successor-${scheme}`, socketFile('main', scheme)),
-      ...passingBackend(interimBackend(scheme), socketFile('interim', scheme)),
+      ...(role === 'main'
+        ? passingBackend(interimBackend(scheme), socketFile('interim', scheme))
+        : passingBackend(`${RETURNED}-${scheme}`, returnSocket(scheme))),
       ...tracer(role, scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
       'http-request set-log-level silent',
@@ -104,6 +123,16 @@ function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly strin
   return port === 0 ? [] : [`bind 0.0.0.0:${port}${hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]
 }
 
+const returnSocket = (scheme: Scheme): string => socketFile('main', `${RETURNED}-${scheme}`)
+
+const acceptReturned = (scheme: Scheme): readonly string[] => [
+  `bind unix@${returnSocket(scheme)} mode 666 accept-proxy name ${RETURNED}`,
+]
+
+const returnToMain = (scheme: Scheme): readonly string[] => [
+  `use_backend ${RETURNED}-${scheme} if { var(txn.route) -m beg ${RETURNED}: }`,
+]
+
 /** Another process may run these rules again on a request that they have changed. The result must be the same. */
 function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Route[]): readonly string[] {
   const matching = matchingRules(routes, scheme)
@@ -127,10 +156,11 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Ro
     // The path may have changed.
     ...matching,
     ...ambiguityRules(routes, scheme),
+    // A change diverts a route's hosts before it removes the route. Reading in the opposite order, a request cannot miss both.
+    `http-request set-var(txn.route) str(${interimBackend(scheme)}) if ${IS_DIVERTED}`,
     `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
     // The process may have been replaced while the request waited.
     'http-request unset-var(txn.route) if { stopping }',
-    `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
   ]
 }
 

@@ -8,12 +8,21 @@
  * The API cannot add rules either. If a route needs new rules, its hosts are diverted: the main process still ends TLS
  * for them, and passes their requests to an interim process. That process has only the routes of these hosts and no
  * certificates, so it starts quickly. The next main process serves all hosts itself again.
+ *
+ * A rule that names no host diverts the hosts that match its `HostRegexp`, or all hosts. The interim process then also
+ * knows the rules of all other routes. If one of those wins, it returns the request:
+ *
+ *     client ──► main ──diverted──► interim ──► task of the new route
+ *                 │ ◄───returned────┘
+ *                 └──► task of another route
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type ProcessRole } from './frontends.ts'
-import { priorityIn, routeTable, ruleKey, TABLE_FILE } from './matching.ts'
+import { hostsOf, isExactHost, type Condition, type Route, type Term } from '../routes/index.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, DIVERTED_LIST, frontendSections, UNUSUAL_LIST } from './frontends.ts'
+import type { Listeners, ProcessRole } from './frontends.ts'
+import { priorityIn, RETURNED, routeTable, ruleKey, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
+import { bounded } from './syntax.ts'
 
 export interface WantedRoute {
   readonly route: Route
@@ -26,6 +35,8 @@ export interface Wanted {
   readonly role: ProcessRole
   readonly listeners: Listeners
   readonly routes: readonly WantedRoute[]
+  /** The routes whose requests an interim process returns to the main process. */
+  readonly returned: readonly Route[]
   /** The keys are file names. A name changes with the file's content. */
   readonly certificates: ReadonlyMap<string, HttpCertificate>
   readonly challenges: readonly HttpChallenge[]
@@ -35,12 +46,20 @@ export interface Backend extends WantedRoute {
   readonly backend: string
 }
 
+/** The hosts whose requests go to the interim process. */
+export interface Diversion {
+  readonly hosts: ReadonlySet<string>
+  /** Regular expressions for more hosts. */
+  readonly patterns: ReadonlySet<string>
+}
+
+export const divertsHosts = ({ diverted }: Layout): boolean => diverted.hosts.size + diverted.patterns.size > 0
+
 export interface Layout extends Pick<Wanted, 'role' | 'listeners' | 'certificates'> {
   readonly frontends: string
   /** The keys of the conditions that `frontends` has. */
   readonly rules: ReadonlySet<string>
-  /** The hosts whose requests go to the interim process. */
-  readonly diverted: ReadonlySet<string>
+  readonly diverted: Diversion
   /** The backends that serve a route, by name. */
   readonly backends: ReadonlyMap<string, Backend>
   readonly spares: readonly Pick<Backend, 'backend' | 'profile'>[]
@@ -65,31 +84,49 @@ export function planStart(wanted: Wanted): Layout {
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  const ruled = wanted.routes.map(({ route }) => route).filter((route) => ruleKey(route) !== '')
+  const ruled = [...wanted.routes.map(({ route }) => route), ...wanted.returned].filter(
+    (route) => ruleKey(route) !== '',
+  )
   const frontends = frontendSections(wanted.role, wanted.listeners, ruled).join('\n')
-  return layoutOf(wanted, backends, { frontends, rules: new Set(ruled.map(ruleKey)), spares, diverted: new Set() })
+  const diverted = { hosts: new Set<string>(), patterns: new Set<string>() }
+  return layoutOf(wanted, backends, { frontends, rules: new Set(ruled.map(ruleKey)), spares, diverted })
 }
 
 /** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
 export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
   if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
   const { backends, spares, misfits } = place(current, wanted.routes)
-  if (!misfits.every(namesItsHosts)) return undefined
-  const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
+  // An internal route has no terms: it works for other routes, whatever their hosts.
+  if (misfits.some(({ router }) => router.terms.length === 0)) return undefined
+  if (!wanted.returned.every((route) => hasConditions(current, route))) return undefined
+  const terms = misfits.flatMap(({ router }) => router.terms)
+  const diverted = {
+    hosts: current.diverted.hosts.union(new Set(hostsOf(terms))),
+    patterns: current.diverted.patterns.union(new Set(terms.filter((term) => !namesHost(term)).map(hostPattern))),
+  }
   return layoutOf(wanted, backends, { frontends: current.frontends, rules: current.rules, spares, diverted })
 }
 
 /** Returns the state that the interim process needs to serve the hosts. */
-export function interimPart(wanted: Wanted, hosts: ReadonlySet<string>): Wanted {
+export function interimPart(wanted: Wanted, { hosts, patterns }: Diversion): Wanted {
   const isDiverted = (condition: Condition): boolean => isExactHost(condition) && hosts.has(condition.value)
-  const mayMatch = ({ route }: WantedRoute): boolean =>
-    !namesItsHosts(route) || route.router.terms.some((term) => term.some(isDiverted))
-  return { ...wanted, role: 'interim', routes: wanted.routes.filter(mayMatch), certificates: new Map() }
+  const isNeeded = ({ route: { router } }: WantedRoute): boolean =>
+    router.terms.length === 0 || router.terms.some((term) => !namesHost(term) || term.some(isDiverted))
+  const returned = patterns.size === 0 ? [] : wanted.routes.filter((each) => !isNeeded(each)).map(({ route }) => route)
+  return { ...wanted, role: 'interim', routes: wanted.routes.filter(isNeeded), returned, certificates: new Map() }
 }
 
-/** Is false for an internal route, which has no terms: it works for other routes, whatever their hosts. */
-const namesItsHosts = ({ router: { terms } }: Route): boolean =>
-  terms.length > 0 && terms.every((term) => term.some(isExactHost))
+const namesHost = (term: Term): boolean => term.some(isExactHost)
+
+const EVERYTHING = '^'
+/** The runtime API gives a special meaning to some other characters, such as spaces and `;`. */
+const SAFE_PATTERN = /^[\w.^$*+?|()[\]{},:\\-]+$/
+
+/** Returns a regular expression that matches at least the hosts that the term accepts. */
+function hostPattern(term: Term): string {
+  const pattern = term.find(({ subject, test, negated }) => subject === 'host' && test === 'regexp' && !negated)?.value
+  return pattern !== undefined && SAFE_PATTERN.test(pattern) ? bounded(pattern) : EVERYTHING
+}
 
 /** Finds a backend for each route. `misfits` are the routes for which the process lacks conditions or a backend. */
 function place(current: Layout, routes: readonly WantedRoute[]) {
@@ -120,11 +157,14 @@ function hasConditions({ rules }: Layout, route: Route): boolean {
 }
 
 function layoutOf(
-  { role, listeners, certificates, challenges }: Wanted,
+  { role, listeners, returned, certificates, challenges }: Wanted,
   backends: readonly Backend[],
   rest: Pick<Layout, 'frontends' | 'rules' | 'spares' | 'diverted'>,
 ): Layout {
-  const table = routeTable(backends, rest.diverted)
+  const table = routeTable(
+    [...backends, ...returned.map((route) => ({ route, backend: RETURNED }))],
+    rest.diverted.hosts,
+  )
   for (const { token, keyAuthorization } of challenges) {
     // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
     if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))
@@ -145,6 +185,7 @@ export function commandsFor(before: Layout, after: Layout): readonly (readonly C
   return [
     ...certificateCommands(before.certificates, after.certificates).map((command) => [command]),
     ...serversOnlyIn(after, before).map(addServer),
+    ...diversionCommands(before.diverted, after.diverted).map((command) => [command]),
     ...tableCommands(before.table, after.table).map((command) => [command]),
     ...serversOnlyIn(before, after).map(({ id }) => [{ text: `disable server ${id}` }]),
   ]
@@ -186,6 +227,15 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
     { text: `add server ${id} ${address} ${profile.serverOptions}`, success: /New server registered|Already exists/ },
     ...rest.map((text) => ({ text })),
   ]
+}
+
+/** Only unusual requests are compared with the patterns. So the first pattern makes all requests unusual. */
+function diversionCommands(before: Diversion, after: Diversion): readonly Command[] {
+  const added = [...after.patterns.difference(before.patterns)]
+  return [
+    ...added.map((pattern) => `add acl ${DIVERTED_LIST} ${pattern.replaceAll('\\', '\\\\')}`),
+    ...(before.patterns.size === 0 && added.length > 0 ? [`add acl ${UNUSUAL_LIST} ${EVERYTHING}`] : []),
+  ].map((text) => ({ text }))
 }
 
 /**

@@ -36,6 +36,9 @@ export const waitsForTasks = (route: Route): boolean => route.targets.some((targ
 /** Names the backend that passes requests to the interim process. */
 export const interimBackend = (scheme: Scheme): string => `interim-${scheme}`
 
+/** In the table of an interim process, this takes the place of the backend for a route that the main process serves. */
+export const RETURNED = 'returned'
+
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
 /** One way to read the path of a request. `key` and `result` are the variables for its lookup in the table. */

@@ -56,7 +56,7 @@ test('a new middleware works at once, and the main process takes over after a pa
   assert.deepEqual(node.warnings, [])
 })
 
-test('a rule outside the route table comes and goes, and only a rule without a host replaces the main process', async () => {
+test('a rule outside the route table comes and goes in the same main process, even if it names no host', async () => {
   await using node = new TestProxy()
   const other = (rule: string, address: string, name = 'other') =>
     routed(name, { [`routers.${name}.rule`]: rule }, { addresses: [address] })
@@ -74,7 +74,69 @@ test('a rule outside the route table comes and goes, and only a rule without a h
   assert.deepEqual([await tasks(), node.pid], ['2256', pid])
   await node.serve([...lasting, other('HostRegexp(`^app`) && Method(`GET`)', '127.0.0.5')])
   assert.equal(await tasks(), '5226')
-  assert.notEqual(node.pid, pid)
+  await node.serve([...lasting, other('Method(`POST`) && PathPrefix(`/`)', '127.0.0.5')])
+  assert.equal(await tasks(), '2526')
+  await node.serve([routed('app')])
+  assert.deepEqual([await tasks(), node.pid, node.warnings], ['2222', pid, []])
+})
+
+test('a rule without a host diverts only matching hosts, and other routes get their requests back', async () => {
+  await using node = new TestProxy()
+  const guard = { 'routers.app.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' }
+  const lasting = [routed('app', { ...guard, 'routers.app.observability.accesslogs': 'true' }), routed('other')]
+  const rule = 'HostRegexp(`^a\\w+\\.test$`)'
+  const fallback = routed(
+    'any',
+    { 'routers.any.rule': rule, 'routers.any.priority': '1' },
+    { addresses: ['127.0.0.5'] },
+  )
+  await node.serve(lasting)
+  await node.serve([...lasting, fallback])
+  assert.equal((await received('https://ABC.test/')).task, '127.0.0.5')
+  assert.equal(await statusOf('https://app.test/'), 403)
+  const { task, headers } = await received('https://app.test/', { localAddress: '127.0.0.9' })
+  assert.deepEqual(
+    [task, headers['x-forwarded-for'], headers['x-forwarded-proto']],
+    ['127.0.0.2', '127.0.0.9', 'https'],
+  )
+  const logged = async () => (await node.proxy.accessLog.tail('app', 10)).map(({ Client }) => Client).join()
+  await eventually('one entry for each request', async () => (await logged()) === '127.0.0.1,127.0.0.9')
+  for (const [host, router] of Object.entries({ abc: 'any', app: 'app', other: 'other' })) {
+    const steps = await node.proxy.trace({
+      url: new URL(`http://${host}.test/`),
+      method: 'GET',
+      headers: {},
+      client: '::1',
+    })
+    assert.match(JSON.stringify(steps.find(({ Step }) => Step === 'router')), RegExp(`${router}/${router}`))
+  }
+
+  process.kill(node.interimPid, 'SIGSTOP')
+  assert.equal(await statusOf('https://other.test/'), 200)
+})
+
+test('no request passes a protected route without a host while its middleware changes', async () => {
+  await using node = new TestProxy()
+  const admin = (round: number) =>
+    routed('admin', {
+      'routers.admin.rule': 'PathPrefix(`/admin`)',
+      'routers.admin.middlewares': 'm',
+      'middlewares.m.ipallowlist.sourcerange': `127.0.1.${round}`,
+    })
+  await node.serve([routed('app'), admin(0)])
+  let isOver = false
+  const clients = Object.entries({ '/': 200, '/admin': 403, '/x/../admin': 403 }).map(async ([path, status]) => {
+    const agent = new Agent({ keepAlive: true })
+    while (!isOver) assert.equal(await statusOf(`https://app.test${path}`, { agent }), status)
+  })
+  const change = async (): Promise<void> => {
+    for (let round = 1; round <= 12; round += 1) {
+      if (round % 3 === 0) node.skippedMs += MINUTE_MS
+      await node.serve([routed('app', {}, { addresses: [`127.0.1.${round}`] }), admin(round)])
+    }
+  }
+  const results = await Promise.allSettled([...clients, change().finally(() => (isOver = true))])
+  assert.deepEqual([results.filter(({ status }) => status === 'rejected'), node.warnings], [[], []])
 })
 
 test('a removed rule has no effect any more, although its conditions stay in the process', async () => {

@@ -430,7 +430,8 @@ test('an invalid regular expression affects only its own route', async () => {
   // This pattern is valid by itself, but not as part of another.
   const unclosed = routed('unclosed', { 'routers.unclosed.rule': 'PathRegexp(`\\Qx`)' })
   const badMiddleware = withMiddleware('redirectregex', { regex: '[', replacement: 'x' })
-  await node.serve([badMiddleware, badRule, unclosed, routed('good')])
+  const badHost = routed('wild', { 'routers.wild.rule': 'HostRegexp(`(`)' })
+  await node.serve([badMiddleware, badRule, unclosed, badHost, routed('good')])
   assert.deepEqual([await statusOf('http://app.test/'), await statusOf('http://good.test/')], [503, 200])
   assert.match((await node.proxy.report()).Warnings.join(), /app: .*refuses a middleware.*rule: .*refuses the rule/)
 })
