@@ -8,6 +8,7 @@
  * first assignment, because private keys are never stored on a node's disk.
  */
 import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { ServiceTraffic } from '../../proto/gen/usage.ts'
 import type { Clock } from '../base/clock.ts'
 import { failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
@@ -180,18 +181,20 @@ export class HttpProxy implements AssignedProxy {
     this.#applied = undefined
     try {
       await this.#maybeCheck()
-      if (!this.#isStale) return
-      this.#isStale = false
-      await this.#apply()
+      if (this.#isStale) await this.#apply()
     } catch (error) {
       this.#isStale = true
       throw error
     } finally {
       applied?.resolve()
     }
+    // Those who wait for the change come first.
+    await nextTurn()
+    this.#haproxy.prepare()
   }
 
   async #apply(): Promise<void> {
+    this.#isStale = false
     if (this.#assignment === undefined) {
       this.#webhooks.close()
       this.#haproxy.remove()

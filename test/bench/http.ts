@@ -94,6 +94,10 @@ async function medianMs(count: number, change: (round: number) => Promise<unknow
   return median(times)
 }
 
+/** The benchmark has a PID namespace of its own, so these are all its processes. */
+const haproxyPids = (): number[] =>
+  execFileSync('pidof', ['haproxy'], { encoding: 'utf8' }).trim().split(' ').map(Number)
+
 async function changes(): Promise<Row[]> {
   await using node = new TestProxy()
   const all = services(1_000)
@@ -113,16 +117,24 @@ async function changes(): Promise<Row[]> {
   })
   const memory = pssOf([node.pid])
   const addWith = (name: string, labels: Record<string, string>) => add(routed(name, labels))
+  /** Lets a new main process take over, so that each kind of change starts from the same state. */
+  const settle = (): Promise<void> => {
+    node.skippedMs += 60_000
+    return node.serve(all, { certificates })
+  }
   const middleware = await medianMs(11, (round) =>
     addWith(`m${round}`, { [`routers.m${round}.middlewares`]: 'm', 'middlewares.m.addprefix.prefix': `/${round}` }),
   )
+  await settle()
   const rule = await medianMs(11, (round) =>
     addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
   )
+  await settle()
   const anyHost = await medianMs(11, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
-  const bothMemory = pssOf([node.pid, node.interimPid])
+  const bothMemory = pssOf(haproxyPids())
+  const renewal = await medianMs(1, settle)
   assert.deepEqual(node.warnings, [])
   return [
     row('1,000 routes and certificates: add one of each', route, 'ms'),
@@ -130,8 +142,9 @@ async function changes(): Promise<Row[]> {
     row('the same: add a route with a new middleware', middleware, 'ms'),
     row('the same: add a route with a complex rule', rule, 'ms'),
     row('the same: add a rule without a host', anyHost, 'ms'),
+    row('the same: start the main process after a pause', renewal, 'ms'),
     row('the same: memory of HAProxy', memory, 'MB'),
-    row('the same: with the interim process', bothMemory, 'MB'),
+    row('the same: with the interim and standby processes', bothMemory, 'MB'),
   ]
 }
 

@@ -90,7 +90,7 @@ export function frontendSections(role: ProcessRole, listeners: Listeners, routes
       `frontend ${scheme}`,
       ...(role === 'main' ? bindPort(scheme, listeners) : []),
       `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
-      ...frontendRules(scheme, listeners, routes),
+      ...frontendRules(role, scheme, listeners, routes),
       ...(role === 'main' ? acceptReturned(scheme) : returnToMain(scheme)),
       `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
       // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
@@ -134,7 +134,12 @@ const returnToMain = (scheme: Scheme): readonly string[] => [
 ]
 
 /** Another process may run these rules again on a request that they have changed. The result must be the same. */
-function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Route[]): readonly string[] {
+function frontendRules(
+  role: ProcessRole,
+  scheme: Scheme,
+  listeners: Listeners,
+  routes: readonly Route[],
+): readonly string[] {
   const matching = matchingRules(routes, scheme)
   return [
     'log ring@requests len 2048 local0',
@@ -145,15 +150,15 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Ro
     'http-request allow if { stopping }',
     ...UNAMBIGUOUS_HEADERS,
     ...forwardingHeaders(scheme, listeners),
-    ...matching,
-    `http-request allow if ${IS_ORDINARY}`,
+    // An interim process starts sooner without this shortcut.
+    ...(role === 'main' ? [...matching, `http-request allow if ${IS_ORDINARY}`] : []),
     ...NO_TUNNELS,
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
     ...NORMALISATION,
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request set-var(txn.route) str(webhooks) if webhook',
     'http-request allow if webhook',
-    // The path may have changed.
+    // The path may have changed since the shortcut.
     ...matching,
     ...ambiguityRules(routes, scheme),
     // A change diverts a route's hosts before it removes the route. Reading in the opposite order, a request cannot miss both.

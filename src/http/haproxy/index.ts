@@ -3,7 +3,7 @@
  *
  * `apply` changes the running process if it can (layout.ts). Otherwise it starts an interim process beside it, or replaces
  * it (launcher.ts). No request is lost. One bad route, one bad certificate or one busy port does not affect the others.
- * Calls of `apply`, `tidy` and `remove` must not overlap.
+ * Calls of `apply`, `prepare`, `tidy` and `remove` must not overlap.
  */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
@@ -76,6 +76,8 @@ export class Haproxy {
   #divertedMs = 0
   #changedMs = 0
   #mustRetireInterim = false
+  /** Whether the last state was large enough for interim processes. */
+  #isLarge = false
   /** Earlier processes that still have connections. */
   readonly #replaced = new Set<HaproxyProcess>()
   /** Lines of the configuration that HAProxy has refused. Only HAProxy can tell whether a regular expression is valid. */
@@ -85,7 +87,7 @@ export class Haproxy {
 
   constructor(components: HaproxyComponents, folder: string) {
     this.#components = components
-    this.#launcher = new Launcher(folder, components.memory)
+    this.#launcher = new Launcher(folder, components.memory, components.clock)
   }
 
   /** The socket to which HAProxy passes webhooks. Its folder exists after `apply`. */
@@ -100,6 +102,7 @@ export class Haproxy {
   /** @throws failed-precondition `haproxy-missing`; unavailable `proxy-start` */
   async apply(state: ProxyState): Promise<void> {
     const { clock, logger } = this.#components
+    this.#isLarge = state.routes.length + state.certificates.length >= LARGE_SIZE
     const isChanged = await this.#change(state).catch((error: unknown) => {
       logger.warn({ error: messageOf(error) }, 'HAProxy cannot be changed, so it is replaced')
       return false
@@ -113,6 +116,12 @@ export class Haproxy {
     // The old main process may just have connected to the interim process, so that one accepts until the next `tidy`.
     this.#mustRetireInterim = true
     await this.#main.connections()
+  }
+
+  /** Does work for the next change ahead of time. */
+  prepare(): void {
+    if (this.#isLarge && this.isRunning) this.#launcher.keepStandby()
+    else this.#launcher.dropStandby()
   }
 
   /** Frees unused resources. Returns true if `apply` is due: a process is lost or outdated, or a busy port is free now. */
@@ -134,6 +143,7 @@ export class Haproxy {
 
   /** Lets the processes run on without essaimd. */
   disconnect(): void {
+    this.#launcher.dropStandby()
     for (const process of this.#processes()) process.disconnect()
     this.#replaced.clear()
     this.#main = undefined
@@ -202,7 +212,7 @@ export class Haproxy {
     if (next === undefined) return false
     if (divertsHosts(next)) {
       const refused = this.#refused.size
-      if (wanted.routes.length + wanted.certificates.size < LARGE_SIZE) return false
+      if (!this.#isLarge) return false
       // The main process loads new certificates while the interim process starts.
       const results = await Promise.allSettled([
         main.change({ ...main.layout, certificates: next.certificates }),
@@ -219,7 +229,7 @@ export class Haproxy {
     const interim = this.#interim
     const part = interimPart(wanted, diverted)
     const next = interim?.isConnected === true ? planChange(interim.layout, part) : undefined
-    if (interim !== undefined && next !== undefined && !divertsHosts(next) && (await change(interim, next))) return
+    if (interim !== undefined && next !== undefined && (await change(interim, next))) return
     if (interim === undefined) this.#divertedMs = this.#components.clock.monotonicMs()
     this.#interim = await this.#start(interim, () => ({
       ...part,

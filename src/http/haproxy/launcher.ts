@@ -5,15 +5,16 @@
  * at any moment. A new process takes over the listening sockets of the old one, so that no connection is
  * refused or lost. Source: HAProxy 2.6 management guide, section 4.
  */
-import { execFile } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
+import type { Clock } from '../../base/clock.ts'
+import { systemErrorCode } from '../../base/errors.ts'
 import { newLocalId, shortId } from '../../base/ids.ts'
 import { identify, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
 import { configurationFile, renderFiles, SELF_SIGNED_FILE } from './files.ts'
 import type { ProcessRole } from './frontends.ts'
 import type { Layout } from './layout.ts'
+import { ERROR_LINE, StandbyProcess } from './standby.ts'
 
 /** Mounts and unmounts a folder whose files never reach a disk or swap space. */
 export interface MemoryFolders {
@@ -33,19 +34,28 @@ interface Found {
   readonly identity: ProcessIdentity
 }
 
+interface Successor {
+  readonly name: string
+  /** The process whose sockets it takes over. */
+  readonly previous: Found | undefined
+  readonly process: StandbyProcess
+}
+
 const PID_ENDINGS: Readonly<Record<ProcessRole, string>> = { main: '.pid', interim: '.interim-pid' }
 /** Replaced processes keep their open connections. Beyond this number in one role, the oldest one is ended. */
 const REPLACED_LIMIT = 16
-/** A start with a thousand certificates takes some seconds. */
-const START_TIMEOUT_MS = 60_000
 
 export class Launcher {
   readonly #folder: string
   readonly #memory: MemoryFolders
+  readonly #clock: Clock
   /** Names of the processes that were told to stop accepting. */
   readonly #replaced = new Set<string>()
+  /** The next interim process. */
+  #standby: Successor | undefined
 
-  constructor(folder: string, memory: MemoryFolders) {
+  constructor(folder: string, memory: MemoryFolders, clock: Clock) {
+    this.#clock = clock
     this.#folder = folder
     this.#memory = memory
   }
@@ -63,13 +73,15 @@ export class Launcher {
     await this.#prepareFolder()
     const { role } = layout
     const earlier = this.#running(role)
-    const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
-    const name = `${(earlier.at(-1)?.generation ?? 0) + 1}-${shortId(newLocalId())}`
+    const { name, previous, process } = this.#takeSuccessor(role, earlier)
     const files = renderFiles(layout, `${name}.sock`)
-    for (const [file, content] of files) writeFileSync(this.path(file), content, { mode: 0o600 })
-    const pidFile = `../${name}${PID_ENDINGS[role]}`
-    const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
-    const errors = await this.#run(['-D', '-f', configurationFile(role), '-p', pidFile, ...takeOver])
+    try {
+      for (const [file, content] of files) writeFileSync(this.path(file), content, { mode: 0o600 })
+    } catch (error) {
+      process.kill()
+      throw error
+    }
+    const errors = await process.run(configurationFile(role), this.#clock)
     for (const file of layout.certificates.keys()) rmSync(this.path(file))
     if (errors === undefined) {
       this.#replace(earlier)
@@ -81,6 +93,16 @@ export class Launcher {
     return failureOf(errors, files.get(configurationFile(role)) ?? '')
   }
 
+  /** Makes sure that a standby process waits, so that the next interim process starts sooner. */
+  keepStandby(): void {
+    if (existsSync(this.#folder)) this.#standby = this.#takeSuccessor('interim', this.#running('interim'))
+  }
+
+  dropStandby(): void {
+    this.#standby?.process.kill()
+    this.#standby = undefined
+  }
+
   /** Tells the interim process to stop accepting. It ends after its last connection. */
   retireInterim(): void {
     if (existsSync(this.#folder)) this.#replace(this.#running('interim'))
@@ -88,6 +110,7 @@ export class Launcher {
 
   /** Ends all processes with their connections, and removes their files. */
   removeAll(): void {
+    this.dropStandby()
     if (!existsSync(this.#folder)) return
     for (const { identity } of [...this.#running('main'), ...this.#running('interim')])
       signalProcess(identity, 'SIGKILL')
@@ -108,17 +131,20 @@ export class Launcher {
     writeFileSync(this.path(SELF_SIGNED_FILE), await selfSignedPem(), { mode: 0o600 })
   }
 
-  /** Resolves when HAProxy runs in the background. Returns its error output if it has failed. */
-  #run(args: readonly string[]): Promise<string | undefined> {
-    const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin` }
-    const options = { cwd: this.path('.'), env, timeout: START_TIMEOUT_MS, killSignal: 'SIGKILL' } as const
-    return new Promise((resolve, reject) => {
-      execFile('haproxy', args, options, (error, _stdout, stderr) => {
-        if (systemErrorCode(error) === 'ENOENT')
-          reject(failedPrecondition('haproxy-missing', 'HAProxy is not installed: run "apt-get install haproxy"'))
-        else resolve(error === null ? undefined : stderr)
-      })
-    })
+  /** Returns a process that can follow the `earlier` ones. It is the standby process, if that one is still right. */
+  #takeSuccessor(role: ProcessRole, earlier: readonly Found[]): Successor {
+    const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
+    const generation = (earlier.at(-1)?.generation ?? 0) + 1
+    if (role === 'interim' && this.#standby !== undefined) {
+      const standby = this.#standby
+      this.#standby = undefined
+      if (standby.previous?.name === previous?.name && parseInt(standby.name) >= generation) return standby
+      standby.process.kill()
+    }
+    const name = `${generation}-${shortId(newLocalId())}`
+    const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
+    const args = ['-D', '-p', `../${name}${PID_ENDINGS[role]}`, ...takeOver]
+    return { name, previous, process: new StandbyProcess(args, this.path('.')) }
   }
 
   #replace(earlier: readonly Found[]): void {
@@ -165,7 +191,7 @@ function failureOf(errors: string, configuration: string): Launch {
   const lines = configuration.split('\n')
   return {
     error: alerts[0]?.replace(/^.*? : /, '') ?? 'it has ended without a message',
-    refusedLines: numbers(/\.cfg:(\d+)\]/).map((number) => lines[number - 1] ?? ''),
+    refusedLines: numbers(ERROR_LINE).map((number) => lines[number - 1] ?? ''),
     refusedPorts: numbers(/cannot bind socket.*:(\d+)\]\.?$/),
   }
 }

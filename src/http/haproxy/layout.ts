@@ -96,6 +96,7 @@ export function planStart(wanted: Wanted): Layout {
 export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
   if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
   const { backends, spares, misfits } = place(current, wanted.routes)
+  if (current.role === 'interim' && misfits.length > 0) return undefined
   // An internal route has no terms: it works for other routes, whatever their hosts.
   if (misfits.some(({ router }) => router.terms.length === 0)) return undefined
   if (!wanted.returned.every((route) => hasConditions(current, route))) return undefined
@@ -110,10 +111,12 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
 /** Returns the state that the interim process needs to serve the hosts. */
 export function interimPart(wanted: Wanted, { hosts, patterns }: Diversion): Wanted {
   const isDiverted = (condition: Condition): boolean => isExactHost(condition) && hosts.has(condition.value)
-  const isNeeded = ({ route: { router } }: WantedRoute): boolean =>
-    router.terms.length === 0 || router.terms.some((term) => !namesHost(term) || term.some(isDiverted))
-  const returned = patterns.size === 0 ? [] : wanted.routes.filter((each) => !isNeeded(each)).map(({ route }) => route)
-  return { ...wanted, role: 'interim', routes: wanted.routes.filter(isNeeded), returned, certificates: new Map() }
+  const mayBeDiverted = (term: Term): boolean => !namesHost(term) || term.some(isDiverted)
+  const { routes = [], others = [] } = Object.groupBy(wanted.routes, ({ route: { router } }) =>
+    router.terms.length === 0 || router.terms.some(mayBeDiverted) ? 'routes' : 'others',
+  )
+  const returned = patterns.size === 0 ? [] : others.map(({ route }) => route)
+  return { ...wanted, role: 'interim', routes, returned, certificates: new Map() }
 }
 
 const namesHost = (term: Term): boolean => term.some(isExactHost)
@@ -181,13 +184,13 @@ function layoutOf(
  * Returns the commands for a change, in groups that are sent together. New servers and certificates are added before the
  * table leads requests to them. Old servers are disabled last.
  */
-export function commandsFor(before: Layout, after: Layout): readonly (readonly Command[])[] {
+export function commandsFor(before: Layout, after: Layout, servers: ServerChanges): readonly (readonly Command[])[] {
   return [
     ...certificateCommands(before.certificates, after.certificates).map((command) => [command]),
-    ...serversOnlyIn(after, before).map(addServer),
+    ...servers.added.map(addServer),
     ...diversionCommands(before.diverted, after.diverted).map((command) => [command]),
     ...tableCommands(before.table, after.table).map((command) => [command]),
-    ...serversOnlyIn(before, after).map(({ id }) => [{ text: `disable server ${id}` }]),
+    ...servers.removed.map(({ id }) => [{ text: `disable server ${id}` }]),
   ]
 }
 
@@ -197,7 +200,17 @@ interface Server extends Pick<Backend, 'backend' | 'profile'> {
   readonly address: string
 }
 
-export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
+export interface ServerChanges {
+  readonly added: readonly Server[]
+  readonly removed: readonly Server[]
+}
+
+export const serverChanges = (before: Layout, after: Layout): ServerChanges => ({
+  added: serversOnlyIn(after, before),
+  removed: serversOnlyIn(before, after),
+})
+
+function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
   if (layout.backends === other.backends) return []
   return [...layout.backends.values()].flatMap(({ backend, profile, servers }) => {
     const others = other.backends.get(backend)?.servers ?? []
