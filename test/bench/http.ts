@@ -1,5 +1,5 @@
 /**
- * The HTTP ingress: `npm run bench -- http [throughput] [changes] [cluster] [--rounds N]`. Needs wrk.
+ * The HTTP ingress: `npm run bench -- http [throughput] [changes] [cluster] [--rounds N] [--only PROXY]`. Needs wrk.
  *
  * - `throughput`: requests per second and p99 over TLS, in turns with HAProxy by hand, and with nginx, Caddy and Traefik if
  *   they are on the PATH. Client, proxy and task share the machine's processors.
@@ -19,20 +19,33 @@ import { isInstalled, ORIGIN, OTHER_PROXIES, startProxy } from './kit/proxies.ts
 import { median, print, ratioOf, row, type Row } from './kit/rows.ts'
 
 const { values, positionals } = parseArgs({
-  options: { rounds: { type: 'string', default: '5' }, json: { type: 'boolean' }, isolated: { type: 'boolean' } },
+  options: {
+    rounds: { type: 'string', default: '41' },
+    only: { type: 'string', default: '' },
+    json: { type: 'boolean' },
+    isolated: { type: 'boolean' },
+  },
   allowPositionals: true,
 })
 
+/** The speed of a virtual machine drifts within seconds. Many short rounds let both sides see the same drift. */
+const RATE_SECONDS = 2
 /** The TLS handshakes at the start of a round take about 60 ms. In a shorter round, they would decide the p99. */
-const ROUND_SECONDS = 8
+const LATENCY_SECONDS = 8
+const LATENCY_ROUNDS = 3
 
 const services = (count: number): TestService[] => Array.from({ length: count }, (_, at) => routed(`app${at}`))
 
-async function wrk(port: number): Promise<{ readonly rate: number; readonly p99Ms: number }> {
+interface Round {
+  readonly rate: number
+  readonly p99Ms: number
+}
+
+async function wrk(port: number, seconds: number): Promise<Round> {
   const { stdout } = await runCommand('wrk', [
     '-t1',
     '-c32',
-    `-d${ROUND_SECONDS}s`,
+    `-d${seconds}s`,
     '--latency',
     '-H',
     'Host: app0.test',
@@ -46,13 +59,23 @@ async function wrk(port: number): Promise<{ readonly rate: number; readonly p99M
   }
 }
 
+/** Returns the rounds of each port. The order of the ports alternates. */
+async function inTurns(ports: readonly number[], rounds: number, seconds: number): Promise<(port: number) => Round[]> {
+  const results = new Map(ports.map((port) => [port, [] as Round[]]))
+  for (let round = 0; round < rounds; round += 1)
+    for (const port of round % 2 === 0 ? ports : ports.toReversed()) results.get(port)!.push(await wrk(port, seconds))
+  return (port) => results.get(port)!
+}
+
 async function throughput(): Promise<Row[]> {
   await using node = new TestProxy()
   using processes = new DisposableStack()
   const certificate = certificateFor('app0.test')
   writeFileSync(join(node.folder, 'site.pem'), certificate.keyPem + certificate.chainPem)
   const routes = services(20)
-  const others = Object.entries(OTHER_PROXIES).filter(([, proxy]) => isInstalled(proxy))
+  const others = Object.entries(OTHER_PROXIES).filter(
+    ([name, proxy]) => name.includes(values.only) && isInstalled(proxy),
+  )
   for (const proxy of [ORIGIN, ...others.map(([, other]) => other)])
     processes.use(
       startProxy(
@@ -65,22 +88,14 @@ async function throughput(): Promise<Row[]> {
   const ports = [443, ...others.map(([, { port }]) => port)]
   for (const port of ports)
     await eventually(`port ${port}`, async () => (await visit('https://app0.test/', { port })).status === 200, 20_000)
-  const results = new Map(ports.map((port) => [port, { rates: [] as number[], p99s: [] as number[] }]))
-  for (let round = 0; round < Number(values.rounds); round += 1) {
-    for (const port of round % 2 === 0 ? ports : ports.toReversed()) {
-      const { rate, p99Ms } = await wrk(port)
-      results.get(port)!.rates.push(rate)
-      results.get(port)!.p99s.push(p99Ms)
-    }
-  }
-  const ours = results.get(443)!
-  return others.flatMap(([name, { port }]) => {
-    const { rates, p99s } = results.get(port)!
-    return [
-      row(`requests, beside ${name}`, median(ours.rates), '1/s', median(rates), ratioOf(ours.rates, rates)),
-      row(`p99, beside ${name}`, median(ours.p99s), 'ms', median(p99s), ratioOf(p99s, ours.p99s)),
-    ]
-  })
+  const short = await inTurns(ports, Number(values.rounds), RATE_SECONDS)
+  const long = await inTurns(ports, LATENCY_ROUNDS, LATENCY_SECONDS)
+  const rates = (port: number): number[] => short(port).map(({ rate }) => rate)
+  const p99s = (port: number): number[] => long(port).map(({ p99Ms }) => p99Ms)
+  return others.flatMap(([name, { port }]) => [
+    row(`requests, beside ${name}`, median(rates(443)), '1/s', median(rates(port)), ratioOf(rates(443), rates(port))),
+    row(`p99, beside ${name}`, median(p99s(443)), 'ms', median(p99s(port)), ratioOf(p99s(port), p99s(443))),
+  ])
 }
 
 async function medianMs(count: number, change: (round: number) => Promise<unknown>): Promise<number> {
