@@ -1,6 +1,6 @@
 /** A node's HTTP proxy with the real HAProxy, without a cluster. Its tasks are servers on loopback addresses. */
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { request as plainRequest, type IncomingHttpHeaders } from 'node:http'
 import { request as tlsRequest, type RequestOptions } from 'node:https'
 import { tmpdir } from 'node:os'
@@ -13,6 +13,7 @@ import { mountMemory } from '../../src/engine/files/volumes.ts'
 import type { HttpAssignment } from '../../src/http/contract.ts'
 import { HttpProxy } from '../../src/http/index.ts'
 import { detachMount } from '../../src/runtime/container/index.ts'
+import { eventually } from './cluster.ts'
 
 export const TASK_PORT = 8_000
 
@@ -96,7 +97,10 @@ export class TestProxy implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    const pid = existsSync(join(this.folder, 'http')) ? this.pid : 0
     await this.proxy.stop({ withMachine: true })
+    // A killed process keeps its ports until its last thread has ended, and the next test needs them.
+    await eventually('HAProxy to end', async () => !existsSync(`/proc/${pid}`))
     rmSync(this.folder, { recursive: true })
   }
 }

@@ -1,6 +1,8 @@
 /** On a node with many routes, new middlewares and rules start an interim process and leave the main process alone. */
 import assert from 'node:assert/strict'
+import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
+import { readFileSync, readlinkSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
 import { Agent } from 'node:https'
 import { test } from 'node:test'
@@ -208,6 +210,45 @@ test('a request for an idle service keeps waiting while its route moves between 
     assert.equal(await answer, 3)
   }
   assert.deepEqual(node.warnings, [])
+})
+
+/** Waits until an HAProxy process of the node waits for its configuration, and returns its pid. */
+function standbyOf(node: TestProxy): Promise<number> {
+  return eventually('a standby process', async () => {
+    const pids = spawnSync('pidof', ['haproxy'], { encoding: 'utf8' }).stdout.match(/\d+/g) ?? []
+    const isStandby = (pid: string): boolean =>
+      readlinkSync(`/proc/${pid}/cwd`).startsWith(node.folder) && readlinkSync(`/proc/${pid}/fd/0`).startsWith('pipe:')
+    return pids.filter(isStandby).map(Number)[0]
+  })
+}
+
+test('a standby process becomes the next interim process, is replaced if it is killed, and ends with essaimd', async () => {
+  await using node = new TestProxy()
+  await node.serve([routed('app')])
+  const first = await standbyOf(node)
+  const commandLine = readFileSync(`/proc/${first}/cmdline`, 'utf8')
+  await node.serve([marked(1)])
+  assert.equal(readFileSync(`/proc/${node.interimPid}/cmdline`, 'utf8'), commandLine)
+
+  process.kill(await standbyOf(node), 'SIGKILL')
+  await node.serve([marked(2)])
+  assert.deepEqual([await markOf('https://app.test/'), node.warnings], [2, []])
+
+  const last = await standbyOf(node)
+  await node.restart()
+  await eventually('its end', async () => identify(last) === undefined)
+  assert.equal(await markOf('https://app.test/'), 2)
+})
+
+test('a standby process whose essaimd is killed ends without reading a configuration', async () => {
+  await using node = new TestProxy()
+  const { folder } = node
+  const module = import.meta.resolve('../../../src/http/haproxy/standby.ts')
+  const script = `new (await import('${module}')).StandbyProcess(['-D'], '${folder}')`
+  using owner = spawn(process.execPath, ['--input-type=module', '-e', script], { stdio: 'ignore' })
+  const standby = await standbyOf(node)
+  owner.kill('SIGKILL')
+  await eventually('its end', async () => identify(standby) === undefined)
 })
 
 test('a killed interim process is replaced, and it ends with the ingress', async () => {
