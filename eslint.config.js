@@ -6,12 +6,13 @@ import tseslint from 'typescript-eslint'
 const ALLOWED = {
   base: [],
   'engine-api': [],
-  manager: ['overlay/ipam', 'http/routes'],
+  'service-spec': ['engine-api'],
+  manager: ['overlay/ipam', 'http/routes', 'service-spec'],
   overlay: [],
   http: ['engine-api', 'engine/contract.ts'],
   runtime: ['engine-api'],
   engine: ['runtime', 'overlay', 'engine-api'],
-  worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime'],
+  worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
   build: ['engine', 'engine-api', 'runtime'],
   plugins: ['engine', 'engine-api', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
@@ -24,6 +25,7 @@ const ALLOWED = {
     'overlay/ipam',
     'overlay/plan',
     'runtime',
+    'service-spec',
   ],
   cli: ['engine-api', 'preflight'],
   preflight: [],
@@ -59,6 +61,7 @@ const PURE = [
   'src/http/routes/**/*.ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
+  'src/service-spec/*.ts',
   'src/worker/tasks/transitions.ts',
   'src/overlay/{ipam,kernel,plan,rules}/**/*.ts',
   'src/runtime/{spec,dockerfile}/**/*.ts',
@@ -157,7 +160,7 @@ function restrictManager(folder) {
         'error',
         {
           patterns: [
-            { group: outside, message: 'The manager shares only proto/ types with the rest of the node.' },
+            { group: outside, message: 'The manager shares only proto/ and pure folders with the rest of the node.' },
             {
               group,
               message: `src/manager/${folder} may import within the manager: ${allowed.join(', ') || 'nothing else'}. Loops communicate through the store.`,

@@ -3,7 +3,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { BuildRequest } from '../../build/contract.ts'
 import type { HostConfig } from '../../engine-api/containers.ts'
 import type { AuthConfig } from '../../engine-api/images.ts'
-import type { Field } from './field.ts'
+import type { Field } from '../../engine-api/field.ts'
 import type { Query } from '../route.ts'
 
 /**

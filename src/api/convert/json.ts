@@ -1,5 +1,6 @@
 /** Conversions that all objects share. */
 import type { Annotations, Driver, Meta } from '../../../proto/gen/objects.ts'
+import { isEmpty } from '../../engine-api/field.ts'
 import type { Driver as DriverJson, ObjectMeta } from '../../engine-api/swarm.ts'
 
 /** Removes the values that Go's `omitempty` omits: undefined, '', 0, false, and empty lists and maps. */
@@ -21,12 +22,6 @@ function picked(value: object, keep: (item: unknown) => boolean): Record<string,
   const kept: Record<string, unknown> = {}
   for (const key of Object.keys(source)) if (keep(source[key])) kept[key] = source[key]
   return kept
-}
-
-export function isEmpty(value: unknown): boolean {
-  if (value === undefined || value === '' || value === 0 || value === false) return true
-  if (Array.isArray(value)) return value.length === 0
-  return typeof value === 'object' && value !== null && Object.keys(value).length === 0
 }
 
 /** Formats a time as RFC 3339. Returns Go's zero time for 0. */

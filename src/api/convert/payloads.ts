@@ -7,7 +7,7 @@ import type {
   Secret as SecretJson,
   SecretSpec as SecretSpecJson,
 } from '../../engine-api/swarm.ts'
-import type { Field } from './field.ts'
+import type { Field } from '../../engine-api/field.ts'
 import { annotationsToJson, driverFromJson, driverToJson, metaToJson, omitUndefined } from './json.ts'
 import { FieldTree } from './read.ts'
 

@@ -8,10 +8,10 @@ import {
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
 import type { Service as ServiceJson, ServiceAutomation, ServiceSpec as SpecJson } from '../../engine-api/swarm.ts'
-import { fieldError } from './codec.ts'
+import { fieldError } from '../../service-spec/codec.ts'
 import { metaToJson, omitEmpty, omitUndefined, timeToJson } from './json.ts'
 import { FieldTree } from './read.ts'
-import { endpointSpecToJson, portToJson, SERVICE, SERVICE_FIELDS } from './service-spec.ts'
+import { endpointSpecToJson, portToJson, SERVICE, SERVICE_FIELDS } from '../../service-spec/service.ts'
 
 const TREE = new FieldTree(SERVICE_FIELDS)
 const UPDATE_STATES = [

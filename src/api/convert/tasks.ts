@@ -6,9 +6,9 @@ import type {
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
 } from '../../engine-api/swarm.ts'
-import { portToJson } from './service-spec.ts'
+import { portToJson } from '../../service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
-import { genericsToJson } from './task-spec.ts'
+import { genericsToJson } from '../../service-spec/task.ts'
 
 const STATE_NAMES = new Map(Object.entries(TaskState).map(([name, state]) => [state, name.toLowerCase()]))
 

@@ -1,5 +1,5 @@
 /** The query parameters of `POST /build`. Its body is the build context. */
-import { fieldsUnder, type Field } from '../convert/field.ts'
+import { fieldsUnder, type Field } from '../../engine-api/field.ts'
 
 const PURE = { test: 'test/unit/api/build-request.test.ts: every parameter' }
 

@@ -6,8 +6,8 @@
  * checks them.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import { fieldsUnder, type Field } from '../convert/field.ts'
-import { SERVICE_FIELDS } from '../convert/service-spec.ts'
+import { fieldsUnder, type Field } from '../../engine-api/field.ts'
+import { SERVICE_FIELDS } from '../../service-spec/service.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'
 import type { RouteContext } from '../route.ts'

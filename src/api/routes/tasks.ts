@@ -1,7 +1,7 @@
 /** The routes `/tasks`: list, inspect, logs. */
 import type { Network, Task } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../control-client.ts'
-import { taskSpecToJson } from '../convert/task-spec.ts'
+import { taskSpecToJson } from '../../service-spec/task.ts'
 import { taskToJson } from '../convert/tasks.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'

@@ -2,6 +2,9 @@
  * The options of `service create` and `service update`. Each row names a field of the Engine API's ServiceSpec and the
  * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in order.
  *
+ * The flags are not columns of the table in `src/service-spec`. The client only knows the Engine API, and that table
+ * loads the protobuf code. Flags and fields also do not match one to one: see `--replicas` and `--health-cmd`.
+ *
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
  */
 import type { OptionSpec } from '../command.ts'
@@ -20,6 +23,7 @@ import {
   keyOfPair,
   list,
   only,
+  own,
   pairs,
   single,
   TEXTS,
@@ -116,7 +120,7 @@ const SERVICE = [
     ({ command, flags }, before) =>
       command === 'update' ? changedMode(before as ServiceSpecObject['Mode'], flags) : undefined,
   ),
-  single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)'),
+  own(false, single('Rebalance', '--rebalance [bool]', 'Move tasks to nodes that join or return (Essaim only)')),
   single('EndpointSpec.Mode', '--endpoint-mode <mode>', 'Endpoint mode (vip or dnsrr)', { choices: ['vip', 'dnsrr'] }),
   list('EndpointSpec.Ports', '-p, --publish', 'a published port (8080:80)', PORTS),
 ]
@@ -222,15 +226,18 @@ const CONTAINER = [
     ],
     ({ flags }, before) => changedHealth(before as Json | undefined, flags),
   ),
-  single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)'),
-  single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)'),
-  single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)'),
-  single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)'),
-  list('Devices', '--device', 'a device of the host (Essaim only)', {
-    parse: parseDevice,
-    key: (device) => device.PathInContainer,
-  }),
-  list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption }),
+  own(false, single('Privileged', '--privileged [bool]', 'Give extended privileges to the containers (Essaim only)')),
+  own(0, single('ShmSize', '--shm-size <bytes>', 'Size of /dev/shm (Essaim only)')),
+  own('', single('PidMode', '--pid <mode>', 'PID namespace to use (Essaim only)')),
+  own('', single('IpcMode', '--ipc <mode>', 'IPC mode to use (Essaim only)')),
+  own(
+    [],
+    list('Devices', '--device', 'a device of the host (Essaim only)', {
+      parse: parseDevice,
+      key: (device) => device.PathInContainer,
+    }),
+  ),
+  own([], list('SecurityOpt', '--security-opt', 'a security option (Essaim only)', { parse: securityOption })),
 ]
 
 const RESOURCES = [
@@ -243,11 +250,14 @@ const RESOURCES = [
     parse: parseGenericResource,
     key: (resource) => ((resource['DiscreteResourceSpec'] ?? resource['NamedResourceSpec']) as Json)['Kind'],
   }),
-  single(
-    'Reservations.Devices',
-    '--gpus <gpu-request>',
-    'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
-    { parse: (text) => (text === '0' ? [] : [parseGpus(text)]) },
+  own(
+    [],
+    single(
+      'Reservations.Devices',
+      '--gpus <gpu-request>',
+      'GPUs to reserve for each task ("all" shares all GPUs of the node, 0 for none) (Essaim only)',
+      { parse: (text) => (text === '0' ? [] : [parseGpus(text)]) },
+    ),
   ),
   single('SwapBytes', '--memory-swap <bytes>', 'Swap Bytes (-1 for unlimited)', {
     parse: (text, flag, flags) => (text === '-1' ? -1 : flags.bytes(flag)),
@@ -275,11 +285,14 @@ const PLACEMENT = [
     parseKey: (text) => JSON.stringify(preferenceOf(text)),
   }),
   single('MaxReplicas', '--replicas-max-per-node <uint>', 'Maximum number of tasks per node (default 0 = unlimited)'),
-  single(
-    'Strategy',
-    '--placement-strategy <strategy>',
-    'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
-    { choices: ['binpack', 'spread', 'pack'] },
+  own(
+    '',
+    single(
+      'Strategy',
+      '--placement-strategy <strategy>',
+      'How nodes are chosen ("binpack", "spread", "pack"; default the cluster\'s) (Essaim only)',
+      { choices: ['binpack', 'spread', 'pack'] },
+    ),
   ),
 ]
 

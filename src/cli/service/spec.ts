@@ -51,11 +51,27 @@ export function changedSpec(
 async function applyOptions(original: Json, input: Input): Promise<Json> {
   let spec = original
   for (const row of SERVICE_OPTIONS) {
-    const before = row.path.reduce<unknown>((parent, name) => (parent as Json | undefined)?.[name], spec)
-    const value = await row.value(input, before)
+    const value = await row.value(input, fieldAt(spec, row.path))
     if (value !== undefined) spec = withField(spec, row.path, value)
   }
   return spec
+}
+
+/**
+ * Adds zero values for the missing fields that Docker does not have. In an update, the engine keeps such a field if the
+ * request omits it. Adds no object that the spec does not have.
+ */
+export function withOwnFields(original: Json): Json {
+  let spec = original
+  for (const { path, zero } of SERVICE_OPTIONS) {
+    if (zero !== undefined && fieldAt(spec, path.slice(0, -1)) && fieldAt(spec, path) === undefined)
+      spec = withField(spec, path, zero)
+  }
+  return spec
+}
+
+function fieldAt(spec: Json, path: readonly string[]): unknown {
+  return path.reduce<unknown>((parent, name) => (parent as Json | undefined)?.[name], spec)
 }
 
 function withField(parent: Json, [name = '', ...rest]: readonly string[], value: unknown): Json {

@@ -21,7 +21,7 @@ import {
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, notImplemented } from '../../base/errors.ts'
-import { DEVICES_AND_IMAGE_MOUNTS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { requireFieldLevels } from '../../service-spec/index.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
@@ -144,18 +144,10 @@ function serviceMatches({ id, spec }: Service, filters: ListFilters): boolean {
 function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpec }, serviceId: string): ServiceSpec {
   const named = spec.task.networks.length > 0 ? spec.task.networks : spec.networks
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
-  checkTaskLevel(view, accepted.task)
+  requireFieldLevels(accepted, view.cluster()?.featureLevel ?? 0)
   checkReferences(view, accepted.task)
   checkPorts(view, accepted.endpoint?.ports ?? [], serviceId)
   return accepted
-}
-
-/** Refuses fields that an older manager would drop, until all managers know them. */
-function checkTaskLevel(view: ReadView, { resources, runtime }: TaskSpec): void {
-  const inForce = view.cluster()?.featureLevel ?? 0
-  const container = runtime?.$case === 'container' ? runtime.value : undefined
-  if ((resources?.devices ?? []).length > 0 || container?.mounts.some((mount) => mount.imageSubpath !== undefined))
-    requireLevel(inForce, DEVICES_AND_IMAGE_MOUNTS_LEVEL, 'services may reserve devices and mount parts of images')
 }
 
 /** Validates the labels that the cluster acts on. Returns warnings. */

@@ -21,7 +21,6 @@ import {
   hostPorts,
   imagesOf,
   portKey,
-  taskEnvironment,
   templateContext,
   type TaskNode,
   type TaskNetworks,
@@ -133,10 +132,11 @@ class ContainerController {
     ])
     await this.#components.creations(async () => {
       signal.throwIfAborted()
+      const request = containerRequest(task, this.#components.node(), this.#components.networks())
       const { id } = await this.#components.engine.create({
         name: containerName(task),
-        request: containerRequest(task, this.#components.node(), this.#components.networks()),
-        ...this.#extras(task, dependencies),
+        request,
+        ...this.#extras(task, dependencies, request.Env ?? []),
       })
       this.#id = id
     })
@@ -170,11 +170,15 @@ class ContainerController {
     }
   }
 
-  #extras(task: Task, dependencies: TaskDependencies): Pick<CreateOptions, 'task' | 'memoryFiles'> {
+  #extras(
+    task: Task,
+    dependencies: TaskDependencies,
+    environment: readonly string[],
+  ): Pick<CreateOptions, 'task' | 'memoryFiles'> {
     const context = templateContext(task, this.#components.node())
     return {
       task: { taskId: task.id, serviceId: task.serviceId, addresses: clusterAddresses(task) },
-      memoryFiles: memoryFiles(containerSpec(task), dependencies, context, taskEnvironment(task, context)),
+      memoryFiles: memoryFiles(containerSpec(task), dependencies, context, environment),
     }
   }
 

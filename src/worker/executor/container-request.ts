@@ -3,26 +3,17 @@ import {
   MountType,
   PortProtocol,
   PublishMode,
+  TaskSpec,
   type ContainerSpec,
   type GenericResource,
-  type HealthCheck,
-  type Mount as TaskMount,
   type Network,
   type PortConfig,
-  type Privileges,
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type {
-  ContainerCreateRequest,
-  EndpointSettings,
-  HealthConfig,
-  HostConfig,
-  Mount,
-  MountType as EngineMountType,
-  Sent,
-} from '../../engine-api/containers.ts'
+import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../engine-api/containers.ts'
+import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
 import { expandTemplate, type TemplateContext } from './templates.ts'
 
@@ -63,14 +54,6 @@ export function imagesOf(task: Task): readonly string[] {
   return [image, ...mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)]
 }
 
-/** Returns the environment with expanded templates, and the generic resources assigned to the task. */
-export function taskEnvironment(task: Task, context: TemplateContext): readonly string[] {
-  return [
-    ...containerSpec(task).env.map((line) => expandTemplate(line, context)),
-    ...genericResourceEnvironment(task.assignedGenericResources),
-  ]
-}
-
 function genericResourceEnvironment(resources: readonly GenericResource[]): readonly string[] {
   return [...Map.groupBy(resources, (resource) => resource.kind)].map(([kind, group]) => {
     const values = group.map((resource) => resource.named ?? String(resource.discrete ?? 0))
@@ -83,26 +66,25 @@ export interface TaskNetworks {
   get(networkId: string): Network | undefined
 }
 
+/** Returns what the fields of the spec set (see `src/service-spec`), and what the cluster has assigned to the task. */
 export function containerRequest(task: Task, node: TaskNode, networks: TaskNetworks): ContainerCreateRequest {
-  const spec = containerSpec(task)
   const context = templateContext(task, node)
+  const settings = containerSettings(task.spec ?? TaskSpec.create(), (text) => expandTemplate(text, context))
+  const logDriver = task.logDriver ?? task.spec?.logDriver
   const ports = hostPorts(task)
   return {
-    Image: spec.image,
-    Hostname: expandTemplate(spec.hostname, context),
-    User: spec.user,
-    Env: taskEnvironment(task, context),
-    ...(spec.command.length === 0 ? {} : { Entrypoint: spec.command }),
-    ...(spec.args.length === 0 ? {} : { Cmd: spec.args }),
-    WorkingDir: spec.dir,
-    Tty: spec.tty,
-    OpenStdin: spec.openStdin,
-    Labels: { ...spec.labels, ...systemLabels(task) },
-    ...(spec.stopSignal === '' ? {} : { StopSignal: spec.stopSignal }),
-    ...(spec.stopGracePeriodNs === undefined ? {} : { StopTimeout: Math.ceil(spec.stopGracePeriodNs / 1e9) }),
-    ...(spec.healthCheck === undefined ? {} : { Healthcheck: healthConfig(spec.healthCheck) }),
+    ...settings,
+    Env: [...(settings.Env ?? []), ...genericResourceEnvironment(task.assignedGenericResources)],
+    Labels: { ...settings.Labels, ...systemLabels(task) },
     ExposedPorts: Object.fromEntries(ports.map((port) => [portKey(port), {}])),
-    HostConfig: hostConfig(task, spec, context, networks),
+    HostConfig: {
+      ...settings.HostConfig,
+      ...deviceRequests(task),
+      ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
+      NetworkMode: networkMode(task, networks),
+      PortBindings: portBindings(ports),
+      RestartPolicy: { Name: 'no', MaximumRetryCount: 0 },
+    },
     NetworkingConfig: { EndpointsConfig: endpoints(task, networks) },
   }
 }
@@ -115,18 +97,6 @@ function systemLabels(task: Task): Record<string, string> {
     'com.docker.swarm.node.id': task.nodeId,
     'com.docker.swarm.service.id': task.serviceId,
     'com.docker.swarm.service.name': task.serviceAnnotations?.name ?? '',
-  }
-}
-
-function healthConfig(check: HealthCheck): HealthConfig {
-  return {
-    Test: check.test,
-    // Zero means the value of the image.
-    ...(check.intervalNs === 0 ? {} : { Interval: check.intervalNs }),
-    ...(check.timeoutNs === 0 ? {} : { Timeout: check.timeoutNs }),
-    ...(check.retries === 0 ? {} : { Retries: check.retries }),
-    ...(check.startPeriodNs === 0 ? {} : { StartPeriod: check.startPeriodNs }),
-    ...(check.startIntervalNs === 0 ? {} : { StartInterval: check.startIntervalNs }),
   }
 }
 
@@ -146,62 +116,6 @@ export function portKey(port: PortConfig): string {
   return `${port.targetPort}/${PROTOCOL_NAMES[port.protocol] ?? 'tcp'}`
 }
 
-function hostConfig(
-  task: Task,
-  spec: ContainerSpec,
-  context: TemplateContext,
-  networks: TaskNetworks,
-): Sent<HostConfig> {
-  const logDriver = task.logDriver ?? task.spec?.logDriver
-  return {
-    ...resourceConfig(task),
-    ...(logDriver === undefined ? {} : { LogConfig: { Type: logDriver.name, Config: logDriver.options } }),
-    NetworkMode: networkMode(task, networks),
-    PortBindings: portBindings(hostPorts(task)),
-    RestartPolicy: { Name: 'no', MaximumRetryCount: 0 },
-    Mounts: spec.mounts.map((mount) => engineMount(mount, context)),
-    CapAdd: spec.capabilityAdd,
-    CapDrop: spec.capabilityDrop,
-    Dns: spec.dns?.nameservers ?? [],
-    DnsSearch: spec.dns?.search ?? [],
-    DnsOptions: spec.dns?.options ?? [],
-    ExtraHosts: spec.hosts.flatMap(extraHosts),
-    GroupAdd: spec.groups,
-    ReadonlyRootfs: spec.readOnly,
-    OomScoreAdj: spec.oomScoreAdj,
-    Isolation: spec.isolation,
-    Sysctls: spec.sysctls,
-    SecurityOpt: [...securityOptions(spec.privileges), ...spec.securityOptions],
-    Privileged: spec.privileged,
-    ShmSize: spec.shmSizeBytes,
-    PidMode: spec.pidMode,
-    IpcMode: spec.ipcMode,
-    ...(spec.init === undefined ? {} : { Init: spec.init }),
-  }
-}
-
-function resourceConfig(task: Task): Sent<HostConfig> {
-  const spec = containerSpec(task)
-  const { limits, reservations, swapBytes, memorySwappiness } = task.spec?.resources ?? {}
-  const memory = limits?.memoryBytes ?? 0
-  return {
-    Memory: memory,
-    NanoCpus: limits?.nanoCpus ?? 0,
-    MemoryReservation: reservations?.memoryBytes ?? 0,
-    ...((limits?.pids ?? 0) === 0 ? {} : { PidsLimit: limits?.pids ?? 0 }),
-    // `MemorySwap` is the sum of memory and swap. -1 means no limit.
-    ...(swapBytes === undefined ? {} : { MemorySwap: swapBytes < 0 ? -1 : memory + swapBytes }),
-    ...(memorySwappiness === undefined ? {} : { MemorySwappiness: memorySwappiness }),
-    Ulimits: spec.ulimits.map((limit) => ({ Name: limit.name, Soft: limit.soft, Hard: limit.hard })),
-    ...deviceRequests(task),
-    Devices: spec.devices.map((device) => ({
-      PathOnHost: device.pathOnHost,
-      PathInContainer: device.pathInContainer,
-      CgroupPermissions: device.cgroupPermissions,
-    })),
-  }
-}
-
 /** Requests the devices that the scheduler has reserved for the task, and those that it shares with other tasks. */
 function deviceRequests(task: Task): Sent<HostConfig> {
   const reserved = requestsAmong(task.assignedGenericResources.map(({ kind, named = '' }) => `${kind}=${named}`))
@@ -213,85 +127,6 @@ function deviceRequests(task: Task): Sent<HostConfig> {
     Capabilities: [capabilities],
   }))
   return requests.length === 0 ? {} : { DeviceRequests: requests }
-}
-
-/** Converts a line of /etc/hosts: `10.0.0.1 a b` becomes `a:10.0.0.1` and `b:10.0.0.1`. */
-function extraHosts(line: string): readonly string[] {
-  const [address, ...names] = line.split(/\s+/).filter((part) => part !== '')
-  return names.map((name) => `${name}:${address}`)
-}
-
-function securityOptions(privileges: Privileges | undefined): readonly string[] {
-  if (privileges === undefined) return []
-  const selinux = privileges.selinux
-  return [
-    ...(privileges.noNewPrivileges ? ['no-new-privileges=true'] : []),
-    ...(privileges.seccompMode === 'unconfined' ? ['seccomp=unconfined'] : []),
-    ...(privileges.seccompMode === 'custom'
-      ? [`seccomp=${Buffer.from(privileges.seccompProfile).toString('utf8')}`]
-      : []),
-    ...(privileges.apparmorMode === 'disabled' ? ['apparmor=unconfined'] : []),
-    ...(selinux?.disable === true ? ['label=disable'] : []),
-    ...(['user', 'role', 'type', 'level'] as const).flatMap((part) =>
-      selinux !== undefined && selinux[part] !== '' ? [`label=${part}:${selinux[part]}`] : [],
-    ),
-  ]
-}
-
-const MOUNT_TYPES: Readonly<Record<number, EngineMountType>> = {
-  [MountType.BIND]: 'bind',
-  [MountType.VOLUME]: 'volume',
-  [MountType.TMPFS]: 'tmpfs',
-  [MountType.NPIPE]: 'npipe',
-  [MountType.CLUSTER]: 'cluster',
-  [MountType.IMAGE]: 'image',
-}
-
-function engineMount(mount: TaskMount, context: TemplateContext): Mount {
-  const expand = (text: string): string => expandTemplate(text, context)
-  const expandValues = (values: Readonly<Record<string, string>>): Record<string, string> =>
-    Object.fromEntries(Object.entries(values).map(([key, value]) => [key, expand(value)]))
-  const { bind, volume, tmpfs } = mount
-  return {
-    Type: MOUNT_TYPES[mount.type] ?? 'bind',
-    Source: expand(mount.source),
-    Target: expand(mount.target),
-    ReadOnly: mount.readOnly,
-    ...(mount.consistency === '' ? {} : { Consistency: mount.consistency }),
-    ...(mount.imageSubpath === undefined ? {} : { ImageOptions: { Subpath: mount.imageSubpath } }),
-    ...(bind === undefined
-      ? {}
-      : {
-          BindOptions: {
-            ...(bind.propagation === '' ? {} : { Propagation: bind.propagation }),
-            NonRecursive: bind.nonRecursive,
-            CreateMountpoint: bind.createMountpoint,
-            ReadOnlyNonRecursive: bind.readOnlyNonRecursive,
-            ReadOnlyForceRecursive: bind.readOnlyForceRecursive,
-          },
-        }),
-    ...(volume === undefined
-      ? {}
-      : {
-          VolumeOptions: {
-            NoCopy: volume.noCopy,
-            Labels: expandValues(volume.labels),
-            ...(volume.driverName === '' && Object.keys(volume.driverOptions).length === 0
-              ? {}
-              : { DriverConfig: { Name: volume.driverName, Options: expandValues(volume.driverOptions) } }),
-            ...(volume.subpath === '' ? {} : { Subpath: volume.subpath }),
-          },
-        }),
-    ...(tmpfs === undefined
-      ? {}
-      : {
-          TmpfsOptions: {
-            SizeBytes: tmpfs.sizeBytes,
-            Mode: tmpfs.mode,
-            ...(tmpfs.options.length === 0 ? {} : { Options: tmpfs.options.map((option) => option.split('=', 2)) }),
-          },
-        }),
-  }
 }
 
 function portBindings(ports: readonly PortConfig[]): Record<string, { HostIp: string; HostPort: string }[]> {

@@ -1,11 +1,10 @@
 /** How the flags of `service update` change a spec. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SERVICE_FIELDS } from '../../../src/api/convert/service-spec.ts'
+import { SERVICE_FIELDS } from '../../../src/service-spec/service.ts'
 import type { OptionValues } from '../../../src/cli/command.ts'
 import { SERVICE_OPTIONS } from '../../../src/cli/service/options.ts'
-import { withOwnFields } from '../../../src/cli/service/own-fields.ts'
-import { changedSpec, specOfFlags } from '../../../src/cli/service/spec.ts'
+import { changedSpec, specOfFlags, withOwnFields } from '../../../src/cli/service/spec.ts'
 
 const never = (): Promise<string> => Promise.reject(new Error('nothing is looked up'))
 const AROUND = { env: {}, lookup: { secret: never, config: never }, network: never }
@@ -70,7 +69,7 @@ test('Essaim-only options can be set, changed and unset separately', async () =>
 test('every option sets a field that the API reads', () => {
   const fields = new Set(SERVICE_FIELDS.map(({ path }) => path))
   for (const { path } of SERVICE_OPTIONS)
-    assert.ok(path[0] === 'Labels' || fields.has(path.join('.')), `${path.join('.')} needs a row in src/api/convert`)
+    assert.ok(path[0] === 'Labels' || fields.has(path.join('.')), `${path.join('.')} needs a row in src/service-spec`)
 })
 
 test('an update sends every Essaim-only field, so that a stack file can unset it', () => {
@@ -79,7 +78,7 @@ test('an update sends every Essaim-only field, so that a stack file can unset it
   })
   for (const { path } of SERVICE_FIELDS.filter(({ own }) => own)) {
     const value = path.split('.').reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
-    assert.notEqual(value, undefined, `${path} needs its zero value in src/cli/service/own-fields.ts`)
+    assert.notEqual(value, undefined, `${path} needs a row with own() in src/cli/service/options.ts`)
   }
 })
 

@@ -2,31 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { Field } from '../../../../src/api/convert/field.ts'
-import { SERVICE_FIELDS } from '../../../../src/api/convert/service-spec.ts'
+import type { Field } from '../../../../src/engine-api/field.ts'
+import { containerSettings, requireFieldLevels, validateFields } from '../../../../src/service-spec/index.ts'
+import { SERVICE_FIELDS } from '../../../../src/service-spec/service.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 
 const NEWEST = 55
 
-/** Values for fields that do not accept every value. */
-const VALUES: Readonly<Record<string, unknown>> = {
-  'EndpointSpec.Mode': 'dnsrr',
-  'EndpointSpec.Ports[].Protocol': 'udp',
-  'EndpointSpec.Ports[].PublishMode': 'host',
-  'UpdateConfig.FailureAction': 'rollback',
-  'UpdateConfig.Order': 'start-first',
-  'RollbackConfig.FailureAction': 'continue',
-  'RollbackConfig.Order': 'start-first',
-  'TaskTemplate.Runtime': 'container',
-  'TaskTemplate.RestartPolicy.Condition': 'on-failure',
-  'TaskTemplate.ContainerSpec.Mounts[].Type': 'volume',
-  'TaskTemplate.ContainerSpec.Mounts[].BindOptions.Propagation': 'rslave',
-  'TaskTemplate.ContainerSpec.Mounts[].TmpfsOptions.Options': [['size', '1m'], ['noexec']],
-  'TaskTemplate.ContainerSpec.Isolation': 'default',
-  'TaskTemplate.ContainerSpec.Privileges.Seccomp.Mode': 'unconfined',
-  'TaskTemplate.ContainerSpec.Privileges.Seccomp.Profile': Buffer.from('{}').toString('base64'),
-  'TaskTemplate.ContainerSpec.Privileges.AppArmor.Mode': 'disabled',
-}
 /** Other fields that a field needs. */
 const COMPANIONS: Readonly<Record<string, readonly (readonly [string, unknown])[]>> = {
   'TaskTemplate.ContainerSpec.Privileges.Seccomp.Profile': [
@@ -86,7 +68,7 @@ function convert(request: unknown, version = NEWEST): ServiceSpec {
   return ServiceSpec.decode(ServiceSpec.encode(spec).finish())
 }
 
-const valueOf = (field: Field): unknown => VALUES[field.path] ?? SAMPLES[field.kind]
+const valueOf = (field: Field): unknown => field.example ?? SAMPLES[field.kind]
 const leaves = SERVICE_FIELDS.filter(
   (field) => field.refused !== undefined || !['object', 'objects'].includes(field.kind),
 )
@@ -118,6 +100,40 @@ for (const field of leaves) {
     })
   }
 }
+
+/** The worker makes files of secrets and configs, and `Isolation` has only one valid value. */
+const WITHOUT_SETTING = /\.(Secrets|Configs|Isolation)\b/
+
+for (const field of leaves) {
+  if (!/\.(ContainerSpec|Limits)\./.test(field.path) || field.refused || WITHOUT_SETTING.test(field.path)) continue
+  test(`${field.path} reaches the container`, () => {
+    const settings = (value: unknown): object =>
+      containerSettings(convert(requestWith(field.path, value)).task!, String)
+    const other = field.path.endsWith('Seccomp.Profile') ? btoa('[]') : undefined
+    assert.notDeepEqual(settings(valueOf(field)), settings(other), 'the row needs an `apply`')
+  })
+}
+
+const INVALID: readonly (readonly [path: string, value: unknown])[] = [
+  ['TaskTemplate.ContainerSpec.Image', 'UPPER'],
+  ['TaskTemplate.ContainerSpec.Mounts', [{ Type: 'bind', Source: 'relative', Target: '/t' }]],
+  ['TaskTemplate.ContainerSpec.Healthcheck.Interval', 7],
+  ['TaskTemplate.Resources.Reservations.MemoryBytes', 7],
+  ['Mode.ReplicatedJob.MaxConcurrent', -1],
+  ['RollbackConfig.Delay', -1],
+]
+for (const [path, value] of INVALID) {
+  test(`the manager refuses an invalid ${path} by name`, () => {
+    assert.throws(() => validateFields(convert(requestWith(path, value))), { code: 'bad-spec', facts: { field: path } })
+  })
+}
+
+test('a field that older managers would drop needs its feature level', () => {
+  const spec = convert(requestWith('TaskTemplate.ContainerSpec.Mounts[].ImageOptions.Subpath', 'etc'))
+  assert.throws(() => requireFieldLevels(spec, 3), { code: 'feature-level' })
+  requireFieldLevels(spec, 4)
+  requireFieldLevels(convert(requestWith('TaskTemplate.Resources.Reservations.Devices', [])), 3)
+})
 
 test('a specification that is inspected and sent again is the same', () => {
   const request: Record<string, unknown> = {}

@@ -1,18 +1,9 @@
-/**
- * Building blocks for tables that convert between the Engine API's JSON and stored objects.
- *
- * A row has the field's name in JSON, its name in the stored object, its type, and its effect:
- *
- *     ['ShmSize', 'shmSizeBytes', integer, 'size of /dev/shm', { own: true }]
- *
- * That is enough to check the field's type in requests, convert it in both directions, list it in docs/engine-api.md
- * and test its round trip. The compiler checks the row against the stored type.
- */
-import { invalidArgument } from '../../base/errors.ts'
-import type { Field, FieldKind, FieldLine } from './field.ts'
-import { isEmpty } from './json.ts'
+/** The building blocks of the table: rows, and the types of their values. `index.ts` explains the table. */
+import { invalidArgument } from '../base/errors.ts'
+import type { ContainerConfig, ContainerCreateRequest, HostConfig, Sent } from '../engine-api/containers.ts'
+import { isEmpty, type Field, type FieldKind } from '../engine-api/field.ts'
 
-/** Converts one JSON value to a stored value of type `V` and back. */
+/** The type of a field: converts one JSON value to a stored value of type `V` and back. */
 export interface Codec<V> {
   readonly kind: FieldKind
   /** The fields inside an object, with relative paths. */
@@ -22,18 +13,76 @@ export interface Codec<V> {
   readonly read: (json: unknown, path: string) => V
   /** Returns undefined to omit the field. */
   readonly write: (value: V) => unknown
+  /** Lists the fields inside `value` at all depths, except the undefined ones. */
+  readonly entries: (value: V, path: string) => readonly RowValue[]
+}
+
+/** The optional columns of a row. */
+export interface RowRules<V> extends Pick<Field, 'since' | 'own' | 'refused' | 'example'> {
+  /** The feature level that the cluster needs for a value that is not empty. Older managers would drop the field. */
+  readonly level?: number
+  /** Returns why the manager refuses the value, or false. */
+  readonly validate?: (value: V) => string | false
+  /** Returns what the value sets in the request for the task's container. See `config` and `host`. */
+  readonly apply?: (value: V, expand: Expand) => ContainerCreateRequest
+}
+
+/** Replaces placeholders such as `{{.Task.Slot}}` with their values for one task. */
+export type Expand = (template: string) => string
+
+/** The value of one field in one spec, with the rules of its row. */
+export interface RowValue extends RowRules<unknown> {
+  readonly path: string
+  readonly value: unknown
 }
 
 /** A row of a table for the stored type `M`. Without a stored name, the codec converts any fields of `M`. */
-export type Row<M> =
-  { [K in keyof M]-?: RowOf<K, Codec<NonNullable<M[K]>>> }[keyof M] | RowOf<undefined, Codec<Partial<M>>>
+export type Row<M> = { [K in keyof M]-?: RowOf<K, NonNullable<M[K]>> }[keyof M] | RowOf<undefined, Partial<M>>
 
-type RowOf<K, C> = readonly [name: string, stored: K, codec: C, effect: string, more?: FieldLine[3]]
+interface RowOf<K, V> {
+  readonly name: string
+  readonly stored: K
+  readonly codec: Codec<V>
+  readonly effect: string
+  readonly rules: RowRules<V>
+}
+
 type Values = Record<string, unknown>
+
+/**
+ * Describes one field.
+ *
+ * @param name its name in JSON
+ * @param stored its name in the stored object
+ * @param effect what it does, for docs/engine-api.md
+ */
+export function row<K extends string | undefined, V>(
+  name: string,
+  stored: K,
+  codec: Codec<V>,
+  effect: string,
+  rules: RowRules<NoInfer<V>> = {},
+): RowOf<K, V> {
+  return { name, stored, codec, effect, rules }
+}
+
+/** Returns an `apply` that copies the value to a field of the container's `Config`. */
+export function config<K extends keyof ContainerConfig>(name: K) {
+  return (value: Sent<ContainerConfig>[K]): ContainerCreateRequest => ({ [name]: value })
+}
+
+/** Returns an `apply` that copies the value to a field of the container's `HostConfig`. */
+export function host<K extends keyof HostConfig>(name: K) {
+  return (value: Sent<HostConfig>[K]): ContainerCreateRequest => ({ HostConfig: { [name]: value } })
+}
+
+/** Returns a `validate` that refuses negative numbers with this message. */
+export const notNegative = (message: string) => (value: number) => value < 0 && message
 
 /** A value that is stored as it is. Like Go's `omitempty`, responses omit it when it is zero or empty. */
 function plain<V>(kind: FieldKind): Codec<V> {
-  return { kind, fields: [], read: (json) => json as V, write: (value) => (isEmpty(value) ? undefined : value) }
+  const write = (value: V): unknown => (isEmpty(value) ? undefined : value)
+  return { kind, fields: [], read: (json) => json as V, write, entries: () => [] }
 }
 
 export const text = plain<string>('text')
@@ -67,10 +116,14 @@ export function reshaped<J, V>(
       const shown = show(value)
       return shown === undefined ? undefined : codec.write(shown)
     },
+    entries(value, path) {
+      const shown = show(value)
+      return shown === undefined ? [] : codec.entries(shown, path)
+    },
   }
 }
 
-/** Refuses a value with the error `code` if `problemOf` returns a message. */
+/** Refuses a value that cannot be stored, with the error `code`, if `problemOf` returns a message. */
 export function checked<V>(codec: Codec<V>, code: string, problemOf: (value: V) => string | false): Codec<V> {
   const read = (json: unknown, path: string): V => {
     const value = codec.read(json, path)
@@ -106,42 +159,51 @@ export function listOf<V>(item: Codec<V>): Codec<readonly V[]> {
     fields: item.fields,
     read: (json, path) => (json as unknown[]).map((each) => item.read(each, `${path}[]`)),
     write: (values) => (values.length === 0 ? undefined : values.map(item.write)),
+    entries: (values, path) => values.flatMap((each) => item.entries(each, `${path}[]`)),
   }
 }
 
 /** An object. Omitted fields have their value from `defaults`. Responses show the fields in the order of the rows. */
 export function table<M extends object>(defaults: M, typedRows: readonly Row<NoInfer<M>>[]): Codec<M> {
-  const rows = typedRows as readonly RowOf<string | undefined, Codec<unknown>>[]
+  const rows = typedRows as readonly RowOf<string | undefined, unknown>[]
+  const valueIn = (object: M, stored?: string): unknown => (stored === undefined ? object : (object as Values)[stored])
   return {
     kind: 'object',
     fields: rows.flatMap(fieldsOf),
     read(json, path) {
       const object = { ...defaults }
-      for (const [name, stored, codec] of rows) {
+      for (const { name, stored, codec } of rows) {
         const sent = (json as Values)[name]
         if (sent === undefined || (codec.ignoresZero && isEmpty(sent))) continue
-        const value = codec.read(sent, path === '' ? name : `${path}.${name}`)
+        const value = codec.read(sent, below(path, name))
         Object.assign(object, stored === undefined ? value : { [stored]: value })
       }
       return object
     },
     write(object) {
       const json: Values = {}
-      for (const [name, stored, codec] of rows) {
-        const value = stored === undefined ? object : (object as Values)[stored]
+      for (const { name, stored, codec } of rows) {
+        const value = valueIn(object, stored)
         const shown = value === undefined ? undefined : codec.write(value)
         if (shown !== undefined) json[name] = shown
       }
       return json
     },
+    entries: (object, parent) =>
+      rows.flatMap(({ name, stored, codec, rules }) => {
+        const [path, value] = [below(parent, name), valueIn(object, stored)]
+        return value === undefined ? [] : [{ ...rules, path, value }, ...codec.entries(value, path)]
+      }),
   }
 }
 
-function fieldsOf([name, , { kind, fields }, effect, more]: RowOf<unknown, Codec<unknown>>): readonly Field[] {
+const below = (parent: string, name: string): string => (parent === '' ? name : `${parent}.${name}`)
+
+function fieldsOf({ name, codec: { kind, fields }, effect, rules }: RowOf<unknown, unknown>): readonly Field[] {
   const prefix = kind === 'objects' ? `${name}[]` : name
-  const inherited = more?.since === undefined ? {} : { since: more.since }
+  const inherited = rules.since === undefined ? {} : { since: rules.since }
   return [
-    { path: name, kind, effect, ...more },
+    { path: name, kind, effect, ...rules },
     ...fields.map((field) => ({ ...inherited, ...field, path: `${prefix}.${field.path}` })),
   ]
 }
@@ -151,17 +213,17 @@ export function group<M extends object>(
   name: string,
   effect: string,
   rows: readonly Row<NoInfer<Partial<M>>>[],
-  more: FieldLine[3] = {},
+  rules: RowRules<Partial<M>> = {},
 ): Row<M> {
   const codec = table<Partial<M>>({}, rows)
   const write = (object: Partial<M>): unknown => {
     const json = codec.write(object)
     return isEmpty(json) ? undefined : json
   }
-  return [name, undefined, { ...codec, write }, effect, more]
+  return row(name, undefined, { ...codec, write }, effect, rules)
 }
 
 /** Returns the row of a field that requests must not set. */
-export function refused(name: string, kind: FieldKind, reason: string): RowOf<undefined, Codec<object>> {
-  return [name, undefined, { kind, fields: [], read: () => ({}), write: () => undefined }, '', { refused: reason }]
+export function refused<M extends object>(name: string, kind: FieldKind, reason: string): Row<M> {
+  return row(name, undefined, { ...plain<Partial<M>>(kind), write: () => undefined }, '', { refused: reason })
 }

@@ -1,6 +1,6 @@
 /**
- * Describes one field of a request. `read.ts` parses requests with tables of these fields, and docs/engine-api.md lists
- * them.
+ * Describes one field of a request. `api/convert/read.ts` parses requests with tables of these fields, and
+ * docs/engine-api.md lists them.
  */
 
 export type FieldKind =
@@ -39,6 +39,8 @@ export interface Field {
   readonly refused?: string
   /** The test that checks the field's effect, as `file: name of the test`. Defaults to the table's test. */
   readonly test?: string
+  /** A value for tests, if the field does not accept every value of its kind. */
+  readonly example?: unknown
 }
 
 export type FieldLine = readonly [
@@ -56,3 +58,10 @@ export const fieldsUnder = (prefix: string, lines: readonly FieldLine[]): readon
     effect,
     ...more,
   }))
+
+/** Returns true for the values that Go's `omitempty` omits. */
+export function isEmpty(value: unknown): boolean {
+  if (value === undefined || value === '' || value === 0 || value === false) return true
+  if (Array.isArray(value)) return value.length === 0
+  return typeof value === 'object' && value !== null && Object.keys(value).length === 0
+}

@@ -1,0 +1,50 @@
+/**
+ * The table of a service's fields. Pure. A field has one row, in `service.ts`, `task.ts` or `container.ts`:
+ *
+ *     row('OomScoreAdj', 'oomScoreAdj', integer, 'preference of the OOM killer', {
+ *       since: 46,
+ *       validate: (score) => Math.abs(score) > 1000 && 'out of range',
+ *       apply: host('OomScoreAdj'),
+ *     })
+ *
+ * The API converts between JSON and the stored spec with the names and the type. The manager runs `validate` and checks
+ * `level`. The worker runs `apply`. docs/engine-api.md and the tests are made from the same rows. The compiler checks
+ * each row against the stored type and the container's request. `RowRules` in `codec.ts` lists the other columns.
+ */
+import type { ServiceSpec, TaskSpec } from '../../proto/gen/objects.ts'
+import { requireLevel } from '../base/feature-level.ts'
+import type { ContainerCreateRequest } from '../engine-api/containers.ts'
+import { isEmpty } from '../engine-api/field.ts'
+import { fieldError, type Expand } from './codec.ts'
+import { SERVICE } from './service.ts'
+import { TASK } from './task.ts'
+
+/** @throws invalid-argument `bad-spec` for the first invalid field; the fact `field` names it */
+export function validateFields(spec: ServiceSpec): void {
+  for (const { path, value, validate } of SERVICE.entries(spec, '')) {
+    const problem = validate?.(value)
+    if (problem) throw fieldError('bad-spec', path, problem)
+  }
+}
+
+/** @throws failed-precondition `feature-level` if the spec sets a field that needs a higher level than `inForce` */
+export function requireFieldLevels(spec: ServiceSpec, inForce: number): void {
+  for (const { path, value, level } of SERVICE.entries(spec, ''))
+    if (level !== undefined && !isEmpty(value)) requireLevel(inForce, level, `services may set ${path}`)
+}
+
+/** Returns what the fields of a task's spec set in the request for its container. */
+export function containerSettings(spec: TaskSpec, expand: Expand): ContainerCreateRequest {
+  const parts = TASK.entries(spec, '').flatMap(({ value, apply }) => apply?.(value, expand) ?? [])
+  return { ...merged(parts), HostConfig: merged(parts.map((part) => part.HostConfig ?? {})) }
+}
+
+/** Merges objects. It joins lists of the same name, because several rows add security options. */
+function merged<T extends object>(parts: readonly T[]): T {
+  const result: Record<string, unknown> = {}
+  for (const [name, value] of parts.flatMap((part) => Object.entries<unknown>(part as typeof result))) {
+    const before = result[name]
+    result[name] = Array.isArray(before) ? before.concat(value) : value
+  }
+  return result as T
+}

@@ -1,0 +1,159 @@
+/** The fields of a service's spec. `index.ts` explains the rows. */
+import * as stored from '../../proto/gen/objects.ts'
+import type { EndpointSpec as EndpointSpecJson, PortConfig as PortJson } from '../engine-api/swarm.ts'
+import {
+  always,
+  checked,
+  choice,
+  decimal,
+  fieldError,
+  flag,
+  integer,
+  labels,
+  listOf,
+  notNegative,
+  reshaped,
+  row,
+  table,
+  text,
+  zeroAsOmitted,
+  type Codec,
+} from './codec.ts'
+import { NETWORK, TASK } from './task.ts'
+
+const REPLICATED = table({ replicas: 1 }, [
+  row('Replicas', 'replicas', always(integer), 'number of tasks; default 1', {
+    validate: notNegative('Number of replicas must be non-negative'),
+  }),
+])
+
+interface Job {
+  maxConcurrent: number
+  totalCompletions?: number
+}
+
+const JOB = table<Job>({ maxConcurrent: 1 }, [
+  row('MaxConcurrent', 'maxConcurrent', always(integer), 'tasks that run at once; default 1', {
+    validate: notNegative('Maximum concurrent jobs must not be negative'),
+  }),
+  row('TotalCompletions', 'totalCompletions', always(integer), 'tasks in total; default MaxConcurrent', {
+    validate: notNegative('Total completed jobs must not be negative'),
+  }),
+])
+
+interface Modes {
+  replicated?: { replicas: number }
+  global?: object
+  replicatedJob?: Job
+  globalJob?: object
+}
+
+const MODE = reshaped(
+  table<Modes>({}, [
+    row('Replicated', 'replicated', REPLICATED, 'a number of tasks'),
+    row('Global', 'global', table<object>({}, []), 'a task on every node'),
+    row('ReplicatedJob', 'replicatedJob', JOB, 'a number of tasks that run to completion', { since: 41 }),
+    row('GlobalJob', 'globalJob', table<object>({}, []), 'a task on every node that runs to completion', { since: 41 }),
+  ]),
+  oneMode,
+  ({ mode }) => (mode ? { [mode.$case]: mode.value } : {}),
+)
+
+function oneMode(modes: Modes): stored.ServiceMode {
+  if (Object.keys(modes).length > 1) throw fieldError('several-modes', 'Mode', 'must specify only one service mode')
+  const { replicated = { replicas: 1 }, replicatedJob: job } = modes
+  if (modes.global) return { mode: { $case: 'global', value: {} } }
+  if (modes.globalJob) return { mode: { $case: 'globalJob', value: {} } }
+  if (job) return { mode: { $case: 'replicatedJob', value: { totalCompletions: job.maxConcurrent, ...job } } }
+  return { mode: { $case: 'replicated', value: replicated } }
+}
+
+const { PAUSE, CONTINUE, ROLLBACK } = stored.FailureAction
+const FAILURE_ACTION = choice(
+  { pause: PAUSE, continue: CONTINUE, rollback: ROLLBACK, '': PAUSE },
+  { code: 'bad-update', message: (name) => `unrecognized update failure action ${name}` },
+)
+
+const { STOP_FIRST, START_FIRST } = stored.UpdateOrder
+const ORDER = choice(
+  { 'stop-first': STOP_FIRST, 'start-first': START_FIRST, '': STOP_FIRST },
+  { code: 'bad-update', message: (name) => `unrecognized update order ${name}` },
+)
+
+const UPDATE = table(stored.UpdateConfig.create(), [
+  row('Parallelism', 'parallelism', always(integer), 'tasks replaced at once; 0: all', {
+    validate: notNegative('TaskSpec: update-parallelism cannot be negative'),
+  }),
+  row('Delay', 'delayNs', integer, 'pause after each replacement, ns', {
+    validate: notNegative('TaskSpec: update-delay cannot be negative'),
+  }),
+  row('FailureAction', 'failureAction', FAILURE_ACTION, 'pause, continue or rollback', { example: 'continue' }),
+  row('Monitor', 'monitorNs', zeroAsOmitted(integer), 'how long a new task is watched for failure, ns', {
+    validate: notNegative('TaskSpec: update-monitor cannot be negative'),
+  }),
+  row('MaxFailureRatio', 'maxFailureRatio', always(decimal), 'share of tasks that may fail', {
+    validate: (ratio) =>
+      !(ratio >= 0 && ratio <= 1) && 'TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1',
+  }),
+  row('Order', 'order', ORDER, 'stop-first or start-first', { example: 'start-first' }),
+])
+
+function endpointChoice<V>(what: string, names: Readonly<Record<string, V>>): Codec<V> {
+  return choice(names, { code: 'bad-endpoint', message: (name) => `invalid ${what}: "${name}"`, ignoreCase: true })
+}
+
+const { TCP, UDP, SCTP } = stored.PortProtocol
+const { INGRESS, HOST } = stored.PublishMode
+const { VIP, DNSRR } = stored.ResolutionMode
+const PUBLISH_MODE = endpointChoice('publish mode', { ingress: INGRESS, host: HOST, '': INGRESS })
+const PROTOCOL = endpointChoice('protocol', { tcp: TCP, udp: UDP, sctp: SCTP, '': TCP })
+const RESOLUTION_MODE = endpointChoice('resolution mode', { vip: VIP, dnsrr: DNSRR, '': VIP })
+const LAST_PORT = 65_535
+const PORT_NUMBER = checked(integer, 'bad-endpoint', (port) => (port < 0 || port > LAST_PORT) && `invalid port ${port}`)
+
+const PORT = table(stored.PortConfig.create(), [
+  row('Name', 'name', text, 'name of the port'),
+  row('Protocol', 'protocol', PROTOCOL, 'tcp, udp or sctp', { example: 'udp' }),
+  row('TargetPort', 'targetPort', PORT_NUMBER, 'port in the container'),
+  row('PublishedPort', 'publishedPort', PORT_NUMBER, 'port on the nodes; 0: any free port'),
+  row('PublishMode', 'mode', PUBLISH_MODE, "ingress: on every node; host: on the task's node", { example: 'host' }),
+])
+
+function portsProblem(ports: readonly stored.PortConfig[]): string | false {
+  const published = new Set<string>()
+  for (const { protocol, targetPort, publishedPort } of ports) {
+    if (targetPort < 1 || targetPort > LAST_PORT) return `EndpointSpec: invalid target port ${targetPort}`
+    if (publishedPort > LAST_PORT) return `EndpointSpec: invalid published port ${publishedPort}`
+    const key = `${protocol}/${publishedPort}`
+    if (publishedPort !== 0 && published.has(key)) return 'EndpointSpec: duplicate published ports provided'
+    published.add(key)
+  }
+  return false
+}
+
+const ENDPOINT = table(stored.EndpointSpec.create(), [
+  row('Mode', 'mode', RESOLUTION_MODE, 'vip or dnsrr', { example: 'dnsrr' }),
+  row('Ports', 'ports', listOf(PORT), 'published ports', { validate: portsProblem }),
+])
+
+export const SERVICE = reshaped(
+  table({ ...stored.ServiceSpec.create({ mode: oneMode({}) }), ...stored.Annotations.create() }, [
+    row('Name', 'name', always(text), 'name of the service; generated when empty'),
+    row('Labels', 'labels', always(labels), 'labels of the service'),
+    row('TaskTemplate', 'task', TASK, 'what each task runs'),
+    row('Mode', 'mode', MODE, 'how many tasks run'),
+    row('UpdateConfig', 'update', UPDATE, 'how an update replaces tasks'),
+    row('RollbackConfig', 'rollback', UPDATE, 'how a rollback replaces tasks'),
+    row('Networks', 'networks', listOf(NETWORK), 'used if TaskTemplate.Networks is empty; never shown'),
+    row('EndpointSpec', 'endpoint', ENDPOINT, 'how clients reach the service'),
+    row('Rebalance', 'rebalance', flag, 'moves tasks when a node joins or returns (Essaim)', { own: true }),
+  ]),
+  ({ name, labels, ...spec }): stored.ServiceSpec => ({ ...spec, annotations: { name, labels } }),
+  (spec) => ({ ...spec, name: '', labels: {}, ...spec.annotations, networks: [] }),
+)
+
+export const SERVICE_FIELDS = SERVICE.fields
+
+export const portToJson = (port: stored.PortConfig): PortJson => PORT.write(port) as PortJson
+export const endpointSpecToJson = (spec: stored.EndpointSpec): EndpointSpecJson =>
+  ENDPOINT.write(spec) as EndpointSpecJson
