@@ -26,7 +26,10 @@ const GIT_MEMORY_KIB = 2 << 20
 const NOBODY = 65_534
 
 /** Shell script that runs git. It mounts the folder on /tmp, because `nobody` cannot reach it below the data root. */
-const GIT_AS_NOBODY = `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all --no-new-privs --pdeathsig=KILL -- git -c "http.extraHeader=${DOWNLOAD_HEADER}: 1" "$@"`
+const GIT_AS_NOBODY =
+  `mount --bind "$0" /tmp && cd /tmp && ulimit -d ${GIT_MEMORY_KIB} && ` +
+  `exec setpriv --reuid=${NOBODY} --regid=${NOBODY} --clear-groups --bounding-set=-all --inh-caps=-all ` +
+  `--no-new-privs --pdeathsig=KILL -- git -c "http.extraHeader=${DOWNLOAD_HEADER}: 1" "$@"`
 
 /** Path of `TUNNEL_SCRIPT` in the folder. A repository cannot put files there. */
 const TUNNEL = '.git/tunnel'

@@ -73,7 +73,8 @@ function checkFlags(options: OptionValues): void {
   if (given('externalCa') && !given('caCert')) {
     throw invalidArgument(
       'flag',
-      "rotating to an external CA requires the `--ca-cert` flag to specify the external CA's cert - to add an external CA with the current root CA certificate, use the `update` command instead",
+      "rotating to an external CA requires the `--ca-cert` flag to specify the external CA's cert - to add an " +
+        'external CA with the current root CA certificate, use the `update` command instead',
     )
   }
   if (given('caCert') && !given('caKey') && !given('externalCa')) {
@@ -105,7 +106,9 @@ async function converged(cli: Cli, quiet: boolean): Promise<void> {
       ({ Description }) => Description.TLSInfo?.CertIssuerPublicKey === TLSInfo?.CertIssuerPublicKey,
     ).length
     const trusting = nodes.filter(({ Description }) => Description.TLSInfo?.TrustRoot === TLSInfo?.TrustRoot).length
-    const line = `rotated TLS certificates: ${String(issued)}/${String(nodes.length)} nodes, rotated CA certificates: ${String(RootRotationInProgress === true ? 0 : trusting)}/${String(nodes.length)} nodes\n`
+    const line =
+      `rotated TLS certificates: ${String(issued)}/${String(nodes.length)} nodes, rotated CA certificates: ` +
+      `${String(RootRotationInProgress === true ? 0 : trusting)}/${String(nodes.length)} nodes\n`
     if (!quiet && line !== shown) cli.stdout.write(line)
     shown = line
     if (RootRotationInProgress !== true && issued === nodes.length && trusting === nodes.length) return

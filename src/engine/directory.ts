@@ -43,7 +43,8 @@ export class ContainerDirectory {
     if (owner !== undefined) {
       throw conflict(
         'name-in-use',
-        `Conflict. The container name "/${bare}" is already in use by container "${owner}". You have to remove (or rename) that container to be able to reuse that name.`,
+        `Conflict. The container name "/${bare}" is already in use by container "${owner}". ` +
+          'You have to remove (or rename) that container to be able to reuse that name.',
         { facts: { name: bare, owner } },
       )
     }

@@ -55,7 +55,9 @@ export class ConnectionWatch {
     const name = state.sandbox(containerId)?.containerName ?? containerId
     state.notice(noticeKeyOf(containerId), {
       code: 'connections-throttled',
-      message: `container ${name} has filled the table of ${size} connections, so its new connections are limited; if it needs more, raise net.netfilter.nf_conntrack_max`,
+      message:
+        `container ${name} has filled the table of ${size} connections, so its new connections are limited; ` +
+        'if it needs more, raise net.netfilter.nf_conntrack_max',
     })
   }
 

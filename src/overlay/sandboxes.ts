@@ -214,7 +214,9 @@ export class Sandboxes {
     try {
       return await this.#o.ports.hold(planned, networks[6] !== undefined)
     } catch (thrown) {
-      const prefix = `failed to set up container networking: driver failed programming external connectivity on endpoint ${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
+      const prefix =
+        'failed to set up container networking: driver failed programming external connectivity on endpoint ' +
+        `${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
       throw withMessagePrefix(thrown, prefix)
     }
   }

@@ -19,9 +19,12 @@ const NAT = `nft 'table ip probe {
   chain pre { type nat hook prerouting priority dstnat; dnat ip to meta l4proto . th dport map @m; }
   chain out { type nat hook output priority -100; fib daddr type local dnat to numgen random mod 2 map { 0 : 127.0.0.1, 1 : 127.0.0.2 }; }
   chain raw { type filter hook prerouting priority raw; ct zone set 1; }
-  chain forward { type filter hook forward priority filter; limit rate over 1/second drop; reject with tcp reset; tcp flags syn tcp option maxseg size set rt mtu; }
+  chain forward { type filter hook forward priority filter; limit rate over 1/second drop; reject with tcp reset;
+    tcp flags syn tcp option maxseg size set rt mtu; }
 }'`
-const OVERLAYFS = `d=$(mktemp -d); trap 'umount -R $d; rmdir $d' EXIT; mount -t tmpfs probe $d; mkdir $d/l $d/u $d/w $d/m; mount -t overlay -o lowerdir=$d/l,upperdir=$d/u,workdir=$d/w probe $d/m`
+const OVERLAYFS =
+  `d=$(mktemp -d); trap 'umount -R $d; rmdir $d' EXIT; mount -t tmpfs probe $d; mkdir $d/l $d/u $d/w $d/m; ` +
+  'mount -t overlay -o lowerdir=$d/l,upperdir=$d/u,workdir=$d/w probe $d/m'
 const RAMFS = `d=$(mktemp -d); trap 'umount $d; rmdir $d' EXIT; mount -t tmpfs -o noswap probe $d || mount -t ramfs probe $d`
 
 const FEATURES: readonly Feature[] = [

@@ -67,7 +67,8 @@ export function createWarnings(
   const lacksDriver = (mount: Mount): boolean => mount.Type === 'volume' && !mount.VolumeOptions?.DriverConfig?.Name
   if (version >= 48 && VolumeDriver && Mounts?.some(lacksDriver))
     warnings.push(
-      "WARNING: the container-wide volume-driver configuration is ignored for volumes specified via 'mount'. Use '--mount type=volume,volume-driver=...' instead",
+      "WARNING: the container-wide volume-driver configuration is ignored for volumes specified via 'mount'. " +
+        "Use '--mount type=volume,volume-driver=...' instead",
     )
   const unbound = Object.entries(PortBindings ?? {}).flatMap(([port, bindings]) => (bindings?.length ? [] : port))
   if (version >= 52 && unbound.length > 0)

@@ -13,8 +13,11 @@ export type FrontendAttributes = Readonly<Record<string, string>>
 export type AskedBuild = Omit<BuildRequest, 'context' | 'credentials' | 'secret' | 'sshAgent'>
 
 /** Attributes that are ignored: they describe build records or cache keys, or repeat other attributes. */
-const WITHOUT_EFFECT =
-  /^(?:vcs:|input:|sharedkey:|local-sessionid:|frontend\.caps$|multi-platform$|hostname$|cache-imports$|cache-from$|contextkey$|contextsubdir$|context$|dockerfilekey$|attest:provenance$)/
+const WITHOUT_EFFECT = [
+  /^(?:vcs|input|sharedkey|local-sessionid):/,
+  /^(?:frontend\.caps|multi-platform|hostname|cache-imports|cache-from|attest:provenance)$/,
+  /^(?:context|contextkey|contextsubdir|dockerfilekey)$/,
+]
 
 /** Resource limits for RUN, by their names in BuildKit's frontend. */
 const NUMBERS = {
@@ -85,7 +88,7 @@ function check(name: string, value: string): void {
     )
   if (name === 'platform' && value.includes(','))
     throw notImplemented('no-such-attribute', `cannot build several platforms at once: ${value}`)
-  if (!PLAIN.has(name) && !/^(?:build-arg|label):/.test(name) && !WITHOUT_EFFECT.test(name))
+  if (!PLAIN.has(name) && !/^(?:build-arg|label):/.test(name) && !WITHOUT_EFFECT.some((each) => each.test(name)))
     throw notImplemented('no-such-attribute', `${name} is not supported by this engine's builder`)
 }
 

@@ -35,7 +35,8 @@ import { readConfigFile } from '../config-file.ts'
 import { compileTemplate } from '../template/index.ts'
 
 const hostOverrides = (which: string): string =>
-  `Warning: DOCKER_HOST environment variable overrides the active context. To use ${which}, either set the global --context flag, or unset DOCKER_HOST environment variable.\n`
+  `Warning: DOCKER_HOST environment variable overrides the active context. To use ${which}, ` +
+  'either set the global --context flag, or unset DOCKER_HOST environment variable.\n'
 
 /** Returns the default context. No file describes it: its engine is the one that would be used without a context. */
 function defaultMeta(cli: Cli): ContextMeta {

@@ -109,11 +109,10 @@ const prune: CommandSpec = {
         '/images/prune',
         { query: { filters } },
       )
-    const deleted = report.ImagesDeleted ?? []
-    if (deleted.length > 0)
-      cli.stdout.write(
-        `Deleted Images:\n${deleted.map((item) => (item.Untagged === undefined ? `deleted: ${item.Deleted ?? ''}` : `untagged: ${item.Untagged}`)).join('\n')}\n\n`,
-      )
+    const lines = (report.ImagesDeleted ?? []).map(({ Untagged, Deleted = '' }) =>
+      Untagged === undefined ? `deleted: ${Deleted}` : `untagged: ${Untagged}`,
+    )
+    if (lines.length > 0) cli.stdout.write(`Deleted Images:\n${lines.join('\n')}\n\n`)
     cli.stdout.write(`Total reclaimed space: ${humanSize(report.SpaceReclaimed)}\n`)
     return 0
   },

@@ -76,7 +76,8 @@ const inspect: CommandSpec = {
         'inspect',
         type === ''
           ? 'type is empty: must be one of "config", "container", "image", "network", "node", "plugin", "secret", "service", "task", "volume"'
-          : `unknown type: ${JSON.stringify(type)}: must be one of "config", "container", "image", "network", "node", "plugin", "secret", "service", "task", "volume"`,
+          : `unknown type: ${JSON.stringify(type)}: must be one of "config", "container", "image", "network", "node", ` +
+              '"plugin", "secret", "service", "task", "volume"',
       )
     }
     const size = options['size'] === true

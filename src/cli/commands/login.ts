@@ -83,7 +83,9 @@ async function logIn(cli: Cli, registry: string, credentials: Credentials): Prom
   )
   if (plain !== undefined)
     cli.stderr.write(
-      `\nWARNING! Your credentials are stored unencrypted in '${plain}'.\nConfigure a credential helper to remove this warning. See\nhttps://docs.docker.com/go/credential-store/\n\n`,
+      `\nWARNING! Your credentials are stored unencrypted in '${plain}'.\n` +
+        'Configure a credential helper to remove this warning. See\n' +
+        'https://docs.docker.com/go/credential-store/\n\n',
     )
   cli.stdout.write(`${Status}\n`)
 }

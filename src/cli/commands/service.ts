@@ -335,7 +335,9 @@ const scale: CommandSpec = {
     if (malformed !== undefined) {
       throw invalidArgument(
         'scale',
-        `invalid scale specifier '${malformed}'.\nSee 'essaim service scale --help'.\n\nUsage:  essaim service scale SERVICE=REPLICAS [SERVICE=REPLICAS...]\n\nScale one or multiple replicated services`,
+        `invalid scale specifier '${malformed}'.\nSee 'essaim service scale --help'.\n\n` +
+          'Usage:  essaim service scale SERVICE=REPLICAS [SERVICE=REPLICAS...]\n\n' +
+          'Scale one or multiple replicated services',
       )
     }
     let status = 0

@@ -35,7 +35,10 @@ export const cp: CommandSpec = {
   arguments: '<source> <target>',
   usage: 'CONTAINER:SRC_PATH DEST_PATH|-\n\tessaim cp [OPTIONS] SRC_PATH|- CONTAINER:DEST_PATH',
   knownAs: ['container cp', 'cp'],
-  help: "Copy files/folders between a container and the local filesystem\n\nA source of '-' reads a tar archive from standard input and unpacks it into a\nfolder of the container; a target of '-' writes one to standard output.",
+  help:
+    'Copy files/folders between a container and the local filesystem\n\n' +
+    "A source of '-' reads a tar archive from standard input and unpacks it into a\nfolder of the container; " +
+    "a target of '-' writes one to standard output.",
   options: [
     { flags: '-a, --archive', help: 'Archive mode (copy all uid/gid information)' },
     { flags: '-L, --follow-link', help: 'Always follow symbol link in SRC_PATH' },

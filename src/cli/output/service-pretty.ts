@@ -176,7 +176,8 @@ function ports({ Endpoint }: ServiceObject): Lines {
     'Ports:',
     ...values.map(
       (port) =>
-        ` PublishedPort = ${port.PublishedPort ?? 0}\n  Protocol = ${port.Protocol ?? 'tcp'}\n  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? 'ingress'} `,
+        ` PublishedPort = ${port.PublishedPort ?? 0}\n  Protocol = ${port.Protocol ?? 'tcp'}\n` +
+        `  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? 'ingress'} `,
     ),
   ]
 }

@@ -349,7 +349,8 @@ function updateRows(what: 'update' | 'rollback'): readonly OptionRow[] {
     single(
       'Parallelism',
       `--${what}-parallelism <uint>`,
-      `Maximum number of tasks ${what === 'update' ? 'updated' : 'rolled back'} simultaneously (0 to ${what === 'update' ? 'update' : 'roll back'} all at once)`,
+      `Maximum number of tasks ${what === 'update' ? 'updated' : 'rolled back'} simultaneously (0 to ` +
+        `${what === 'update' ? 'update' : 'roll back'} all at once)`,
     ),
   ]
 }

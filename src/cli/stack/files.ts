@@ -106,7 +106,8 @@ async function current(
   if (number > MAX_VERSIONS || (number > 1 && name.length > MAX_NAME))
     throw invalidArgument(
       'stack',
-      `${kind} ${file.name} cannot get another version: the name ${name} is longer than ${String(MAX_NAME)} characters, or there are ${String(MAX_VERSIONS)} versions; rename it in the Compose file`,
+      `${kind} ${file.name} cannot get another version: the name ${name} is longer than ${String(MAX_NAME)} ` +
+        `characters, or there are ${String(MAX_VERSIONS)} versions; rename it in the Compose file`,
     )
   cli.stdout.write(`Creating ${kind} ${name}\n`)
   const reply = await failing(

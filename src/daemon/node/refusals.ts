@@ -17,7 +17,8 @@ export const joinTimeout = (): EssaimError =>
     class: 'deadline-exceeded',
     code: 'swarm-join-timeout',
     message:
-      'Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the "docker info" command to see the current swarm status of your node.',
+      'Timeout was reached before node joined. The attempt to join the swarm will continue in the background. ' +
+      'Use the "docker info" command to see the current swarm status of your node.',
   })
 
 export const noSwarmForManager = (): EssaimError =>
@@ -29,7 +30,8 @@ export const noSwarmForManager = (): EssaimError =>
 export const workerNotManager = (): EssaimError =>
   unavailable(
     'not-a-manager',
-    "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
+    "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. " +
+      'Please run this command on a manager node or promote the current node to a manager.',
   )
 
 export const managerNotReady = (): EssaimError =>
@@ -69,7 +71,9 @@ export function managerLeaves(counts: ManagerCounts | undefined): EssaimError {
     )
   }
   if (counts.reachable - 1 <= Math.floor(counts.voters / 2)) {
-    const left = `Removing this node leaves ${String(counts.reachable - 1)} managers out of ${String(counts.voters)}. Without a Raft quorum your swarm will be inaccessible. `
+    const left =
+      `Removing this node leaves ${String(counts.reachable - 1)} managers out of ${String(counts.voters)}. ` +
+      'Without a Raft quorum your swarm will be inaccessible. '
     return unavailable('manager-leaves', `${opening}${left}${closing}`)
   }
   return unavailable('manager-leaves', `${opening}${closing}`)

@@ -54,7 +54,10 @@ function managerError(state: ManagerState | undefined, failure: string): string 
 
 function addressError({ advertise }: SwarmRecord, { lostAddress, membership }: NodeProblems): string {
   if (!lostAddress) return membership
-  return `this machine no longer has the address ${advertise.host} that the node advertises: give it the address again, or leave the swarm and join again with another --advertise-addr`
+  return (
+    `this machine no longer has the address ${advertise.host} that the node advertises: ` +
+    'give it the address again, or leave the swarm and join again with another --advertise-addr'
+  )
 }
 
 /** Returns why managers refuse this node's certificate because of its dates. '' if the dates are valid. */

@@ -99,7 +99,8 @@ function checkPlatform(image: ResolvedImage, reference: string, platform: string
 function platformWarnings({ os, architecture }: ResolvedImage, hostArchitecture: string): readonly string[] {
   if (architecture === hostArchitecture) return []
   return [
-    `The requested image's platform (${os}/${architecture}) does not match the detected host platform (linux/${hostArchitecture}) and no specific platform was requested`,
+    `The requested image's platform (${os}/${architecture}) does not match the detected host platform ` +
+      `(linux/${hostArchitecture}) and no specific platform was requested`,
   ]
 }
 

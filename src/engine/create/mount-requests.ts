@@ -98,7 +98,8 @@ function parseBind(text: string, driver: string): MountRequest {
   if ((driver || 'local') === 'local' && !/^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/.test(first)) {
     throw invalidArgument(
       'bad-mount',
-      `create ${first}: "${first}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path`,
+      `create ${first}: "${first}" includes invalid characters for a local volume name, ` +
+        'only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path',
     )
   }
   return {

@@ -16,7 +16,8 @@ export function refuseSystemFolder(rootfs: string, destination: string): void {
   if (!SYSTEM_FOLDERS.test(resolveInRoot(rootfs, destination))) return
   throw invalidArgument(
     'volume-in-system-folder',
-    `a volume cannot be mounted at ${destination}: this is a system folder of the container; choose another path, or remove VOLUME ${destination} from the image`,
+    `a volume cannot be mounted at ${destination}: this is a system folder of the container; ` +
+      `choose another path, or remove VOLUME ${destination} from the image`,
   )
 }
 

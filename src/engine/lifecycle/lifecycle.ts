@@ -97,7 +97,8 @@ export class Lifecycle {
     if (container.taskIsOver)
       throw conflict(
         'task-is-over',
-        `cannot start container ${container.id}: its task has ended, and the service runs another in its place; "docker service update --force" starts new tasks`,
+        `cannot start container ${container.id}: its task has ended, and the service runs another in its place; ` +
+          '"docker service update --force" starts new tasks',
       )
     container.restartTimer?.clear()
     container.restartTimer = undefined

@@ -25,7 +25,8 @@ export function parseTsigKey(text: string): TsigKey {
   if (hash === undefined || name === undefined || secret === undefined) {
     throw invalidArgument(
       'bad-tsig-key',
-      '--dns-secret must be a secret with a TSIG key as ALGORITHM:NAME:BASE64; the algorithms are hmac-sha1, hmac-sha224, hmac-sha256, hmac-sha384 and hmac-sha512',
+      '--dns-secret must be a secret with a TSIG key as ALGORITHM:NAME:BASE64; the algorithms are hmac-sha1, ' +
+        'hmac-sha224, hmac-sha256, hmac-sha384 and hmac-sha512',
     )
   }
   return { hash, name, secret: Buffer.from(secret, 'base64') }

@@ -136,7 +136,9 @@ function checkNew(view: ReadView, spec: NetworkSpec): void {
     for (const other of view.list('network')) {
       if (subnet === '' || !(other.ipam?.configs ?? []).some((config) => cidrTextsOverlap(config.subnet, subnet)))
         continue
-      const message = `invalid pool request: Pool overlaps with other one on this address space: ${subnet} with network ${other.spec?.annotations?.name ?? other.id}`
+      const message =
+        'invalid pool request: Pool overlaps with other one on this address space: ' +
+        `${subnet} with network ${other.spec?.annotations?.name ?? other.id}`
       throw invalidArgument('subnet-overlaps', message, { facts: { field: 'IPAM.Config.Subnet' } })
     }
   }

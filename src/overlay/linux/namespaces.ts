@@ -28,7 +28,9 @@ import { WireguardSocket } from './wireguard.ts'
  * Creates a namespace that a user namespace owns. The inner shell prints its pid, so that its namespace can be mounted
  * from here.
  */
-const CREATE_OWNED = `set -e; nsenter --user="$1" unshare --net sh -c 'echo $$ && exec sleep 60' | { read -r pid && mount --bind "/proc/$pid/ns/net" "$2" && kill "$pid"; }`
+const CREATE_OWNED =
+  `set -e; nsenter --user="$1" unshare --net sh -c 'echo $$ && exec sleep 60' | { read -r pid && ` +
+  'mount --bind "/proc/$pid/ns/net" "$2" && kill "$pid"; }'
 const OWNED_TIMEOUT_MS = 10_000
 
 /**

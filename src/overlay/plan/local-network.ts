@@ -111,7 +111,8 @@ function checkedConfiguration(request: NetworkRequest): NetworkRequest {
   if (request.internal || request.attachable || request.ingress) {
     throw permissionDenied(
       'config-only-flags',
-      'configuration network can only contain network specific fields. Network operator fields like [ ingress | internal | attachable | scope ] are not supported.',
+      'configuration network can only contain network specific fields. Network operator fields like [ ingress | ' +
+        'internal | attachable | scope ] are not supported.',
     )
   }
   return request

@@ -152,7 +152,9 @@ export function manifestKind(document: unknown, contentType: string): 'index' | 
   if (fields['schemaVersion'] === 1 || type === MEDIA.dockerSchema1 || type === MEDIA.dockerSchema1Signed) {
     throw invalidArgument(
       'schema1',
-      'Docker Image Format v1 and Docker Image manifest version 2, schema 1 support has been removed. Suggest the author to upgrade the image to the OCI Format or Docker Image manifest v2, schema 2. More information at https://docs.docker.com/go/deprecated-image-specs/',
+      'Docker Image Format v1 and Docker Image manifest version 2, schema 1 support has been removed. ' +
+        'Suggest the author to upgrade the image to the OCI Format or Docker Image manifest v2, schema 2. ' +
+        'More information at https://docs.docker.com/go/deprecated-image-specs/',
     )
   }
   if (type === MEDIA.ociIndex || type === MEDIA.dockerList) return 'index'

@@ -83,7 +83,8 @@ class Removal {
     if (!this.#options.force && isSingleReference(names) && user !== undefined) {
       throw conflict(
         'image-in-use',
-        `conflict: unable to remove repository reference "${familiarString(name)}" (must force) - container ${shortId(user.containerId)} is using its referenced image ${shortHex(image.id)}`,
+        `conflict: unable to remove repository reference "${familiarString(name)}" (must force) - container ` +
+          `${shortId(user.containerId)} is using its referenced image ${shortHex(image.id)}`,
       )
     }
     await this.#untag(image, name)

@@ -121,13 +121,10 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
-      else
-        reject(
-          invalidArgument(
-            'bad-archive',
-            `${errorPrefix}${withoutName(errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? '') || `tar ended with ${String(code)}`}`,
-          ),
-        )
+      else {
+        const problem = errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? ''
+        reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))
+      }
     })
   })
   outcome.catch(() => undefined)

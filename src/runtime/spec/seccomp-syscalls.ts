@@ -63,7 +63,8 @@ export const ALLOWED_BY_CAPABILITY: Readonly<Record<string, readonly string[]>> 
   CAP_DAC_READ_SEARCH: ['open_by_handle_at'],
   CAP_SYS_ADMIN:
     words(`bpf clone clone3 fanotify_init fsconfig fsmount fsopen fspick lookup_dcookie mount mount_setattr move_mount
-    open_tree perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog umount umount2 unshare lsm_get_self_attr lsm_set_self_attr lsm_list_modules`),
+    open_tree perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog umount umount2 unshare
+    lsm_get_self_attr lsm_set_self_attr lsm_list_modules`),
   CAP_SYS_BOOT: ['reboot'],
   CAP_SYS_CHROOT: ['chroot'],
   CAP_SYS_MODULE: words('delete_module init_module finit_module'),

@@ -51,7 +51,8 @@ export async function mountDevice({
     if (isMounted) unmount(path, MNT_DETACH)
     throw failedPrecondition(
       'volume-mount-failed',
-      `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: 0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
+      `error while mounting volume '${path}': failed to mount local volume: mount ${plan.device}:${path}, flags: ` +
+        `0x${plan.flags.toString(16)}${plan.data === '' ? '' : `, data: ${plan.data}`}: ${reason(error)}`,
       { cause: error },
     )
   }

@@ -120,7 +120,8 @@ export function checkName(name: string): void {
     )
   throw invalidArgument(
     'bad-volume-name',
-    `create ${name}: "${name}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path`,
+    `create ${name}: "${name}" includes invalid characters for a local volume name, ` +
+      'only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host directory, use absolute path',
   )
 }
 

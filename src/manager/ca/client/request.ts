@@ -123,7 +123,9 @@ function checkClock(managerMs: number, ownMs: number): void {
   if (managerMs === 0 || Math.abs(aheadMs) <= MAX_CLOCK_DIFFERENCE_MS) return
   throw failedPrecondition(
     'clock-is-off',
-    `the clock of this machine is ${Math.round(Math.abs(aheadMs) / 60_000)} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} the manager's: here it is ${new Date(ownMs).toISOString()}, there ${new Date(managerMs).toISOString()}`,
+    `the clock of this machine is ${Math.round(Math.abs(aheadMs) / 60_000)} minutes ` +
+      `${aheadMs > 0 ? 'ahead of' : 'behind'} the manager's: here it is ${new Date(ownMs).toISOString()}, ` +
+      `there ${new Date(managerMs).toISOString()}`,
     { hint: 'correct the wrong clock (timedatectl set-ntp true), then join again' },
   )
 }

@@ -2,7 +2,8 @@
 import { dataLoss, failedPrecondition, type EssaimError } from '../../../base/errors.ts'
 
 const REBUILD =
-  'on another manager, run "docker node demote" and then "docker node promote" for this node: it takes the state from its peers; if no other manager is left, restore the swarm from a backup'
+  'on another manager, run "docker node demote" and then "docker node promote" for this node: ' +
+  'it takes the state from its peers; if no other manager is left, restore the swarm from a backup'
 
 export function corruptLog(file: string, offset: number, what: string): EssaimError {
   return dataLoss('raft-log-corrupt', `raft log ${file} is damaged at offset ${offset}: ${what}`, {

@@ -85,7 +85,10 @@ export function withLength(message: Buffer): Buffer {
 function localTime(timestampNs: bigint): string {
   const date = new Date(Number(timestampNs / 1_000_000n))
   const two = (value: number): string => String(value).padStart(2, '0')
-  return `${MONTHS[date.getMonth()] ?? ''} ${String(date.getDate()).padStart(2, ' ')} ${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`
+  return (
+    `${MONTHS[date.getMonth()] ?? ''} ${String(date.getDate()).padStart(2, ' ')} ` +
+    `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`
+  )
 }
 
 function utcTime(timestampNs: bigint, digits: 0 | 6): string {
