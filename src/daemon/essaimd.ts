@@ -5,6 +5,7 @@
  * `stop` leaves them as they are.
  */
 import { chmodSync, mkdirSync } from 'node:fs'
+import { isDeepStrictEqual } from 'node:util'
 import { createApiServer, type ApiServer } from '../api/server.ts'
 import { systemClock, type Clock } from '../base/clock.ts'
 import type { Startable } from '../base/lifecycle.ts'
@@ -15,7 +16,6 @@ import { checkListeners, openListeners, type ApiListeners } from './api/listener
 import { checkDefaultRuntime } from './config/part-settings.ts'
 import { raiseEpollLimit } from './epoll-limit.ts'
 import { Parts } from './parts.ts'
-import { changedForRestart, pickReloadable, reloadAttributes } from './config/reload.ts'
 import { taskContainers } from './node/task-containers.ts'
 
 export interface Essaimd extends Startable {
@@ -176,4 +176,50 @@ function forwardEvents({ bus, engine, images, volumes, agent }: Parts): (() => v
       if (event.action === 'create' || event.action === 'destroy') agent.describe()
     }),
   ]
+}
+
+/**
+ * The settings that SIGHUP can change: those that apply from the next request. dockerd can change some more, which need
+ * a restart here.
+ */
+const RELOADABLE = [
+  'labels',
+  'logLevel',
+  'insecureRegistries',
+  'registryMirrors',
+  'defaultRuntime',
+  'authorizationPlugins',
+] as const satisfies readonly (keyof Configuration)[]
+
+type Reloadable = Pick<Configuration, (typeof RELOADABLE)[number]>
+
+function pickReloadable({
+  labels,
+  logLevel,
+  insecureRegistries,
+  registryMirrors,
+  defaultRuntime,
+  authorizationPlugins,
+}: Configuration): Reloadable {
+  return { labels, logLevel, insecureRegistries, registryMirrors, defaultRuntime, authorizationPlugins }
+}
+
+/** Returns the names of changed settings that apply only after a restart. */
+function changedForRestart(now: Configuration, next: Configuration): readonly string[] {
+  const kept: readonly string[] = [...RELOADABLE, 'warnings']
+  return (Object.keys(next) as (keyof Configuration)[]).filter(
+    (key) => !kept.includes(key) && !isDeepStrictEqual(now[key], next[key]),
+  )
+}
+
+/** Returns the attributes of the reload event, with dockerd's names. */
+function reloadAttributes(configuration: Configuration, hostname: string): Readonly<Record<string, string>> {
+  return {
+    debug: String(configuration.logLevel === 'debug'),
+    'default-runtime': configuration.defaultRuntime,
+    'insecure-registries': JSON.stringify(configuration.insecureRegistries),
+    labels: JSON.stringify(configuration.labels),
+    name: hostname,
+    'registry-mirrors': JSON.stringify(configuration.registryMirrors),
+  }
 }

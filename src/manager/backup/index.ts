@@ -9,5 +9,47 @@
  * - Before creating a backup, the caller must confirm with a majority that this manager has all acknowledged changes
  *   (`readIndex`).
  */
+import type { Random } from '../../base/random.ts'
+import type { Member } from '../raft/contract.ts'
+import { openNodeDisk, type Disk } from '../raft/log/index.ts'
+import { SnapshotWriter } from '../raft/log/snapshot-file.ts'
+import type { OpenedBackup } from './format.ts'
+
 export { backupKeyBytes, openBackup, sealBackup, type BackupMeta, type OpenedBackup } from './format.ts'
-export { writeRestoredLog, writeRestoredSnapshot } from './restored-log.ts'
+
+/**
+ * The new cluster's index starts this far above the backup's. Agents refuse assignments older than those they have
+ * seen, and the old cluster continued after the backup. The step is larger than the number of entries that any cluster
+ * writes, and still allows 8,000 restores.
+ */
+const RESTORED_INDEX_STEP = 2 ** 40
+
+/** Writes the snapshot to an empty Raft folder `dir`. See `writeRestoredSnapshot`. */
+export async function writeRestoredLog(
+  components: { readonly random: Random },
+  { dir, ...place }: { readonly dir: string; readonly key: Uint8Array; readonly self: Member },
+  backup: OpenedBackup,
+): Promise<void> {
+  await writeRestoredSnapshot(components, { ...place, disk: await openNodeDisk(dir) }, backup)
+}
+
+/**
+ * Writes the state of a backup as the first snapshot of a new Raft log. `self` becomes the only member, from which
+ * other managers receive the state. Then start the node with `force-new-cluster`. Throws the errors of reading the backup.
+ */
+export async function writeRestoredSnapshot(
+  components: { readonly random: Random },
+  place: { readonly disk: Disk; readonly key: Uint8Array; readonly self: Member },
+  backup: OpenedBackup,
+): Promise<void> {
+  const { disk } = place
+  const meta = { index: backup.meta.index + RESTORED_INDEX_STEP, term: 1, members: [{ ...place.self, learner: false }] }
+  const writer = await SnapshotWriter.create(disk, place.key, components.random, meta, 'restored')
+  try {
+    for await (const chunk of backup.chunks) await writer.write(chunk)
+    await writer.finish()
+  } catch (error) {
+    await writer.abort()
+    throw error
+  }
+}

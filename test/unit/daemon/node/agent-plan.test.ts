@@ -1,7 +1,7 @@
 /** When a node's agent starts, stops or reconnects. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { planAgent, type AgentIdentity } from '../../../../src/daemon/node/agent-plan.ts'
+import { planAgent, type AgentIdentity } from '../../../../src/daemon/node/agent.ts'
 
 const node: AgentIdentity = {
   nodeId: 'n1',
