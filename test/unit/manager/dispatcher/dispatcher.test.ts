@@ -126,13 +126,13 @@ interface TestSession {
 function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 0): TestSession {
   if (manager === undefined) throw new Error('no such manager')
   const { near, far } = channelPair<DispatcherFrame, AgentFrame>('192.0.2.9:4711')
-  const heart = channelPair<HeartbeatReply, HeartbeatRequest>()
+  const heartbeats = channelPair<HeartbeatReply, HeartbeatRequest>()
   let reply: HeartbeatReply | undefined
-  heart.near.onFrame((frame) => {
+  heartbeats.near.onFrame((frame) => {
     reply = frame
   })
   manager.dispatcher.session(far, { nodeId, role: NodeRole.WORKER })
-  manager.dispatcher.heartbeat(heart.far, { nodeId, role: NodeRole.WORKER })
+  manager.dispatcher.heartbeat(heartbeats.far, { nodeId, role: NodeRole.WORKER })
   const held = new Set<string>()
   const session: TestSession = {
     frames: [],
@@ -144,7 +144,7 @@ function connect(manager: Manager | undefined, nodeId: string, seenStoreIndex = 
     heard: () => reply,
     beat() {
       reply = undefined
-      heart.near.send({ sessionId: session.id, programmedSequence: session.sequence })
+      heartbeats.near.send({ sessionId: session.id, programmedSequence: session.sequence })
       return reply
     },
   }
