@@ -21,7 +21,10 @@ export interface Codec<V> {
 export interface RowRules<V> extends Pick<Field, 'since' | 'own' | 'refused' | 'example'> {
   /** The feature level that the cluster needs for a value that is not empty. Older managers would drop the field. */
   readonly level?: number
-  /** Returns why the manager refuses the value, or false. */
+  /**
+   * Returns why the manager refuses the value, or false. It also gets the empty value of a field that is not set. Users
+   * see only this text, so it must name the field.
+   */
   readonly validate?: (value: V) => string | false
   /** Returns what the value sets in the request for the task's container. See `config` and `host`. */
   readonly apply?: (value: V, expand: Expand) => ContainerCreateRequest

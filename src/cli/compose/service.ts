@@ -40,7 +40,7 @@ export interface ServiceContext extends MountContext {
   warn(text: string): void
 }
 
-/** Keys that have an effect in a cluster. For each service, one warning lists its other keys. */
+/** The keys of `SERVICE_KEYS` that have an effect in a cluster. For each service, one warning lists its other keys. */
 const WITH_EFFECT = new Set([
   'image',
   'command',

@@ -12,7 +12,8 @@ import { isSameEndpoint, isSameTask } from './same-spec.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
- * affect tasks are unchanged. It may also stay if only the placement changed and its node still satisfies it.
+ * affect tasks are unchanged. It may also stay if only the placement changed and its node satisfies the new
+ * constraints. The scheduler's other filters are not checked.
  */
 export function isTaskDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (isOutOfProxyReach(service, task)) return true

@@ -1,6 +1,6 @@
 /**
  * Placement filters. Each refuses the nodes that cannot run a task, and explains why. To add one, write a `Filter` and
- * list it in `FILTERS`.
+ * list it in `FILTERS`. Filters apply only to tasks that wait for a node: they never stop a running task.
  */
 import { requestText, selectDevices } from '../../base/device-requests.ts'
 import { hasPlugin } from '../../base/plugin-names.ts'
@@ -14,7 +14,7 @@ import type { Requirement } from './requirement.ts'
 /** One possible reason to refuse a node. */
 export interface NodeCheck {
   /** Returns true if the node can run the task. `tasksOfService` is the number of tasks of the service on the node. */
-  passes(node: NodeEntry, tasksOfService: number): boolean
+  passes(entry: NodeEntry, tasksOfService: number): boolean
   /** Returns the text for the task's status. */
   explain(nodes: number): string
   /** True if the check does not apply when the node was already chosen, by the orchestrator or by the task's data. */
@@ -39,7 +39,7 @@ function onNodes(nodes: number): string {
 /** Refuses nodes that are not ready or not active. */
 const ready: Filter = () => [
   {
-    passes: (node) => node.ready,
+    passes: (entry) => entry.ready,
     explain: (nodes) =>
       nodes === 1 ? '1 node not available for new tasks' : `${nodes} nodes not available for new tasks`,
   },
@@ -58,16 +58,16 @@ const disk: Filter = () => [
 const resources: Filter = ({ cpu, memory, generic }) => {
   const checks: NodeCheck[] = []
   if (cpu > 0)
-    checks.push({ passes: (node) => node.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
+    checks.push({ passes: (entry) => entry.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
   if (memory > 0) {
     checks.push({
-      passes: (node) => node.freeMemory >= memory,
+      passes: (entry) => entry.freeMemory >= memory,
       explain: (nodes) => `insufficient memory ${onNodes(nodes)}`,
     })
   }
   for (const { kind, discrete = 1 } of generic) {
     checks.push({
-      passes: (node) => availableOf(node.freeGeneric, kind) >= discrete,
+      passes: (entry) => availableOf(entry.freeGeneric, kind) >= discrete,
       explain: (nodes) => `insufficient generic resource ${kind} ${onNodes(nodes)}`,
     })
   }
@@ -106,8 +106,8 @@ const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
   const checks = [...volumeDrivers.map(needs('Volume')), ...networkDrivers.map(needs('Network'))]
   if (logDriver !== '' && logDriver !== 'none') {
     checks.push({
-      passes: (node) => {
-        const names = namesOf(node, 'Log')
+      passes: (entry) => {
+        const names = namesOf(entry, 'Log')
         return names.length === 0 || names.includes(logDriver)
       },
       explain: explain(logDriver),
@@ -124,7 +124,7 @@ function namesOf(entry: NodeEntry, type: string): readonly string[] {
 
 const constraints: Filter = (requirement) =>
   requirement.constraints.map((constraint) => ({
-    passes: (node) => matchesConstraint(constraint, node.node),
+    passes: (entry) => matchesConstraint(constraint, entry.node),
     explain: (nodes) => `constraint ${constraint.text} not satisfied ${onNodes(nodes)}`,
   }))
 
@@ -160,7 +160,7 @@ const hostPorts: Filter = ({ hostPorts: wanted }) =>
     ? []
     : [
         {
-          passes: (node) => !wanted.some((port) => node.hostPorts?.has(port) ?? false),
+          passes: (entry) => !wanted.some((port) => entry.hostPorts?.has(port) ?? false),
           explain: (nodes) => `${HOST_PORT_IN_USE} ${onNodes(nodes)}`,
         },
       ]
@@ -170,7 +170,7 @@ const maxReplicas: Filter = ({ maxReplicasPerNode }) =>
     ? []
     : [
         {
-          passes: (_node, tasksOfService) => tasksOfService < maxReplicasPerNode,
+          passes: (_entry, tasksOfService) => tasksOfService < maxReplicasPerNode,
           explain: () => MAX_REPLICAS_REACHED,
         },
       ]
