@@ -39,8 +39,8 @@ export function cgroupOf(context: EngineContext, container: Container): string {
 }
 
 /**
- * Returns the id remapping of a container. Undefined if its root is root on the host. A running container keeps the
- * remapping with which it started, even if the daemon's settings have changed.
+ * Returns how a container's user and group ids map to those of the host, or undefined if they are the same. A running
+ * container keeps the remapping with which it started, even if the daemon's settings have changed.
  */
 export function remappingOf({ options }: EngineContext, container: Container): Remapping | undefined {
   if (!container.running) return container.facts.hostConfig.UsernsMode === 'host' ? undefined : options.remapping

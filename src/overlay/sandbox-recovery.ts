@@ -1,6 +1,6 @@
 /**
- * Restores sandboxes after a start. Adopts those whose namespace still exists and removes the others. The caller then
- * restores the rules with `program`.
+ * Restores sandboxes when essaimd starts. Adopts those whose namespace still exists and removes the others. It does not
+ * restore their nftables rules: the caller must run `programmer.program` afterwards.
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,5 +1,5 @@
 /**
- * Collects the environment variables of a service. Its own take precedence over those of its files. Follows docker/cli,
+ * Collects the environment variables of a service. `environment` takes precedence over `env_file`. Follows docker/cli,
  * cli/compose/loader.
  */
 import { existsSync } from 'node:fs'

@@ -73,7 +73,8 @@ export function single(field: string, usage: string, help: string, { parse, ...m
 /**
  * Returns `--name` for `create`, and `--name-add` and `--name-rm` for `update`.
  *
- * @param what completes the help texts "Add …" and "Remove …". A format in parentheses is shown only for adding
+ * @param what completes the help texts "Add …" and "Remove …", for example `a label (key=value)`. The text for
+ *   `-rm` omits the part in parentheses
  */
 function repeatable(field: string, usage: string, what: string): Omit<OptionRow, 'value'> & { readonly name: string } {
   const name = flagOf({ flags: usage, help: '' }).long

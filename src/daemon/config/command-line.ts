@@ -56,8 +56,8 @@ function booleanOf(flag: DaemonFlag, value: string): boolean {
 }
 
 /**
- * Returns the flags that the user set, by their own names. Commander uses camel case, and treats `no-x` as the negation
- * of `x` with a default of true.
+ * Returns the flags that the user set, by their names in `FLAGS`. Commander stores them under other names: `data-root`
+ * as `dataRoot`, and `no-x` as `x` with a default of true.
  */
 function settingsOf(command: Command): Settings {
   const settings = new Map<string, SettingValue>()
@@ -91,7 +91,7 @@ export function readCommandLine(argv: readonly string[], version: string): Comma
     .description('The node daemon of Essaim: containers, images, networks and the swarm, behind the Docker Engine API')
     .version(version, '-v, --version')
     .allowExcessArguments(false)
-    // Commander would add its internal preset to each flag.
+    // By default, Commander's help adds `(preset: "true")` to each boolean flag.
     .configureHelp({ optionDescription: (option) => option.description })
     .showHelpAfterError('See essaimd --help')
   for (const flag of FLAGS) command.addOption(optionOf(flag))

@@ -134,7 +134,7 @@ export class NetworkAttachments implements ClusterNetworks {
 function attachmentOf(task: Task): Attachment {
   const [network] = task.networks
   if (network === undefined) throw unavailable('no-address', 'no address was allocated on the network')
-  // Only overlays get their addresses from the cluster.
+  // The address is '' unless the network is an overlay: the managers assign no addresses on other networks.
   return { taskId: task.id, networkId: network.networkId, address: network.addresses[0] ?? '' }
 }
 

@@ -26,7 +26,10 @@ export interface SwarmRecord {
    * versions.
    */
   readonly isAddressOwn?: boolean
-  /** The advertised address before its last change. If this machine is a copy, the original may return there. */
+  /**
+   * The advertised address before its last change. If this machine was cloned from another, that machine may start
+   * again at this address, so the search for a twin includes it.
+   */
   readonly formerAddress?: string | undefined
   /** Address of another machine that was found to run as this node. This machine then stays out of the cluster. */
   readonly twin?: string | undefined

@@ -65,7 +65,7 @@ export function encodeRecord(record: {
 export const encodeName = (name: string): Buffer =>
   Buffer.concat([...name.toLowerCase().split('.'), ''].map(encodeText))
 
-/** Encodes ASCII text after its length. */
+/** Encodes ASCII text as one byte with its length, followed by its characters. */
 export const encodeText = (text: string): Buffer => Buffer.concat([Buffer.of(text.length), Buffer.from(text)])
 
 /** Encodes 16-bit numbers in network order. */

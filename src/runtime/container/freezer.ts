@@ -1,13 +1,13 @@
 /**
- * Names the freezer's files and reads their contents. Pure. Source: the kernel's cgroup-v1/freezer-subsystem.rst and
- * cgroup-v2.rst.
+ * The cgroup files that pause a container: their names, and the meaning of their contents. Pure. Source: the kernel's
+ * cgroup-v1/freezer-subsystem.rst and cgroup-v2.rst.
  */
 
 /** `partly`: the freeze was requested, but some processes still run. */
 export type FreezerState = 'none' | 'partly' | 'whole'
 
 interface FreezerFiles {
-  /** Version 2 has a single hierarchy, which any controller's name finds. */
+  /** Selects the hierarchy that has the files. Version 2 has only one hierarchy, so any controller will do there. */
   readonly controller: string
   readonly request: string
   readonly state: string
