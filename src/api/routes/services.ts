@@ -1,5 +1,5 @@
 /** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
-import { MountType, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
+import { MountType, Placement, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
@@ -158,10 +158,9 @@ async function readSpec(
   const { placement } = spec.task
   const platforms =
     placement === undefined || placement.platforms.length === 0 ? resolved.platforms : placement.platforms
-  const empty = { constraints: [], preferences: [], maxReplicasPerNode: 0, strategy: '' }
   const task = {
     ...spec.task,
-    placement: { ...(placement ?? empty), platforms },
+    placement: { ...(placement ?? Placement.create()), platforms },
     runtime: { $case: 'container', value: { ...runtime.value, image: resolved.reference } } as const,
   }
   const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
