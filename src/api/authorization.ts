@@ -1,6 +1,7 @@
 /**
- * Describes requests and responses to authorization plugins. A plugin always sees the JSON that a route acts on: a body
- * that it could read differently is refused, and a large one is never left out (compare CVE-2024-41110).
+ * Describes requests and responses to authorization plugins. A plugin must see the same JSON that the route acts on. So
+ * a body is refused if the plugin could parse it differently, and even a large body is sent to the plugin. dockerd left
+ * out some bodies, and clients could bypass its plugins (CVE-2024-41110).
  */
 import type { IncomingMessage } from 'node:http'
 import { TLSSocket } from 'node:tls'
@@ -26,7 +27,7 @@ export async function authorize(
   exchange: Exchange,
   route: string,
 ): Promise<void> {
-  // A login has a password in its request, and a token in its response.
+  // Plugins do not see the bodies of `/auth`: the request has a password, and the response has a token.
   const shown = (body: string): string | undefined => (body === '' || route === '/auth' ? undefined : base64(body))
   const description = {
     ...userOf(request),
@@ -79,7 +80,7 @@ function refuseSimilarFields(key: string, value: unknown): unknown {
   if (typeof value !== 'object' || value === null || Array.isArray(value) || key === 'Labels') return value
   const seen = new Set<string>()
   for (const name of Object.keys(value)) {
-    // Both conversions together also fold ſ and the Kelvin sign, as Go does.
+    // Go also treats `ſ` as `s`, and the Kelvin sign as `k`. Converting to upper and then to lower case does the same.
     const folded = name.toUpperCase().toLowerCase()
     if (seen.has(folded))
       throw invalidArgument('ambiguous-json', `invalid JSON: the field ${name} occurs in two spellings`)

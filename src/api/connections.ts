@@ -39,8 +39,8 @@ export class ConnectionLimit {
   /** Connections without a request, starting with the one that has been idle for the longest time. */
   readonly #idle = new Set<Connection>()
   /**
-   * Connections by address and port. This finds the plain socket below a TLS socket, because both have the same
-   * addresses.
+   * Connections by address and port. A request over TLS only names its TLS socket, which is not a key of `#all`. That
+   * socket has the same addresses as the TCP socket below it, so this map finds the connection.
    */
   readonly #peers = new Map<string, Connection>()
   #warnedMs = Number.NEGATIVE_INFINITY
@@ -92,8 +92,8 @@ export class ConnectionLimit {
   }
 
   /**
-   * Removes a connection from the count immediately. Its `close` event comes later, and connections
-   * that arrive in between must not count it again.
+   * Removes a connection from the count immediately. Its `close` event comes later. Until then, each new connection
+   * would count it and choose it for closing again.
    */
   #forget(connection: Connection): void {
     this.#all.delete(connection.socket)

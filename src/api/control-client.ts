@@ -143,7 +143,7 @@ const NAMED: Readonly<Partial<Record<ErrorClass, readonly [name: string, status:
   'deadline-exceeded': ['DeadlineExceeded', 500],
   'out-of-range': ['OutOfRange', 400],
 }
-/** Codes of errors that come from dockerd itself and not from its managers. */
+/** These errors get no prefix `rpc error:`, because dockerd reports them itself, without a gRPC call. */
 const PLAIN_CODES = ['no-leader', 'not-a-manager']
 const AMBIGUOUS = /-ambiguous$/
 /** The messages of grpc-js when the other side ends during a call. */

@@ -50,7 +50,7 @@ export class Exchange implements RouteContext {
   readonly signal: AbortSignal
   /**
    * Checks a response before it is sent. If it rejects, the client gets its error instead. A streamed response starts
-   * without waiting for the check, and is cut off if the check rejects.
+   * without waiting for the check, and is cut off if the check rejects. It is not called for `hijack` and `webSocket`.
    */
   review: ((response: ResponseSummary) => Promise<void>) | undefined
   readonly #input: ExchangeInput
@@ -350,8 +350,8 @@ function detachedBody(request: IncomingMessage, clock: Clock): Readable {
 }
 
 /**
- * Returns the request's body and the response as one stream. Used when the raw connection is not available: for servers
- * without our request class, and for chunked bodies.
+ * Returns the request's body and the response as one stream. Used when the raw connection is not available: if the
+ * server was created without `ApiServer.httpOptions`, or if the body is chunked.
  */
 function plainDuplex(request: IncomingMessage, response: ServerResponse, contentType: string): Duplex {
   response.writeHead(200, { 'Content-Type': contentType })

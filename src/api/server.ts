@@ -255,7 +255,8 @@ export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[]
  * connection regardless of the headers, and some clients rely on this: they send standard input right after the
  * request. Node would read it as the next request.
  *
- * Node reads `upgrade` after parsing the headers, and here the route decides its value.
+ * After parsing the headers, Node reads `request.upgrade` to decide whether to provide the raw connection. This class
+ * computes that property from the route's `takesOver`.
  */
 function requestClass(router: ApiRouter): typeof IncomingMessage {
   return class ApiRequest extends IncomingMessage {
@@ -274,7 +275,8 @@ function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router
   // No route has this method. Node closes the connection.
   if (method === 'CONNECT') return true
   if (router.find(method, splitVersion(splitTarget(url).path).path)?.route.takesOver !== true) return false
-  // Only Node's parser can read chunks. Clients that request an upgrade may announce chunks but never send any.
+  // A chunked body needs Node's parser, so its connection is not taken over. The exception is a client that requests an
+  // upgrade: it may send `Transfer-Encoding: chunked`, but never sends a chunk.
   return headers['transfer-encoding'] === undefined || headers.upgrade !== undefined
 }
 
@@ -297,18 +299,19 @@ const takenOver = new WeakSet<Duplex>()
  * 1.53, clients may speak gRPC directly on the socket. Such a connection is handled as `POST /grpc` with an upgrade, so
  * the same limits and permissions apply.
  *
- * Waiting for the parser's error costs other clients nothing, unlike reading the first bytes of every connection.
+ * HTTP/2 could also be detected from the first bytes of every connection, but that would slow down all other clients.
  *
  * @returns true if the connection speaks HTTP/2, so that the error must be ignored
  */
 function takeOverHttp2(server: Server, socket: Duplex, { code, rawPacket, bytesParsed }: ParseError): boolean {
   if (takenOver.has(socket)) return true
   if (code !== 'HPE_PAUSED_H2_UPGRADE' || rawPacket === undefined) return false
-  // After an HTTP/1 request, a preface is an error like any other.
+  // The preface must be the first data on the connection. If more bytes were read, it follows an HTTP/1 request and is
+  // an error.
   const head = Buffer.concat([PREFACE, rawPacket.subarray(bytesParsed)])
   if (!(socket instanceof Socket) || socket.bytesRead !== head.length) return false
   takenOver.add(socket)
-  // Node's parser reads from the kernel by itself until someone else listens for data.
+  // Node's HTTP parser reads directly from the socket until a `data` listener is added. Add one to detach the parser.
   socket
     .on('data', () => undefined)
     .removeAllListeners('data')

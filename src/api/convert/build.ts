@@ -67,8 +67,8 @@ export function buildRequestOf(
 }
 
 /**
- * Returns the credentials for a registry. Clients use the address of the login as the key, which has a special form for
- * Docker Hub.
+ * Returns the credentials for a registry. The keys of `credentials` are the addresses from `docker login`, which may be
+ * URLs. Docker Hub's key is `https://index.docker.io/v1/`.
  */
 function credentialsIn(credentials: Readonly<Record<string, AuthConfig>>, registry: string): AuthConfig {
   const bare = (name: string): string =>

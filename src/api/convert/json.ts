@@ -8,7 +8,7 @@ export function omitEmpty<T extends object>(value: T): T {
   return picked(value, (item) => !isEmpty(item)) as T
 }
 
-/** Removes undefined values. For Go's pointers, whose zero values are sent. */
+/** Removes undefined values. Use it for fields that are pointers in Go: there, `omitempty` keeps 0, '' and false. */
 export function omitUndefined<T extends object>(value: T): { [K in keyof T]: Exclude<T[K], undefined> } {
   return picked(value, (item) => item !== undefined) as { [K in keyof T]: Exclude<T[K], undefined> }
 }

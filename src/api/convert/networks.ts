@@ -115,7 +115,8 @@ function ipamConfigToJson(config: IpamConfig): NetworkIpamConfig {
 export type NetworkDefaults = ReadonlyMap<string, Readonly<Record<string, string>>>
 
 /**
- * Adds the daemon's default options to a request. Two options are defaults for `EnableIPv4` and `EnableIPv6`.
+ * Adds the daemon's default options to a request. If the request omits `EnableIPv4` or `EnableIPv6`, the option
+ * `com.docker.network.enable_ipv4` or `com.docker.network.enable_ipv6` decides.
  *
  * @throws invalid-argument `network-option-invalid`
  */
@@ -124,7 +125,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   const options = new Map(Object.entries({ ...defaults.get(request.Driver || 'bridge'), ...request.Options }))
   const isEnabled = (option: string, asked: boolean | undefined, fallback: boolean): boolean => {
     const value = String(asked ?? options.get(option) ?? fallback)
-    // `inspect` must not show an option that has no effect.
+    // The request's field overrides the option. Remove the option, so that `inspect` does not show it.
     if (asked !== undefined) options.delete(option)
     if (/^(true|false|[01])$/i.test(value)) return /^[t1]/i.test(value)
     throw invalidArgument('network-option-invalid', `invalid value "${value}" for ${option}: it must be true or false`)
@@ -283,7 +284,10 @@ function subnetStatus(
   return { IPsInUse: countIn(subnet), DynamicIPsAvailable: uint64(range.size - BigInt(countIn(range))) }
 }
 
-/** Returns a number that `JSON.stringify` writes with all digits. A rounded one could overflow in Go's clients. */
+/**
+ * Returns a value of at most 2^64 - 1 that `JSON.stringify` writes with all digits. A JavaScript number could be
+ * rounded up to 2^64, which Go's clients cannot read as a `uint64`.
+ */
 function uint64(value: bigint): unknown {
   const { rawJSON } = JSON as JSON & { readonly rawJSON: (text: string) => unknown }
   return rawJSON(String(value > LARGEST_UINT64 ? LARGEST_UINT64 : value))

@@ -44,7 +44,8 @@ export class FieldTree {
 
   /**
    * Reads an update. A field keeps its current value if the client's API version does not have it, or if it is one of
-   * Essaim's own fields and the client omits it. A client resets an own field by sending its zero value.
+   * Essaim's own fields and the client omits it. To reset a field of Essaim, a client sends its zero value, such as ''
+   * or false.
    *
    * @param current the object as the newest API version shows it
    */
@@ -81,8 +82,8 @@ function keepUnknownFields(node: Node, sent: Values, current: Values, version: n
 }
 
 /**
- * Returns the current version of a list item, or {}. Only mounts can have fields that are newer than their list, and a
- * mount is identified by its target.
+ * Returns the item of `before` with the same `Target`, or {}. This finds the current version of a mount, whose newer
+ * options an older client cannot send.
  */
 function sameItem({ Target }: Values, before: readonly Values[]): Values {
   return before.find((each) => Target !== undefined && each['Target'] === Target) ?? {}

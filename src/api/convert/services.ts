@@ -77,7 +77,7 @@ function endpointToJson(endpoint: Endpoint | undefined): ServiceJson['Endpoint']
 
 export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts): ServiceJson {
   const { spec, previousSpec, endpoint, updateStatus, jobStatus, scaling } = service
-  // Clients compare the number of tasks with the number in the spec when they wait for a service.
+  // Show the autoscaler's number of replicas in the spec, because clients wait until that many tasks are running.
   const scaled = scaling && { Mode: { Replicated: { Replicas: scaling.replicas } } }
   return {
     ...metaToJson(service),

@@ -102,8 +102,8 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     heartbeatPeriodNs: unlessZero(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
     ...certificateLife(unlessZero(ca.NodeCertExpiry, certificateLifeNs(base))),
     externalCas: ca.ExternalCAs ? ca.ExternalCAs.map(externalCaOf) : base.externalCas,
-    // These values apply to a single request. A spec from `inspect` does not contain them, and then the CA does not
-    // change.
+    // The signing certificate and key are not taken from `base`, because they ask for one rotation of the CA. If the
+    // request omits them, the CA does not change.
     signingCaCertificatePem: ca.SigningCACert ?? '',
     signingCaKeyPem: ca.SigningCAKey ?? '',
     caForceRotate: ca.ForceRotate ?? base.caForceRotate,
@@ -148,7 +148,7 @@ function mergeRaft(before: ClusterSpec['raft'], given: ApiRaft): NonNullable<Clu
   }
 }
 
-/** Returns the previous value when the given one is 0, as in dockerd. */
+/** Returns `before` when `given` is missing or 0, as in dockerd. */
 function unlessZero(given: number | undefined, before: number): number {
   return given === undefined || given === 0 ? before : given
 }

@@ -124,8 +124,8 @@ function kindOf(name: string): FieldKind {
 }
 
 /**
- * Returns the table entry for a field. Fields that the engine does not support are passed on, because the engine
- * refuses them with its own message.
+ * Returns the table entry for a field. An unsupported field is not marked as `refused` here. It reaches the engine,
+ * which refuses it with a specific message.
  */
 function fieldOf(prefix: string, name: string, rule: FieldRule): Field {
   return {

@@ -50,7 +50,8 @@ function requireUpgrade({ headers: { upgrade }, path }: RouteContext): void {
 function upgraded(ctx: RouteContext): Duplex {
   requireUpgrade(ctx)
   const connection = ctx.hijack('application/grpc')
-  // HTTP/2 has its own end of a stream. When the client closes its side of the connection, it is gone.
+  // HTTP/2 ends its streams with frames, and never half-closes the connection. So a client that closes its side is
+  // gone.
   connection.allowHalfOpen = false
   return connection
 }
@@ -70,13 +71,13 @@ const QUIET_LIMIT = 1 << 20
 async function build(ctx: RouteContext, { builder, buildkit }: BuildRouteDeps): Promise<void> {
   const parameters = readFields('POST /build', parametersOf(ctx.query, REQUESTS['POST /build'].fields), ctx.version)
   const { session = '', remote = '' } = parameters as { readonly session?: string; readonly remote?: string }
-  // Go's clients request BuildKit but send the context in the body. The classic builder handles these builds.
+  // Some Go clients set `version=2` (BuildKit), but send the context in the body. The classic builder handles those.
   if (parameters['version'] === '2' && session !== '' && remote !== '') {
     await buildInSession(ctx, parameters, { session, remote }, buildkit)
     return
   }
   const request = buildRequestOf(parameters, ctx.bodyStream, registryConfigOf(ctx.headers['x-registry-config']))
-  // Start the response with the first line, so that an earlier error has its own status.
+  // Send status 200 only with the first line of output. An error before that can still set the HTTP status.
   let stream: JsonStream | undefined
   const output: BuildOutput = (message) => (stream ??= ctx.jsonStream()).write(message)
   if (parameters['q'] !== true) await builder.build(request, new Printer(output), ctx.signal)

@@ -115,7 +115,7 @@ function detailsOf({ nodeId, serviceId, taskId, attributes }: LogLine): string {
     'com.docker.swarm.service.id': serviceId,
     'com.docker.swarm.task.id': taskId,
   }
-  // The context comes first, and the attributes, which the task's node has chosen, cannot replace it.
+  // The first `context` puts the ids at the start. The second one keeps a node from forging them in `attributes`.
   return Object.entries({ ...context, ...attributes, ...context })
     .map(([key, value]) => `${encodeURIComponent(key)}=${encodeURIComponent(value)}`)
     .join(',')

@@ -69,7 +69,10 @@ const TESTS: Readonly<Record<string, Test>> = {
   plugin: named('plugin'),
 }
 
-/** Returns whether an event matches all filters. As in Docker, this includes filters for different kinds of objects. */
+/**
+ * Returns whether an event matches all filters. As in Docker, this also holds for filters of different kinds of
+ * objects: `container=a` together with `volume=b` matches no event.
+ */
 export function eventMatches(event: EngineEvent, filters: ReadonlyMap<string, readonly string[]>): boolean {
   for (const [key, values] of filters) {
     if (values.length > 0 && TESTS[key]?.(event, values) === false) return false

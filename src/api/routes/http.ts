@@ -186,7 +186,7 @@ interface NodeAnswer<T> {
   readonly error: string
 }
 
-/** Sends the request to every node. `own` answers for this one. */
+/** Sends the request to every other node, and calls `own` for the answer of this node. */
 async function askNodes<T>(
   ctx: RouteContext,
   deps: HttpRouteDeps,

@@ -129,8 +129,9 @@ export function registryAuth(ctx: RouteContext): AuthConfig {
 }
 
 /**
- * Returns a sink that sends progress to the client. The response starts with the first line, so that an earlier error
- * has its own status. For a slow client, intermediate numbers are skipped, but no other lines.
+ * Returns a sink that sends progress to the client. Status 200 is sent only with the first line, so an error before
+ * that can still set the HTTP status. While a slow client has not read an earlier line, lines with byte counts are
+ * dropped. All other lines are sent.
  */
 export function progressTo(ctx: RouteContext): { readonly sink: ProgressSink; readonly end: () => void } {
   let stream: JsonStream | undefined

@@ -125,7 +125,7 @@ function hasLabels(network: NetworkResource, labels: readonly string[]): boolean
 }
 
 /**
- * Finds a network. Tries the node's own networks by full id or name, then the cluster's, and then the node's own by id
+ * Finds a network. Tries local networks by full id or name, then the cluster's networks, and then local networks by id
  * prefix.
  */
 async function find(ctx: RouteContext, deps: NetworkRouteDeps, reference: string): Promise<NetworkResource> {
@@ -178,7 +178,10 @@ function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: Networ
   return cluster.create(request, ctx.signal)
 }
 
-/** Time limit for asking the managers about a name. Local networks must not depend on their majority. */
+/**
+ * Time limit for asking the managers about a name. After it, the local network is created anyway, because that must
+ * work while the managers have no quorum.
+ */
 const NAME_CHECK_MS = 2_000
 
 async function createLocal(ctx: RouteContext, deps: NetworkRouteDeps, request: NetworkCreateRequest): Promise<string> {

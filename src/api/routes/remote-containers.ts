@@ -173,8 +173,8 @@ async function findElsewhere(
 }
 
 /**
- * Returns `whole` when a container of this node has this name or id, and `beginning` when only the start of an id
- * matches.
+ * Returns `whole` when the reference is the name of a container on this node, or at least 12 characters of its id.
+ * Returns `beginning` for a shorter id prefix, and for a prefix that matches several containers.
  */
 async function matchOf(local: Parts['local'], reference: string): Promise<'whole' | 'beginning' | 'none'> {
   try {

@@ -22,8 +22,8 @@ export interface ServiceRouteDeps {
   /** False leaves the names of images as the client sent them. */
   readonly pinsImages: boolean
   /**
-   * Returns an image's digest from the registry, or else from this node's own image. Returns undefined when neither has
-   * the image.
+   * Returns an image's digest from the registry, or else from this node or another manager. Returns undefined when none
+   * of them has the image.
    *
    * @param registryAuth the header X-Registry-Auth, or ''
    */
@@ -146,7 +146,7 @@ async function readSpec(
   })
   if (sent.task !== undefined) checkTaskSettings(sent.task)
   if (!deps.pinsImages) return { spec: sent, warnings: [] }
-  // The credentials belong to the registry of the main image, so they are not used here.
+  // Mounted images are resolved without credentials: `registryAuth` is only for the registry of the service's image.
   const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime
   if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }

@@ -145,8 +145,8 @@ async function update(ctx: RouteContext, { control }: SwarmRouteDeps): Promise<v
 const BACKUP_KEY_HEADER = 'x-essaim-backup-key'
 
 /**
- * Sends a backup of the cluster. The response starts with the first piece, so that an earlier error has its own status.
- * If the stream breaks off, the incomplete file cannot be restored.
+ * Sends a backup of the cluster. Status 200 is sent only with the first piece, so an error before that can still set
+ * the HTTP status. If the stream breaks off, the incomplete file cannot be restored.
  */
 async function snapshot(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
   const pieces = swarm.snapshot(backupKeyOf(ctx), ctx.signal)[Symbol.asyncIterator]()

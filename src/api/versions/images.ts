@@ -29,8 +29,8 @@ export function imageFor(version: ApiVersion, image: ImageInspect): object {
     ...fieldsIn(version, image, INSPECT),
     ...Object.fromEntries(omitted.map((key) => [key, undefined])),
     ...(version < 44 && { VirtualSize: image.Size, Created: image.Created ?? '0001-01-01T00:00:00Z' }),
-    // Many images have no `ContainerConfig`. Use the image's config instead, because clients read the volumes of a new
-    // container there.
+    // Many images have no `ContainerConfig`. Use the image's config instead, because Compose 1 reads the image's
+    // volumes from this field when it recreates a container.
     ...(version <= LAST_WITH_CONTAINER_CONFIG && {
       ContainerConfig: configFor(version, image.ContainerConfig ?? image.Config ?? {}),
     }),

@@ -55,8 +55,8 @@ export function eventContentType(version: ApiVersion, accept = ''): string {
 }
 
 /**
- * Returns the lists before API 1.52, and since then totals for each requested type. Like dockerd, it keeps sending the
- * old lists unless the client asks for the new ones with `verbose`.
+ * Returns the response of `/system/df`. Before API 1.52, it has lists such as `Images`. Later versions add totals such
+ * as `ImageUsage`. With `verbose`, they move each list into the `Items` of its totals, as in dockerd.
  */
 export function diskUsageFor(
   version: ApiVersion,
