@@ -1,7 +1,7 @@
 /**
- * Limits the work or the memory that hostile input can cause. Limits on single values are not enough where a short
- * input can repeat or multiply them. It counts units instead of time, so that the same input always has the same
- * result. Pure.
+ * Limits the work or the memory that hostile input can cause. A limit for each value is not enough, because a short
+ * input can use a large value many times. So all uses spend from one allowance. It counts units, such as bytes or
+ * comparisons, instead of time, so that the same input always has the same result. Pure.
  */
 export class Allowance {
   #left: number

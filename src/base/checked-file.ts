@@ -2,8 +2,8 @@
  * Protects stored data against a disk that returns other bytes than were written.
  *
  * A record that the node can do without, or fetch again, carries a checksum (`checkedJson`). A small file that nobody
- * can replace, such as the node's key, gets a spare copy (`writeWithSpare`). Both keep the format that earlier versions
- * and other programs read.
+ * can replace, such as the node's key, gets a spare copy (`writeWithSpare`). In both cases, earlier versions and other
+ * programs can still read the file.
  */
 import { closeSync, fstatSync, openSync, readFileSync, rmSync, statSync, type BigIntStats } from 'node:fs'
 import { rm, stat } from 'node:fs/promises'
@@ -40,7 +40,7 @@ const spareOf = (path: string): string => `${path}.spare`
 export async function writeWithSpare(path: string, text: string): Promise<void> {
   await writeDurably(path, text)
   const spare = checkedJson({ text, stamp: stampOf(await stat(path, { bigint: true })) })
-  // An old spare must not stay: it may contain a key that is now encrypted.
+  // If the new spare cannot be written, remove the old one. It may hold a key in plain text that is now encrypted.
   await writeDurably(spareOf(path), spare).catch(() => rm(spareOf(path), { force: true }))
 }
 
@@ -52,7 +52,8 @@ export function writeWithSpareSync(path: string, text: string): void {
 
 /**
  * Returns the text of a file, or undefined if it does not exist. Repairs a damaged file from its spare, and a damaged
- * or missing spare from the file. A file that a user or an earlier version has written counts as intact.
+ * or missing spare from the file. If a user or an earlier version has changed the file, its stamp differs from the
+ * spare's. The file then counts as intact, and the spare is renewed.
  */
 export function readWithSpare(path: string): string | undefined {
   const file = readVersion(path)

@@ -1,8 +1,8 @@
 /**
  * Time as a component, so that the simulator can replace it.
  *
- * Code in `src/` outside this file must not call `Date.now`, `setTimeout` or similar functions for decisions. A lint
- * rule checks this.
+ * Code that the simulator runs must use a `Clock` instead of `Date.now`, `setTimeout` or similar functions. In the pure
+ * folders, a lint rule forbids those.
  */
 
 /** A timer that was set. It can be cleared twice. */
@@ -12,8 +12,8 @@ export interface Timer {
 
 export interface Clock {
   /**
-   * Milliseconds since the Unix epoch. The value can jump when an administrator sets the clock. Use it for records, and
-   * never for deadlines, except through `Store.clock`.
+   * Milliseconds since the Unix epoch. The value can jump when an administrator sets the clock. Use it to record when
+   * something happened, and not for deadlines. The exception is `Store.clock`, whose wall time never goes back.
    */
   wallMs(): number
   /** Milliseconds since an arbitrary start. The value never decreases. */

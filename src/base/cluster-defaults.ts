@@ -1,4 +1,7 @@
-/** Defaults of a cluster that both the API and the managers apply, because zero is a valid setting. */
+/**
+ * Defaults of a cluster that both the API and the managers need. For these settings, 0 is a valid value and cannot mean
+ * "use the default". So the API must fill in the default itself.
+ */
 
 /** Tasks that are kept for each slot, as in Docker. */
 export const DEFAULT_HISTORY_LIMIT = 5

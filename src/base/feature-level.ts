@@ -40,8 +40,8 @@ export const AUTOMATION_LEVEL = 4
 export const OLD_CERTIFICATES_LEVEL = 4
 
 /**
- * Checks that the cluster supports a feature. Callers of the leader use this, because the leader may run an earlier
- * build.
+ * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
+ * leader with an earlier build does not know the feature, and would drop it instead of refusing it.
  *
  * @param what the feature as a clause: "certificates may last longer than 104 days"
  * @throws failed-precondition `feature-level` while the level in force is below `needed`

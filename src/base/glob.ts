@@ -32,7 +32,10 @@ export class Glob {
   readonly #reached: readonly (readonly number[])[]
   /** The pattern itself, if it has no special characters. */
   readonly #literal: string | undefined
-  /** For each step, the turn in which it was last reached. This avoids adding a step twice. */
+  /**
+   * For each step, the value of `#turn` when it was last reached. `#turn` counts the calls of `#after`, so one call
+   * never adds a step twice.
+   */
   readonly #seen: Float64Array
   #turn = 0
 
@@ -104,7 +107,8 @@ export class Glob {
         at = end
         if (!all) return result + text.slice(at)
       } else {
-        // The text after the star does not occur in the rest, so there is no later match.
+        // The pattern matches up to its first star, so the part after the star matches nowhere in the rest of the text.
+        // A later start cannot match either.
         if (reachesStar(at)) return result + text.slice(at)
         result += text[at] ?? ''
         at += 1

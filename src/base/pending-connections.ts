@@ -1,7 +1,7 @@
 /**
  * Limits the connections that are not authenticated yet. At the limit, the oldest connection of the address with the
- * most connections is closed. So a client that opens many connections and sends nothing closes its own, and other
- * clients can still complete their handshake.
+ * most connections is closed. So a client that opens many connections and sends nothing only loses those connections,
+ * and other clients can still complete their handshake.
  */
 export interface PendingConnection {
   readonly remoteAddress?: string | undefined
@@ -41,8 +41,8 @@ export class PendingConnections<S extends PendingConnection> {
   }
 
   /**
-   * Removes a connection that has authenticated itself. `socket` may be another layer of the added connection, because
-   * both have the same remote address and port.
+   * Removes a connection that has authenticated itself. `socket` may be the TLS socket on top of the added TCP socket,
+   * because both have the same remote address and port.
    */
   known(socket: Omit<PendingConnection, 'destroy' | 'once'>): void {
     const { address, port } = endOf(socket)

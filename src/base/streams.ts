@@ -3,7 +3,7 @@ import { resourceExhausted } from './errors.ts'
 
 /**
  * Resolves when the stream accepts more data, or is closed. Removes both of its listeners, because a large transfer
- * waits thousands of times. `once` would leave the listener of the other event.
+ * waits thousands of times. With `once` alone, each `drain` would leave a listener for `close` behind.
  */
 export function drained(stream: Pick<Writable, 'once' | 'off' | 'closed'>): Promise<void> {
   if (stream.closed) return Promise.resolve()
@@ -47,7 +47,10 @@ export function countMoved(bytes: number): void {
   for (const listener of bulkListeners) listener()
 }
 
-/** Registers a listener that is called repeatedly while this process transfers large amounts of data. */
+/**
+ * Registers a listener that is called repeatedly while this process transfers large amounts of data.
+ * `daemon/heap-growth.ts` uses it to tune the garbage collector.
+ */
 export function onBulkTransfer(listener: () => void): void {
   bulkListeners.add(listener)
 }

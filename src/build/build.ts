@@ -73,7 +73,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
     const id = await build.make(target)
     services.library.announceBuilt(id)
     for (const tag of tags) await services.library.tag(id, tag)
-    // A client may remove the image as soon as it reads its id.
+    // Release the build's images before reporting the id, because a client may remove the image as soon as it reads it.
     run.holds.clear()
     await run.reporter.stageBuilt(id)
     await run.reporter.built(id)
@@ -242,7 +242,7 @@ class Build {
       await run.execute(instruction)
       await reporter.done(run.imageId)
     }
-    // `runBuild` reports the target.
+    // For the target stage, `runBuild` calls `stageBuilt`, after the image has its tags.
     if (run.imageId !== '' && index !== this.#target) await reporter.stageBuilt(run.imageId)
     return { imageId: run.imageId, config: run.config, baseId: base.imageId }
   }

@@ -116,7 +116,7 @@ export class CacheFolders {
         ({ name, facts }) => facts?.holds === 'context' && !name.endsWith(REMOVING_SUFFIX) && !this.#users.has(name),
       )
       .sort((a, b) => (b.facts?.usedMs ?? 0) - (a.facts?.usedMs ?? 0))
-    // `#remove` renames before it waits, so no build can begin to use one of them meanwhile.
+    // Each `#remove` renames its folder before its first `await`. So no build can take a folder after the check above.
     await Promise.all(contexts.slice(KEPT_CONTEXTS).map(({ name }) => this.#remove(name)))
   }
 
@@ -198,9 +198,9 @@ export class CacheFolders {
 }
 
 /**
- * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints.
- * A Dockerfile chooses the ids of its mounts, and must not reach a context that way. So only the names of contexts
- * start with `x`, which is not a hex digit.
+ * Returns the name of a cache's folder. It has 25 characters, the length that `docker builder prune` prints. A
+ * Dockerfile could give a cache mount the id of another build's context, to read its files. To prevent this, only the
+ * names of contexts start with `x`, which is not a hex digit.
  */
 function nameOf(id: string, holds?: CacheRequest['holds']): string {
   const digits = createHash('sha256').update(id).digest('hex')

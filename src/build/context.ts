@@ -71,8 +71,8 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
 }
 
 /**
- * Returns the folder that an earlier build of the same files left. Without a key, returns an empty folder that is
- * removed after the build.
+ * Returns the cache folder for `source.key` and these paths, which may hold the files of an earlier build. If the key
+ * is '', returns an empty folder that is removed after the build.
  */
 async function folderFor(
   source: ContextSource,
@@ -162,8 +162,8 @@ function checkedDockerfile(text: string, name: string): string {
 }
 
 /**
- * Removes the files that .dockerignore excludes. Clients leave them out, but always send the Dockerfile and
- * .dockerignore, which must not be copied if excluded.
+ * Removes the files that .dockerignore excludes. Clients already leave them out, except for the Dockerfile and
+ * .dockerignore. If those two are excluded, COPY must not find them either.
  */
 async function removeIgnored(folder: string, signal: AbortSignal): Promise<void> {
   const text = readTextInRoot(folder, '.dockerignore')

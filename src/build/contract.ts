@@ -44,7 +44,7 @@ export interface BuildRequest {
    * secrets.
    */
   readonly secret?: (id: string, signal: AbortSignal) => Promise<Uint8Array | undefined>
-  /** Returns an agent of `--ssh`, like `secret`. */
+  /** Returns an agent of `--ssh`, or undefined if the client does not have it. Absent in the same case as `secret`. */
   readonly sshAgent?: (id: string, signal: AbortSignal) => Promise<SshAgent | undefined>
 }
 

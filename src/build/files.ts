@@ -15,7 +15,10 @@ import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, readAt, toBytes, walk } fro
 export interface CopySource {
   /** The folder that contains the files. */
   readonly folder: string
-  /** Paths below the folder, parents first. For a folder they are byte strings, because not all are UTF-8. */
+  /**
+   * Paths below the folder, parents first. If `isFolder` is true, each character stands for one byte (latin1), because
+   * a file name need not be valid UTF-8.
+   */
   readonly names: readonly string[]
   readonly isFolder: boolean
   /** For a file, its name in the instruction. */
@@ -266,9 +269,9 @@ const checksums = new Map<string, { readonly stamp: string; readonly checksum: s
  * Returns the SHA-256 of a regular file, in hexadecimal, and caches it. `stats` must have been read before the call.
  *
  * As in git, a file is unchanged while its inode, size and times are the same. No program can set the time of the
- * inode's last change (ctime). Two changes within one tick of the kernel's clock (4 ms) have the same ctime. This is
- * safe: a checksum is computed after the transfer that wrote the file, and only a later build writes to the folder
- * again.
+ * inode's last change (ctime). A second change within one tick of the kernel's clock (4 ms) would keep the ctime and go
+ * unnoticed. That cannot happen here: a checksum is computed after the transfer that wrote the file, and only a later
+ * build writes to the folder again.
  */
 async function checksumOf(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
   const key = `${stats.dev}:${stats.ino}`

@@ -1,6 +1,7 @@
 /**
- * Makes all connections of one git clone, and refuses those that a download may not make. Only here are the addresses
- * known that redirects, submodules and host names lead to.
+ * An HTTP proxy for all connections of one git clone. It refuses the addresses that `DownloadPolicy` forbids, such as
+ * link-local ones. Checking the repository's URL is not enough: redirects, submodules and DNS can lead to other
+ * addresses.
  */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -24,8 +25,9 @@ const MAX_CONNECTIONS = 64
 const DIRECT_HEADER = 'essaim-direct'
 
 /**
- * For `git://`, git calls a program with host and port, and talks to the server through its input and output. It is
- * written in Perl, which git's package needs too: a shell cannot close one direction of a connection.
+ * For `git://`, git calls a program with host and port, and talks to the server through its input and output. This
+ * script is that program, and connects through the proxy. A shell script could not close only one direction of a
+ * connection. So it is written in Perl, which git's package already depends on.
  */
 export const TUNNEL_SCRIPT = String.raw`#!/usr/bin/perl
 use IO::Socket::INET;
@@ -43,10 +45,13 @@ shutdown $proxy, 1;
 `
 
 export class GitProxy implements Disposable {
-  /** Why the last connection has failed. git only learns that it has. */
+  /** Why the last connection has failed. git sees only a closed connection, so its error does not give the reason. */
   failure: Error | undefined
   readonly #policy: DownloadPolicy
-  /** Other users of the machine can reach the port, and must not borrow the login for the machine's proxy. */
+  /**
+   * Other users of the machine can reach the port. Without a password, they could use it to connect through the
+   * machine's proxy (`http_proxy`) with essaimd's credentials.
+   */
   readonly #password = randomUUID()
   readonly #closed = new AbortController()
   readonly #server = createServer({ requestTimeout: 0 })

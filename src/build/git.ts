@@ -80,7 +80,7 @@ export async function cloneRepository(text: string, folder: string, signal: Abor
 }
 
 async function checkOut(url: string, reference: string, folder: string, signal: AbortSignal): Promise<void> {
-  // Only for `http:` does the parser convert a host to its usual form.
+  // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not that of a `git:` one.
   using proxy = new GitProxy(URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? '')
   const env = { ...ENVIRONMENT, ...(await proxy.listen()) }
   const git = (...args: readonly string[]): Promise<void> => runGit(folder, args, env, signal)

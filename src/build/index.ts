@@ -2,8 +2,8 @@
  * Builds images from Dockerfiles, like Docker's classic builder.
  *
  * Guarantees: each finished step is a complete image. A build that fails, is cancelled or is killed leaves only
- * finished steps. It may also leave the container of a failed command, if the user wants to inspect it. The cache
- * consists of the images of earlier steps, so the two cannot disagree.
+ * finished steps. It may also leave the container of a failed command, if the user wants to inspect it. The cache of
+ * steps is not stored separately: it consists of those images, so it never refers to a missing one.
  *
  * Callers must start the builder after the image service and the engine, and stop it before them. They must also ask
  * `usersOf` before they remove an image.

@@ -1,4 +1,4 @@
-/** The inputs of a build: the services of the node, the client's request, and a folder of its own. */
+/** The inputs of a build: the services of the node, the client's request, and a temporary folder. */
 import type { Readable } from 'node:stream'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { BuildImages } from '../runtime/image/build-steps.ts'

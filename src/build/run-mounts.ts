@@ -201,7 +201,7 @@ async function serveAgent(
     for (const end of open) end()
   }
   try {
-    // The address of a socket has at most 107 bytes, and the path of the data root may be longer.
+    // Listen through the folder's descriptor: a socket's path has at most 107 bytes, and the real path may be longer.
     await once(server.listen(`/proc/self/fd/${folderFd}/agent`), 'listening')
     const path = join(folder, 'agent')
     chownSync(path, uid, gid)

@@ -87,7 +87,7 @@ export class StageRun {
   }
 
   async execute(instruction: Instruction): Promise<void> {
-    // Cached steps wait for nothing, so many of them in a row would delay all other work.
+    // Yield to the event loop. Cached steps do no I/O, so many of them in a row would block all other work.
     await setImmediate()
     this.#context.signal.throwIfAborted()
     if (instruction.is === 'RUN') await this.#run(instruction)
@@ -227,7 +227,7 @@ export class StageRun {
     await this.#withTree(step, async (tree) => {
       const copying = { instruction: name, owner: options.owners ? undefined : ownerOf(tree, owner), mode, signal }
       for (const each of gathered) {
-        // Small files are copied without waiting, and one instruction can name very many.
+        // Yield to the event loop. Small files are copied synchronously, and one instruction can name very many.
         await setImmediate()
         if (await unpacks(instruction, each)) await unpackInto(tree, fileOf(each.source), target, scratch, copying)
         else await copyInto(tree, each.source, target, copying)
@@ -327,7 +327,7 @@ export class StageRun {
     return described
   }
 
-  /** Mounts a here-document that starts with its own interpreter line as an executable file. */
+  /** Returns a mount that provides the here-document as an executable file, if its first line is a `#!` line. */
   #scriptMount({ script }: Run): Mount | undefined {
     if (script === undefined) return undefined
     const file = join(mkdtempSync(join(this.#context.scratch, 'script-')), 'script')

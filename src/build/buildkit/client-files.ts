@@ -146,7 +146,7 @@ export async function sshAgentOf(session: Session, id: string, signal: AbortSign
   return async (connection, gone) => {
     const call = session.open(`${SSH}/ForwardAgent`, { 'buildkit.ssh.id': [id] }, gone)
     async function* requests(): AsyncGenerator<Uint8Array> {
-      // Answers may still come after the last request.
+      // Keep the connection open when its input ends, because the agent's answers may still come.
       for await (const data of connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>)
         yield BytesMessage.encode({ data }).finish()
       call.end()

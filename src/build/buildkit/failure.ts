@@ -36,7 +36,7 @@ const CONTEXT_LINES = 8
 const MAX_LINE_LENGTH = 500
 
 export function failure(message: string, source?: FailureSource): CallFailure {
-  // Clients print every other code in front of the message.
+  // Always use UNKNOWN. For any other status code, clients print the code in front of the message.
   const code = status.UNKNOWN
   if (source === undefined || source.line === 0 || source.text === '')
     return new CallFailure({ code, message, details: [] })

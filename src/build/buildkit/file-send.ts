@@ -59,7 +59,7 @@ async function ended({ messages }: SessionCall): Promise<void> {
 }
 
 interface Entry {
-  /** A byte string. */
+  /** Each character stands for one byte (latin1), because a file name need not be valid UTF-8. */
   readonly path: string
   readonly stats: Stats
   /** Target of a symbolic link. */

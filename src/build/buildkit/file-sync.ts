@@ -2,8 +2,8 @@
  * Receives folders from the client with fsutil's protocol. The client announces all entries in order. We request the
  * content of files, and it arrives in parts.
  *
- * The client is not trusted. An entry is accepted only inside a folder that was announced before it, never behind a
- * link. So nothing is written outside the destination.
+ * The client is not trusted. An entry is accepted only if its parent was announced earlier as a folder, and not as a
+ * symbolic link. So nothing is written outside the destination.
  */
 import {
   chmodSync,
@@ -124,12 +124,15 @@ export async function receiveFolder(session: Session, request: FolderRequest): P
 
 const entriesFile = (destination: string): string => `${destination}.entries.json`
 
-/** Returns an id that changes with each boot. After a power failure, files may lack data that was never synced. */
+/**
+ * Returns an id that changes with each boot. Received files are not synced, so a power failure may damage them. They
+ * are therefore only reused within the same boot.
+ */
 const bootId = (): string => readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim()
 
 /**
- * Returns the list that an earlier transfer saved, and sets it aside. If this transfer is interrupted, the next one
- * starts with an empty folder.
+ * Returns the list that an earlier transfer saved, and renames its file until `saveEntries` is called. Without a valid
+ * list, empties the destination. So after an interrupted transfer, the next one starts with an empty folder.
  */
 async function takeEntries(destination: string): Promise<SavedTransfer | undefined> {
   const file = entriesFile(destination)

@@ -165,8 +165,8 @@ export function exportOf({
 }
 
 /**
- * Returns the images whose steps may be used as cache. `inline` needs no export, because an image's history is its
- * cache.
+ * Returns the images whose steps may be used as cache. `--cache-to type=inline` is accepted and does nothing:
+ * `--cache-from` finds the steps in the history that every image has.
  * @throws not-implemented `no-such-cache`
  */
 export function cacheSources({ cache }: Pick<SolveRequest, 'cache'>): readonly string[] {

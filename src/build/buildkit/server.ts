@@ -41,7 +41,7 @@ import { askedBuild, cacheSources, exportOf, type AskedBuild, type FrontendAttri
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
 
-/** How long a finished build is kept. If a build fails at once, the client asks for its progress afterwards. */
+/** How long a finished job is kept. If a build fails at once, the client's `Status` call arrives after its end. */
 const REMEMBERED_MS = 30_000
 const BUILD_ID = 'buildkit-controlapi-buildid'
 

@@ -1,5 +1,6 @@
 /**
- * Reports a build's progress to BuildKit's clients, as vertices with a start, an end, output and progress figures.
+ * Reports a build's progress to BuildKit's clients, as vertices. A vertex is one step in the client's display, with a
+ * start, an end, output and progress figures.
  *
  * As in BuildKit, instructions that only change the configuration have no vertex. Messages are kept until the first
  * client reads.
@@ -64,7 +65,7 @@ export class Trace implements BuildReporter {
     return () => void this.#shared.readers.delete(reader)
   }
 
-  /** Sets the signal that ends waiting for clients. Until it aborts, a client that does not read delays its build. */
+  /** The build waits until its client has taken each message. After `signal` aborts, it no longer waits. */
   stopWaitingOn(signal: AbortSignal): void {
     this.#shared.ending = signal
   }
@@ -87,7 +88,7 @@ export class Trace implements BuildReporter {
     }
   }
 
-  /** Reports work that belongs to no instruction. It may happen during one. */
+  /** Reports work that is not an instruction, such as loading the context. An instruction may run at the same time. */
   async within<T>(
     name: string,
     work: (status: (id: string, current: number, done: boolean) => void) => Promise<T>,
