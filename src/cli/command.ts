@@ -61,7 +61,10 @@ export interface CommandSpec {
   readonly hidden?: boolean
   /** Key in config.json of the user's default for `--format`. */
   readonly configuredFormat?: ConfiguredFormat
-  /** True when the command shows its help if no flag is given. Its options then have no defaults. */
+  /**
+   * True when the command shows its help if no flag is given. Its options must have no `default`, which would count as
+   * a given flag.
+   */
   readonly needsFlags?: boolean
   run(cli: Cli, args: readonly string[], options: OptionValues): Promise<ExitStatus>
 }

@@ -16,9 +16,15 @@ interface Rule {
   readonly root: string
 }
 
-/** Limit for all patterns together. A character takes about 300 bytes of memory. Long real files have 10,000. */
+/**
+ * Limit for all patterns together. A character takes about 300 bytes of memory. For comparison, a long real
+ * `.dockerignore` has 10,000 characters.
+ */
 const MAX_CHARACTERS = 128 << 10
-/** Limit for one path. This many comparisons take tens of milliseconds. 500 patterns with `**` need a tenth of them. */
+/**
+ * Limit for matching one path against all patterns. This many comparisons of characters take tens of milliseconds. A
+ * file with 500 `**` patterns needs about 200,000.
+ */
 const MAX_COMPARISONS = 2_000_000
 
 const tooComplex = (): Error =>

@@ -20,8 +20,8 @@ export interface EngineEvent {
   readonly time: number
   readonly timeNano: number
   /**
-   * The following fields are for clients of API versions before 1.22, which have no `Actor`. Only events of containers
-   * and images have them.
+   * The following fields date from before API 1.22, which added `Actor`. They are sent until API 1.51. Only events of
+   * containers and images have them.
    */
   readonly status?: string
   readonly id?: string

@@ -36,7 +36,7 @@ export interface PluginConfig {
   readonly Mounts: readonly PluginMount[]
   readonly Network: { readonly Type: string }
   readonly PidHost: boolean
-  /** Folder in the plugin whose mounts the host sees. */
+  /** A folder in the plugin. What the plugin mounts below it is also visible on the host. */
   readonly PropagatedMount: string
   readonly User: { readonly UID: number; readonly GID: number }
   readonly WorkDir: string

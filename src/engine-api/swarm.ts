@@ -215,7 +215,10 @@ export interface ServiceSpec {
   readonly Rebalance?: boolean
 }
 
-/** Essaim only. Each is present while the service has the labels for it. */
+/**
+ * Essaim only. Each status is present while the service has the labels that turn on autoscaling, a schedule or image
+ * updates.
+ */
 export interface ServiceAutomation {
   readonly ScalingStatus?: {
     readonly Replicas: number

@@ -9,7 +9,10 @@ import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
 import { parseFilters } from '../values.ts'
 
-/** Converts `https://host/v2/` to `host`. Docker Hub keeps its old name. */
+/**
+ * Converts `https://host/v2/` to `host`. All names of Docker Hub become `HUB`, under which Docker stores its
+ * credentials.
+ */
 function serverName(text: string): string {
   if (
     text === '' ||

@@ -23,7 +23,7 @@ export const LIST_OPTIONS: readonly OptionSpec[] = [
 export async function nodeReference(client: EngineClient, reference: string): Promise<string> {
   if (reference !== 'self') return reference
   const { Swarm } = await client.json<{ Swarm: { NodeID: string } }>('GET', '/info')
-  // The node is not in a swarm. This call fails with the engine's own error message.
+  // Without an id, the node is not in a swarm. `GET /nodes` then fails, so the user sees the engine's error message.
   if (Swarm.NodeID === '') await client.json('GET', '/nodes')
   return Swarm.NodeID
 }

@@ -238,7 +238,7 @@ async function deployService(
 
 /**
  * Copies to the new spec what a deployment must not change: the counter of forced updates, and the image's digest if
- * the compose file still has the same image name.
+ * the compose file still has the same image name. With `--resolve-image always`, the digest is not kept.
  */
 function withKeptFields(spec: Json, known: ServiceObject, resolveImage: string): Json {
   const template = spec['TaskTemplate'] as Json

@@ -277,7 +277,9 @@ function logDriver(service: Tree): Record<string, unknown> | undefined {
   })
 }
 
-/** Converts resource limits. The limits of a plain compose file (`mem_limit`, `cpus`) apply when `deploy` has none. */
+/**
+ * Converts resource limits. Keys such as `mem_limit` and `cpus` apply unless `deploy.resources` sets the same limit.
+ */
 function resources(place: string, service: Tree, value: Tree): Record<string, unknown> {
   const limits: Tree = {
     memory: service['mem_limit'],
@@ -328,7 +330,7 @@ function deviceRequests(place: string, reserved: unknown, gpus: unknown): readon
   })
 }
 
-/** Converts the restart policy. `restart:` of a plain compose file applies when `deploy` has no policy. */
+/** Converts the restart policy. The key `restart` applies when there is no `deploy.restart_policy`. */
 function restartPolicy(place: string, service: Tree, policy: unknown): Record<string, unknown> | undefined {
   if (isRecord(policy)) {
     return given({

@@ -12,7 +12,7 @@ import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './na
 export interface Dependency {
   /** Name of the service in the swarm, which starts with the stack's name. */
   readonly service: string
-  /** `in-order` is the short form, which only sets the order of deployment. */
+  /** `in-order` stands for a `depends_on` that is a list of names. It only sets the order of deployment. */
   readonly condition: 'in-order' | 'service_started' | 'service_healthy' | 'service_completed_successfully'
   /** When false, the service is deployed even if the dependency is missing or fails. */
   readonly required: boolean

@@ -83,7 +83,8 @@ async function containerStat(client: EngineClient, container: string, path: stri
     return statOf(response.headers['x-docker-container-path-stat'])
   } catch (error) {
     if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
-    // The response to HEAD has no message. This call fails if the container itself does not exist.
+    // A 404 for HEAD has no message, so the path or the container may be missing. This call throws if it is the
+    // container.
     await client.json('GET', `/containers/${encodeURIComponent(container)}/json`)
     return undefined
   }
@@ -118,7 +119,7 @@ async function copyOut(
   const client = cli.client()
   const source = how.followLink ? await followed(client, container, path) : path
   const response = await client.raw('GET', archivePath(container), {
-    // The archive of `/` has no top folder, which `unpackFolder` needs. That of `/.` has one.
+    // The archive of `/` has no top folder, which `unpackFolder` needs. So ask for `/.`, whose archive has one.
     query: { path: target !== '-' && join('/', source) === '/' ? '/.' : source },
     signal: cli.signal,
   })

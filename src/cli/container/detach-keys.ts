@@ -3,7 +3,7 @@ import { invalidArgument } from '../../base/errors.ts'
 
 const DEFAULT_KEYS = 'ctrl-p,ctrl-q'
 
-/** Keys whose codes come before or after the letters in ASCII. */
+/** The codes of control keys other than `ctrl-a` to `ctrl-z`, which are 1 to 26. */
 const SPECIAL: Readonly<Record<string, number>> = {
   'ctrl-@': 0,
   'ctrl-[': 27,

@@ -103,8 +103,8 @@ class LiveTable {
   }
 
   /**
-   * Starts to read a container's samples. Resolves with undefined after the first sample, or with the error if reading
-   * fails. Does not wait longer than `STALE_MS`.
+   * Starts to read a container's samples. Resolves with undefined after the first sample, or after `STALE_MS` without
+   * one. Resolves with the error if reading fails before that.
    */
   async follow(container: string): Promise<unknown> {
     if (this.#rows.has(container) || this.#rows.size >= MAX_ROWS) return undefined

@@ -122,7 +122,7 @@ export function followWindowSize(cli: Cli, client: EngineClient, path: string, r
   const resize = (more: number): void => {
     const size = consoleSize(cli)
     if (size === undefined || size[0] === 0) return
-    // The container may have ended. The stream reports this better.
+    // Ignore errors. The container may have ended, and `copyStreams` notices that.
     sent = sent
       .then(() => client.json('POST', `${path}/resize`, { query: { h: size[0] + more, w: size[1] + more } }))
       .catch(() => undefined)

@@ -12,7 +12,7 @@ import { platformQuery, splitReference } from './reference.ts'
 function fileStream(file: string): Readable {
   const stream = createReadStream(file)
   stream.on('error', (error) => {
-    // The request ends together with its input stream. This message names the file that could not be read.
+    // Report the error here, with the file's name. The request would fail too, but with a connection error.
     process.stderr.write(
       `open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : messageOf(error)}\n`,
     )

@@ -7,8 +7,8 @@ export interface FileReference {
 }
 
 /**
- * Mode of a secret's or config's file in the container, which root owns. Secrets are in /run/secrets/<name>, configs in
- * /<name>.
+ * Default mode of a secret's or config's file in the container. By default, root owns the file. Secrets are in
+ * /run/secrets/<name>, configs in /<name>.
  */
 const DEFAULT_MODE = 0o444
 

@@ -46,7 +46,10 @@ export function computed(field: string, options: readonly OptionSpec[], value: O
   return { path: field.split('.'), create: options, update: options, value }
 }
 
-/** Maps the placeholder of a flag to the method of `Flags` that parses it. All others are texts. */
+/**
+ * Maps the placeholder of a flag, such as `bytes` in `--shm-size <bytes>`, to the method of `Flags` that parses the
+ * value. With any other placeholder, the value stays a text.
+ */
 const PARSERS: Readonly<Record<string, keyof Flags>> = {
   bool: 'flag',
   int: 'integer',
@@ -130,9 +133,9 @@ export interface Items<T> {
   readonly key?: (item: T) => unknown
   /** Converts a value of `-rm` to keys. Default: the value is the key. */
   readonly parseKey?: Parser<string>
-  /** Replaces `key` for `-rm`: returns the items that remain after one value of the flag. */
+  /** If set, `-rm` uses this instead of `key`. Returns the items that remain after removing `text`. */
   readonly without?: (items: readonly T[], text: string) => readonly T[]
-  /** Replaces `key` for `-add`. */
+  /** If set, `-add` uses this instead of `key` to find the items that a new item replaces. */
   readonly addKey?: (item: T) => unknown
   /** Sorts the items of a new service. */
   readonly order?: (left: T, right: T) => number

@@ -2,8 +2,9 @@
  * The options of `service create` and `service update`. Each row names a field of the Engine API's ServiceSpec and the
  * flags that set it. Both commands, their help and the shell completion come from this table. Rows are applied in order.
  *
- * The flags are not columns of the table in `src/service-spec`. The client only knows the Engine API, and that table
- * loads the protobuf code. Flags and fields also do not match one to one: see `--replicas` and `--health-cmd`.
+ * `src/service-spec` has a similar table for the daemon, but the flags cannot be part of it. That table loads the
+ * protobuf code, and the client may only know the Engine API. Flags and fields also do not match one to one: see
+ * `--replicas` and `--health-cmd`.
  *
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
  */

@@ -90,9 +90,12 @@ function failWhenStopped({ UpdateStatus: status }: ServiceObject): void {
     throw failedPrecondition('rollback-paused', `service rollback paused: ${status.Message ?? ''}`)
 }
 
-/** Docker's client ends with status 0 here, so a pipeline would take a failed deployment for a success. */
+/**
+ * Throws if the update has failed and was rolled back automatically. Docker's client exits with status 0 in this case,
+ * which makes a failed deployment look like a success.
+ */
 function failWhenRolledBack({ UpdateStatus, PreviousSpec, Spec }: ServiceObject, tasks: readonly TaskObject[]): void {
-  // After a rollback that the user has asked for, the replaced spec is the previous one.
+  // An automatic rollback clears `PreviousSpec`. A rollback that the user has asked for sets it, and is no failure.
   if (UpdateStatus?.State !== 'rollback_completed' || PreviousSpec !== undefined) return
   const failed = tasks.filter((task) => task.Status.Err).sort((a, b) => rank(b) - rank(a))[0]
   const reason = failed === undefined ? '' : `: task ${failed.ID}: ${failed.Status.Err ?? ''}`

@@ -40,7 +40,7 @@ function parseRoute(text: string, flag: string) {
   const [, host, path = '/', port] = ROUTE.exec(text) ?? []
   if (host === undefined) throw badRoute(text, flag, `use ${FORM}, such as app.example.org/shop=8080`)
   const place = host.toLowerCase() + path
-  // `a.b` and `a-b` give the same words, so a hash keeps their routers apart.
+  // Punctuation becomes `-`, so `a.b` and `a-b` would get the same router name. The hash keeps them apart.
   const name = `${place}-${hash('sha256', place).slice(0, 4)}`.toLowerCase().replaceAll(/\W+/g, '-')
   return {
     ...{ name, router: `traefik.http.routers.${name}.`, service: `traefik.http.services.${name}.` },

@@ -4,8 +4,8 @@
  * The data of a secret or config cannot be changed. So a changed file becomes a new object, such as `shop_page_v2`.
  * Services that use the file get the new object with a rolling update.
  *
- * Old versions are removed when no service uses them, and no rollback would need them. The first version has the same
- * name as in Docker, which refuses changed files.
+ * Old versions are removed when no service uses them, and no rollback would need them. The first version has no suffix,
+ * so its name is the same as with Docker. Docker has no versions, and refuses to deploy a changed file.
  */
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
@@ -27,7 +27,7 @@ const NOT_THE_SAME = /only updates to Labels are allowed/
 /** Maximum length of a secret's or config's name. */
 const MAX_NAME = 64
 
-/** Limit for the version number. A higher one means that old versions are never removed. */
+/** Limit for the version number. Beyond it, the deployment fails, and the user must rename the file's entry. */
 const MAX_VERSIONS = 1_000
 
 /** Adds the failed action before an error's message. */

@@ -12,7 +12,9 @@ export function truthOf(value: unknown): boolean {
   return Boolean(value)
 }
 
-/** A value that is printed as a text, but has its fields in JSON, like a struct of Go with a method `String`. */
+/**
+ * A value that a template prints as `text`, while `json` prints its fields, like a Go struct with a `String` method.
+ */
 export class Stringer {
   readonly text: string
   readonly toJSON: () => object
