@@ -188,7 +188,7 @@ export class HttpProxy implements AssignedProxy {
     } finally {
       applied?.resolve()
     }
-    // Those who wait for the change come first.
+    // Let the callers of `assign` continue first, because starting a standby process takes time.
     await nextTurn()
     this.#haproxy.prepare()
   }
@@ -273,7 +273,8 @@ const mayHaveRoutes = (labels: Labels): boolean => !('com.docker.swarm.task.id' 
  */
 function routedContainer(container: ContainerSummary, imageLabels: Labels): RoutedContainer | undefined {
   const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
-  // An image that repeats the user's label must not remove the password from the user's router.
+  // Keep `middlewares` and `entrypoints` of a router whose rule the user has set. Otherwise an image with the same
+  // label would make it look inherited, and the router would lose its password.
   const protectsOwn = (key: string): boolean => isOwn(key.replace(/\.(middlewares|entrypoints)$/i, '.rule'))
   const own = Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key))
   const labels = Object.fromEntries(own)

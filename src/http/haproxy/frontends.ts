@@ -24,7 +24,10 @@ export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 /** Regular expressions. The main process passes requests for the matching hosts to the interim process. */
 export const DIVERTED_LIST = '../diverted-hosts.list'
-/** Regular expressions for the key of a request (matching.ts). Other requests skip most rules. */
+/**
+ * Regular expressions for the key of a request, `<scheme>:<host>:<path>?` (matching.ts). A request that matches one of
+ * them is "unusual", and must pass all rules. See `IS_ORDINARY`.
+ */
 export const UNUSUAL_LIST = '../unusual-requests.list'
 export const UNUSUAL_PATH = String.raw`[%;\x5C]|/[/.]`
 export const WEBHOOK_SOCKET = 'webhooks.sock'
@@ -43,7 +46,7 @@ const NORMALISATION = [
   'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
 ]
 
-/** Through a tunnel, a client could send requests to a task that no router sees. */
+/** Prevents tunnels by CONNECT, or by an upgrade to HTTP or TLS. Requests in a tunnel would bypass the routers. */
 const NO_TUNNELS = [
   'http-request deny deny_status 405 if METH_CONNECT',
   'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
@@ -53,9 +56,10 @@ const NO_TUNNELS = [
 const HOST_WITH_PORT = String.raw`^([\w.-]*|\[[\w:.]*\])(:\d*)?$`
 
 const UNAMBIGUOUS_HEADERS = [
-  // Routers ignore the port. A login service would take `private.example.org:@open.example.org` for the open host.
+  // Refuse a `Host` with anything but a port after its colon. For `private.example.org:@open.example.org`, routers
+  // would see the private host, but a login service would read it as a URL and see the open one.
   `http-request deny deny_status 400 if { req.fhdr(host) -m sub : } !${matches('req.fhdr(host)', 'reg', HOST_WITH_PORT)}`,
-  // A task that is itself a proxy would remove the headers that the client names here, such as X-Forwarded-For.
+  // A client could send `Connection: X-Forwarded-For`. A task that is itself a proxy would then remove that header.
   'http-request del-header connection',
 ]
 
@@ -133,7 +137,10 @@ const returnToMain = (scheme: Scheme): readonly string[] => [
   `use_backend ${RETURNED}-${scheme} if { var(txn.route) -m beg ${RETURNED}: }`,
 ]
 
-/** Another process may run these rules again on a request that they have changed. The result must be the same. */
+/**
+ * Returns the rules that clean up a request and choose its route. A request that is passed to another HAProxy process
+ * runs through them twice. So the second run must give the same result as the first.
+ */
 function frontendRules(
   role: ProcessRole,
   scheme: Scheme,
@@ -150,7 +157,8 @@ function frontendRules(
     'http-request allow if { stopping }',
     ...UNAMBIGUOUS_HEADERS,
     ...forwardingHeaders(scheme, listeners),
-    // An interim process starts sooner without this shortcut.
+    // Shortcut: ordinary requests skip the remaining rules. An interim process omits it, because fewer rules start
+    // sooner.
     ...(role === 'main' ? [...matching, `http-request allow if ${IS_ORDINARY}`] : []),
     ...NO_TUNNELS,
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
@@ -158,10 +166,11 @@ function frontendRules(
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request set-var(txn.route) str(webhooks) if webhook',
     'http-request allow if webhook',
-    // The path may have changed since the shortcut.
+    // Match again, because `NORMALISATION` may have changed the path.
     ...matching,
     ...ambiguityRules(routes, scheme),
-    // A change diverts a route's hosts before it removes the route. Reading in the opposite order, a request cannot miss both.
+    // A change first diverts a route's hosts, and then removes the route from the table. A request reads the table
+    // first and the diverted hosts second. So even during the change, it finds the route or the diversion.
     `http-request set-var(txn.route) str(${interimBackend(scheme)}) if ${IS_DIVERTED}`,
     `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
     // The process may have been replaced while the request waited.
@@ -195,7 +204,8 @@ function passingBackend(name: string, socket: string): readonly string[] {
   return [
     `backend ${name}`,
     'http-request set-log-level silent',
-    // The other process must see a trusted proxy's own address, or it would remove that proxy's headers.
+    // Undo the `set-src` of `forwardingHeaders`. The other process must see that the peer is a trusted proxy, or it
+    // would remove the `X-Forwarded-*` headers.
     'http-request set-src var(sess.peer)',
     'http-reuse never',
     'use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }',

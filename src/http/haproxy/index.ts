@@ -50,16 +50,23 @@ export interface Probe {
   readonly client: string
 }
 
-/** HAProxy may report refused lines, refused ports and a silent predecessor one after another. */
+/**
+ * A failed start reports one kind of problem: invalid lines, busy ports, or an old process that does not hand over its
+ * sockets. Each attempt avoids the problems found so far.
+ */
 const START_ATTEMPTS = 5
 /** Above this number of refused lines, the list is cleared. HAProxy then reports the current ones again. */
 const REFUSED_LIMIT = 10_000
 const PROBE_TIMEOUT_MS = 5_000
-/** With fewer routes and certificates, a main process starts almost as quickly as an interim process. */
+/**
+ * Interim processes are used from this number of routes and certificates on. With fewer, a new main process starts
+ * almost as quickly.
+ */
 const LARGE_SIZE = 50
 /**
- * The interim process costs its requests a second hop, so a new main process follows. Changes wait while that starts.
- * It therefore starts after a pause without changes, or at the latest after the limit.
+ * Diverted requests pass through two processes, so the interim process is later replaced by a new main process. No
+ * change can be applied while that one starts. So it starts after `INTERIM_PAUSE_MS` without changes, or at the latest
+ * `INTERIM_LIMIT_MS` after the first diversion.
  */
 const INTERIM_PAUSE_MS = 30_000
 const INTERIM_LIMIT_MS = 600_000
@@ -113,12 +120,13 @@ export class Haproxy {
     this.#main = await this.#start(this.#main, () => this.#wanted(state))
     if (this.#interim !== undefined) this.#replaced.add(this.#interim)
     this.#interim = undefined
-    // The old main process may just have connected to the interim process, so that one accepts until the next `tidy`.
+    // The old main process may just have connected to the interim process, so the interim process keeps accepting
+    // connections until the next `tidy`.
     this.#mustRetireInterim = true
     await this.#main.connections()
   }
 
-  /** Does work for the next change ahead of time. */
+  /** Starts a standby process (standby.ts) if the next change may need an interim process. Otherwise ends it. */
   prepare(): void {
     if (this.#isLarge && this.isRunning) this.#launcher.keepStandby()
     else this.#launcher.dropStandby()
@@ -219,7 +227,8 @@ export class Haproxy {
         this.#changeInterim(wanted, next.diverted),
       ])
       for (const result of results) if (result.status === 'rejected') throw result.reason
-      // The plan may divert an invalid pattern.
+      // HAProxy has refused new lines, so `next` may divert hosts by an invalid pattern. Plan again without those
+      // routes.
       if (this.#refused.size > refused) return this.#change(state)
     }
     return change(main, next)
@@ -245,7 +254,8 @@ export class Haproxy {
       const layout = planStart(wanted())
       const launch = await this.#launcher.start(layout)
       if ('adminSocket' in launch) {
-        // The reply confirms that the replaced process has handled the signal, and uses no stale route any more.
+        // The launcher has sent SIGUSR1 to `previous`. A reply to any command shows that it has handled the signal, and
+        // no longer uses its old routes.
         await previous?.connections().catch(() => undefined)
         if (previous !== undefined) this.#replaced.add(previous)
         logger.debug({ role: layout.role, routes: layout.backends.size }, 'a new HAProxy process runs')
@@ -308,7 +318,10 @@ export class Haproxy {
   }
 }
 
-/** Returns false if the process must be replaced after all: only a replaced process passes waiting requests on. */
+/**
+ * Applies a layout. Returns false if requests now wait in a backend that has lost its route. The process must then be
+ * replaced, because only a replaced process passes its waiting requests to its successor.
+ */
 async function change(process: HaproxyProcess, next: Layout): Promise<boolean> {
   await process.change(next)
   return !(await process.hasStrandedRequests())

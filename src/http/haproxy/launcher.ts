@@ -123,7 +123,8 @@ export class Launcher {
     if (existsSync(this.path(SELF_SIGNED_FILE))) return
     this.removeAll()
     this.#memory.mount(this.#folder)
-    // Through the sockets, a local user could claim any client address.
+    // Only root may enter. The sockets accept the PROXY protocol, with which a local user could claim any client
+    // address.
     chmodSync(this.#folder, 0o700)
     mkdirSync(this.path('.'))
     chmodSync(this.path('.'), 0o711)
@@ -131,7 +132,10 @@ export class Launcher {
     writeFileSync(this.path(SELF_SIGNED_FILE), await selfSignedPem(), { mode: 0o600 })
   }
 
-  /** Returns a process that can follow the `earlier` ones. It is the standby process, if that one is still right. */
+  /**
+   * Returns a process that can follow the `earlier` ones. For an interim process, it reuses the standby process, unless
+   * the interim processes have changed since the standby was started.
+   */
   #takeSuccessor(role: ProcessRole, earlier: readonly Found[]): Successor {
     const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
     const generation = (earlier.at(-1)?.generation ?? 0) + 1

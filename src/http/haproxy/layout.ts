@@ -97,7 +97,7 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
   if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
   const { backends, spares, misfits } = place(current, wanted.routes)
   if (current.role === 'interim' && misfits.length > 0) return undefined
-  // An internal route has no terms: it works for other routes, whatever their hosts.
+  // A route without terms is internal: other routes use it for error pages or logins. It has no hosts to divert.
   if (misfits.some(({ router }) => router.terms.length === 0)) return undefined
   if (!wanted.returned.every((route) => hasConditions(current, route))) return undefined
   const terms = misfits.flatMap(({ router }) => router.terms)
@@ -222,10 +222,12 @@ function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
 }
 
 /**
- * The server may still exist: a disabled server is deleted only after its last connection.
+ * Returns the commands that add and enable a server. It may still exist from an earlier change, because a disabled
+ * server is deleted only after its last connection.
  *
- * The first check is due shortly after `add server`. If the server is not enabled by then, or is an old one, HAProxy
- * checks it only after a whole interval, while requests wait.
+ * The first health check is due shortly after `add server`. If the server is not enabled by then, or existed already,
+ * HAProxy checks it only after a whole interval, while requests wait. So these commands are sent in one write, and with
+ * `startsDown` they first delete an existing server.
  */
 function addServer({ id, address, backend, profile }: Server): readonly Command[] {
   const enable = [`enable server ${id}`, ...(profile.isChecked ? [`enable health ${id}`] : [])]
@@ -242,7 +244,10 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
   ]
 }
 
-/** Only unusual requests are compared with the patterns. So the first pattern makes all requests unusual. */
+/**
+ * Returns the commands that add patterns to `DIVERTED_LIST`. Ordinary requests skip the rule that reads this list
+ * (`IS_ORDINARY` in frontends.ts). So with the first pattern, `UNUSUAL_LIST` gets an entry that matches all requests.
+ */
 function diversionCommands(before: Diversion, after: Diversion): readonly Command[] {
   const added = [...after.patterns.difference(before.patterns)]
   return [
@@ -252,8 +257,8 @@ function diversionCommands(before: Diversion, after: Diversion): readonly Comman
 }
 
 /**
- * The entry that wins is added first and removed last. So the requests for `/admin` never reach the route for `/`, which
- * has no password.
+ * Returns the commands that change the route table. Entries with a higher priority are added first and removed last.
+ * Otherwise, between two commands, a request for `/admin` could reach a route for `/` that asks for no password.
  */
 function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
   if (before === after) return []

@@ -26,7 +26,7 @@ export interface PlacedRoute {
   readonly backend: string
 }
 
-/** The host has no colon, so it cannot pose as the start of a path. */
+/** The host is cut at its first colon. Otherwise `Host: example.org:/shop` would put a false path into the key. */
 const HOST = 'req.fhdr(host),field(1,:),lower,rtrim(.)'
 /** The host for which the route was chosen. A middleware may have changed the header since. */
 export const ROUTED_HOST = 'var(txn.key),field(2,:)'
@@ -68,7 +68,10 @@ interface DividedRule {
   readonly entries: readonly { readonly site: string; readonly key: string }[]
   /** The terms that do not fit into the table. */
   readonly others: readonly Term[]
-  /** Whether a path in the rule has a character with two readings. The rule then means it literally. */
+  /**
+   * Whether a path in the rule contains `;`, `%2F` or `%5C`. Requests for such a route are not refused merely because
+   * the `LOOSE` reading finds another route.
+   */
   readonly isLiteral: boolean
 }
 
@@ -136,7 +139,10 @@ export function routeTable(routes: readonly PlacedRoute[], diverted: Iterable<st
   return table
 }
 
-/** Returns the key in the table for the route's conditions in the configuration, and changes with them. '' without any. */
+/**
+ * Returns the table key `rule:<hash>` for a route that needs conditions in the configuration, or '' if it needs none.
+ * The key changes when the conditions do.
+ */
 export function ruleKey({ id, router }: Route): string {
   const { others } = divide(router)
   if (others.length === 0 || router.schemes.length === 0) return ''
@@ -174,7 +180,7 @@ function proxyCondition({ subject, name, test, value, negated }: Condition, path
   }[subject]
   const holds = `${negated ? '!' : ''}${matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : value)}`
   if (test !== 'regexp') return { holds }
-  // With its second alternative, this pattern matches every text.
+  // With `|$` added, the pattern matches every text. So it can only fail if PCRE has given up.
   return { holds, isUndecided: `{ ${sample} -m found } !${matches(sample, 'reg', bounded(`(?:${value})|$`))}` }
 }
 
@@ -185,7 +191,8 @@ export function matchingRules(routes: readonly Route[], scheme: Scheme): readonl
 
 /**
  * Returns rules that refuse a request whose route depends on how its path is read. Otherwise `/x/..;/admin` or
- * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. They follow `matchingRules`.
+ * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. These rules must come after
+ * `matchingRules`.
  */
 export function ambiguityRules(routes: readonly Route[], scheme: Scheme): readonly string[] {
   // No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".

@@ -132,7 +132,10 @@ function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>)
   }
 }
 
-/** CGI and PHP would take a client's `X_User` for the trusted `X-User`. So all headers with unusual names are removed. */
+/**
+ * CGI and PHP would take a client's `X_User` for the trusted `X-User`. So HAProxy removes all headers whose names have
+ * characters other than letters, digits and `-`, unless a trusted header has such a name itself.
+ */
 function withoutLookalikes(trusted: readonly string[]): readonly string[] {
   const isPlain = (name: string): boolean => /^[a-z\d-]+$/i.test(name)
   return trusted.length > 0 && trusted.every(isPlain) ? ['option http-restrict-req-hdr-names delete'] : []
@@ -156,7 +159,10 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
   }
 }
 
-/** Returns the rules that link one counter of the request to an entry in a table. Routes share the tables. */
+/**
+ * Returns the rules that count the request in a stick table, with HAProxy's counter `sc<counter>`. Routes share the
+ * tables, so the key includes the backend's id.
+ */
 function track(key: LimitKey, variable: string, counter: number, table: string): readonly string[] {
   const value = key.subject === 'header' ? `req.fhdr(${key.name},1)` : { client: 'src', host: ROUTED_HOST }[key.subject]
   return [

@@ -73,7 +73,7 @@ export class HaproxyProcess {
     return this.#api.isOpen
   }
 
-  /** Closes the connections to the process, which keeps running. A replaced process does not end before this. */
+  /** Closes the connections to the process, which keeps running. A replaced process ends only after they are closed. */
   disconnect(): void {
     this.#api.close()
   }
@@ -90,7 +90,7 @@ export class HaproxyProcess {
       if (failed < 0) continue
       const [text = '', reply = ''] = [group[failed]?.text, replies[failed]]
       this.disconnect()
-      // Later lines of a command are a private key.
+      // Show only the command's first line, because the following lines may contain a private key.
       throw internalError('proxy-command', `HAProxy refuses "${text.replace(/\n.*/s, '')}": ${reply}`)
     }
     for (const { id } of servers.added) this.#disabled.delete(id)
@@ -122,7 +122,8 @@ export class HaproxyProcess {
   /** Returns the load of the chosen routes. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
     if (!this.#routes.values().some(isChosen)) return []
-    // In the opposite order, both commands could miss a request that gets its task between them.
+    // Ask for the waiting requests first, and then for the active ones. In the opposite order, a request that gets its
+    // task between the two commands would be counted by neither.
     const waiting = Map.groupBy(await this.#waiting(), (backend) => backend)
     return (await this.#api.statistics('-1 2 -1')).flatMap((row) => {
       const [backend, total] = [row('pxname'), Number(row('stot'))]

@@ -27,7 +27,10 @@ const SAMPLING = [
   `http-request set-log-level silent if { rand,mod(txn.rate) ge ${SAMPLES_PER_SECOND} }`,
 ]
 
-/** Idle connections are closed before the five seconds after which Node.js and Apache close theirs. */
+/**
+ * Node.js and Apache close idle connections after five seconds. HAProxy closes its idle connections to tasks sooner, so
+ * that it does not send a request on one that is being closed.
+ */
 const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 
 const PROTOCOLS: Readonly<Record<Balancer['scheme'], readonly string[]>> = {
@@ -98,7 +101,10 @@ function balancerLines({ passesHost, cookie, healthCheck }: Balancer): readonly 
   return lines
 }
 
-/** A task runs before its application listens. While requests may be waiting for it, it is checked every 20 ms. */
+/**
+ * Returns the options for a server's health check. `waits` is true for a service that scales to zero. Its new task runs
+ * before the application listens, while requests wait. So it is checked every 20 ms until it answers.
+ */
 function checkOptions(balancer: Balancer | undefined, waits: boolean): readonly string[] {
   const check = balancer?.healthCheck
   if (check === undefined && !waits) return []

@@ -10,7 +10,10 @@ import type { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
 
-/** The file is read by `cat`, so HAProxy never gets a part of it, not even if essaimd dies. */
+/**
+ * essaimd sends only the name of the configuration file, and `cat` passes the file to HAProxy. If essaimd sent the
+ * content and died halfway, HAProxy would start with half a configuration.
+ */
 const COMMAND = '{ read -r file && cat "$file"; } | haproxy -f /dev/stdin "$@"'
 /** The shell's exit status for an unknown program. */
 const NOT_FOUND = 127

@@ -4,7 +4,9 @@ import { hasCode, invalidArgument } from '../../base/errors.ts'
 
 export type Labels = Readonly<Record<string, string>>
 
-/** Allows the token characters of RFC 9110 that real names use. None has a meaning in the proxy's configuration. */
+/**
+ * A header name. RFC 9110 allows more characters, but real names use only these, and HAProxy needs no quotes for them.
+ */
 export const HEADER_NAME = /^\w[\w.-]*$/
 
 /** Longer values are refused. The proxy's buffers could not hold a header that is made from them. */

@@ -76,7 +76,10 @@ const ENTRY_POINTS: Readonly<Record<Scheme, readonly string[]>> = {
 /** These labels choose a network or one of several Traefiks. Essaim has one proxy, which reaches every task. */
 const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
 
-/** All options of Traefik's routers. Any other option is a typing error, perhaps in the label that requires a password. */
+/**
+ * All options of Traefik's routers. Any other option is a typing error, and makes the router refuse its requests.
+ * Ignoring it could remove a password, if `middlewares` is misspelled.
+ */
 const ROUTER_OPTIONS = 'entrypoints middlewares observability parentrefs priority rule rulesyntax service tls'.split(
   ' ',
 )
@@ -217,7 +220,8 @@ class LabelReader {
 }
 
 function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (readonly string[])[] {
-  // The cluster has one certificate authority, which replaces every resolver.
+  // Read the label only so that it causes no warning. The cluster has one certificate authority, which replaces every
+  // resolver.
   tls.text('certresolver')
   const named = tls
     .names()

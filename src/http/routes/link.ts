@@ -39,7 +39,9 @@ export interface Route {
 
 /** Limits the expansion of chains, which may include each other. */
 const MIDDLEWARE_LIMIT = 64
-/** HAProxy has three counters for each request. */
+/**
+ * Maximum number of `ratelimit` and `inflightreq` middlewares of a router. Each needs one of HAProxy's three counters.
+ */
 const MOST_LIMITS = 3
 
 /** Returns the routes. If two routes have the same priority, the first one wins. */
@@ -65,7 +67,10 @@ function mergeReplicas(routes: readonly Route[]): readonly Route[] {
 const routeId = (source: RouteSource, name: string): string =>
   `${source.kind === 'service' ? '' : 'container:'}${source.name}/${encodeURIComponent(name.toWellFormed())}`
 
-/** A service must behave the same on all nodes, so it cannot depend on the containers of one. */
+/**
+ * Returns whether `user` may refer to what `other` declares. A service must behave the same on all nodes, so it may not
+ * refer to a container, which only one node knows.
+ */
 const mayUse = (user: RouteSource, other: RouteSource): boolean => other.kind === 'service' || user.kind === 'container'
 
 /** All balancers or all middlewares, by name. */
@@ -184,7 +189,8 @@ const MATCHES_NOTHING: Omit<Router, 'name'> = {
 
 /**
  * Finds the source that Traefik would reach under a host name. The proxy is not on the user's networks and cannot use
- * their DNS. So it compares names: stacks call the service `login` `auth_login`, and Compose calls it `auth-login-1`.
+ * their DNS. So it compares names. The host `login` also matches `auth_login`, the service of a stack `auth`, and
+ * `auth-login-1`, the container of a Compose project `auth`.
  *
  * @throws invalid-argument `http-label` if no source or more than one has the name
  */

@@ -180,7 +180,8 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
   if (labels.text('authresponseheadersregex'))
     throw labels.invalid('authresponseheadersregex', 'is not supported; list the names in authresponseheaders')
   if (labels.flag('forwardbody')) throw labels.invalid('forwardbody', 'is not supported')
-  // The proxy always does both: it has checked the X-Forwarded headers, and leaves redirects as they are.
+  // Read these labels only so that they cause no warning. The proxy always behaves as if both were true: it passes on
+  // the X-Forwarded headers, which it has checked, and leaves redirects as they are.
   labels.flag('trustforwardheader')
   labels.flag('preservelocationheader')
   const headerNames = (key: string): readonly string[] => labels.tokens(key).map((name) => name.toLowerCase())
@@ -280,7 +281,7 @@ function cors(labels: LabelTree): readonly Middleware[] {
     'access-control-allow-headers': labels.text('accesscontrolallowheaders'),
     'access-control-max-age': labels.text('accesscontrolmaxage'),
   })
-  // The response always has `Vary: Origin` if it depends on the origin.
+  // Read the label only so that it causes no warning. A response that depends on the origin always has `Vary: Origin`.
   labels.flag('addvaryheader')
   return origins.length + preflight.length === 0 ? [] : [{ kind: 'cors', origins, preflight }]
 }
