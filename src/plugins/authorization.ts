@@ -9,7 +9,10 @@ const VERDICT = object({ Allow: flag, Msg: text })
 export class PluginAuthorization {
   readonly #directory: PluginDirectory
   readonly #configured: () => readonly string[]
-  /** Managed plugins that a user has disabled, with their permission. Asking them would lock everybody out. */
+  /**
+   * Managed plugins that a user has disabled, with a request that the plugins allowed. They are no longer asked: a
+   * disabled plugin cannot answer, so all requests would fail.
+   */
   readonly #disabled = new Set<string>()
 
   /** @param configured returns the names of `--authorization-plugin`, which SIGHUP can change */

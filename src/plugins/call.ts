@@ -16,7 +16,7 @@ const MAX_MESSAGE_CHARACTERS = 2_000
 const AS_DOCKER = { status: 500 }
 
 export type PluginAddress =
-  /** A unix socket. No link leads out of `root`. */
+  /** A unix socket. Its path is resolved inside `root`, and symbolic links cannot lead out of that folder. */
   { readonly root: string; readonly socket: string } | { readonly url: URL; readonly tls: RequestOptions }
 
 export interface Call<T> {
@@ -68,7 +68,8 @@ async function post(
     const protocol = address.url.protocol === 'https:' ? https : http
     return await send(protocol.request(address.url, { ...options, ...address.tls }), body)
   }
-  // The descriptor also avoids the limit of 107 bytes for the path of a socket.
+  // Connect through a descriptor that is opened inside `root`. This also avoids the limit of 107 bytes for socket
+  // paths.
   const socket = withRoot(address.root, (root) => openInRoot(root, address.socket, OPEN_PATH))
   try {
     return await send(http.request({ ...options, socketPath: `/proc/self/fd/${socket}` }), body)

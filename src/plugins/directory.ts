@@ -105,7 +105,10 @@ async function activate(name: string, file: PluginFile): Promise<ActivePlugin> {
   return { name, capabilities, address, locate: (path) => ({ root: '/', path }) }
 }
 
-/** Folders with the sockets or addresses of socket plugins. Plugins have Docker's paths built in. Earlier rows win. */
+/**
+ * Folders with the sockets or addresses of socket plugins. They are Docker's folders, because plugins have these paths
+ * built in. Earlier rows win.
+ */
 const PLUGIN_FOLDERS = [
   { folder: '/run/docker/plugins', endings: ['.sock'] },
   { folder: '/etc/docker/plugins', endings: ['.spec', '.json'] },

@@ -59,7 +59,7 @@ async function listVolumes(plugin: ActivePlugin): Promise<readonly ExternalVolum
   return Volumes.map(({ Name, Status }) => ({ name: Name, driver: plugin.name, scope, status: Status }))
 }
 
-/** The protocol has no special error for a missing volume. */
+/** Returns undefined if the plugin reports any error, because the protocol has no special one for a missing volume. */
 async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVolume | undefined> {
   try {
     const { Volume } = await query(plugin, {

@@ -8,7 +8,7 @@ const NODE_PORTS = ['2377', '2378', '7946', '4789', '4790']
 
 /**
  * In these iptables tables, a policy that drops forwarded packets is harmless. essaimd adds a chain to them that
- * accepts its own traffic (overlay/linux/host-firewall.ts).
+ * accepts the traffic of its containers (overlay/linux/host-firewall.ts).
  */
 const OPENED = ['ip filter', 'ip6 filter']
 

@@ -42,8 +42,8 @@ const port = (number: number, protocol: 'tcp' | 'udp', purpose: string, otherwis
 })
 
 /**
- * Checks that essaimd and dockerd do not share a bridge. essaimd uses another bridge when Docker has docker0, but
- * dockerd uses any docker0 that exists.
+ * Checks that essaimd and dockerd do not share a bridge. If Docker has created docker0 first, essaimd uses another
+ * bridge. But if essaimd has created it, a later dockerd uses it too.
  *
  * @param pid process id of dockerd, or undefined when it does not run
  * @param bridge output of `ip -o link` for docker0

@@ -39,7 +39,10 @@ export interface RowValue extends RowRules<unknown> {
   readonly value: unknown
 }
 
-/** A row of a table for the stored type `M`. Without a stored name, the codec converts any fields of `M`. */
+/**
+ * A row of a table for the stored type `M`. If `stored` is undefined, the codec gets the whole of `M`, and may read and
+ * write several of its fields.
+ */
 export type Row<M> = { [K in keyof M]-?: RowOf<K, NonNullable<M[K]>> }[keyof M] | RowOf<undefined, Partial<M>>
 
 interface RowOf<K, V> {
@@ -141,7 +144,7 @@ export function fieldError(code: string, field: string, message: string): Error 
   return invalidArgument(code, message, { facts: { field } })
 }
 
-/** A name for a value of an enum. Responses show the first name of a value. */
+/** An enum that has names in JSON. If several names mean the same value, responses show the first. */
 export function choice<V>(
   names: Readonly<Record<string, V>>,
   options: { readonly code: string; readonly message: (name: string) => string; readonly ignoreCase?: true },

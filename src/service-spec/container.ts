@@ -38,7 +38,7 @@ const SECRET = table(stored.FileReference.create(), [
   row('SecretName', 'objectName', always(text), 'name of the same secret'),
 ])
 
-/** A config for the runtime is stored as a config without a file. */
+/** In JSON, a config has either `File` or `Runtime`. `Runtime` is not stored: a reference without a file implies it. */
 const CONFIG = reshaped(
   table<stored.FileReference & { runtime?: object }>(stored.FileReference.create(), [
     row('File', 'file', FILE, 'the file in the container'),

@@ -7,9 +7,10 @@
  *       apply: host('OomScoreAdj'),
  *     })
  *
- * The API converts between JSON and the stored spec with the names and the type. The manager runs `validate` and checks
- * `level`. The worker runs `apply`. docs/engine-api.md and the tests are made from the same rows. The compiler checks
- * each row against the stored type and the container's request. `RowRules` in `codec.ts` lists the other columns.
+ * The first three arguments are the name in JSON, the name in the stored spec, and the type. The API uses them to
+ * convert between the two forms. The manager runs `validate` and checks `level`. The worker runs `apply`.
+ * docs/engine-api.md and the tests are made from the same rows. The compiler checks each row against the stored type
+ * and the container's request. `RowRules` in `codec.ts` lists the other columns.
  */
 import type { ServiceSpec, TaskSpec } from '../../proto/gen/objects.ts'
 import { requireLevel } from '../base/feature-level.ts'

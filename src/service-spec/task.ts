@@ -74,7 +74,7 @@ export const DEVICE_REQUEST = table(stored.DeviceRequest.create(), [
   refused('Options', 'labels', 'CDI devices have no options'),
 ])
 
-/** The devices are part of the reservations in JSON, and stored beside them. */
+/** In JSON, `Devices` is a field of `Reservations`. In the stored spec, `devices` is a sibling of `reservations`. */
 const RESERVATIONS = reshaped(
   table<stored.Resources & Pick<stored.ResourceRequirements, 'devices'>>(
     { ...stored.Resources.create(), devices: [] },
@@ -191,7 +191,7 @@ const CONTAINER_RUNTIME = reshaped(
   (runtime) => (runtime.$case === 'container' ? runtime.value : undefined),
 )
 
-/** The name is not stored, because it follows from the kind of spec. */
+/** The JSON field `Runtime` is checked but not stored. Responses take it from `runtime.$case`. */
 const RUNTIME_NAME = reshaped(
   checked(text, 'unsupported-runtime', (name) => !['', 'container'].includes(name) && `unsupported runtime: "${name}"`),
   (): Partial<stored.TaskSpec> => ({}),

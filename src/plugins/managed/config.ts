@@ -29,7 +29,10 @@ const CONFIG: Shape<PluginConfig> = object({
   WorkDir: text,
   rootfs: object({ type: text, diff_ids: texts }),
 })
-/** The options of other types, such as overlay, can name paths of the host that the privileges do not show. */
+/**
+ * The allowed types of mounts. With other types, such as overlay, the mount's options can name paths of the host. The
+ * user would not see those paths among the privileges to grant.
+ */
 const MOUNT_TYPES = ['bind', 'none', '', 'tmpfs']
 
 /** @throws invalid-argument `bad-plugin-json` */

@@ -130,7 +130,7 @@ export class PackageTransfers {
     return this.#pulling(reference, context, async (remote) => {
       const { config, configBytes, manifestBytes, mediaType, layers } = await fetchDocuments(remote)
       requireGranted(config, granted)
-      // A mirror may have failed halfway.
+      // Empty the folder, because an earlier attempt with a registry mirror may have left files in it.
       await deleteTree(folder)
       const content = new ContentStore(folder)
       await content.start()

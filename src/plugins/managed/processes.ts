@@ -113,7 +113,8 @@ export class PluginProcesses {
     const log = this.#records.path(id, 'log')
     if ((statSync(log, { throwIfNoEntry: false })?.size ?? 0) <= MAX_LOG_BYTES) return
     await truncate(log, MAX_LOG_BYTES)
-    // conmon appends, so it continues at the start of the emptied file.
+    // Copy and empty the log instead of renaming it, because conmon keeps it open. conmon appends, so it continues at
+    // the start of the emptied file.
     await copyFile(log, `${log}.1`).finally(() => truncate(log))
   }
 

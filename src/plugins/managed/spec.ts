@@ -50,7 +50,10 @@ export function specInputOf(config: PluginConfig, settings: PluginSettings, path
   }
 }
 
-/** Refuses a plugin that replaces `/dev`, `/proc` or `/sys`. The runtime trusts these while it still has all rights. */
+/**
+ * Refuses a plugin that replaces `/dev`, `/proc` or `/sys`. The OCI runtime uses these folders while it sets up the
+ * container, before it drops its privileges.
+ */
 function checkSystemFolders(root: string, mounts: readonly PlannedMount[]): void {
   const replaced =
     ['/dev', '/proc', '/sys'].find(

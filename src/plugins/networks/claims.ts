@@ -1,5 +1,6 @@
 /**
- * Remembers what plugins hold for each network and endpoint, as a list of the calls that release it.
+ * Remembers what plugins have allocated for each network and endpoint. Each has a "claim": the list of the calls that
+ * release these resources.
  *
  * The same list serves a normal removal, a creation that failed halfway, and the cleanup after a crash or a reboot. It is
  * on disk, one file per network or endpoint, until the plugins have received all its calls.
@@ -34,7 +35,10 @@ export interface Claim {
   readonly releases: Release[]
 }
 
-/** Adds a release call to a claim. Where possible, add it before making the call that it undoes, in case of a crash. */
+/**
+ * Adds a release call to a claim. Where possible, add it before making the call that it undoes. Then a crash between
+ * the two leaves nothing allocated for good.
+ */
 export type Defer = (release: Release) => void
 
 /** A plugin that hangs delays the stop of a container by this time. */

@@ -3,7 +3,7 @@
  *
  * Plugins are called before and after the plane's own operations, never inside them. So a plugin that hangs, or that
  * calls the Engine API, delays only the containers on its own networks. Stopping a container and removing a network
- * succeed without the plugin: it is told when it is back (claims.ts).
+ * succeed without the plugin: the calls are kept, and sent when the plugin answers again (claims.ts).
  *
  * A cluster network exists on this node only while containers use it; that local copy is an "instance". It is created
  * in the plugin for the first container, and deleted after the last.
@@ -77,7 +77,10 @@ class NetworkPlugins {
   readonly #directory: () => PluginDirectory
   readonly #claims: Claims
   readonly #loop: ReconcileLoop
-  /** By claim id for releases, by plugin name for replays, and by network for new instances. */
+  /**
+   * Serialises work. The key is the claim's id for a release, the plugin's name for `IpamPlugin.replay`, and
+   * `instance <network id>` for creating an instance.
+   */
   readonly #queue = new KeyedQueue()
   readonly #creating = new Set<Claim>()
   /** Claims whose failed release is in the log already. */
@@ -196,7 +199,8 @@ class NetworkPlugins {
   async #prepare(containerId: string, asked: EndpointRequest, begin: Begin): Promise<Prepared> {
     const network = this.#pluginNetwork(asked)
     if (network === undefined) return asked
-    // After a reboot, the plugin still holds the address that this container asks for again.
+    // Release old claims first. After a reboot, the plugin may still hold the address that this container asks for
+    // again.
     await this.releaseUnused(network.id)
     const endpointId = newLocalId()
     const defer = begin({ id: endpointId, networkId: network.id, containerId })

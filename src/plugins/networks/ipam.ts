@@ -32,7 +32,10 @@ export class IpamPlugin {
     this.#defer = defer
   }
 
-  /** Repeats the requests of an earlier process, if the plugin asks for that. */
+  /**
+   * Requests again the pools and addresses that are held from before essaimd's start. Does so only if the plugin
+   * reports `RequiresRequestReplay`, which means that it does not store them.
+   */
   async replay(held: readonly Release[]): Promise<void> {
     const requests = held.flatMap(({ plugin, replay }) => (plugin === this.#ipam.driver && replay ? [replay] : []))
     if (requests.length === 0 || !(await this.#capabilities()).RequiresRequestReplay) return
