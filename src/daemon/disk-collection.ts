@@ -10,7 +10,7 @@ import type { ContainerEngine } from '../engine/contract.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
 
 const PERIOD_MS = 60_000
-/** Disk use must fall this far below the limit. Otherwise each run would find something to remove. */
+/** A run removes objects until disk use is this far below `--collect-at`, so that the next run has nothing to do. */
 const MARGIN_PERCENT = 5
 /**
  * Younger objects may still be needed: an image whose container is not created yet, or an ended task that a user

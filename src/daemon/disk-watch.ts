@@ -6,8 +6,8 @@ import type { Logger } from '../base/logger.ts'
 
 const PERIOD_MS = 5_000
 /**
- * The disk is nearly full if its free space is below both limits. The share alone would waste much of a large disk. The
- * number of bytes alone would exclude small disks.
+ * The disk is nearly full if its free space is below both limits. With the share alone, a large disk would count as
+ * full with many gigabytes free. With the bytes alone, a very small disk would always count as full.
  */
 const MIN_FREE_SHARE = 0.05
 const MIN_FREE_BYTES = 256 * 2 ** 20

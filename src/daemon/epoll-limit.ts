@@ -14,8 +14,8 @@ const FIRST_NAMESPACE = 'net/ipv4/neigh/default/gc_thresh3'
 const WATCH_BYTES = 128
 
 /**
- * Raises the limit so far that memory runs out first. A node in a container or another network namespace is a guest of
- * the machine, and leaves the limit alone.
+ * Raises the limit so far that a container runs out of memory before it runs out of watches. The limit applies to the
+ * whole machine, so essaimd does not change it from inside a container or another network namespace.
  */
 export function raiseEpollLimit(logger: Logger, settings = '/proc/sys'): void {
   if (!existsSync(`${settings}/${FIRST_NAMESPACE}`)) return

@@ -3,8 +3,8 @@
  *
  * `--optimize-for-size` collects the whole heap after each 10 % of growth. This keeps a small process small, but costs
  * CPU time in two cases:
- * - At start, it adds a quarter: nearly all loaded data stays, and Node's built-in code cache is valid only without the
- *   flag.
+ * - At start, it adds a quarter to the CPU time. The collections find almost no garbage then, and Node's built-in code
+ *   cache is valid only without the flag.
  * - While a large store is filled or changed, it takes half of a manager's CPU time. Creating 20,000 tasks took
  *   8 to 10 s of CPU time with it, and 4 to 5 s without. Scheduling 1,000,000 tasks took 78 s with it, and 21 s
  *   without.
@@ -14,7 +14,7 @@
  * Buffers lie outside V8's heap. By default, each 64 MB of new buffers cause a collection of the whole heap. With
  * 1,000,000 tasks this blocks the event loop for a second, several times in each snapshot. With
  * `--external-memory-accounted-in-global-limit`, buffers count like objects in the heap. They are then freed together
- * with short-lived objects, long before that limit.
+ * with short-lived objects, long before the whole heap has to be collected.
  *
  * V8 reads these flags at each collection, so a change takes effect at once.
  */
@@ -43,8 +43,9 @@ export const BOUNDED = '--no-optimize-for-size --heap-growing-percent=25 --exter
 const STARTED_MS = 60_000
 
 /**
- * For transfers of files, whose buffers die young. V8 collects young objects when new buffers reach twice the capacity.
- * Until then they count as growth of the heap. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
+ * For transfers of files, which create many short-lived buffers. V8 frees them in a cheap collection of young objects
+ * when they reach twice the capacity set here. Until then they count as growth of the heap, so a full collection waits
+ * until the heap is four times as large. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
  */
 const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
 

@@ -12,8 +12,8 @@ import { PRODUCT_ROOT } from './paths.ts'
 import { isMachineShuttingDown, notifySystemd } from './systemd.ts'
 
 /**
- * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If containers end with the machine, their time
- * is added.
+ * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If the machine shuts down,
+ * `--shutdown-timeout` is added for stopping the containers.
  */
 const STOP_DEADLINE_MS = 4_500
 

@@ -22,7 +22,7 @@ const REGISTRY_TIMEOUT_MS = 30_000
 /** Returns a loop that stays connected to the manager. The manager limits the number of open queries. */
 export function tagAnswers(components: TagAnswersComponents): ReconcileLoop {
   const { control, logger, isManager } = components
-  // This is normal when the manager stops. The next leader asks again.
+  // The stream of queries breaks whenever the manager stops, so this is no warning. The next leader asks again.
   const disconnected = (error: unknown): void =>
     logger.debug({ reason: messageOf(error) }, 'tag queries are interrupted')
   const serve = async (signal: AbortSignal): Promise<void> => {

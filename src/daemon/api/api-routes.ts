@@ -98,7 +98,8 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...distributionRoutes({ images: resolver }),
     ...pluginRoutes(parts.plugins.managed),
     ...volumeRoutes({ volumes }),
-    // essaimd answers before its manager does. dockerd does not, so scripts use the swarm right after a restart.
+    // After a restart, the API is up before the manager is. With dockerd both are up at the same time, and scripts rely
+    // on that. So these routes wait for the manager.
     ...clusterRoutes(parts, control, resolver).map((route): ApiRoute => ({
       ...route,
       handle: (ctx) => swarm.resumed().then(() => route.handle(ctx)),
@@ -127,7 +128,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...nodeRoutes({ control }),
     ...serviceRoutes({
       control,
-      // dockerd's switch for the same purpose.
+      // As in dockerd, this variable turns off the resolution of tags to digests.
       pinsImages: process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] !== '1',
       resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
       localNetworkName: (reference) => localNetwork(plane, reference),

@@ -79,7 +79,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
   }
 }
 
-/** Returns the route by which managers ask for this node's image of a name. */
+/** Returns the route by which other managers ask which digest an image name has on this node. */
 export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   return {
     method: 'GET',

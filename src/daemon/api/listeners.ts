@@ -193,7 +193,8 @@ function listen(server: Server, options: ListenPlan['listen'], host: string): Pr
     // Later errors, such as ENFILE when a connection is accepted, must not end essaimd.
     server.on('error', () => undefined)
   })
-  // Node has bound a Unix socket by now. The mask applies to the whole process, which may be starting containers.
+  // Restore the umask at once: it applies to the whole process, which may be starting containers. `server.listen` has
+  // already created the file of a Unix socket.
   process.umask(before)
   return listening
 }
@@ -241,7 +242,7 @@ async function closeServer(server: Server): Promise<void> {
   await new Promise<void>((resolve) => {
     const deadline = setTimeout(() => {
       server.closeAllConnections()
-      // This does not include the connections of `attach` and `exec`. They end with the process.
+      // `closeAllConnections` does not close the connections of `attach` and `exec`. They end with the process.
       resolve()
     }, CLOSE_GRACE_MS)
     server.close(() => {

@@ -135,7 +135,7 @@ function settingOf(flag: DaemonFlag, value: unknown, key: string, file: string):
       return typeof value === 'string' ? value : wrong('a string')
     case 'pairs':
     case 'list':
-      // The older key for this list has a single address.
+      // `host-gateway-ip` is the older form of `host-gateway-ips`. Its value is one address, not a list.
       if (key === 'host-gateway-ip' && typeof value === 'string') return [value]
       return listOf(value) ?? wrong('a list of strings or an object')
   }

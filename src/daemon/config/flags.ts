@@ -11,7 +11,7 @@ export type Disposition =
   | { readonly is: 'implemented' }
   /** Accepted with a warning. It has no meaning here and promises no protection. */
   | { readonly is: 'harmless'; readonly why: string }
-  /** Refused at start, unless the value is what already applies. */
+  /** Refused at start, except for the values in `unless`, which describe what Essaim does anyway. */
   | { readonly is: 'refused'; readonly why: string; readonly unless?: readonly string[] }
 
 export interface DaemonFlag {

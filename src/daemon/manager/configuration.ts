@@ -89,8 +89,8 @@ export function decodeSpec(specBase64: string): ClusterSpec {
 const DEFAULT_RAFT_PORT = 7946
 
 /**
- * Returns the Raft port for a control port. Both are equally far from their defaults, so that several managers can
- * share a machine.
+ * Returns the Raft port for a control port. It keeps the distance between the default ports: 2377 gives 7946, and 2378
+ * gives 7947. So several managers can share a machine.
  */
 export function raftPortFor(controlPort: number): number {
   const port = DEFAULT_RAFT_PORT + (controlPort - DEFAULT_CONTROL_PORT)

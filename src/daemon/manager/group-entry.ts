@@ -78,7 +78,7 @@ export class GroupEntry {
     this.#stopping = stopping
   }
 
-  /** Prepares the entry from the existing log. Without a log, follows the configuration. */
+  /** Prepares this manager to enter the group. It restarts with its log, or else follows `configuration.start`. */
   async prepare(): Promise<GroupAdmission> {
     const { stateDir, start } = this.#options.configuration
     // The configuration says `restore` until the cluster works. So an interrupted restore starts again, because its log

@@ -347,7 +347,8 @@ export class ManagerHost {
       renew: async (signal) => {
         const { credentials, identity } = this.#secrets
         if (!credentials || !identity) return
-        // An invalid certificate needs two steps: the manager signs a temporary one, and asks the cluster with that.
+        // A certificate that is not valid now needs two rounds. The manager first signs a temporary one for itself, and
+        // then uses it to request the real one from the cluster.
         for (let left = isValidAt(credentials.current().certificate, clock.wallMs()) ? 1 : 2; left > 0; left -= 1) {
           const parts = { clock, random, logger, manager }
           await this.#secrets.renew(await nextCertificate(parts, credentials.current(), identity, signal))

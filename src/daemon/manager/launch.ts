@@ -19,11 +19,11 @@ const NICENESS = '-10'
 const MAX_LOG_BYTES = 16 * 1024 * 1024
 
 /**
- * `--max-semi-space-size`: V8 uses large semi-spaces only while many young objects survive, so an idle manager stays
- * small. With 2 MB, thousands of tasks became old objects before their entry was committed, which cost 20 % more CPU
- * time. `--v8-pool-size`: one helper thread instead of several saves about 2 MB. Source maps are not enabled: they are
- * loaded at start and cost 30 MB. No flag may change how V8 compiles, because the compile cache from the build is
- * shared with essaimd, which has other flags.
+ * `--max-semi-space-size`: limits the part of the heap for young objects. V8 uses all of it only while many young
+ * objects survive, so an idle manager stays small. With a limit of 2 MB, thousands of tasks became old objects before
+ * their entry was committed, which cost 20 % more CPU time. `--v8-pool-size`: one helper thread instead of several
+ * saves about 2 MB. Source maps are not enabled: they are loaded at start and cost 30 MB. No flag may change how V8
+ * compiles, because the compile cache from the build is shared with essaimd, which has other flags.
  */
 export const MANAGER_NODE_FLAGS = ['--max-semi-space-size=16', '--v8-pool-size=1']
 
@@ -74,8 +74,9 @@ export function launchManager(options: LaunchOptions): ChildProcess {
 }
 
 /**
- * Returns a digest that identifies the manager's program. The two files contain the names of all parts they load, and
- * these names include digests. After an upgrade that does not change the manager, its process keeps running.
+ * Returns a digest that identifies the manager's program. Hashing the two entry files is enough: they import the other
+ * files of the bundle by names that include digests. After an upgrade that does not change the manager, its process
+ * keeps running.
  */
 export function managerProgramDigest(): string {
   const digest = createHash('sha256')

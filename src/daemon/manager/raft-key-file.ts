@@ -22,8 +22,9 @@ interface KeyCopy {
 
 interface KeyFile extends KeyCopy {
   /**
-   * Set while the unlock key changes: the same keys, encrypted with the other unlock key. The certificate's key is in
-   * another file. After a crash between the two writes, the unlock key that opens that file must also open this one.
+   * Set while the unlock key changes: the same keys, encrypted with the other unlock key. The certificate's private key
+   * is encrypted too, in another file. After a crash, that file may need the old or the new unlock key, so both must
+   * open this one.
    */
   readonly other?: KeyCopy
 }

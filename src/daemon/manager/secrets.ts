@@ -59,7 +59,8 @@ export class ManagerSecrets {
       const credentials = await this.#files.read(unlockKey)
       const found = await readRaftKeys(this.#stateDir, unlockKey)
       this.#keys = found?.keys
-      // The certificate's key was opened, so this unlock key is the current one. Remove the copy for the other one.
+      // A change of the unlock key was interrupted. `unlockKey` has opened the certificate's private key, so it is the
+      // current one. Drop the copy of the Raft keys that is encrypted with the other unlock key.
       if (found?.changing === true) await writeRaftKeys(this.#stateDir, found.keys, unlockKey)
       if (credentials) this.#take(credentials)
       this.#sealedWith = unlockKey

@@ -234,7 +234,7 @@ export class ManagerSupervisor {
       await this.#end(found.process, { transferLeadership: true })
       this.#closeChannel()
     }
-    // A process that holds the folder but does not answer is useless.
+    // A process that does not answer still holds the lock on the state folder, so no new process could start.
     const hung = processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
     if (hung) await this.#kill(hung)
     await this.#launch(file, forceNewCluster, signal)

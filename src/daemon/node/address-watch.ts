@@ -47,7 +47,7 @@ export class AddressWatch {
     const addresses = record.asked ? await currentAddresses(before, record.asked, managers, this.#options) : before
     const text = JSON.stringify(addresses)
     const nowMs = this.#components.clock.monotonicMs()
-    // The first result counts at once, because essaimd has just started.
+    // The first result does not have to last for `SETTLED_MS`: the change happened before essaimd started.
     const sinceMs = this.#found === undefined ? nowMs - SETTLED_MS : nowMs
     if (this.#found?.text !== text) this.#found = { text, addresses, sinceMs }
     this.#isOwn = hasAddress(addresses.advertise.host)
@@ -74,7 +74,10 @@ export class AddressWatch {
     return undefined
   }
 
-  /** Returns the addresses at which a twin would have the better claim. So only one of two machines steps back. */
+  /**
+   * Returns the addresses at which to search for a twin. A machine that finds a twin stops acting as this node. The
+   * rules below ensure that only one of the two machines finds the other.
+   */
   #placesOfTwin({ nodeId, role, advertise, isAddressOwn, formerAddress, managers }: SwarmRecord): readonly string[] {
     // Of two managers, the one whose address the Raft group lists stays.
     const hosts = managers

@@ -130,7 +130,8 @@ export class ClusterWorker {
 
   async #round(signal: AbortSignal): Promise<void> {
     const identity = this.#identity
-    // Wait for the exchange first, so that the first description contains its address. The agent also works without it.
+    // Start `BlobExchange` first, so that the node's first description contains its address. If that fails, the agent
+    // starts anyway, and the error is thrown at the end of the round.
     const blobs = await Promise.allSettled([this.#components.blobs.become(identity)])
     const wanted = identity && identityForAgent(identity)
     for (

@@ -1,6 +1,7 @@
 /**
  * Exchanges data between nodes over mutual TLS. Serves this node's image blobs to nodes with a ticket, and the
- * containers of its tasks to managers. Also offers other nodes as sources for a pull.
+ * containers of its tasks to managers. Also offers other nodes as sources for a pull. A ticket is a manager's signed
+ * permission for one node to read one image (manager/ca/tickets.ts).
  *
  * The server listens on the advertised address. If its port is taken, the kernel chooses another one. The node's
  * description tells the cluster the address.
@@ -186,7 +187,8 @@ export class BlobExchange {
    * the nodes blocks it.
    */
   async #bind(server: Server, host: string): Promise<number> {
-    // Behind NAT, no interface has the advertised address. Only nodes with a certificate get an answer.
+    // Behind NAT, no interface has the advertised address, so listen on all addresses. This is safe, because only nodes
+    // with a certificate get an answer.
     const at = hasAddress(host) ? host : isIP(host) === 6 ? '::' : '0.0.0.0'
     try {
       await listen(server, at, this.#port)

@@ -32,7 +32,8 @@ import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 const MAX_STEPS = 20
 /**
  * The leader first removes a manager from the Raft group and then writes its new role. In between, a new certificate
- * may still have the manager role, and is refused. After this time, it means that the node was promoted again.
+ * may still have the manager role. So the node rejects a manager's certificate for this long after its removal. Later,
+ * such a certificate means that the node was promoted again.
  */
 const ROLE_WRITE_MS = 10_000
 /** Shortest pause between routine renewals. To a node whose clock is far ahead, even a new certificate looks old. */
@@ -62,7 +63,7 @@ export class MembershipLoop {
   #notice: ClusterNotice | undefined
   /** The managers that the agent reported last. Empty if the list that came with a certificate is newer. */
   #heardManagers: readonly KnownManager[] = []
-  /** Process and number of the last certificate that was taken from the manager. */
+  /** Identifies the last certificate that was taken from the manager process, as `pid/certificateGeneration`. */
   #takenCertificate = ''
   #mayHaveManagerLeftovers = true
   #removedAtMs: number | undefined
@@ -139,7 +140,7 @@ export class MembershipLoop {
 
   /**
    * Stores a first or renewed certificate, and applies its role. Call this within the queue.
-   * @param notice the message that asked for this certificate
+   * @param notice the notice that asked for this certificate
    */
   async adopt(
     issued: IssuedIdentity,
@@ -282,7 +283,7 @@ export class MembershipLoop {
     })
   }
 
-  /** Discards a message that the new certificate has fulfilled. A later message still applies. */
+  /** Discards the notice that the new certificate has fulfilled, unless a newer notice has replaced it. */
   #discardFulfilled(notice: ClusterNotice | undefined): void {
     if (this.#notice === notice) this.#notice = undefined
   }
@@ -312,7 +313,7 @@ export class MembershipLoop {
     const pem = membership.credentials?.certificate
     if (pem === undefined) return { certifiedRole: undefined, isRenewalDue: false }
     if (pem !== this.#certificate?.pem) {
-      // Counted from 1970, so that the date stays right if the clock is wrong now.
+      // Passing 0 as the current time turns the delay into a date. That date is right even if the clock is wrong now.
       const dueMs = renewalDelayMs(lifeOf(pem), 0, random.below(1_000) / 1_000)
       this.#certificate = { pem, dueMs, role: identityOfPem(pem).role }
     }

@@ -14,7 +14,10 @@ export interface ClusterNotice {
 export interface NodeFacts {
   /** The role in the node's record. */
   readonly role: 'worker' | 'manager'
-  /** The role in the certificate, if it is readable. It differs after a crash between the two writes. */
+  /**
+   * The role in the certificate, if it is readable. It differs from `role` after a crash between writing the
+   * certificate and writing the record.
+   */
   readonly certifiedRole: 'worker' | 'manager' | undefined
   /** Undefined while they are encrypted. The manager provides them once it is unlocked. */
   readonly credentials: NodeCredentials | undefined
@@ -27,7 +30,7 @@ export interface NodeFacts {
   readonly notice: ClusterNotice | undefined
   /** The known managers differ from those in the node's record. */
   readonly hasNewManagers: boolean
-  /** The manager process. Undefined if none should run now. */
+  /** The manager process. Undefined unless the supervisor has been told to run one. */
   readonly manager: { readonly phase: ManagerPhase | undefined; readonly hasNewCertificate: boolean } | undefined
   /** The Raft group has removed this manager, and the certificate with its new role has not arrived yet. */
   readonly isRemovedFromGroup: boolean
@@ -45,7 +48,7 @@ export type MembershipStep =
   /** Takes the certificate that the manager process has obtained. */
   | 'take-certificate'
   | 'remember-managers'
-  /** Trusts the new root. The node's certificate already leads to it. */
+  /** Trusts the new root CA. The node's certificate already chains to it. */
   | 'adopt-root'
   | 'renew-in-manager'
   /** Last, because it waits for other machines. */
@@ -57,7 +60,8 @@ export function planMembership(facts: NodeFacts): MembershipStep | undefined {
   if (facts.twin !== 'none') return facts.twin === 'found' ? 'yield-to-twin' : undefined
   if (facts.hasMoved) return 'move'
   if (role === 'worker' && (manager !== undefined || facts.mayHaveManagerLeftovers)) return 'end-manager'
-  // Also from a manager that was removed or has failed: with autolock, only its process can read the node's key.
+  // Take the certificate even from a manager that was removed or has failed. With autolock, only the manager process
+  // can decrypt the node's key.
   if (manager?.hasNewCertificate === true) return 'take-certificate'
   if (manager?.phase === ManagerPhase.REMOVED) return 'end-manager'
   if (manager === undefined && role === 'manager' && !isRemovedFromGroup) return 'start-manager'

@@ -69,8 +69,9 @@ function machineInterfaces(): readonly (readonly [name: string, addresses: Netwo
 }
 
 /**
- * Returns true if binding proves that the machine has all addresses. This also sees interfaces whose link is down. And
- * it is much cheaper than a list of all interfaces, which grows with the containers and waits for each change of a link.
+ * Checks that the machine has all addresses, by binding a socket to each. False may also mean that binding proves
+ * nothing on this machine. Unlike `networkInterfaces`, binding also sees interfaces whose link is down. It is also much
+ * cheaper: listing interfaces takes longer with each container, and blocks while the kernel changes a link.
  */
 export async function canBindAll({ listen, advertise, dataPath }: NodeAddresses): Promise<boolean> {
   const acceptsAnyAddress = readFileSync('/proc/sys/net/ipv4/ip_nonlocal_bind', 'utf8').trim() === '1'

@@ -133,8 +133,8 @@ export class SwarmNode {
         await this.#discard()
         return
       }
-      // essaimd may have been killed just after a restore, so remove its backup. The manager's configuration contains
-      // the key, and is written again when the manager starts.
+      // essaimd may have been killed just after a restore, so remove its backup. The backup key may still be in
+      // manager.json, but that file is overwritten when the manager starts.
       await this.#state.removeBackup()
       await this.#loop.resume()
       this.#resumed = this.ready()
@@ -426,7 +426,7 @@ export class SwarmNode {
     await this.#membership.save({
       ...record,
       ...addressFields(addresses),
-      // Later changes of the machine's addresses follow what was asked for now.
+      // If the machine's addresses change later, the node chooses new ones by the flags of this command.
       ...(record.asked && {
         asked: { ...askedOf(request), advertiseAddr: request.advertiseAddr || record.asked.advertiseAddr },
       }),

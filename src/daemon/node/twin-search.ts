@@ -27,7 +27,10 @@ export class TwinSearch {
     this.#port = port
   }
 
-  /** Call this for each handshake on this node's own port. A router may forward the old address to this machine. */
+  /**
+   * Call this for each handshake on this node's own port. A router may forward the old address to this machine. The
+   * search then reaches this process, which must not count as its own twin.
+   */
   heard(serverName: string): void {
     this.#underWay.delete(serverName)
   }
