@@ -76,7 +76,10 @@ function secretFor(path: string, service: Service, view: ReadView): Secret | und
   return view.byName('secret', `${stack}_${name}`)[0] ?? view.byName('secret', name)[0]
 }
 
-/** Every node gets the result. Only `name:hash` lines pass, so that a wrong label cannot spread another secret. */
+/**
+ * Returns only the `name:hash` lines of a secret. All nodes receive the result, so a label that names another secret by
+ * mistake must not reveal its content.
+ */
 function usersIn(secret: Secret | undefined): string {
   const lines = new TextDecoder().decode(secret?.spec?.data).split('\n')
   return lines.filter((line) => parseUser(line) !== undefined).join('\n')

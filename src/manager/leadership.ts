@@ -70,7 +70,7 @@ export class LeaderLoops {
       } catch (error) {
         this.#logger.error({ loop: loop.name, error }, 'cannot start a leader loop')
       }
-      // Each loop reads the whole store at its start, so heartbeats are handled in between.
+      // Each loop blocks the thread while it reads the whole store at its start. Yield, so that heartbeats are handled.
       await sleep(this.#clock, 0)
     }
   }

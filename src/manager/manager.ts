@@ -120,7 +120,7 @@ class ComposedManager implements Manager {
   readonly #loops: LeaderLoops
   readonly #logBroker: LogBroker
   readonly #tagQueries: TagQueries
-  /** Cleared after the first time, because later managers have joined the recovered cluster. */
+  /** Cleared after the first demotion. Managers that join the recovered cluster later must keep their role. */
   #mustDemoteOthers: boolean
   #unsubscribe: () => void = () => undefined
   #leading = false
@@ -245,8 +245,8 @@ class ComposedManager implements Manager {
   }
 
   /**
-   * Applies the Raft settings of the cluster's spec and its removed and demoted nodes. Each manager takes its own
-   * snapshots.
+   * Passes the snapshot settings and the lists of removed and demoted nodes from the cluster object to Raft. This runs
+   * on followers too, because each manager takes its own snapshots.
    */
   #tuneRaft(): void {
     const cluster = this.store.view((view) => view.cluster())

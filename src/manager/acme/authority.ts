@@ -1,5 +1,5 @@
 /** Connects `acme-client` to an authority, and turns the authority's problem documents into errors. */
-// The X.509 library of acme-client needs this first.
+// The X.509 library of acme-client needs this import to run first.
 import 'reflect-metadata'
 import acme from 'acme-client'
 import type { AcmeAccount } from '../../../proto/gen/objects.ts'
@@ -7,7 +7,7 @@ import type { Clock } from '../../base/clock.ts'
 import { failedPrecondition, unavailable, type EssaimError } from '../../base/errors.ts'
 import { webRequest, type WebReply } from './web-request.ts'
 
-/** The longest limit of Let's Encrypt lasts a week. A longer Retry-After is shortened to that. */
+/** The longest rate limit of Let's Encrypt lasts a week. A longer Retry-After is shortened to that. */
 const MAX_RETRY_AFTER_MS = 7 * 24 * 3_600_000
 const PROBLEM_PREFIX = 'urn:ietf:params:acme:error:'
 
@@ -39,8 +39,8 @@ export class Authority {
       accountUrl: account.url,
       ...(binding && { externalAccountBinding: binding }),
     })
-    // The library's own transport cannot be aborted, has one list of roots for the whole process, and sleeps through a
-    // Retry-After, which the next leader would not know of.
+    // Replace the HTTP transport of acme-client. It cannot be aborted, and has one list of root certificates for the
+    // whole process. It also sleeps during a Retry-After, but that wait must be stored for the next leader.
     Object.assign((this.client as unknown as { http: object }).http, { request: this.#request.bind(this) })
   }
 

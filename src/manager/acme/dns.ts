@@ -18,7 +18,10 @@ import { webRequest } from './web-request.ts'
 const COMMAND_LIMIT_SECONDS = 120
 /** The exit code of timeout(1) in that case. */
 const TIMED_OUT = 124
-/** After this time the authority validates anyway. It may see other servers than this machine does. */
+/**
+ * Time limit for the record to appear on the name servers. Then the authority is asked to validate anyway, because it
+ * may reach other name servers than this machine does.
+ */
 const VISIBLE_LIMIT_MS = 180_000
 const VISIBLE_POLL_MS = 2_000
 /** A longer chain of aliases is a loop. */

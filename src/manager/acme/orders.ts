@@ -21,15 +21,18 @@ import { readKeyedChain } from './own.ts'
 import { chargeOrder, countFailure, type CertificateStep } from './plan.ts'
 import { credentialIn, directoryOf } from './settings.ts'
 
-/** After this time, the authority validates even if a node does not have the challenge. It may never ask that node. */
+/**
+ * Time limit for all nodes to receive the challenge. Then the authority is asked to validate anyway, because its
+ * request may go to a node that has the challenge.
+ */
 const NODES_LIMIT_MS = 15_000
 const NODES_POLL_MS = 50
 /** After this time with an undecided order, the attempt ends. The next one continues the order. */
 const DECISION_LIMIT_MS = 120_000
 const DECISION_POLL = { firstMs: 250, maxMs: 5_000 }
-/** Reasons quote other servers. Longer ones are cut. */
+/** The reason for a failure quotes the reply of another server, so it is cut to this length. */
 const MAX_REASON_CHARACTERS = 500
-/** RFC 8555, 8.1. The token reaches the proxies of all nodes. */
+/** Valid tokens (RFC 8555, 8.1). They are checked because they are passed on to the proxies of all nodes. */
 const TOKEN = /^[\w-]{1,256}$/
 
 export interface AcmeComponents {

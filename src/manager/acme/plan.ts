@@ -16,12 +16,17 @@ import type { CertificateSource, WantedOrder } from './wanted.ts'
 const MINUTE_MS = 60_000
 /** Further steps wait until one has ended. */
 export const MAX_RUNNING_STEPS = 4
-/** An account may create 300 orders at once, and then one every 36 seconds. */
+/**
+ * Let's Encrypt allows an account 300 orders at once, and then one every 36 seconds. A token bucket keeps the orders
+ * below that.
+ */
 const ORDER_REFILL_MS = 36_000
 const ORDER_BURST = 250
-/** Names of workers may use only this many tokens of the bucket, so they cannot use up the orders of services. */
+/**
+ * Domains that only a worker's containers ask for may use only this many tokens, so that tokens remain for services.
+ */
 const WORKER_ORDER_BURST = 50
-/** A name may fail five validations per hour. This back-off makes four in the first hour. */
+/** A name may fail five validations per hour. This back-off allows four attempts in the first hour. */
 const AFTER_REFUSAL = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
 const AFTER_INTERRUPTION = { firstMs: 2_000, factor: 2, maxMs: 10 * MINUTE_MS }
 

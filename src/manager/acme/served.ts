@@ -31,7 +31,8 @@ export function servedCertificates(view: ReadView): readonly HttpCertificate[] {
       keyPem: issued.keyPem,
     })
   }
-  // HAProxy would prefer a wildcard with an ECDSA key to a user's certificate for the exact name with an RSA key.
+  // HAProxy prefers a wildcard certificate with an ECDSA key to an exact match with an RSA key. So each wildcard
+  // excludes, as `!name`, the names for which the user has supplied another certificate.
   const ownBelow = Map.groupBy(own.byDomain.keys(), wildcardOf)
   return served.map(({ domains, ...certificate }) => {
     const exceptions = domains.flatMap((domain) => ownBelow.get(domain) ?? []).filter((name) => !domains.includes(name))

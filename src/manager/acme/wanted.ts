@@ -11,7 +11,10 @@ import { acmeSettingsOf } from './settings.ts'
 export const MAX_NAMES_PER_WORKER = 20
 /** Further names of a worker are ignored. Tens of thousands would block the leader for seconds in each round. */
 const MAX_NAMES_READ = 200
-/** While the store has this many certificates, workers get no new ones. A worker could change its names for ever. */
+/**
+ * While the store has this many certificates, workers get no new ones. Otherwise a worker could fill the store by
+ * asking for new names again and again.
+ */
 const MAX_CERTIFICATES_FOR_WORKERS = 2_000
 
 export interface WantedOrder {
@@ -71,8 +74,9 @@ function orderFor(domain: string, settings: AcmeSettings | undefined): Certifica
 }
 
 /**
- * A worker may be hostile, and it receives the key. With DNS-01 it could get one for any name of the zone, such as the
- * mail server's. HTTP-01 succeeds only for names that already lead to this cluster.
+ * Returns the order for a name that only a worker asks for. A worker may be hostile, and it receives the private key.
+ * With DNS-01 it could get a certificate for any name of the zone, such as the mail server's. HTTP-01 succeeds only for
+ * names that already lead to this cluster.
  */
 function orderForWorker(view: ReadView, domain: string, position: number): CertificateSource {
   const refusal = (what: string): CertificateSource =>
@@ -84,7 +88,10 @@ function orderForWorker(view: ReadView, domain: string, position: number): Certi
   return { from: 'authority', challenge: 'http-01', trusted: false }
 }
 
-/** A name that has a certificate of its own keeps renewing it until the wildcard is issued. */
+/**
+ * Returns true if a wildcard certificate replaces the order for this name. A name that already has a certificate keeps
+ * renewing it until the wildcard is issued.
+ */
 function usesWildcard(view: ReadView, sources: ReadonlyMap<string, CertificateSource>, domain: string): boolean {
   const wildcard = wildcardOf(domain)
   if (wildcard === domain || sources.get(domain)?.from === 'secret' || sources.get(wildcard)?.from !== 'authority')

@@ -19,7 +19,7 @@ export interface AllocatorComponents {
   readonly random?: Random
 }
 
-/** Limit of tasks per round. Their transactions share entries. */
+/** Limit of tasks per round. They are written in several transactions. */
 const TASKS_PER_ROUND = 4_000
 /** Pause after changes could not be written. */
 const RETRY_DELAY_MS = 100

@@ -158,8 +158,8 @@ function chooseVni(network: Network, others: readonly Network[]): number | undef
   const used = new Set(others.map((other) => other.vni))
   const asked = Number(network.spec?.driver?.options[VNI_OPTION] ?? 0)
   if (Number.isInteger(asked) && asked > 0) return used.has(asked) || asked > LAST_VNI ? undefined : asked
-  // The search starts at a number derived from the network's id. Tasks of a removed network continue until they have
-  // stopped, and a new network must not use the same VXLAN segment.
+  // The search starts at a number derived from the network's id. The lowest free VNI could be that of a network that
+  // was just removed, whose tasks may still run and send packets with it.
   const first = numberFrom(network.id, LAST_VNI - FIRST_VNI + 1)
   for (let tried = 0; tried <= LAST_VNI - FIRST_VNI; tried += 1) {
     const vni = FIRST_VNI + ((first + tried) % (LAST_VNI - FIRST_VNI + 1))

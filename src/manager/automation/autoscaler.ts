@@ -9,7 +9,10 @@ import { policiesOf } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
 
-/** A new leader has no reports at first, which looks like no load. So quiet periods start only after this time. */
+/**
+ * A new leader has no reports at first, which looks like no load. So it starts to count the quiet period
+ * (`ScalePolicy.quietMs`) only after this time.
+ */
 const FIRST_REPORTS_MS = 5_000
 
 export class Autoscaler extends PolicyLoop {
@@ -56,12 +59,13 @@ export class Autoscaler extends PolicyLoop {
     let peaks: Peaks = (this.#peaks.get(service.id) ?? []).filter(
       (peak) => peak.replicas <= replicas && peak.replicas >= policy.min,
     )
-    // A new number of replicas starts a quiet period. An update keeps its tasks, because it must watch them.
+    // Restart the quiet period if the number of replicas has changed. Also restart it during an update: the update
+    // watches its new tasks for failures, so they must not be removed.
     if (peaks[0]?.replicas !== replicas || isUpdating(service) || nowMs < this.#informedAtMs)
       peaks = [{ replicas, reason, atMs: nowMs }]
     let need = needOf(policy, replicas, measurements.loadOf(service.id, tasks))
     if (need.replicas === 0 && !canWake) need = { replicas: 1, reason: 'no HTTP route could start the service' }
-    // Otherwise a task whose image takes longer than the quiet period to pull would never run.
+    // Do not scale to zero while a task starts. If its pull took longer than the quiet period, it would never run.
     if (need.replicas === 0 && replicas > 0 && tasks.some(isStarting)) need = { ...need, replicas: 1 }
     peaks = withNeed(peaks, need, nowMs, policy.quietMs)
     const [decision = need] = peaks

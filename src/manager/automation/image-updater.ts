@@ -99,7 +99,8 @@ function decideImage(service: Service, check: Check | undefined, view: ReadView,
     return withStatus(service, { answeredRequests, triedImage: image, message: 'up to date' })
   if (!wantsUpdate(service, check))
     return withStatus(service, { answeredRequests, triedImage: image, message: rolledBack(image) })
-  // Without a task, the update would succeed with any image. The next round finds the task and updates it.
+  // A service without tasks would complete its update even with a broken image. So scale it to one task first. The next
+  // round then updates the image.
   if (service.scaling?.replicas === 0)
     return {
       ...service,

@@ -61,7 +61,7 @@ export function checkAutomation(spec: ServiceSpec, cluster: Cluster | undefined)
   ]
 }
 
-/** A job whose schedule is misspelled would run at once. */
+/** Refuses a label such as `essaim.schedul`. If it were ignored, the job would have no schedule and run at once. */
 function refuseMisspelled(name: string): void {
   const prefix = name.split('.', 2).join('.')
   const meant = OWN_PREFIXES.find((each) => distance(prefix, each) <= 2)
@@ -101,7 +101,8 @@ function readImagePolicy(labels: LabelReader, spec: ServiceSpec): ImagePolicy | 
     if (period === undefined) return undefined
     throw badLabel(UPDATE, `image ${image} has no tag to follow; write it as NAME:TAG`)
   }
-  // A pinned image must keep a tag, or the next check would have none.
+  // Add the implied `:latest`. An update sets the image to `tag@digest`, and `name@digest` has no tag to check next
+  // time.
   const followed = /:[^/]+$/.test(tag) ? tag : `${tag}:latest`
   if (period !== undefined) return { tag: followed, periodMs: period }
   const queries = labels.flag('swarm.cronjob.enable') && labels.flag('swarm.cronjob.query-registry')

@@ -17,7 +17,10 @@ export interface Need {
   readonly reason: string
 }
 
-/** The needs of the last quiet period that are larger than all later ones. So the oldest is the largest. */
+/**
+ * The needs of the last quiet period, oldest first. A need is dropped when a later one is at least as large, so the
+ * first one is the maximum of the period.
+ */
 export type Peaks = readonly (Need & { readonly atMs: number })[]
 
 const TOLERANCE = 0.1
@@ -46,7 +49,7 @@ export function needOf(policy: ScalePolicy, replicas: number, load: Load): Need 
 }
 
 /**
- * @param work the load, in tasks at their target
+ * @param work the load divided by the target, which is the number of tasks that it would keep busy
  * @param unknown tasks without a measurement. They count as idle for adding tasks, and as busy for removing them.
  */
 function replicasFor(work: number, unknown: number, replicas: number): number {

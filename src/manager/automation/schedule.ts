@@ -13,7 +13,9 @@ type Scheduled = Service & { readonly schedule: ScheduleStatus }
 
 /** With `overlap=allow`, further runs are skipped, so that a job that hangs cannot fill the cluster. */
 const MAX_RUNS_AT_ONCE = 10
-/** As in Vixie cron, a larger step back is the correction of a wrong clock. */
+/**
+ * If the clock goes back by more than this, it was wrong before, and the next run is planned again. As in Vixie cron.
+ */
 const CORRECTION_MS = 3 * 3_600_000
 
 export class ScheduleLoop extends PolicyLoop {

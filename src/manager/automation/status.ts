@@ -28,7 +28,8 @@ export function withStatuses(service: Service, nowMs: number): Service {
 }
 
 /**
- * Clients see the autoscaler's number in the spec, and send it back with an update. This does not count as a change.
+ * Restores the stored number of replicas in an update's spec. Clients see the autoscaler's number in the spec and send
+ * it back, which must not count as a change by the user.
  */
 export function withOwnReplicas(spec: ServiceSpec, current: Service): ServiceSpec {
   const isEcho = policiesOf(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas

@@ -8,7 +8,7 @@ import { deadlineExceeded, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
 
-/** Longer than essaimd's own limit, whose error says more. */
+/** Longer than essaimd's time limit for the registry, so that the user gets essaimd's more precise error. */
 const ANSWER_MS = 40_000
 
 export class TagQueries {

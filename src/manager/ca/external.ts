@@ -113,7 +113,8 @@ function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
       'external-ca-refused',
       'the external CA signed a certificate with a different subject than requested',
     )
-  // The node wrote the request, and a CA may copy extensions from it. Agents know a manager by its DNS name.
+  // The node wrote the request, and the external CA may copy extensions from it. So a worker could obtain the CA flag,
+  // or the DNS name by which agents recognise a manager.
   if (signed?.ca === true || (subject.role === 'worker' && signed?.checkHost(MANAGER_UNIT) !== undefined))
     throw internalError(
       'external-ca-refused',

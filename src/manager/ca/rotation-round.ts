@@ -12,7 +12,7 @@ import { newJoinToken } from './tokens.ts'
 export const MAX_ASKED = 100
 /**
  * After this time, a node that was asked but has not reported its new certificate no longer counts towards the limit.
- * It stays marked and retries by itself.
+ * Its certificate stays in state ROTATE, so the node keeps trying to renew it.
  */
 export const PLACE_HELD_MS = 30_000
 
@@ -79,8 +79,9 @@ export function finishedRoot(
       manager: newJoinToken(certificatePem, parts.random),
     },
     rotation: undefined,
-    // A node that has just disconnected trusts the old root until it returns or its certificate expires. No node
-    // trusts an earlier root: each has received the old one together with its new certificate.
+    // Keep adding the cross-signed certificate to new certificates. A node that has just disconnected still trusts the
+    // old root, until it returns or its certificate expires. Entries of earlier rotations are dropped: every node
+    // received the old root together with its new certificate, so none trusts an earlier root.
     retired: [{ crossSignedPem, untilMs: lastEndMs(nodes) }],
   }
 }

@@ -6,8 +6,8 @@
  * Checks against other objects run in the transaction that writes. Replies never contain registry credentials or the
  * data of secrets.
  *
- * The caller must authorise the client and run the handlers on the leader. Handlers are plain functions of request and
- * call.
+ * The caller must authorise the client and run the handlers on the leader. Each handler is a plain function that takes
+ * the request and a `CallContext`.
  */
 import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'

@@ -45,7 +45,10 @@ export function networkHandlers({ store, random }: ControlParts) {
       return store.view((view) => usageOf(view, find(view, 'network', reference).id))
     },
 
-    /** Omits the nodes' own networks, which are in the store only so that services can refer to them. */
+    /**
+     * Omits the predefined networks `bridge` and `host`, which are in the store only so that services can refer to
+     * them.
+     */
     async listNetworks(request: ListRequest): Promise<NetworkList> {
       const filters = new ListFilters(request, FILTER_KEYS)
       return store.view((view) => ({

@@ -54,8 +54,9 @@ const MAX_EARLY_FRAMES = 1_000
  */
 const SILENT_PERIODS = 5
 /**
- * Pause per sent frame, in which further changes are collected. A frame costs the manager about 0.1 ms. When thousands
- * of tasks start, a node then receives several at once, and frames take at most a third of the CPU time.
+ * After a flush, the next one waits this long for each node that was sent a frame. Changes are collected meanwhile. A
+ * frame costs the manager about 0.1 ms. When thousands of tasks start, a node then receives several at once, and frames
+ * take at most a third of the CPU time.
  */
 const PAUSE_PER_FRAME_MS = 0.25
 const LONGEST_PAUSE_MS = 250

@@ -57,7 +57,10 @@ const MAX_IN_FLIGHT = 64
  * more statuses, a busy leader would receive the heartbeats of thousands of healthy nodes too late.
  */
 const MAX_STATUSES_IN_FLIGHT = 1_000
-/** A frame takes no further status beyond this size. A frame above gRPC's limit would break every new stream. */
+/**
+ * A frame takes no further status beyond this size. A frame above gRPC's limit would break the stream, and then each
+ * new stream on which it is repeated.
+ */
 const STATUS_FRAME_BYTES = 1024 * 1024
 /** A frame takes no further usage report beyond this size, so that it stays below gRPC's limit. */
 const USAGE_FRAME_BYTES = 64 * 1024
@@ -190,7 +193,7 @@ export class RelayOutbox {
     })
   }
 
-  /** Sends a usage report with the next regular message, or at once if requests wait for a task. */
+  /** Sends a usage report with the next regular message, or at once if HTTP requests wait for a task to start. */
   usage(session: RelayedSession, report: UsageReport): void {
     this.#usage.set(session.nodeId, report)
     if (report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
@@ -250,7 +253,8 @@ export class RelayOutbox {
         node.updates.delete(taskId)
       }
       this.#waiting.delete(nodeId)
-      // The rest waits behind the other nodes. Only its last part acknowledges the agent's batch.
+      // Statuses that did not fit go to the end of the queue. Only the frame with the last of them carries
+      // `agentSequence`, so that the agent's batch is not acknowledged too early.
       if (node.updates.size > 0) this.#waiting.set(nodeId, node)
       set.set(nodeId, { ...node, updates, agentSequence: node.updates.size > 0 ? 0 : node.agentSequence })
       this.#statusesInFlight += updates.size

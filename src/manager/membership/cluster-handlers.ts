@@ -40,7 +40,7 @@ export function createClusterHandlers(components: ClusterHandlerComponents): Clu
       const rootCa = await changedRoot(roots, seen, spec)
       await store.update((view) => {
         const cluster = clusterOf(view, '')
-        // The root was planned with this version, before the certificates were created.
+        // `rootCa` was computed from `seen`, outside this transaction. It is out of date if the cluster has changed.
         if (cluster.meta?.version !== seen.meta?.version) throw outOfSequence()
         requireSpecSeen(cluster.meta, request.version)
         view.update('cluster', updatedCluster(cluster, { ...request, spec }, rootCa, random))

@@ -96,7 +96,10 @@ function withManagerStatus(node: Node, members: readonly MemberStatus[]): Node {
   }
 }
 
-/** Returns UNKNOWN for a member without a vote. Users read this field to see how many managers may fail. */
+/**
+ * Returns UNKNOWN for a reachable learner. Users count the REACHABLE managers to see how many may fail, and a learner
+ * does not help the quorum.
+ */
 function reachabilityOf({ reachable, voter }: MemberStatus): Reachability {
   if (!reachable) return Reachability.UNREACHABLE
   return voter ? Reachability.REACHABLE : Reachability.UNKNOWN

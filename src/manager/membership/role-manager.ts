@@ -46,7 +46,7 @@ class RoleManager extends RoundLoop {
       'set-role': async (step, signal) => {
         await store.update((view) => {
           const node = view.get('node', step.nodeId)
-          // The leader that removed the member may have failed before it could write that to the node.
+          // `writeRole` also clears `node.manager`, in case a leader failed half-way through `remove-member`.
           if (node && node.role !== step.role) writeRole(view, node, step.role)
         }, signal)
       },

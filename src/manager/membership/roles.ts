@@ -1,9 +1,10 @@
 /**
- * Changes the role of a node in the store, and records demotions for the Raft port.
+ * Changes the role of a node in the store, and records demotions in `cluster.demotedNodes`. The Raft transport uses
+ * that list to refuse demoted managers.
  *
  * A manager that has missed changes must accept a leader that it does not know as a member (Raft thesis, 4.1). Its
- * store may even list that leader as a worker. So the role in the store does not show whether a demoted manager was
- * promoted again. The date of its certificate shows this.
+ * store may even list that leader as a worker. So the transport cannot refuse peers by their role in the store: a
+ * demoted manager may have been promoted again. It refuses only certificates that were issued before the demotion.
  */
 import { IssuanceState, NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import { certificatesOf } from '../../base/certificate-chain.ts'

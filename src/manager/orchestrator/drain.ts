@@ -8,7 +8,7 @@ import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { isDead, isLost } from './task-life.ts'
 
-/** Limit for the wait, so that a node that does not answer delays nothing further. */
+/** Time limit for the nodes to apply the change. A node that does not answer must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000
 
 /** Tracks which network changes the nodes have applied. */
@@ -68,7 +68,8 @@ export function createDrainLoop(components: LoopComponents & { readonly programm
       if (task === undefined) return { steps: [] }
       const nodeLost = isLost(view.get('node', task.nodeId))
       const index = draining.get(key) ?? indexOf(task)
-      // Below zero, the version is provisional: the current entry sets `draining`, so no node can have applied it.
+      // A negative index is a provisional version: the change that set `draining` is not committed yet, so no node can
+      // have applied it.
       return decideDrain({ task, nodeLost, programmed: index >= 0 && programmed.allProgrammedSince(index), nowMs })
     },
     also: (mark) =>

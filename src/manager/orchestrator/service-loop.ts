@@ -205,8 +205,8 @@ class ServiceLoop extends RoundLoop {
   }
 
   /**
-   * Starts the rollback of an update that has failed. This comes before the slots, which would replace the failed task
-   * with another one of the failed spec.
+   * Starts the rollback of an update that has failed. Call this before `#decideSlots`, which would replace the failed
+   * task with another one of the failed spec.
    */
   #maybeRollBack(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const failed = state.progress && decideFailure(service, state.progress, this.#components.clock.wallMs())
@@ -358,9 +358,9 @@ function availabilityAndState(node: Node): string {
 /**
  * Returns a function that chooses the node for the next task of a slot; '' lets the scheduler choose.
  *
- * A slot keeps the node of its earlier tasks. A new slot takes over a volume that no other slot of the service uses. So
- * a service that was removed and created again finds its data. The first new slot needs one pass over the service's
- * tasks and the nodes. Consecutive calls return different nodes for different slots.
+ * A slot keeps the node of its earlier tasks. A new slot gets a node that has the volume but no other task of the
+ * service. So a service that was removed and created again finds its data. The first new slot needs one pass over the
+ * service's tasks and the nodes. Consecutive calls return different nodes for different slots.
  */
 export function volumeNodes(view: ReadView, service: Service): (slot: number) => string {
   if (!usesLocalVolumes(service.spec?.task) || mayMoveEmpty(service)) return () => ''

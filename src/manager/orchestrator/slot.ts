@@ -166,7 +166,7 @@ function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: reado
   }
 }
 
-/** Returns the node and state of the slot. During a replacement, those of the old task. */
+/** Returns the node and state of the slot's running task, or of `kept` if no task runs. */
 function placeOf({ fit, leaving }: Classes, kept: Task): SlotState {
   const running = [...fit, ...leaving].find((task) => stateOf(task) === TaskState.RUNNING)
   return { nodeId: (running ?? kept).nodeId, running: running !== undefined }
@@ -185,11 +185,11 @@ function mayRetire(old: Task, kept: Task, { startFirst, nodeOf }: SlotInput): bo
 }
 
 /**
- * Returns true if the new task may find a place when the old one stops. Otherwise the old task continues, because the
- * service would only lose it.
+ * Returns true if the new task may find a place when the old one stops. Otherwise the old task must keep running,
+ * because stopping it would leave the slot without a running task.
  */
 function mayMakeRoom(old: Task, node: Node | undefined, kept: Task): boolean {
-  // Created for another node (rebalance.ts), which refuses it.
+  // rebalance.ts created the new task for another node. Stopping the old task frees nothing there.
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
   // The old task has no node either, or the user wants its node to become empty.
   if (node === undefined || isDrained(node)) return true
@@ -239,8 +239,8 @@ function isInTheWay(task: Task, { nodeOf, nowMs }: SlotInput): boolean {
 }
 
 /**
- * Returns when to stop waiting for a task that was told to stop. The last update of the task is that request or a later
- * change.
+ * Returns when to stop waiting for a task that was told to stop. The time of that request is not stored, so the wait
+ * counts from the task's last change.
  */
 function waitsUntilMs(task: Task): number {
   return (task.meta?.updatedAtMs ?? 0) + OLD_TASK_WAIT_MS

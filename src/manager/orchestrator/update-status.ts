@@ -31,7 +31,7 @@ export function updateConfigOf(service: Service): UpdateConfig {
   const rollback = isRollingBack(service) || service.updateStatus?.state === UpdateState.ROLLBACK_PAUSED
   if (rollback) return service.spec?.rollback ?? NO_CONFIG
   const config = service.spec?.update ?? NO_CONFIG
-  // Nobody watches an automatic image update, so it must not stay paused.
+  // Nobody watches an automatic image update, so a failure rolls it back instead of pausing it.
   const isAutomatic = service.specVersion !== 0 && service.imageUpdate?.specVersion === service.specVersion
   return isAutomatic ? { ...config, failureAction: FailureAction.ROLLBACK } : config
 }

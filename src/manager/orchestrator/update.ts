@@ -1,6 +1,7 @@
 /**
  * Rolling updates: decides which slots to replace next, and reacts to failures. Pure. The progress of an update is kept
- * only in the leader's memory. A new leader continues with the slots that are still outdated.
+ * only in the leader's memory. A new leader continues with the slots that are still outdated. In this file, a "worker"
+ * is not a node: an update has `parallelism` workers, and each replaces one slot at a time.
  */
 import { FailureAction, TaskState, type Service, type Task, type UpdateConfig } from '../../../proto/gen/objects.ts'
 import { OLD_TASK_WAIT_MS } from './restart.ts'
@@ -23,7 +24,7 @@ export type SlotKey = number | string
 
 /** A slot that this update has replaced or is replacing. */
 interface Attempt {
-  /** Until this time, a missing node is not a failure, because the slot's old task must first stop. */
+  /** Until this time, it is not a failure that the new task has no node: it may be waiting for the old task to stop. */
   waitsUntilMs: number
   /** The replacement occupies one of the update's `parallelism` workers. */
   starting: boolean

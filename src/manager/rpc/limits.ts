@@ -15,7 +15,8 @@ export const MAX_STREAMS_PER_CONNECTION = 1_000
 
 /**
  * A worker has one stream on each connection, and two while it replaces that stream. Each stream can hold an unfinished
- * request in the manager's memory. So this limit and `MAX_CONNECTIONS_PER_NODE` leave a hostile worker 1 GiB.
+ * request in the manager's memory. With `MAX_CONNECTIONS_PER_NODE` and `MAX_MESSAGE_BYTES`, a hostile worker can occupy
+ * at most 1 GiB.
  */
 export const MAX_WORKER_STREAMS = 4
 /**
@@ -27,8 +28,8 @@ export const MAX_ANONYMOUS_STREAMS = 4
 /** 10,000 agents with two connections each, if there is only one manager. */
 export const MAX_CONNECTIONS = 24_000
 /**
- * Limit of connections with an unfinished handshake. Further ones are dropped at once, so that a flood of them does not
- * block other clients.
+ * Limit of connections with an unfinished handshake. Beyond it, the address with the most of them loses its oldest, so
+ * that a flood from one client does not block the others.
  */
 export const MAX_HANDSHAKES = 256
 export const HANDSHAKE_TIMEOUT_MS = 5_000
@@ -38,8 +39,8 @@ export const HANDSHAKE_TIMEOUT_MS = 5_000
  */
 export const MAX_CONNECTIONS_PER_NODE = 64
 /**
- * Limit for all addresses together, so that a client with thousands of addresses cannot use up the connections that
- * nodes need.
+ * Limit of connections without a certificate, from all addresses together. A client with thousands of addresses must
+ * not use up the connections that nodes need.
  */
 export const MAX_ANONYMOUS_CONNECTIONS = 1_024
 /**

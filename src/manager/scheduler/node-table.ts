@@ -166,7 +166,8 @@ export class NodeTable {
     }
     if (active) {
       entry.activeTasks += sign
-      // Attachments of containers belong to no service. Shared candidate lists rely on '' having no tasks.
+      // Attachments of containers have the service id ''. They are not counted, because shared candidate lists use that
+      // id for a service without tasks.
       if (requirement.serviceId !== '') this.#tally(requirement.serviceId, entry.row, sign)
     }
     this.#touch(entry)

@@ -61,8 +61,8 @@ function changeOf({ type, kind, object }: DecodedAction, stored: StoredObject | 
   if (type === 'remove') return { kind, type, object: stored as StoredObject }
   const meta = object.meta as { version: number; specBase: number } | undefined
   if (meta !== undefined) meta.version = index
-  // No client can have read the new object's spec before this entry. Tasks do not need it, because their spec is never
-  // updated.
+  // Clients can know the new object only from this entry on, so `requireSpecSeen` must refuse all earlier versions.
+  // Tasks need no `specBase`, because their spec is never updated.
   if (meta !== undefined && type === 'create' && kind !== 'task') meta.specBase = index - 1
   return stored === undefined ? { kind, type, object } : { kind, type, object, previous: stored }
 }

@@ -268,8 +268,8 @@ export class Overlay implements WriteView {
 const NO_IDS: readonly string[] = []
 
 /**
- * Returns the last committed version with another spec. Clients know only committed versions, and this transaction has
- * none yet.
+ * Returns `meta.specBase` for an update: the last committed version that had a different spec. The version at which the
+ * new spec is written cannot be stored instead, because it is known only after the commit.
  */
 function specBaseOf(committed: StoredObject | undefined, object: StoredObject): number {
   const specOf = (of: StoredObject | undefined): unknown => (of as { readonly spec?: unknown } | undefined)?.spec

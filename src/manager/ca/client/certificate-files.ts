@@ -66,14 +66,17 @@ export class CertificateFiles {
     return readWithSpare(path.join(this.#dir, name))
   }
 
-  /** After a write that failed half-way, the previous key is still the certificate's key, and must stay. */
+  /**
+   * Copies the key file to `PREVIOUS_KEY_FILE`, unless it does not match the certificate. In that case an earlier write
+   * failed half-way, and `PREVIOUS_KEY_FILE` has the only matching key.
+   */
   async #keepPreviousKey(unlockKey: string | undefined): Promise<void> {
     const [key, certificate] = [this.#read(KEY_FILE), this.#read(CERTIFICATE_FILE)]
     if (key === undefined || certificate === undefined) return
     try {
       if (!isKeyOf(certificate, openKey(key, unlockKey))) return
     } catch (error) {
-      // The unlock key is changing.
+      // The key file is still encrypted with the old unlock key. It cannot be checked, and is copied as it is.
       if (!hasCode(error, 'swarm-locked')) throw error
     }
     await writeDurably(path.join(this.#dir, PREVIOUS_KEY_FILE), key)

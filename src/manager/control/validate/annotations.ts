@@ -2,7 +2,10 @@
 import type { Annotations } from '../../../../proto/gen/objects.ts'
 import { badField } from '../refusals.ts'
 
-/** Swarm's expression nests two repetitions. In JavaScript, it would take years for a long invalid name. */
+/**
+ * Swarm's regular expression nests two repetitions. With JavaScript's backtracking, it would take years to refuse a
+ * long invalid name.
+ */
 const DNS_NAME = /^[a-zA-Z0-9](?:[\w-]*[a-zA-Z0-9])?$/
 const PAYLOAD_NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
 /** Limit of a DNS label (RFC 1035). */

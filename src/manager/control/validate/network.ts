@@ -54,7 +54,7 @@ function validateDriver(spec: NetworkSpec): void {
       `network driver '${driver}' cannot span the cluster: use overlay, bridge, macvlan, ipvlan or a plugin`,
     )
   if (driver !== 'overlay' && spec.ingress) throw badField('Driver', 'the ingress network must be an overlay')
-  // All nodes would assign the same addresses on one physical network.
+  // Without `--config-from`, all nodes would assign the same addresses on one physical network.
   if (driver.endsWith('vlan') && spec.configFrom === '')
     throw badField(
       'ConfigFrom',

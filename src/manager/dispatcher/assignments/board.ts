@@ -1,8 +1,9 @@
 /**
  * The assignments of all nodes that have their session at this manager, updated with every commit.
  *
- * A change affects only the task's node and the nodes on its networks. Objects are scanned only when a node or network
- * is first used here. The caller must pass every commit to `apply`, in order, and call `flush` before it sends frames.
+ * Each node has a `NodeFeed`, and each network in use has a `NetworkChannel`. A change of a task affects only the
+ * task's node and the nodes on its networks. Objects are scanned only when a node or network is first used here. The
+ * caller must pass every commit to `apply`, in order, and call `flush` before it sends frames.
  */
 import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
 import type { Network, Node, Service, Task } from '../../../../proto/gen/objects.ts'

@@ -101,7 +101,7 @@ export class NetworkChannel {
     if (before !== undefined) this.#countNode(before.nodeId, -1)
   }
 
-  /** Returns true if the node's own view of the endpoint is unchanged. */
+  /** Sets or removes an entry of `#ofDownNodes`. Returns true if nothing has changed. */
   #setOfDownNode(taskId: string, endpoint: TaskEndpoint | undefined): boolean {
     if (sameEndpoint(this.#ofDownNodes.get(taskId), endpoint)) return true
     if (endpoint === undefined) this.#ofDownNodes.delete(taskId)
@@ -132,7 +132,7 @@ export class NetworkChannel {
     }
   }
 
-  /** Returns the endpoint that the node itself keeps although it is removed for the others. */
+  /** For the removal of an endpoint whose node is down, returns that endpoint. Only the other nodes get the removal. */
   #ownOf({ removed, item }: AssignmentChange): TaskEndpoint | undefined {
     return removed && item?.$case === 'endpoint' ? this.#ofDownNodes.get(item.value.taskId) : undefined
   }

@@ -79,7 +79,7 @@ export class NodeFeed {
     }
     if (uses !== undefined) this.#count(uses, 1)
     if (before !== undefined) this.#count(before.uses, -1)
-    // An earlier ticket may have expired, or the root that it leads to may have been replaced.
+    // Send fresh tickets with each new task. An earlier one may have expired, or the root CA may have been rotated.
     else for (const digest of uses?.images ?? []) this.#sendTicket(digest)
   }
 
@@ -164,7 +164,10 @@ export class NodeFeed {
     else for (const nodeId of channel.nodes.keys()) this.acquirePeer(nodeId)
   }
 
-  /** The removal comes before any items of the same network in the frame, in case the node subscribes again. */
+  /**
+   * Removes the network from the node. If the node subscribes again before the frame is sent, the agent gets this
+   * removal first and then the network's items.
+   */
   #unsubscribe(networkId: string): void {
     const channel = this.#channels.get(networkId)
     if (channel === undefined) return

@@ -271,8 +271,8 @@ export class LeaderHub implements ProgrammedTracker {
   }
 
   /**
-   * Includes every node that is not known to be down. A node that is changing managers, or whose manager is silent,
-   * still sends connections according to its last assignments.
+   * Waits for every node that is not known to be down, even one that is changing managers or whose manager is silent.
+   * Such a node still balances connections by its last assignments, so it may send some to a draining task.
    */
   allProgrammedSince(storeIndex: number): boolean {
     for (const relay of this.#relays) {

@@ -87,9 +87,8 @@ export class Liveness {
   }
 
   /**
-   * Records the first session of a node that was absent. Its heartbeat thread must still start and connect, which
-   * takes seconds on an overloaded machine. So the first heartbeat has the longer time limit that applies to many
-   * silent nodes.
+   * Records the first session of a node that was absent. Its heartbeat thread must still start and connect, which takes
+   * seconds on an overloaded machine. So the first heartbeat has the longer time limit `massDownAfterMs`.
    */
   arrived(nodeId: string): void {
     this.#nodes.delete(nodeId)

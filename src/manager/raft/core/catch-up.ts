@@ -3,9 +3,10 @@
  * the end of its log, or a heartbeat shows that it runs on an old copy of its disk. Until it has the entries again, its
  * votes are weak (quorum.ts), and the leader must reset its record of this member's log.
  *
- * The member refuses the leader's next append with context 1. The leader resets its progress and answers with an append
- * whose context is the leader's last index. Every entry that this member acknowledged and that is still needed is at or
- * below that index. The member has recovered when its log is durable up to that index, under the same leader.
+ * The member refuses the leader's next append, and sets `context` to 1 in its response. The leader resets its progress
+ * and answers with an append whose context is the leader's last index. Every entry that this member acknowledged and
+ * that is still needed is at or below that index. The member has recovered when its log is durable up to that index,
+ * under the same leader.
  */
 export class CatchUp {
   #needed: boolean

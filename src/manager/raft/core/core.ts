@@ -180,8 +180,8 @@ export class RaftCore {
   }
 
   /**
-   * Leader only: appends an empty entry. A member that writes it to disk also writes that all earlier entries are
-   * committed.
+   * Leader only: appends an empty entry. Its append carries the commit index, which each member writes to disk together
+   * with the entry.
    */
   announce(): Proposed {
     appendAsLeader(this, [{ type: 'normal', data: new Uint8Array(0) }])

@@ -23,8 +23,8 @@ const NEEDS_TERM: ReadonlySet<string> = new Set(['append', 'heartbeat', 'snapsho
 const LEADERS_ONLY: ReadonlySet<string> = new Set(['append', 'heartbeat', 'snapshot', 'timeout-now'])
 
 /**
- * A removed member that does not know of its removal sends pre-votes for ever, but never begins the term that it asks
- * for.
+ * These messages may name a higher term even if this member is the only voter. A removed member that does not know of
+ * its removal keeps sending pre-votes, but never begins the term that it asks for.
  */
 const PRE_VOTES: ReadonlySet<string> = new Set(['pre-vote', 'pre-vote-response'])
 

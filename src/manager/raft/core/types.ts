@@ -35,7 +35,10 @@ export interface SnapshotMeta {
 export interface HardState {
   readonly term: number
   readonly vote: number
-  /** The log is safe without it, but membership changes may rely on it. So each write includes it. */
+  /**
+   * The paper does not require the commit index on disk. Each write includes it anyway, so that a restarted member
+   * applies the committed membership changes before it starts an election.
+   */
   readonly commit: number
   /**
    * An incomplete write was removed from the end of the log, so acknowledged entries may be missing (catch-up.ts). Kept

@@ -150,7 +150,8 @@ export class Peers {
    * heartbeat response instead. That changes no state, but a leader that does not know the sender replies "removed".
    * A voter sends this message only to learners, because one of them may be the leader by now.
    *
-   * The member's own configuration is no proof: it may come from a snapshot that was taken before the member joined.
+   * A member that is missing from its own configuration must ask too. That configuration may come from a snapshot that
+   * was taken before the member joined.
    */
   #askWhetherRemoved(): void {
     const { core, components } = this.#host
@@ -160,7 +161,7 @@ export class Peers {
     const isVoter = core.isVoter()
     const others = core.configuration.filter((member) => member.raftId !== core.id && (member.learner || !isVoter))
     if (others.length === 0) return
-    // The first term is over, so the message does not change the receiver's term.
+    // No receiver is in an earlier term than `FIRST_TERM`, so the message cannot raise its term.
     const from = { from: core.id, term: FIRST_TERM }
     components.transport.send(others.map((member) => message('heartbeat-response', member.raftId, from)))
   }

@@ -76,8 +76,9 @@ function combine(recovered: RecoveredLog, snapshot: SnapshotMeta): InitialState 
 }
 
 /**
- * Returns where the log must restart. The log may contain entries that the snapshot replaced, if the process ended
- * before that was written to the log. New entries do not continue those.
+ * Returns the snapshot as the new base of the log if no entries follow it. The process may have ended after it stored a
+ * received snapshot, but before it wrote that base. The segments then still hold older entries, which the next entries
+ * would not continue.
  */
 function baseOf({ snapshot, entries }: InitialState): LogStart['base'] {
   return snapshot.index > 0 && entries.length === 0 ? { index: snapshot.index, term: snapshot.term } : undefined

@@ -306,7 +306,7 @@ class TcpTransport implements Transport {
     return 'the peer belongs to the raft group from before the recovery, and is no longer a manager'
   }
 
-  /** The peer is not told that it was removed. This manager may have missed that it was promoted again. */
+  /** Unlike a removed peer, a demoted one is not told so: this manager may have missed that it was promoted again. */
   #whyDemoted(socket: RaftSocket): string | undefined {
     return standingOf(socket, this.#refused) === 'demoted'
       ? "the peer's certificate is from before its demotion"
