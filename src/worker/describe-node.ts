@@ -39,8 +39,8 @@ export interface NodeFactsOptions {
 const ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64', arm: 'armv7l', ia32: 'i686' }
 
 /**
- * Number of volumes that are reported. It keeps a node below 100 KB in the managers' logs. Tasks that use other volumes
- * are not bound to this node.
+ * Limit of reported volumes. With usual names, it keeps the node's object below 100 KB in the Raft log. The scheduler
+ * does not know further volumes, so it may move their tasks to another node.
  */
 const VOLUMES_LIMIT = 2_000
 /** Number of device names that are reported, for the same reason. Services cannot use the others. */

@@ -47,7 +47,7 @@ export interface WorkerComponents {
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */
   describeNode(): Promise<NodeDescription>
-  /** Replacements for gRPC, the heartbeat thread and `level` in simulations. */
+  /** Replacements for gRPC, the heartbeat thread and LevelDB in simulations. */
   readonly overrides?: {
     readonly connect: ConnectDispatcher
     readonly heartbeats: Heartbeats

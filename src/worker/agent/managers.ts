@@ -29,7 +29,7 @@ export class ManagerPicker {
     return this.#managers
   }
 
-  /** Replaces the list. Ignores an empty list, because at least the sender is a manager. */
+  /** Replaces the list. Ignores an empty list: it cannot be right, because a manager has sent it. */
   replace(managers: readonly ManagerAddress[]): void {
     if (managers.length > 0) this.#managers = managers
   }

@@ -328,7 +328,8 @@ class ContainerController {
       },
       signal,
     )
-    // Clients print the task's name before each entry, and lines of other tasks come in between.
+    // Join the pieces of long lines. Clients print the task's name before each entry, and lines of other tasks could
+    // come between two pieces.
     for await (const { stream, timestampNs, line } of joinedLines(batches))
       yield { stream, timestampNs, data: line, attributes }
   }

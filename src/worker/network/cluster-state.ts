@@ -153,8 +153,9 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
 }
 
 /**
- * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the proxy
- * should get it before the kernel does. That is safe, because the proxy checks such a task before it uses it.
+ * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the
+ * worker tells the proxy at once, without waiting until the kernel is programmed. That is safe, because the proxy
+ * checks such a task before it uses it.
  */
 export function wakesService({ endpoints, httpServices }: AssignedItems, changes: readonly ItemChange[]): boolean {
   return changes.some(({ kind, key }) => {

@@ -5,8 +5,8 @@ import { ClassicLevel } from 'classic-level'
 import { dataLoss, messageOf, unavailable } from '../../base/errors.ts'
 
 /**
- * Prefix of the key that holds the checksum of another key's value. classic-level does not let LevelDB verify its tables.
- * Earlier versions ignore these keys.
+ * Prefix of the key that holds the checksum of another key's value. These checksums are needed because classic-level
+ * has no option that makes LevelDB verify its own. Earlier versions ignore these keys.
  */
 const CHECKSUM = 'crc:'
 const checksumOf = (value: Uint8Array): Buffer => Buffer.from(crc32(value).toString(36))
@@ -86,7 +86,7 @@ export type Operation =
   | { readonly type: 'put'; readonly key: string; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly key: string }
 
-/** An ordered key-value store. Production uses `level`. A batch is written completely or not at all. */
+/** An ordered key-value store. Production uses `LevelDatabase`. A batch is written completely or not at all. */
 export interface AgentDatabase {
   open(): Promise<void>
   iterator(): AsyncIterable<[string, Uint8Array]>

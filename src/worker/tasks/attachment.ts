@@ -17,7 +17,7 @@ export class AttachmentTasks {
         this.#waiting.get(taskId)?.()
       },
       start: () => Promise.resolve(),
-      // The task ends with its container. The node then returns the address.
+      // Never resolves. When the user's container ends, `NetworkAttachments` asks a manager to remove the task.
       wait: (signal) =>
         new Promise((_, reject) => {
           signal.addEventListener('abort', () => reject(signal.reason as Error), { once: true })
