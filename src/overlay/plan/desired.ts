@@ -242,11 +242,18 @@ function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition,
   return entries
 }
 
+/** Returns the subnets of an overlay. The ingress network and other drivers have none. */
+function overlaySubnets(network: NetworkDefinition, family: Family): readonly string[] {
+  if (network.driver !== 'overlay' || network.ingress) return []
+  return network.subnets.map(({ subnet }) => subnet).filter((subnet) => isIpv6Text(subnet) === (family === 6))
+}
+
 function rulesBridge(model: Model, network: NetworkDefinition, family: Family): RulesBridge {
   const addresses = family === 4 ? [bridgeAddress(model, network)] : [bridgeAddress6(network) ?? '', ROUTER_ADDRESS]
   const translates = !network.internal && !network.ingress && gatewayMode(network, family) !== 'routed'
   return {
     addresses: addresses.filter((address) => address !== '').map(addressPart),
+    subnets: overlaySubnets(network, family),
     name: bridgeNameOf(model, network),
     internal: network.internal,
     sourceAddress: sourceAddress(network, family),
@@ -330,6 +337,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     dead: overlays.flatMap((network) => model.dead.get(network.id) ?? []),
     relayed: proxyPorts(model),
     vxlanPort: model.cluster?.dataPathPort,
+    nodeAddress: [model.cluster?.dataPathAddress ?? ''].find(isIpv4Text),
     vteps: otherVteps(model.cluster),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
     neighbourTableSize: model.neighbourTableSize,
@@ -441,6 +449,9 @@ export function rulesIngress(model: Pick<Model, 'cluster'>, sandbox: SandboxReco
     interfaceName: ingress.interfaceName,
     address: ingress.address,
     gateways: ingressGateways(model),
+    overlaySubnets: (model.cluster?.networks ?? [])
+      .filter(({ id }) => sandbox.endpoints.some(({ networkId }) => networkId === id))
+      .flatMap((network) => overlaySubnets(network, 4)),
     serverAddress: gatewayEndpoint(sandbox.endpoints)?.address,
   }
 }

@@ -9,6 +9,7 @@
 import { parseAddress6 } from '../ipam/ipv6.ts'
 import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
 import { bridgePassageRules, type RulesPassage } from './passages.ts'
+import { quoted } from './words.ts'
 
 /** The host end of a container's interface. */
 export interface RulesPort {
@@ -43,8 +44,6 @@ const LINK_LOCAL = 'ether daddr 01:80:c2:00:00:00/40'
 
 /** Matches a VLAN tag with the id 0. The receiver removes it, so it would hide a packet from the rules for its type. */
 const EMPTY_VLAN_TAG = 'ether type { 0x8100, 0x88a8 } @ll,116,12 0'
-
-const quoted = (name: string): string => `"${name}"`
 
 /** Name of the set of a network's ports that may forward packets. */
 const routersOf = (networkId: string): string => `e_routers_${networkId.slice(0, 12)}`

@@ -19,6 +19,8 @@ export interface RulesIngress {
   /** Address of the task on the ingress network. */
   readonly address: string
   readonly gateways: readonly { readonly macAddress: string; readonly ordinal: number }[]
+  /** Subnets of the task's other overlays. Packets with such a source never come through the mesh, unless forged. */
+  readonly overlaySubnets: readonly string[]
   /** Address on the interface with the default route. Undefined when that is the ingress interface itself. */
   readonly serverAddress: string | undefined
 }
@@ -141,7 +143,10 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
   builder.map('e_marks', 'typeof ether saddr : ct mark', ordinals)
   builder.chain(
     'e_zone',
-    [`${from} ct original zone set ether saddr map @e_zones`],
+    [
+      ...ingress.overlaySubnets.map((subnet) => `${from} ip saddr ${subnet} drop`),
+      `${from} ct original zone set ether saddr map @e_zones`,
+    ],
     'type filter hook prerouting priority -300',
   )
   builder.chain(

@@ -1,24 +1,19 @@
 /** Creates the tables of the host's namespace. */
 import { WIREGUARD_LINK } from '../kernel/names.ts'
 import { balanceRules } from './balance.ts'
+import { forgedInternalSources, forgedSources, hideTaskAddresses, vxlanOfUsers, type GuardedBridge } from './forgery.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
 import { passageRules, type RulesPassage } from './passages.ts'
 import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
-import { IPV4, type FamilyWords } from './words.ts'
+import { IPV4, quoted, type FamilyWords } from './words.ts'
 
-export interface RulesBridge {
-  readonly name: string
-  /** Whether the network has no access to or from outside. */
-  readonly internal: boolean
+export interface RulesBridge extends GuardedBridge {
   /** Whether outgoing packets get the host's address as source. */
   readonly masquerade: boolean
-  readonly kind: 'local' | 'overlay' | 'ingress'
   /** Whether containers on the bridge can reach each other. */
   readonly interContainer: boolean
   /** MAC address of the bridge. Only frames to this address are for the host. */
   readonly macAddress: string
-  /** Addresses of the bridge in the table's family. */
-  readonly addresses: readonly string[]
   /** Address for masquerading. By default that of the outgoing interface. */
   readonly sourceAddress?: string | undefined
   /** Who may connect to the containers' own addresses from outside the network. By default, only the host. */
@@ -72,6 +67,8 @@ export interface HostRulesInput {
   readonly relayed: readonly { readonly protocol: string; readonly port: number }[]
   /** UDP port of VXLAN; undefined outside a cluster. */
   readonly vxlanPort: number | undefined
+  /** This node's address in the cluster. Tasks that call a port of the mesh get it as their source. */
+  readonly nodeAddress?: string | undefined
   /** Source addresses of other nodes' VXLAN packets. */
   readonly vteps: readonly string[]
   /** VNIs of encrypted networks. Their packets must pass through WireGuard. */
@@ -95,8 +92,6 @@ const PASSING_RULE = 'iifname @e_overlays iifname . ether daddr != @e_own_macs n
  * their port.
  */
 export const PROBE_MARK = 0x65_73_61_69
-
-const quoted = (name: string): string => `"${name}"`
 
 /** Returns an element for the type `inet_proto . inet_service`. */
 const portKey = (protocol: string, port: number): string => `${protocol} . ${port}`
@@ -150,7 +145,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
       // the kernel checks it.
       `iifname != "lo" ${ip} daddr ${words.loopback} drop`,
       `iifname != "lo" ${ip} saddr ${words.loopback} drop`,
-      ...forgedSources(builder, input, words),
+      ...forgedSources(builder, input.bridges, words),
       PASSING_RULE,
       ...refuseNodeProbes(input, ingress),
       ...encryptedOnly(input, 'iifname'),
@@ -160,7 +155,12 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   )
   builder.chain(
     'e_raw_out',
-    [...encryptedOnly(input, 'oifname'), ...vxlan, `meta mark ${PROBE_MARK} notrack`],
+    [
+      ...encryptedOnly(input, 'oifname'),
+      ...vxlanOfUsers(builder, input.bridges, input.vxlanPort),
+      ...vxlan,
+      `meta mark ${PROBE_MARK} notrack`,
+    ],
     'type filter hook output priority -300',
   )
   builder.chain('e_reset', ['meta l4proto tcp reject with tcp reset', words.refusal])
@@ -168,7 +168,7 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const passages = passageRules(builder, input.passages ?? [])
   builder.chain(
     'e_forward',
-    [...passages, ...forwardRules(input, ingress, words)],
+    [...forgedInternalSources(input.bridges, words), ...passages, ...forwardRules(input, ingress, words)],
     'type filter hook forward priority 0',
   )
   builder.chain('e_local_out', [`${ip} daddr @e_dead goto e_reset`], 'type filter hook output priority 0')
@@ -176,26 +176,6 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   limitRoutedNeighbours(builder, words, input.neighbourTableSize)
   throttleConnections(builder, words, input.throttled)
   return builder.build()
-}
-
-/**
- * Drops packets from outside that claim to come from one of our bridges. The routing table decides which addresses are
- * there, so a part of a bridge's subnet can still be routed to another machine.
- */
-function forgedSources(builder: RulesetBuilder, { bridges }: HostRulesInput, words: FamilyWords): readonly string[] {
-  if (bridges.length === 0) return []
-  const outside = 'iifname != @e_ours'
-  // nft cannot compare this name with a named set of interfaces, and would not load the rules that it has listed.
-  const names = bridges.map(({ name }) => quoted(name))
-  const leadsBack = `fib saddr oifname ${names.length === 1 ? names.join() : `{ ${names.join(', ')} }`}`
-  if (words.family === 'ip') return [`${outside} ${leadsBack} drop`]
-  // Only in IPv4 does the kernel itself drop packets with the host's addresses. Every link has link-local addresses.
-  const gateways = bridges.flatMap(({ addresses }) => addresses).filter((address) => !address.startsWith('fe80:'))
-  builder.set('e_gateways', `type ${words.address}`, gateways)
-  return [
-    `${outside} ip6 saddr != fe80::/16 ${leadsBack} drop`,
-    `${outside} iifname != "lo" ip6 saddr @e_gateways drop`,
-  ]
 }
 
 /**
@@ -398,11 +378,12 @@ function directRules({ name, direct }: RulesBridge, ip: FamilyWords['family']): 
 }
 
 function postroutingRules(
-  { bridges }: HostRulesInput,
+  { bridges, nodeAddress }: HostRulesInput,
   ingress: readonly string[],
   { family: ip, loopback }: FamilyWords,
 ): readonly string[] {
   return [
+    ...hideTaskAddresses(bridges, ingress, nodeAddress),
     `oifname @e_ours ${ip} saddr . ${ip} daddr @e_selfpair masquerade`,
     // The server could not reply directly to an isolated container.
     `oifname @e_ours ${ip} saddr @e_apart ct status dnat masquerade`,

@@ -20,3 +20,5 @@ export const IPV6: FamilyWords = {
   loopback: '::1',
   refusal: 'reject with icmpv6 type port-unreachable',
 }
+
+export const quoted = (name: string): string => `"${name}"`

@@ -51,6 +51,7 @@ const NETWORKS = [
   overlay('ingress', 4096, '10.255.0.0/16', { ingress: true }),
   overlay('shop', 4097, '10.0.1.0/24'),
   overlay('vault', 4098, '10.0.2.0/24', { internal: true }),
+  overlay('back', 4099, '10.0.3.0/24'),
 ]
 
 interface Task {
@@ -338,6 +339,56 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.ask(at, 'udp', '10.0.1.11', 81), ['neighbour 10.0.1.12'])
     assert.equal(await neighbour.line(), '10.0.1.12', 'the forged datagram never came')
     sh(`nsenter --net=${at} ip addr del 10.0.1.77/24 dev eth0`)
+    await neighbour.end()
+  })
+
+  it("lets no machine on the LAN use a task's address, even through a node that lacks the task's network", async () => {
+    const ports = [{ protocol: 'udp' as const, publishedPort: 8053, targetPort: 53 }]
+    cluster.services.push({ serviceId: 'till', name: 'till', aliases: [], mode: 'vip', networkId: 'ingress', ports })
+    await cluster.run('t1', 1, 'till', { back: '10.0.3.11', vault: '10.0.2.11', ingress: '10.255.1.8' })
+    await cluster.run('t2', 2, 'clerk', { back: '10.0.3.21' })
+    await cluster.serve('t1')
+    const till = await lab.server(cluster.netns('t1'), 'till', 53)
+    const endpoints = [
+      { networkId: 'back', address: '10.0.3.12/24', aliases: [], driverOptions: {} },
+      { networkId: 'vault', address: '10.0.2.12/24', aliases: [], driverOptions: {} },
+    ]
+    const published = [{ protocol: 'udp' as const, containerPort: 53, hostAddress: '', hostPort: 8054 }]
+    const direct = await cluster.host(1).plane.createSandbox(sandboxRequest('t3', [], { endpoints, ports: published }))
+    const beside = await lab.server(direct.netnsPath, 'beside', 53)
+    for (const host of lab.hosts) host.sh('sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0')
+    for (const [listener, node, port] of [
+      [till, '198.18.0.13', 8053],
+      [till, '198.18.0.11', 8053],
+      [beside, '198.18.0.11', 8054],
+    ] as const) {
+      for (const source of ['10.0.3.21', '10.0.2.21', '198.18.0.10'])
+        sh(`nsenter --net=${lab.outside} sh -c 'echo | socat -u - UDP4:${node}:${port},bind=${source},ip-transparent'`)
+      assert.equal(await listener.line(), '198.18.0.10', `${node}:${port}`)
+    }
+    // Real tasks, and programs on their node, come with the node's address.
+    assert.deepEqual(await lab.ask(cluster.netns('t2'), 'udp', '198.18.0.12', 8053), ['till 198.18.0.12'])
+    assert.deepEqual(await lab.ask(cluster.host(2).netns, 'udp', '10.0.3.1', 8053), ['till 198.18.0.12'])
+    await Promise.all([till.end(), beside.end(), cluster.host(1).plane.destroySandbox(direct.containerId)])
+    cluster.services.pop()
+    for (const id of ['t1', 't2']) await cluster.die(id)
+  })
+
+  it('CVE-2026-92542: lets no user of a node send VXLAN packets, although users reach tasks', async () => {
+    const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
+    const asUser = (script: string, ...args: readonly string[]): Promise<string> =>
+      lab.companion(cluster.host(2).netns, ['env', 'SEND_AS=65534', process.execPath, here(script), ...args]).line()
+    await asUser('./vxlan-forger.ts', cluster.host(1).address, '4789', '4097', '10.0.1.101', '10.0.1.11', '81')
+    await lab.ask(cluster.netns('d2'), 'udp', '10.0.1.11', 81)
+    assert.equal(await neighbour.line(), '10.0.1.22', 'no forged datagram came')
+    for (const id of ['w2', 'w3']) cluster.tasks.get(id)!.serving = false
+    await cluster.program()
+    const answers = [
+      await asUser('./echo-client.ts', 'tcp', '127.0.0.1', '8080', '1', ''),
+      await asUser('./echo-client.ts', 'udp', '127.0.0.1', '8080', '1', ''),
+    ]
+    await cluster.serve('w2', 'w3')
+    assert.deepEqual(answers, ['w1 10.255.0.2', 'w1 10.255.0.2'])
     await neighbour.end()
   })
 

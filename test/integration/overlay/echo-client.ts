@@ -8,6 +8,8 @@ import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
 
 const [transport = 'tcp', address = '', port = '80', count = '1', source = ''] = process.argv.slice(2)
+// Another user may not be able to read this script, so root starts it.
+if (process.env['SEND_AS'] !== undefined) process.setuid?.(Number(process.env['SEND_AS']))
 
 /** Long enough for a busy machine. A test that reaches this limit has failed. */
 const TIMEOUT_MS = 5_000

@@ -8,6 +8,8 @@ import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
 import { frameOf } from './frames.ts'
 
 const [node = '', port = '', vni = '', source = '', destination = '', inner = ''] = process.argv.slice(2)
+// Another user may not be able to read this script, so root starts it.
+if (process.env['SEND_AS'] !== undefined) process.setuid?.(Number(process.env['SEND_AS']))
 
 const frame = frameOf({
   sourceMac: macOfAddress(source),

@@ -55,6 +55,8 @@ const always = (condition: string): Selector['needs'] => ({ ip: condition, ip6: 
 const SELECTORS: Readonly<Record<string, Selector>> = {
   'meta l4proto': meta(x.META.l4proto, TYPES.inet_proto),
   'meta mark': meta(x.META.mark, TYPES.mark),
+  'meta priority': meta(x.META.priority, TYPES.classid),
+  'meta skuid': meta(x.META.skuid, TYPES.integer),
   'meta iiftype': meta(x.META.iiftype, TYPES.hardware),
   'meta oiftype': meta(x.META.oiftype, TYPES.hardware),
   iifname: meta(x.META.iifname, TYPES.ifname),
@@ -111,6 +113,10 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
   ['ct mark set', (rule) => rule.putFromMap(x.setConnection(x.CT.mark))],
   ['meta mark set ct mark', (rule) => rule.put(x.loadConnection(x.CT.mark, 0), x.setMeta(x.META.mark))],
+  [
+    'meta priority set',
+    (rule) => rule.put(x.immediate(TYPES.classid.parse(rule.next()), 0), x.setMeta(x.META.priority)),
+  ],
   ['tcp option maxseg size set rt mtu', (rule) => rule.put(...x.clampSegments)],
 ]
 
@@ -238,12 +244,16 @@ class Compiler {
     this.put(selector.load(0, selector.type.bytes), x.mask(bits), x.compare(Buffer.alloc(bits.length), true))
   }
 
-  /** Compares a prefix by loading fewer bytes. The prefix must consist of whole bytes. */
-  #comparePrefix(selector: Selector, token: string, inverted: boolean): void {
+  /** Compares a prefix. As nft does, it loads fewer bytes if the prefix consists of whole bytes, and masks otherwise. */
+  #comparePrefix({ type, load }: Selector, token: string, inverted: boolean): void {
     const [address = '', length = ''] = token.split('/')
-    const bytes = Number(length) / 8
-    assert.ok(Number.isInteger(bytes) && bytes > 0, `nftables: a prefix of whole bytes expected: ${this.#text}`)
-    this.put(selector.load(0, bytes), x.compare(selector.type.parse(address).subarray(0, bytes), inverted))
+    const [value, bits] = [type.parse(address), Number(length)]
+    if (bits > 0 && bits % 8 === 0) this.put(load(0, bits / 8), x.compare(value.subarray(0, bits / 8), inverted))
+    else {
+      const mask = Buffer.from(value.map((_, at) => 0xff_00 >> Math.min(8, Math.max(0, bits - 8 * at))))
+      const prefix = Buffer.from(value.map((byte, at) => byte & mask.readUInt8(at)))
+      this.put(load(0, type.bytes), x.mask(mask), x.compare(prefix, inverted))
+    }
   }
 
   #anonymousSet(key: DataType): number {

@@ -59,7 +59,16 @@ export function writeVerdict(writer: AttributeWriter, word: VerdictName, chain: 
 export const writeValue = (writer: AttributeWriter, type: number, value: Buffer): void =>
   void writer.nest(type, (data) => data.attr(NFTA_DATA_VALUE, value))
 
-export const META = { l4proto: 16, iifname: 6, oifname: 7, iiftype: 8, oiftype: 9, mark: 3 } as const
+export const META = {
+  l4proto: 16,
+  iifname: 6,
+  oifname: 7,
+  iiftype: 8,
+  oiftype: 9,
+  mark: 3,
+  priority: 2,
+  skuid: 10,
+} as const
 export const CT = { state: 0, status: 2, mark: 3, zone: 17 } as const
 export const PAYLOAD = { link: 0, network: 1, transport: 2 } as const
 

@@ -77,6 +77,13 @@ export const TYPES = {
   },
   mark: { id: 19, bytes: 4, hostOrder: true, parse: (text) => u32(Number(text)) },
   hardware: { id: 21, bytes: 2, hostOrder: true, parse: (text) => Buffer.of(named({ ether: 1 }, text), 0) },
+  /** A class of traffic control: two hexadecimal numbers, `major:minor`. */
+  classid: {
+    id: 23,
+    bytes: 4,
+    hostOrder: true,
+    parse: (text) => u32(text.split(':').reduce((sum, part) => sum * 0x1_00_00 + parseInt(part, 16), 0)),
+  },
   ct_state: {
     id: 26,
     bytes: 4,
