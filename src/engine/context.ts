@@ -8,12 +8,14 @@ import { DEFAULT_CGROUP_PARENT, type EngineAction, type EngineOptions } from './
 import type { Container } from './container.ts'
 import type { ContainerDirectory } from './directory.ts'
 import type { EventHub } from './event-hub.ts'
+import type { FormerFolders } from './files/former-folders.ts'
 import type { RecordStore } from './record.ts'
 
 export interface EngineContext {
   readonly options: EngineOptions
   readonly directory: ContainerDirectory
   readonly records: RecordStore
+  readonly formerFolders: FormerFolders
   readonly events: EventHub
   readonly exits: ExitWatch
   readonly cgroups: Cgroups

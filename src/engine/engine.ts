@@ -58,6 +58,7 @@ import { ContainerDirectory } from './directory.ts'
 import { EndWatch } from './lifecycle/end-watch.ts'
 import { Ending, type ContainerRemoveOptions, type StopOptions } from './lifecycle/ending.ts'
 import { EventHub } from './event-hub.ts'
+import { FormerFolders } from './files/former-folders.ts'
 import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
@@ -132,6 +133,7 @@ export class Engine implements ContainerEngine {
       options,
       directory,
       records: new RecordStore(options.dataRoot, options.logger),
+      formerFolders: new FormerFolders(options.dataRoot, options.logger),
       events: new EventHub(options.clock),
       exits,
       cgroups,
@@ -178,6 +180,7 @@ export class Engine implements ContainerEngine {
     mkdirSync(join(this.#options.execRoot, 'runtime'), { recursive: true, mode: 0o700 })
     mkdirSync(join(this.#options.execRoot, 'exits'), { recursive: true, mode: 0o700 })
     this.#context.records.start()
+    await this.#context.formerFolders.start()
     await Promise.all(this.#context.runtimes.map((runtime) => runtime.prepare(this.#options.logger)))
     this.#context.leaving.start()
     await recover(this.#context, this.#lifecycle, this.#health, this.#forwarding)

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
+import { eventually } from '../kit/cluster.ts'
 import { rawTar } from '../kit/raw-tar.ts'
 import { AttackedHost, HOST_PROGRAMS, type ContainerConfig } from './attacked-host.ts'
 
@@ -169,5 +170,51 @@ describe('the source of a bind mount inside a folder that a container can write 
     const mounts = readFileSync('/proc/mounts', 'utf8')
     assert.match(mounts, /^early /m)
     assert.doesNotMatch(mounts, /volume-parts/)
+  })
+})
+
+describe('a link that a removed container has left', () => {
+  test('does not lead a bind mount out of the folder, even after a restart of essaimd', async () => {
+    symlinkSync(folder('left'), host.path('left-alias'))
+    await host.call('POST', '/volumes/create', {
+      Name: 'left',
+      DriverOpts: { type: 'none', o: 'bind', device: folder('left-device') },
+    })
+    const script = `ln -s ${outside} /a/data; ln -s ${outside} /b/data; mkdir /a/own; ln -s own /a/inside`
+    await host.run(script, binding(`${host.path('left-alias')}:/a`, 'left:/b'))
+    const assertRefused = async (): Promise<void> => {
+      for (const source of ['left/data', 'left-alias/data/file', 'left-device/data'])
+        await assert.rejects(host.run('true', binding(`${host.path(source)}:/m`)), /leads out of/, source)
+    }
+    await assertRefused()
+    await host.daemon.end('SIGKILL')
+    await host.daemon.start()
+    execFileSync('chown', ['--recursive', '--no-dereference', '1000', host.path('left')])
+    await assertRefused()
+    assert.equal((await host.run('touch /m/made', binding(`${host.path('left/inside')}:/m`))).status, 0)
+  })
+
+  test('does not make a part writable that it had mounted read-only', async () => {
+    await host.run('ln -s fixed /a/data', binding(`${folder('was')}:/a`, `${folder('was/fixed')}:/a/fixed:ro`))
+    await assert.rejects(host.run('true', binding(`${host.path('was/data')}:/m`)), /leads out of/)
+  })
+
+  test("becomes the user's own when the user creates it again, until a container has had the folder again", async () => {
+    const [shared, link] = [folder('renewed'), host.path('renewed/data')]
+    const read = async (): Promise<string> => {
+      const id = await host.create('cat /m/file', binding(`${link}:/m:ro`))
+      const { status, text } = await host.daemon.call('POST', `/containers/${id}/start`)
+      if (status === 204) await host.call('POST', `/containers/${id}/wait`)
+      return text + (await host.logs(id))
+    }
+    await host.run(`ln -s ${outside} /a/data`, binding(`${shared}:/a`))
+    assert.match(await read(), /leads out of/)
+    // The times of files lag behind the clock by some milliseconds.
+    await eventually('the new link to be accepted', async () => {
+      execFileSync('ln', ['-sfn', outside, link])
+      return (await read()) === 'of the host'
+    })
+    await host.run(`ln -sfn ${outside} /a/data; busybox touch -h -d 2099-01-01 /a/data`, binding(`${shared}:/a`))
+    assert.match(await read(), /leads out of/)
   })
 })

@@ -1,29 +1,55 @@
 /** Finds the host folders of bind mounts, which other containers may have replaced with links. */
 import { resolve } from 'node:path'
-import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
+import { checkLink, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
+import type { MountedFolders } from './former-folders.ts'
 
 /** A container that can write to one of these controls the host anyway. They have many links to other places. */
 const SYSTEM_FOLDER = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 
+/** Cached results of `foldersOf`. Each bind mount needs those of all containers. */
+const knownFolders = new WeakMap<Container, MountedFolders>()
+
 /** @throws permission-denied `bind-source-link` */
-export function findHostSource(
-  { directory, options: { clock } }: EngineContext,
+export async function findHostSource(
+  { directory, formerFolders, options: { clock } }: EngineContext,
   container: Container,
   source: string,
   { rw }: MountRecord,
 ): Promise<BindSource> {
   // The builder resolves the mounts of its temporary containers itself.
-  const all = container.facts.temporary ? [] : directory.all()
-  const writable = [...new Set(all.flatMap(writableFolders))].filter((folder) => !SYSTEM_FOLDER.test(folder))
-  const readOnly = rw ? [...new Set(all.flatMap(readOnlyParts))] : []
-  return runFileJob('findBindSource', { source, writable, readOnly }, { mayHang: mayHang(source), clock })
+  const { temporary } = container.facts
+  const all = temporary ? [] : directory.all().map(foldersOf)
+  const writable = all.flatMap((folders) => folders.writable)
+  const readOnly = rw ? all.flatMap((folders) => folders.readOnly) : []
+  const isRemote = mayHang(source)
+  const found = await runFileJob('findBindSource', { source, writable, readOnly }, { mayHang: isRemote, clock })
+  for (const { path: link, madeMs } of temporary ? [] : found.links) {
+    // A server has its own clock, so its links may be older than they look.
+    const folder = formerFolders.around(link, isRemote ? 0 : madeMs)
+    if (folder === undefined) continue
+    checkLink({ link, folder, source, real: found.real }, rw ? formerFolders.readOnlyParts() : [])
+  }
+  if (rw && found.real !== source) noteWritable(container, found.real)
+  return found
 }
 
-export function noteWritable({ progress }: Container, folder: string): void {
+export function noteWritable(container: Container, folder: string): void {
+  const { progress } = container
   progress.writableFolders = [...new Set([...(progress.writableFolders ?? []), resolve(folder)])]
+  knownFolders.delete(container)
+}
+
+/** Remembers the folders in which a container may have left links. Call it before the container's record is deleted. */
+export async function rememberFolders({ formerFolders, options }: EngineContext, container: Container): Promise<void> {
+  if (container.facts.temporary) return
+  // Every run has new anonymous volumes. They would displace the other folders.
+  const anonymous = container.mounts.filter((mount) => mount.anonymous).map(({ source }) => source)
+  const { writable, readOnly } = foldersOf(container)
+  const named = writable.filter((folder) => !anonymous.includes(folder))
+  await formerFolders.add({ writable: named, readOnly }, options.clock.wallMs())
 }
 
 function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[] {
@@ -32,13 +58,14 @@ function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[
     .map(({ source }) => resolve(source))
 }
 
-function writableFolders(container: Container): readonly string[] {
-  return [...sourcesOf(container, true), ...(container.progress.writableFolders ?? [])]
-}
-
-/** Returns the parts of a container's writable folders that it has mounted read-only. */
-function readOnlyParts(container: Container): readonly string[] {
-  return sourcesOf(container, false).filter((part) =>
-    writableFolders(container).some((folder) => part.startsWith(`${folder}/`)),
-  )
+function foldersOf(container: Container): MountedFolders {
+  const known = knownFolders.get(container)
+  if (known !== undefined) return known
+  const writable = [...sourcesOf(container, true), ...(container.progress.writableFolders ?? [])]
+  const folders = {
+    writable: writable.filter((folder) => !SYSTEM_FOLDER.test(folder)),
+    readOnly: sourcesOf(container, false).filter((part) => writable.some((folder) => part.startsWith(`${folder}/`))),
+  }
+  knownFolders.set(container, folders)
+  return folders
 }

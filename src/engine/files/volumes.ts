@@ -152,7 +152,7 @@ async function sourceOf(
     const image = { containerId: container.id, imageId, place }
     return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
   }
-  if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
+  if (mount.kind === 'bind' || name === undefined) return await hostSource(mount, context)
   const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
   const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
@@ -162,15 +162,10 @@ async function sourceOf(
 }
 
 /** Creates a folder if the path does not exist. */
-async function hostSource(
-  container: Container,
-  mount: MountRecord,
-  context: MountContext,
-): ReturnType<typeof sourceOf> {
+async function hostSource(mount: MountRecord, context: MountContext): ReturnType<typeof sourceOf> {
   const { remapping, clock, parts } = context
-  const { source, rw, propagation } = mount
-  const { kind, real, part } = await context.findHostSource(source, mount)
-  if (rw && real !== source) noteWritable(container, real)
+  const { source, propagation } = mount
+  const { kind, part } = await context.findHostSource(source, mount)
   if (kind === 'missing') {
     const [owner, options] = [remapping?.owner({ uid: 0, gid: 0 }), { mayHang: mayHang(source), clock }]
     await (part

@@ -39,7 +39,7 @@ import type { LogForwarding } from '../io/log-forwarding.ts'
 import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
 import type { ContainerProgress } from '../record.ts'
-import { findHostSource } from '../files/host-sources.ts'
+import { findHostSource, rememberFolders } from '../files/host-sources.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { releaseVolumes, memoryMounts, mountShm, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
@@ -466,6 +466,7 @@ export class Lifecycle {
     releaseVolumes(services.volumes, container.id, container.mounts)
     if (options.volumes) await this.#removeAnonymousVolumes(container)
     exits.discard(container.id)
+    await rememberFolders(this.#context, container)
     await records.remove(container.id)
     directory.remove(container)
     container.hub.finish()

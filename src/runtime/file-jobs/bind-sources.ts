@@ -2,7 +2,7 @@
  * Finds the source of a bind mount. If it is inside a folder that a container can write to, that container can replace
  * it with a link. Such a link must not lead out of the folder, nor make a read-only part of it writable.
  */
-import { statSync } from 'node:fs'
+import { lstatSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { MAX_LINKS, targetOf } from './remote.ts'
@@ -19,6 +19,8 @@ export interface BindSource {
   readonly kind: 'folder' | 'other' | 'missing'
   /** Path without links. */
   readonly real: string
+  /** The links on the way, with the time of their creation in milliseconds since the epoch. */
+  readonly links: readonly { readonly path: string; readonly madeMs: number }[]
   /** Set if a container can change where the source's path leads. Open `path` below `root`, and follow no link. */
   readonly part?: { readonly root: string; readonly path: string }
 }
@@ -52,20 +54,35 @@ export function findBindSource(request: BindRequest): BindSource {
     real = step(real, name)
     if (writable.has(written)) writable.add(real)
   }
-  const isKept = readOnly.some((part) => isWithin(part, real) || isWithin(real, part))
-  for (const { link, folder } of passed)
-    if (folder !== undefined && (isKept || !isWithin(real, folder))) throw leadsOut(source, link, folder)
-  if (!seen.isExposed) return { kind: kindOf(source), real }
+  for (const { link, folder } of passed) if (folder !== undefined) checkLink({ link, folder, source, real }, readOnly)
+  const links = passed.map(({ link }) => ({ path: link, madeMs: creationMs(link) }))
+  if (!seen.isExposed) return { kind: kindOf(source), real, links }
   const root = writableAround(real).at(-1) ?? '/'
-  return { kind: kindOf(real), real, part: { root, path: relative(root, real) } }
+  return { kind: kindOf(real), real, links, part: { root, path: relative(root, real) } }
+}
+
+/** No program can set these times. Some file systems have no time of birth. `chown` renews the time of change. */
+function creationMs(link: string): number {
+  const { birthtimeMs = 0, ctimeMs = 0 } = lstatSync(link, { throwIfNoEntry: false }) ?? {}
+  return birthtimeMs || ctimeMs
 }
 
 const isWithin = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
 
-function leadsOut(source: string, link: string, folder: string): Error {
-  return permissionDenied(
+/**
+ * Checks a link that a container may have made in `folder`, on the way from `source` to `real`.
+ *
+ * @param readOnly parts of folders that no link may give this mount
+ * @throws permission-denied `bind-source-link`
+ */
+export function checkLink(
+  { link, folder, source, real }: Readonly<Record<'link' | 'folder' | 'source' | 'real', string>>,
+  readOnly: readonly string[],
+): void {
+  if (isWithin(real, folder) && !readOnly.some((part) => isWithin(part, real) || isWithin(real, part))) return
+  throw permissionDenied(
     'bind-source-link',
-    `cannot mount ${source}: the link ${link} leads out of what a container can write to in ${folder}`,
+    `cannot mount ${source}: the link ${link} leads out of what a container can or could write to in ${folder}`,
     { hint: "if you have made that link, mount its target by the target's own path" },
   )
 }

@@ -1,0 +1,115 @@
+/** Remembers the host folders that removed containers could write to. The links that they have left are still there. */
+import { open, readFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import pLimit from 'p-limit'
+import { writeDurably } from '../../base/durable-file.ts'
+import { messageOf, systemErrorCode } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+
+/** Beyond this number, the paths that were used longest ago are forgotten. They take about 1 MB. */
+const MAX_PATHS = 10_000
+
+/** A line of the file. A later line for the same path and access replaces it. */
+type Entry = readonly [access: 'rw' | 'ro', path: string, removedMs: number]
+
+export interface MountedFolders {
+  readonly writable: readonly string[]
+  /** Parts of the writable folders that are mounted read-only. */
+  readonly readOnly: readonly string[]
+}
+
+export class FormerFolders {
+  readonly #file: string
+  readonly #logger: Logger
+  readonly #limit: number
+  /** By access and path, the oldest first. */
+  readonly #entries = new Map<string, Entry>()
+  readonly #writes = pLimit(1)
+  /** Number of entries in the file. Infinite if it lacks some. */
+  #written = 0
+
+  constructor(dataRoot: string, logger: Logger, limit = MAX_PATHS) {
+    this.#file = join(dataRoot, 'former-folders.jsonl')
+    this.#logger = logger
+    this.#limit = limit
+  }
+
+  /** Reads the file. @throws the system's error */
+  async start(): Promise<void> {
+    const text = await readFile(this.#file, 'utf8').catch((error: unknown) => {
+      if (systemErrorCode(error) === 'ENOENT') return ''
+      throw error
+    })
+    const entries = text.split('\n').flatMap(parseLine)
+    for (const entry of entries) this.#put(entry)
+    this.#written = entries.length
+  }
+
+  /**
+   * Remembers the folders of a container, and resolves when they would survive a power failure. A full disk must not
+   * prevent the removal that makes room. So a failure is only logged, and the next call writes everything.
+   *
+   * @param removedMs milliseconds since the epoch
+   */
+  async add({ writable, readOnly }: MountedFolders, removedMs: number): Promise<void> {
+    const entries = [
+      ...writable.map((path): Entry => ['rw', path, removedMs]),
+      ...readOnly.map((path): Entry => ['ro', path, removedMs]),
+    ].map((entry) => this.#put(entry))
+    if (entries.length === 0) return
+    await this.#writes(() =>
+      this.#write(entries).catch((error: unknown) => {
+        this.#written = Infinity
+        this.#logger.warn({ reason: messageOf(error) }, 'cannot save the folders of a removed container')
+      }),
+    )
+  }
+
+  /** Returns the innermost folder around a link that a container could write to at `madeMs` or later. */
+  around(link: string, madeMs: number): string | undefined {
+    if (link === '/') return undefined
+    const folder = dirname(link)
+    const removedMs = this.#entries.get(`rw${folder}`)?.[2]
+    return removedMs !== undefined && madeMs <= removedMs ? folder : this.around(folder, madeMs)
+  }
+
+  readOnlyParts(): readonly string[] {
+    return [...this.#entries.values()].flatMap(([access, path]) => (access === 'ro' ? path : []))
+  }
+
+  #put([access, path, removedMs]: Entry): Entry {
+    const key = access + path
+    // The clock may have been set back.
+    const entry: Entry = [access, path, Math.max(removedMs, this.#entries.get(key)?.[2] ?? 0)]
+    this.#entries.delete(key)
+    this.#entries.set(key, entry)
+    const [oldest = ''] = this.#entries.keys()
+    if (this.#entries.size > this.#limit) this.#entries.delete(oldest)
+    return entry
+  }
+
+  async #write(added: readonly Entry[]): Promise<void> {
+    if (this.#written + added.length > 2 * this.#limit) {
+      const all = [...this.#entries.values()]
+      await writeDurably(this.#file, linesOf(all))
+      this.#written = all.length
+      return
+    }
+    await using handle = await open(this.#file, 'a', 0o600)
+    await handle.writeFile(linesOf(added))
+    await handle.sync()
+    this.#written += added.length
+  }
+}
+
+/** Each entry starts a line, so that an incomplete one does not damage the next. */
+const linesOf = (entries: readonly Entry[]): string => entries.map((entry) => `\n${JSON.stringify(entry)}`).join('')
+
+/** Returns nothing for a line that an interrupted write has left. */
+function parseLine(line: string): readonly Entry[] {
+  try {
+    return [JSON.parse(line) as Entry]
+  } catch {
+    return []
+  }
+}
