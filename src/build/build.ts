@@ -1,7 +1,6 @@
 /** Runs one build: from its Dockerfile to the tagged image. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import type { Readable } from 'node:stream'
 import { Allowance } from '../base/allowance.ts'
 import { EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
 import { allOrNone } from '../base/lifecycle.ts'
@@ -57,7 +56,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   // Check platform and tags first, so that a bad one fails before any work is done.
   platformArguments(request.platform)
   const tags = request.tags.map((tag) => tagOf(tag))
-  const openUrl = (url: string, abort: AbortSignal): Promise<Readable> => services.library.openUrl(url, abort)
+  const openUrl: BuildParts['openUrl'] = (...download) => services.library.openUrl(...download)
   const context = await receiveContext({
     source: request.context,
     folder: join(scratch, 'context'),

@@ -108,7 +108,7 @@ async function fetchInto({
     await unpack(source, folder, signal)
     return { folder, dockerfile }
   }
-  if (isRepository(source)) return { folder: await cloneRepository(source, folder, signal), dockerfile }
+  if (isRepository(source)) return { folder: await cloneRepository(source, folder, signal, 'if-named'), dockerfile }
   if (!/^https?:\/\//.test(source))
     throw invalidArgument('bad-context', `remote context ${source} is neither a web address nor a git repository`)
   const download = `${folder}.download`

@@ -35,7 +35,7 @@ export interface BuildRequest {
   readonly platform: string
   /** Limits, network and hosts of the containers that execute RUN. */
   readonly container: Partial<HostConfig>
-  /** Whether `RUN --network=host` is allowed. It is always allowed if `container` has the host's network. */
+  /** Allows `RUN --network=host`, and `ADD` from the loopback interface. So does the host's network in `container`. */
   readonly allowsHostNetwork: boolean
   /** Returns the credentials for a registry, by its domain: `docker.io`, `localhost:5000`. */
   readonly credentials: (registry: string, signal: AbortSignal) => Promise<AuthConfig>

@@ -6,6 +6,7 @@ import { basename, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { invalidArgument } from '../base/errors.ts'
 import type { CopyAction } from '../runtime/dockerfile/index.ts'
+import type { LoopbackAccess } from '../runtime/registry/index.ts'
 import { saveTo } from './context.ts'
 import { findSource, findSources, type CopySource, type SourceOptions } from './files.ts'
 import { cloneRepository, isRepository } from './git.ts'
@@ -18,7 +19,8 @@ export interface Gathered {
 export interface GatherOptions extends SourceOptions {
   readonly treeOf: (from: string) => Promise<string>
   readonly scratch: string
-  readonly openUrl: (url: string, signal: AbortSignal) => Promise<Readable>
+  readonly openUrl: (url: string, signal: AbortSignal, loopback: LoopbackAccess) => Promise<Readable>
+  readonly loopback: LoopbackAccess
 }
 
 /** @throws invalid-argument `no-such-source`, `no-file-name`, `wrong-digest`, `bad-context` */
@@ -41,14 +43,14 @@ export async function gatherSources(
 }
 
 async function fetched(url: string, action: CopyAction, options: GatherOptions): Promise<CopySource> {
-  const { scratch, signal } = options
+  const { scratch, signal, loopback } = options
   const folder = await mkdtemp(join(scratch, 'remote-'))
-  if (isRepository(url)) return await findSource(await cloneRepository(url, folder, signal), '/', options)
+  if (isRepository(url)) return await findSource(await cloneRepository(url, folder, signal, loopback), '/', options)
   const name = fileNameOf(url)
   if (name === undefined && action.destination.endsWith('/'))
     throw invalidArgument('no-file-name', `cannot determine filename from url: ${url}`)
   const file = join(folder, name ?? 'download')
-  await saveTo(await options.openUrl(url, signal), file, signal)
+  await saveTo(await options.openUrl(url, signal, loopback), file, signal)
   if (action.checksum !== '') await checkDigest(file, url, action.checksum)
   return await findSource(folder, basename(file), { ...options, parents: false })
 }

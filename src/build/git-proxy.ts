@@ -17,7 +17,7 @@ import { request as secureRequest } from 'node:https'
 import { BlockList, connect, isIP, type AddressInfo } from 'node:net'
 import { addAbortSignal, pipeline, type Duplex } from 'node:stream'
 import { unavailable } from '../base/errors.ts'
-import { bareHost, DownloadPolicy } from '../runtime/registry/index.ts'
+import { bareHost, DownloadPolicy, type LoopbackAccess } from '../runtime/registry/index.ts'
 
 /** git opens a few connections at once. Further ones are closed. */
 const MAX_CONNECTIONS = 64
@@ -56,9 +56,9 @@ export class GitProxy implements Disposable {
   readonly #closed = new AbortController()
   readonly #server = createServer({ requestTimeout: 0 })
 
-  /** @param host the repository's host, as the user has named it */
-  constructor(host: string) {
-    this.#policy = new DownloadPolicy(host)
+  /** @param host the repository's host, as its address names it */
+  constructor(host: string, loopback: LoopbackAccess) {
+    this.#policy = new DownloadPolicy(host, loopback)
     this.#server.maxConnections = MAX_CONNECTIONS
     // For example EMFILE when a connection is accepted. Without a listener, it would end essaimd.
     this.#server.on('error', (error) => (this.failure = error))

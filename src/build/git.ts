@@ -10,7 +10,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
-import { DOWNLOAD_HEADER } from '../runtime/registry/index.ts'
+import { DOWNLOAD_HEADER, type LoopbackAccess } from '../runtime/registry/index.ts'
 import { resolveWithin } from '../runtime/snapshot/index.ts'
 import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
 
@@ -60,7 +60,12 @@ export function isRepository(text: string): boolean {
  * @throws failed-precondition `git-missing`; invalid-argument `bad-context`; permission-denied `link-local-address`,
  * `loopback-address`
  */
-export async function cloneRepository(text: string, folder: string, signal: AbortSignal): Promise<string> {
+export async function cloneRepository(
+  text: string,
+  folder: string,
+  signal: AbortSignal,
+  loopback: LoopbackAccess,
+): Promise<string> {
   const [address = '', fragment = ''] = text.split('#', 2)
   const [reference = '', subfolder = ''] = fragment.split(':', 2)
   if (reference.startsWith('-')) throw invalidArgument('bad-context', `invalid refspec: ${reference}`)
@@ -70,7 +75,7 @@ export async function cloneRepository(text: string, folder: string, signal: Abor
       `cannot fetch ${address}: a build has no keys for SSH; use https://, or send the files as the context`,
     )
   const url = address.startsWith('github.com/') ? `https://${address}` : address
-  await checkOut(url, reference === '' ? 'HEAD' : reference, folder, signal)
+  await checkOut(url, reference === '' ? 'HEAD' : reference, folder, signal, loopback)
   await run('chown', ['--recursive', '--no-dereference', '0:0', folder])
   await rm(join(folder, '.git'), { recursive: true, force: true })
   const found = resolveWithin(folder, subfolder)
@@ -79,9 +84,15 @@ export async function cloneRepository(text: string, folder: string, signal: Abor
   return found
 }
 
-async function checkOut(url: string, reference: string, folder: string, signal: AbortSignal): Promise<void> {
+async function checkOut(
+  url: string,
+  reference: string,
+  folder: string,
+  signal: AbortSignal,
+  loopback: LoopbackAccess,
+): Promise<void> {
   // `URL` normalises the host of an `http:` address (lower case, `127.1` to `127.0.0.1`), but not that of a `git:` one.
-  using proxy = new GitProxy(URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? '')
+  using proxy = new GitProxy(URL.parse(url.replace(/^git:/, 'http:'))?.hostname ?? '', loopback)
   const env = { ...ENVIRONMENT, ...(await proxy.listen()) }
   const git = (...args: readonly string[]): Promise<void> => runGit(folder, args, env, signal)
   chownSync(folder, NOBODY, NOBODY)

@@ -1,5 +1,4 @@
 /** The inputs of a build: the services of the node, the client's request, and a temporary folder. */
-import type { Readable } from 'node:stream'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { BuildImages } from '../runtime/image/build-steps.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
@@ -22,7 +21,7 @@ export interface BuildParts extends BuildServices {
   readonly signal: AbortSignal
   /** Ids of images that must not be removed during the build. */
   readonly holds: Set<string>
-  readonly openUrl: (url: string, signal: AbortSignal) => Promise<Readable>
+  readonly openUrl: ImageService['openUrl']
 }
 
 export interface BuildRun {

@@ -201,6 +201,7 @@ export class StageRun {
       treeOf,
       scratch,
       openUrl: this.#context.openUrl,
+      loopback: mayUseHostNetwork(this.#context.request) ? 'if-named' : 'never',
     })
     const destination = expand(instruction.destination)
     const isFolder = /(?:^|\/)\.?$/.test(destination)
@@ -336,14 +337,14 @@ export class StageRun {
   }
 }
 
-/**
- * Returns the settings of a command's container. On the host's network, a command can reach local services, perhaps
- * the Engine API. So the user must allow that network, as with BuildKit.
- *
- * @throws permission-denied `host-network`
- */
-function containerFor({ network }: Run, { container, allowsHostNetwork }: BuildRequest): Partial<HostConfig> {
-  if (network === 'host' && !allowsHostNetwork && container.NetworkMode !== 'host')
+/** On the host's network, a build can reach local services, perhaps the Engine API. So the user must allow it. */
+const mayUseHostNetwork = ({ container, allowsHostNetwork }: BuildRequest): boolean =>
+  allowsHostNetwork || container.NetworkMode === 'host'
+
+/** Returns the settings of a command's container. @throws permission-denied `host-network` */
+function containerFor({ network }: Run, request: BuildRequest): Partial<HostConfig> {
+  const { container } = request
+  if (network === 'host' && !mayUseHostNetwork(request))
     throw permissionDenied(
       'host-network',
       'network.host is not allowed: RUN --network=host needs a build with --allow network.host or --network host',

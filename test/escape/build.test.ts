@@ -32,8 +32,8 @@ before(async () => {
 after(() => host.remove())
 
 /** @returns the build's output, or the whole response if the build did not start */
-async function post(query: string, context: Buffer): Promise<string> {
-  return printed((await daemon.call('POST', `/build?networkmode=none&forcerm=1&${query}`, context)).text)
+async function post(query: string, context: Buffer, network = 'none'): Promise<string> {
+  return printed((await daemon.call('POST', `/build?networkmode=${network}&forcerm=1&${query}`, context)).text)
 }
 
 function printed(answer: string): string {
@@ -47,6 +47,10 @@ function printed(answer: string): string {
 
 const build = (dockerfile: string, ...files: readonly RawMember[]): Promise<string> =>
   post('', rawTar({ name: 'Dockerfile', data: dockerfile }, ...files))
+
+/** Builds as `docker build --network host` does. */
+const buildOnHostNetwork = (dockerfile: string): Promise<string> =>
+  post('', rawTar({ name: 'Dockerfile', data: dockerfile }), 'host')
 
 /** Serves a text over HTTP in the machine's network. */
 async function served(name: string, text: string): Promise<string> {
@@ -143,24 +147,40 @@ test('RUN cannot replace /dev or /proc with a mount', async () => {
 test("RUN gets the host's network only if the user allows it", async () => {
   const url = await served('local', 'only for the host')
   const dockerfile = `FROM box:1\nRUN --network=host busybox wget -qO- ${url}`
-  const allowed = await daemon.call('POST', '/build?networkmode=host', rawTar({ name: 'Dockerfile', data: dockerfile }))
-  assert.match(printed(allowed.text), /^only for the host/m)
+  assert.match(await buildOnHostNetwork(dockerfile), /^only for the host/m)
   assert.match(await build(dockerfile), /network\.host is not allowed/)
   await host.importImage('trigger:1', () => undefined, ['ONBUILD RUN --network=host true'])
   assert.match(await build('FROM trigger:1'), /network\.host is not allowed/)
 })
 
+test("ADD reaches the host's loopback only if the user allows the host's network", async () => {
+  const url = await served('private', 'only for the host')
+  const dockerfile = `FROM box:1\nADD ${url} /x\nRUN cat /x`
+  assert.match(await buildOnHostNetwork(dockerfile), /^only for the host/m)
+  const refusal = /leads to this machine's loopback.*--network host/s
+  for (const name of ['127.0.0.1', 'localhost', '0.0.0.0', '[::ffff:127.0.0.1]', '2130706433'])
+    for (const source of [`http://${name}:8078/private`, `http://${name}:8078/x.git`, `git://${name}:8078/x`])
+      assert.match(await build(`FROM box:1\nADD ${source} /x\nRUN cat /x`), refusal, source)
+  await host.importImage('adder:1', () => undefined, [`ONBUILD ADD ${url} /x`])
+  assert.match(await build('FROM adder:1'), refusal)
+  // The user has chosen the address of the context, but not those in its Dockerfile.
+  assert.match(await post(`remote=${await served('adding', dockerfile)}`, Buffer.alloc(0)), /Step 2.*loopback/s)
+})
+
 test('ADD cannot read from the Engine API on TCP, and FROM cannot call it', async () => {
   assert.equal(machine.run('curl', '--silent', `http://${API}/_ping`), 'OK')
-  assert.match(await build(`FROM scratch\nADD http://${API}/containers/json /x`), /status code >= 400: 403/)
+  assert.match(
+    await buildOnHostNetwork(`FROM scratch\nADD http://${API}/containers/json /x`),
+    /status code >= 400: 403/,
+  )
   assert.match(await build(`FROM ${API}/x`), /cannot download from the Engine API/)
 })
 
 test('neither ADD nor git can read the metrics, and git cannot call the Engine API', async () => {
   assert.match(machine.run('curl', '--silent', `http://${METRICS}/metrics`), /engine_daemon/)
-  assert.match(await build(`FROM scratch\nADD http://${METRICS}/metrics /x`), /status code >= 400: 403/)
+  assert.match(await buildOnHostNetwork(`FROM scratch\nADD http://${METRICS}/metrics /x`), /status code >= 400: 403/)
   for (const path of [`${API}/containers/json`, `${METRICS}/metrics`])
-    assert.match(await build(`FROM scratch\nADD http://${path}?.git /x`), /error: 403/)
+    assert.match(await buildOnHostNetwork(`FROM scratch\nADD http://${path}?.git /x`), /error: 403/)
 })
 
 describe('a step is not taken from the cache of another step', () => {
@@ -304,7 +324,9 @@ describe('a git repository', () => {
 
   test('comes with its submodules, and none of its commands run', async () => {
     const context = await post('remote=git://127.0.0.1/whole', Buffer.alloc(0))
-    const added = await build('FROM box:1\nADD git://127.0.0.1/whole /got\nRUN cat /got/file /got/part/file')
+    const added = await buildOnHostNetwork(
+      'FROM box:1\nADD git://127.0.0.1/whole /got\nRUN cat /got/file /got/part/file',
+    )
     assert.deepEqual(readdirSync(outside), [])
     assert.match(context, /wholepart/)
     assert.match(added, /wholepart/)

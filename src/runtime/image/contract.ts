@@ -24,6 +24,7 @@ import type {
   ProgressMessage,
 } from '../../engine-api/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
+import type { LoopbackAccess } from '../registry/destinations.ts'
 
 export type ImageFilters = ReadonlyMap<string, readonly string[]>
 
@@ -166,8 +167,8 @@ export interface ImageService {
    * @returns the image's id
    */
   import(rootfs: Readable, options: ImportOptions): Promise<string>
-  /** Downloads an archive from a URL, for `import`. */
-  openUrl(url: string, signal?: AbortSignal): Promise<Readable>
+  /** Downloads an archive from a URL, for `import` and builds. */
+  openUrl(url: string, signal?: AbortSignal, loopback?: LoopbackAccess): Promise<Readable>
   pull(reference: string, options: PullOptions): Promise<void>
   push(reference: string, options: PushOptions): Promise<void>
   /** Returns a tar archive that `docker load`, skopeo and `load` can read. */

@@ -18,6 +18,7 @@ import { invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import type { LoopbackAccess } from '../registry/destinations.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
 import type { Snapshots } from '../snapshot/snapshots.ts'
 import { readStatements } from './attestations.ts'
@@ -184,8 +185,8 @@ export class Images implements ImageService {
     this.#emit('create', id, id)
   }
 
-  async openUrl(url: string, signal?: AbortSignal): Promise<Readable> {
-    return await openRemoteArchive(url, this.#store.clock, signal)
+  async openUrl(url: string, signal?: AbortSignal, loopback?: LoopbackAccess): Promise<Readable> {
+    return await openRemoteArchive(url, this.#store.clock, signal, loopback)
   }
 
   async pull(text: string, options: PullOptions): Promise<void> {

@@ -10,7 +10,7 @@ import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { refusePlainHttp, RegistryPolicy } from './destinations.ts'
+import { pinned, refusePlainHttp, RegistryPolicy } from './destinations.ts'
 import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
@@ -74,7 +74,7 @@ export class RegistryConnections {
   }
 
   async dispatcher(endpoint: RegistryEndpoint): Promise<Dispatcher> {
-    const key = `${endpoint.url} ${endpoint.verify}`
+    const key = `${endpoint.url} ${endpoint.verify} ${endpoint.addresses?.join() ?? ''}`
     // undici is loaded on first use. It takes 6 MB, and most nodes rarely contact a registry.
     const [{ ca, pairs }, undici] = await Promise.all([
       readCertificates(this.#options.certsFolder, endpoint.host),
@@ -85,7 +85,7 @@ export class RegistryConnections {
     this.#dispatchers.delete(fullKey)
     const dispatcher =
       known ??
-      makeDispatcher(undici, new URL(endpoint.url), {
+      makeDispatcher(undici, endpoint, {
         verify: endpoint.verify,
         ca,
         cert: pairs.map((pair) => pair.cert),
@@ -102,10 +102,9 @@ export class RegistryConnections {
   }
 }
 
-/** @param registry address of the registry */
 function makeDispatcher(
   undici: typeof import('./undici.ts'),
-  registry: URL,
+  { url, addresses }: RegistryEndpoint,
   tls: {
     readonly verify: boolean
     readonly ca: readonly string[]
@@ -113,14 +112,16 @@ function makeDispatcher(
     readonly key: readonly string[]
   },
 ): Dispatcher {
+  const registry = new URL(url)
   const policy = new RegistryPolicy(registry.hostname)
+  const lookup = addresses ? pinned(registry.hostname, addresses, policy.lookup) : policy.lookup
   const secure = {
     rejectUnauthorized: tls.verify,
     ...(tls.ca.length === 0 ? {} : { ca: [...rootCertificates, ...tls.ca] }),
     ...(tls.cert.length === 0 ? {} : { cert: [...tls.cert], key: [...tls.key] }),
   }
   const options = {
-    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup: policy.lookup },
+    connect: { ...secure, timeout: CONNECT_TIMEOUT_MS, lookup },
     headersTimeout: HEADERS_TIMEOUT_MS,
     bodyTimeout: BODY_TIMEOUT_MS,
     keepAliveTimeout: KEEP_ALIVE_MS,
@@ -128,16 +129,24 @@ function makeDispatcher(
     // Proxies and unusual servers may handle HTTP/2 badly.
     allowH2: false,
   }
-  const usesProxy = ['http_proxy', 'https_proxy', 'HTTP_PROXY', 'HTTPS_PROXY'].some(
-    (name) => (process.env[name] ?? '') !== '',
-  )
-  const dispatcher = usesProxy
-    ? new undici.EnvHttpProxyAgent({ ...options, requestTls: secure })
+  // A proxy would resolve the name again.
+  const direct = addresses && { noProxy: alsoWithoutProxy(registry.hostname) }
+  const dispatcher = usesProxy()
+    ? new undici.EnvHttpProxyAgent({ ...options, ...direct, requestTls: secure })
     : new undici.Agent(options)
   return dispatcher.compose(
     policy.interceptor,
     ...(registry.protocol === 'https:' && tls.verify ? [refusePlainHttp] : []),
   )
+}
+
+const usesProxy = (): boolean =>
+  ['http_proxy', 'https_proxy', 'HTTP_PROXY', 'HTTPS_PROXY'].some((name) => (process.env[name] ?? '') !== '')
+
+/** Returns the machine's exceptions from its proxy, and this host. */
+function alsoWithoutProxy(host: string): string {
+  const exceptions = process.env['no_proxy'] ?? process.env['NO_PROXY'] ?? ''
+  return exceptions === '*' ? exceptions : `${exceptions},${host}`
 }
 
 function isUnreachable(error: unknown): boolean {

@@ -34,9 +34,11 @@ function isIn(list: BlockList, host: string): boolean {
   return family !== 0 && list.check(bareHost(host), family === 6 ? 'ipv6' : 'ipv4')
 }
 
+const isLoopback = (host: string): boolean => isIn(LOOPBACK, host) || /(^|\.)localhost\.?$/.test(host)
+
 /** Returns whether a reader sees that the host is this machine. */
 function namesThisMachine(host: string): boolean {
-  return isIn(LOOPBACK, host) || /(^|\.)localhost\.?$/.test(host) || host === hostname().toLowerCase()
+  return isLoopback(host) || host === hostname().toLowerCase()
 }
 
 /** Checks hosts before a connection, and their addresses when they are resolved. */
@@ -86,20 +88,44 @@ export class RegistryPolicy extends DestinationPolicy {
   }
 }
 
+/** Returns a resolver that gives `host` these addresses, and asks `others` about other names. */
+export function pinned(host: string, addresses: readonly string[], others: LookupFunction): LookupFunction {
+  const found = addresses.map((address) => ({ address, family: isIP(address) }))
+  return (name, options, callback) => {
+    if (name !== host) others(name, options, callback)
+    else if (options.all) process.nextTick(callback, null, found)
+    else process.nextTick(callback, null, found[0]?.address, found[0]?.family)
+  }
+}
+
+/**
+ * Whether a download may reach the loopback interface. `if-named` is for addresses that the user has given or allowed.
+ * `never` is for those of a Dockerfile.
+ */
+export type LoopbackAccess = 'if-named' | 'never'
+
+const LOOPBACK_HINTS: Readonly<Record<LoopbackAccess, string>> = {
+  'if-named': 'to download from this machine, name it as localhost or 127.0.0.1',
+  never: 'if you trust the Dockerfile, build with --network host',
+}
+
 /** Refuses link-local addresses. Allows loopback addresses only if the user has asked for this machine. */
 export class DownloadPolicy extends DestinationPolicy {
   readonly #isLocal: boolean
+  readonly #hint: string
 
-  /** @param firstHost host in the address that the user has given */
-  constructor(firstHost: string) {
+  /** @param firstHost host in the address at which the download starts */
+  constructor(firstHost: string, loopback: LoopbackAccess) {
     super()
-    this.#isLocal = namesThisMachine(firstHost)
+    this.#isLocal = loopback === 'if-named' && namesThisMachine(firstHost)
+    this.#hint = LOOPBACK_HINTS[loopback]
   }
 
   protected refusal(host: string, address: string): Error | undefined {
-    if (this.#isLocal || !isIn(LOOPBACK, address)) return linkLocalRefusal(host, address)
+    // The name is checked too, because an HTTP proxy on this machine would resolve it.
+    if (this.#isLocal || !isLoopback(address)) return linkLocalRefusal(host, address)
     return permissionDenied('loopback-address', `refused to connect to ${host}: it leads to this machine's loopback`, {
-      hint: 'to download from this machine, name it as localhost or 127.0.0.1',
+      hint: this.#hint,
     })
   }
 }

@@ -45,6 +45,11 @@ export interface RegistryEndpoint {
   /** Whether the certificate is verified. False only for insecure registries. */
   readonly verify: boolean
   readonly isMirror: boolean
+  /**
+   * Set if the registry is insecure only because its name resolves to these addresses. No other address may be used:
+   * a name server could answer with 127.0.0.1 first, and then with its own (CVE-2026-92543).
+   */
+  readonly addresses?: readonly string[]
 }
 
 const DOCKER_HUB_HOST = 'registry-1.docker.io'
@@ -63,9 +68,11 @@ export async function endpointsOf(
     const hub = { url: `https://${DOCKER_HUB_HOST}`, host: DEFAULT_DOMAIN, verify: true, isMirror: false }
     return [...mirrors, hub]
   }
-  const insecure = await isInsecure(domain, options)
-  const secure = { url: `https://${domain}`, host: domain, verify: !insecure, isMirror: false }
-  return insecure ? [secure, { ...secure, url: `http://${domain}` }] : [secure]
+  const secure = { url: `https://${domain}`, host: domain, verify: true, isMirror: false }
+  const exception = await insecurityOf(domain, options)
+  if (exception === undefined) return [secure]
+  const insecure = { ...secure, ...exception, verify: false }
+  return [insecure, { ...insecure, url: `http://${domain}` }]
 }
 
 /** @throws invalid-argument `bad-mirror` */
@@ -99,15 +106,21 @@ export function checkRegistryOptions(options: RegistryOptions): void {
   }
 }
 
-async function isInsecure(domain: string, options: RegistryOptions): Promise<boolean> {
+/** Returns undefined unless the registry is an insecure one. */
+async function insecurityOf(
+  domain: string,
+  options: RegistryOptions,
+): Promise<Pick<RegistryEndpoint, 'addresses'> | undefined> {
   const host = withoutPort(domain)
-  if (options.insecure.includes(domain) || options.insecure.includes(host) || host === 'localhost') return true
+  if (options.insecure.includes(domain) || options.insecure.includes(host) || host === 'localhost') return {}
   const ranges = new BlockList()
   ranges.addSubnet('127.0.0.0', 8, 'ipv4')
   ranges.addAddress('::1', 'ipv6')
   for (const cidr of options.insecure.filter((entry) => entry.includes('/'))) addRange(ranges, cidr)
-  const addresses = isIP(host) > 0 ? [host] : await addressesOf(host)
-  return addresses.some((address) => ranges.check(address, isIP(address) === 6 ? 'ipv6' : 'ipv4'))
+  const isListed = (address: string): boolean => ranges.check(address, isIP(address) === 6 ? 'ipv6' : 'ipv4')
+  if (isIP(host) > 0) return isListed(host) ? {} : undefined
+  const addresses = (await addressesOf(host)).filter(isListed)
+  return addresses.length > 0 ? { addresses } : undefined
 }
 
 function withoutPort(domain: string): string {

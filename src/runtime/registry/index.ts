@@ -11,7 +11,7 @@
  */
 export { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from './endpoints.ts'
 export type { BlobSource } from './peer-contract.ts'
-export { bareHost, DOWNLOAD_HEADER, DownloadPolicy } from './destinations.ts'
+export { bareHost, DOWNLOAD_HEADER, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
 export { requireLeastRate } from './least-rate.ts'
 export {
   PEER_PATH,

@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, unavailable } from '../../base/errors.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { DOWNLOAD_HEADER, DownloadPolicy } from './destinations.ts'
+import { DOWNLOAD_HEADER, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
 import { networkError } from './registry-error.ts'
 
 const MOST_REDIRECTS = 5
@@ -14,11 +14,16 @@ const MOST_REDIRECTS = 5
  * @throws invalid-argument `bad-url`; unavailable `download-failed`, `transfer-too-slow`; permission-denied
  * `link-local-address`, `loopback-address`
  */
-export async function openRemoteArchive(text: string, clock: Clock, signal?: AbortSignal): Promise<Readable> {
+export async function openRemoteArchive(
+  text: string,
+  clock: Clock,
+  signal?: AbortSignal,
+  loopback: LoopbackAccess = 'if-named',
+): Promise<Readable> {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
   if (url === null) throw invalidArgument('bad-url', `invalid URL: ${text}`)
   const { EnvHttpProxyAgent, interceptors, request } = await import('./undici.ts')
-  const policy = new DownloadPolicy(url.hostname)
+  const policy = new DownloadPolicy(url.hostname, loopback)
   const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: policy.lookup } }).compose(
     requireLeastRate(clock, { fromRequest: true }),
     policy.interceptor,

@@ -313,7 +313,7 @@ test('contexts come from the web, without what .dockerignore names', async () =>
   assert.match(built.text, /Successfully tagged web:latest/)
   assert.equal(await run('web', 'ls -A /c'), '.dockerignore\nDockerfile\na')
   writeFileSync(join(machine.folder, 'only'), 'FROM box:1\nADD http://127.0.0.1:8077/context.tar.gz /got/\nRUN ls /got')
-  const alone = await daemon.call('POST', '/build?networkmode=none&remote=http://127.0.0.1:8077/only')
+  const alone = await daemon.call('POST', '/build?networkmode=host&remote=http://127.0.0.1:8077/only')
   assert.match(alone.text, /"context\.tar\.gz\\n"/)
 })
 

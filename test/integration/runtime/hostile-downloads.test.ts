@@ -95,7 +95,7 @@ after(async () => {
 })
 
 const clone = (url: string): Promise<string> =>
-  cloneRepository(url, mkdtempSync(join(place.folder, 'clone-')), new AbortController().signal)
+  cloneRepository(url, mkdtempSync(join(place.folder, 'clone-')), new AbortController().signal, 'if-named')
 const cloned = async (url: string, path = 'file'): Promise<string> => readFileSync(join(await clone(url), path), 'utf8')
 const download = async (url: string): Promise<string> => await text(await openRemoteArchive(url, systemClock()))
 

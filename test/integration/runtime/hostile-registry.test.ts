@@ -27,6 +27,7 @@ type Answer = (response: ServerResponse, request: IncomingMessage) => void
 
 /** The address at which clouds serve a machine's credentials. */
 const METADATA = '169.254.169.254'
+const REMOTE = '198.18.7.1'
 const place = createScratchArea()
 /** Answers of the registry by path; others are not found. */
 let answers: Readonly<Record<string, Answer>> = {}
@@ -51,7 +52,7 @@ before(async () => {
   // A host name also resolves to this address. The test has its own network and mount namespaces.
   execFileSync('ip', ['address', 'add', `${METADATA}/32`, 'dev', 'lo'])
   const hosts = join(place.folder, 'hosts')
-  writeFileSync(hosts, `${METADATA} metadata.example\n`)
+  writeFileSync(hosts, `${METADATA} metadata.example\n${REMOTE} both.example\n127.0.0.1 both.example\n`)
   execFileSync('mount', ['--bind', hosts, '/etc/hosts'])
   place.onLeave(() => void execFileSync('umount', ['/etc/hosts']))
   await serve(METADATA, 80, (path) => (response) => {
@@ -251,6 +252,30 @@ test('a registry with a certificate cannot name a token server without encryptio
   const client = await trusting.client({ url: `https://${host}`, host, verify: true, isMirror: false }, {})
   await assert.rejects(client.manifest('x', '1'), { code: 'not-encrypted' })
   await trusting.stop()
+})
+
+test('CVE-2026-92543: a name that also resolves to 127.0.0.1 does not turn encryption off for other addresses', async (t) => {
+  const { port } = new URL(`http://${registry}`)
+  execFileSync('ip', ['address', 'add', `${REMOTE}/32`, 'dev', 'lo'])
+  t.after(() => execFileSync('ip', ['address', 'delete', `${REMOTE}/32`, 'dev', 'lo']))
+  const reached: string[] = []
+  const impostor = (path: string): Answer => {
+    reached.push(path)
+    return honest[path] ?? send('{}')
+  }
+  await serve(REMOTE, 5000, impostor)
+  const { images } = await openStore(place, 'two-faced')
+  await assert.rejects(images.pull('both.example:5000/x:1', {}), { code: 'registry-unreachable' })
+  // A proxy would resolve the name by itself.
+  const environment = process.env
+  process.env = { ...environment, http_proxy: `http://${REMOTE}:5000`, no_proxy: '' }
+  t.after(() => (process.env = environment))
+  const proxied = await openStore(place, 'two-faced-by-proxy')
+  await assert.rejects(proxied.images.pull('both.example:5000/x:1', {}), { message: /ECONNREFUSED|refused/ })
+  assert.deepEqual(reached, [])
+  // The registry that is really on the loopback interface needs no certificate.
+  answers = honest
+  await images.pull(`both.example:${port}/x:1`, {})
 })
 
 test('a list of tags without end is refused', async () => {
