@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
+import { createApiServer } from '../../../src/api/server.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { openListeners } from '../../../src/daemon/api/listeners.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { closeFd, listenOn, listenOnPort, NotifySocket } from './raw-sockets.ts'
 
@@ -23,6 +27,23 @@ function curl(...args: readonly string[]): { readonly status: number; readonly t
 }
 
 describe('unix sockets', () => {
+  test('the strict umask for the socket applies to no other file of the process', async (t) => {
+    const [socket, other] = [join(machine.folder, 'masked.sock'), join(machine.folder, 'other')]
+    const before = process.umask(0o022)
+    // This runs at the first moment after the socket is bound, as the start of a container could.
+    const meanwhile = (): void => process.nextTick(() => mkdirSync(other))
+    subscribe('tracing:net.server.listen:asyncStart', meanwhile)
+    t.after(() => {
+      unsubscribe('tracing:net.server.listen:asyncStart', meanwhile)
+      process.umask(before)
+    })
+    const api = createApiServer({ routes: [], logger: silentLogger }, { version: '1' })
+    const tls = { enabled: undefined, verify: false, caFile: '', certFile: '', keyFile: '' }
+    const listeners = await openListeners({ hosts: [`unix://${socket}`], group: '', tls }, api, silentLogger)
+    t.after(() => listeners.close())
+    assert.deepEqual([modeOf(socket), modeOf(other)], ['600', '755'])
+  })
+
   test('without a group only root may open the socket; SIGTERM removes it and the pid file', async () => {
     const daemon = machine.daemon()
     await daemon.start()

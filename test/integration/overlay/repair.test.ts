@@ -249,3 +249,27 @@ it('reports a state as programmed only when all containers have it, and names th
     await lab.close()
   }
 })
+
+it('releases addresses and ports although the kernel refuses a step of a disconnect or a removal', async (t) => {
+  const lab = new Lab(1)
+  t.after(() => lab.close())
+  const { plane } = lab.hosts[0]!
+  await lab.hosts[0]!.start()
+  const endpointOn = async (name: string, address: string, gatewayPriority: number) => {
+    const { id } = await plane.createNetwork(networkRequest(name, { subnets: [{ subnet: `${address}/24` }] }))
+    return { networkId: id, address: address.replace(/0$/, '5'), aliases: [], driverOptions: {}, gatewayPriority }
+  }
+  const [first, second] = [await endpointOn('first', '172.30.1.0', 1), await endpointOn('second', '172.30.2.0', 0)]
+  const ports = [{ protocol: 'tcp', containerPort: 80, hostAddress: '', hostPort: 8080 }] as const
+  const { containerId, netnsPath } = await plane.createSandbox(
+    sandboxRequest('old', [], { endpoints: [first, second], ports }),
+  )
+  // The default route cannot move to a link that is down.
+  sh(`nsenter --net=${netnsPath} ip link set eth1 down`)
+  await assert.rejects(plane.disconnect(containerId, first.networkId))
+  await plane.createSandbox(sandboxRequest('one', [], { endpoints: [first] }))
+  // The namespace's file cannot be deleted if it is a folder.
+  sh(`umount --lazy ${netnsPath} && rm ${netnsPath} && mkdir -p ${netnsPath}/full`)
+  await assert.rejects(plane.destroySandbox(containerId))
+  await plane.createSandbox(sandboxRequest('two', [], { endpoints: [second], ports }))
+})

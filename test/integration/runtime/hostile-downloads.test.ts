@@ -1,6 +1,7 @@
 /** Web servers and git repositories that lead a build to addresses which only this machine can reach. */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { createReadStream, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer, request, type RequestListener, type Server } from 'node:http'
@@ -134,6 +135,18 @@ test('other redirects and submodules are followed, and this machine can be named
     assert.equal(await cloned(`git://${REMOTE}/${withSubmodule(url)}`, 'part/file'), 'honest')
   assert.equal(await cloned(`http://localhost/${honest}.git`), 'honest')
   assert.match(await download('http://localhost/to/http://127.0.0.1/'), /remote.example/)
+})
+
+test("a connection that git's proxy cannot accept ends neither the process nor the clone", async (t) => {
+  // libuv hides a real EMFILE from the server, so the test reports the error as Node would.
+  const failAccept = (message: unknown): void => {
+    const error = Object.assign(new Error('accept ENOMEM'), { code: 'ENOMEM', syscall: 'accept' })
+    const { server } = message as { readonly server: Server }
+    server.once('connection', () => server.emit('error', error))
+  }
+  subscribe('tracing:net.server.listen:asyncEnd', failAccept)
+  t.after(() => unsubscribe('tracing:net.server.listen:asyncEnd', failAccept))
+  assert.equal(await cloned(`http://remote.example/${honest}.git`), 'honest')
 })
 
 function setEnvironment(t: TestContext, settings: Readonly<Record<string, string>>): void {
