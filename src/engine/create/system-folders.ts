@@ -28,7 +28,7 @@ const MAX_LINKS = 40
  * Follows all links of a path. Returns the result relative to the root. Parts that do not exist stay unchanged, but links
  * to them are followed: `/proc` is empty until the runtime mounts it.
  */
-function resolveInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
+export function resolveInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
   return withRoot(root, (rootFd) => {
     for (let existing = path; ; existing = dirname(existing)) {
       try {

@@ -58,7 +58,8 @@ function sourcesOf({ mounts }: Container, isWritable: boolean): readonly string[
     .map(({ source }) => resolve(source))
 }
 
-function foldersOf(container: Container): MountedFolders {
+/** Returns the folders of the host and of volumes that a container can write to. */
+export function foldersOf(container: Container): MountedFolders {
   const known = knownFolders.get(container)
   if (known !== undefined) return known
   const writable = [...sourcesOf(container, true), ...(container.progress.writableFolders ?? [])]

@@ -40,6 +40,7 @@ import { linkEnvironment, openLinks } from '../network/links.ts'
 import { networkKind, sandboxRequest } from '../network/networks.ts'
 import type { ContainerProgress } from '../record.ts'
 import { findHostSource, rememberFolders } from '../files/host-sources.ts'
+import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
 import { releaseVolumes, memoryMounts, mountShm, mountSources } from '../files/volumes.ts'
 import { inputEndsWithClient } from '../io/output.ts'
@@ -154,6 +155,7 @@ export class Lifecycle {
     const sandbox = await network
     const prepared = this.#prepared(container, rootfs.merged, sandbox, mounts)
     const spec = await this.#spec(container, prepared)
+    await refuseSharedMountPoints(this.#context, container, runtime, spec)
     const logTarget = await this.#forwarding.prepare(container)
     acquired.defer(() => logTarget?.close())
     const { pid, monitorPid } = await this.#withLaunchLimit(() =>

@@ -45,6 +45,8 @@ const RUNTIME_TIMEOUT_MS = 30_000
  */
 const LAUNCH_TIMEOUT_MS = 60_000
 const KILL_AGAIN_MS = 1_000
+/** Matches the versions before 1.1.14 and 1.2.0-rc.3. */
+const RUNC_WITH_MOUNT_RACE = /^runc version (1\.0\.|1\.1\.(\d|1[0-3])(?!\d)|1\.2\.0-rc\.[12](?!\d))/
 
 export interface CreateRequest {
   readonly id: string
@@ -87,6 +89,8 @@ export class OciRuntime {
   readonly #stateRoot: string
   readonly #leaving: CgroupLeaving
   readonly #clock: Clock
+  /** Set once a runc without CVE-2024-45310 was seen. An old one is asked each time, because it may be updated. */
+  #isFixedRunc = false
 
   /** @param path path of crun or runc; the file name tells which */
   constructor(path: string, conmon: string, stateRoot: string, leaving: CgroupLeaving, clock: Clock) {
@@ -107,6 +111,16 @@ export class OciRuntime {
   /** Prepares faster starts. Call it once before the first start; starts also work without it. */
   async prepare(logger: Logger): Promise<void> {
     if (this.name === 'crun') await this.#sealed.prepare(logger)
+  }
+
+  /** Returns whether this is a runc that follows links while it creates mount points (CVE-2024-45310). */
+  async makesMountPointsByPath(): Promise<boolean> {
+    if (this.name !== 'runc' || this.#isFixedRunc) return false
+    // If the program does not run, `create` reports that.
+    const answer = await run(this.#path, ['--version'], { timeout: RUNTIME_TIMEOUT_MS }).catch(() => undefined)
+    if (answer === undefined) return false
+    this.#isFixedRunc = !RUNC_WITH_MOUNT_RACE.test(answer.stdout)
+    return !this.#isFixedRunc
   }
 
   /**
