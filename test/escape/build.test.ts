@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { chmodSync, existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { request, type IncomingMessage } from 'node:http'
 import { join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
@@ -305,6 +305,7 @@ describe('a git repository', () => {
       await git(folder, 'init', '--quiet', '--initial-branch=main')
       writeFileSync(join(folder, 'file'), name)
       if (name === 'whole') {
+        symlinkSync(hidden, join(folder, 'link'))
         writeFileSync(join(folder, 'Dockerfile'), 'FROM box:1\nCOPY . /got\nRUN cat /got/file /got/part/file')
         writeFileSync(join(folder, '.gitattributes'), 'file filter=evil\n')
         writeFileSync(
@@ -330,6 +331,21 @@ describe('a git repository', () => {
     assert.deepEqual(readdirSync(outside), [])
     assert.match(context, /wholepart/)
     assert.match(added, /wholepart/)
+  })
+
+  test('CVE-2019-13139, CVE-2026-15793: takes no option in place of its branch', async () => {
+    const remote = encodeURIComponent(`git://127.0.0.1/whole#--upload-pack=touch ${outside}/option;`)
+    assert.match(await post(`remote=${remote}`, Buffer.alloc(0)), /invalid refspec/)
+    assert.deepEqual(readdirSync(outside), [])
+  })
+
+  test('CVE-2026-33748: has no subfolder on the host', async () => {
+    for (const folder of ['link', `${'../'.repeat(20)}${hidden}`, hidden]) {
+      const text = await buildOnHostNetwork(
+        `FROM box:1\nADD git://127.0.0.1/whole#main:${folder} /x\nRUN cat /x/secret`,
+      )
+      assert.match(text, /there is no folder/, folder)
+    }
   })
 })
 

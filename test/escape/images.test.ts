@@ -131,3 +131,28 @@ test('configs cannot fill the memory of a node', async () => {
   ]
   assert.match(await load(...files), /too many images or names/)
 })
+
+test('CVE-2026-93318: an image cannot supply the content for the layer of another image', async () => {
+  const [honest, poison] = [rawTar({ name: 'f', data: 'honest' }), rawTar({ name: 'f', data: 'poison' })]
+  assert.match(await pull('poison', configOf([honest]), [gzipSync(poison)]), /"error"/)
+  assert.doesNotMatch(await load(...saved(configOf([honest]), [poison], ['poison:1'])), /Loaded image/)
+  assert.doesNotMatch(await pull('honest', configOf([honest]), [gzipSync(honest)]), /"error"/)
+  const id = await host.create('true', { Image: `${REGISTRY}/honest:1` })
+  assert.match((await host.call('GET', `/containers/${id}/archive?path=/f`)).text, /honest/)
+})
+
+test('CVE-2021-21285, CVE-2026-53493, CVE-2026-95839: invalid digests and nested indexes only fail their pull', async () => {
+  const layer = rawTar({ name: 'odd' })
+  for (const digest of ['', 'sha256', 'sha256:../../x', 'md5:00'])
+    assert.match(await pull('odd', configOf([layer]), [gzipSync(layer)], { digest }), /"error"|"message"/, digest)
+  const platform = { os: 'linux', architecture: process.arch === 'x64' ? 'amd64' : process.arch }
+  let index = json({ schemaVersion: 2, mediaType: MEDIA.ociIndex, manifests: [] })
+  for (let depth = 0; depth < 20; depth += 1) {
+    serve(`nested/manifests/${sha256Digest(index)}`, index)
+    const manifests = Array<object>(100).fill({ ...descriptor(MEDIA.ociIndex, index), platform })
+    index = json({ schemaVersion: 2, mediaType: MEDIA.ociIndex, manifests })
+  }
+  serve('nested/manifests/1', index)
+  const { text } = await daemon.call('POST', `/images/create?fromImage=${REGISTRY}/nested&tag=1`)
+  assert.match(text, /nested image indexes|no matching manifest/)
+})

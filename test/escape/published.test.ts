@@ -1,7 +1,7 @@
 /** Tries published escapes from other engines and runtimes. The test names contain the advisories. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { rawTar } from '../kit/raw-tar.ts'
@@ -77,7 +77,7 @@ for (const [advisory, target, link] of [
   })
 }
 
-test("CVE-2026-41579, CVE-2026-47766, CVE-2023-27561: an image's system folders are links to the host", async () => {
+test("CVE-2019-18837, CVE-2023-27561, CVE-2023-28642, CVE-2026-41579, CVE-2026-47766: an image's system folders are links to the host", async () => {
   const folders = ['dev', 'proc', 'sys', 'etc', 'run', 'tmp']
   for (const [image, target] of [
     ['absolute:1', victim],
@@ -89,6 +89,48 @@ test("CVE-2026-41579, CVE-2026-47766, CVE-2023-27561: an image's system folders 
     assertHostUntouched(await attempt(throughPath('/run'), { Image: image, ...secrets }))
     assertHostUntouched(await attempt('true', { Image: image, Tty: true, WorkingDir: '/run/made/here' }))
   }
+})
+
+test("CVE-2026-88264, CVE-2026-88265: an image's /dev/console and /dev/null are links to the host", async () => {
+  await host.importImage('devices:1', (tree) => {
+    mkdirSync(join(tree, 'dev'))
+    symlinkSync(`${upToVictim}/made`, join(tree, 'dev/console'))
+    symlinkSync('/mounted', join(tree, 'dev/null'))
+  })
+  const config = { Image: 'devices:1', User: '1000', HostConfig: { Binds: [`${victim}/secret:/mounted`] } }
+  assert.equal(await attempt('test -c /dev/null && echo intact', config), 'intact\n')
+  assertHostUntouched(await attempt('true', { ...config, Tty: true }))
+  assert.equal(statSync(join(victim, 'secret')).uid, 0)
+})
+
+test('CVE-2021-43784: the source of a mount has a null byte, behind which runc reads settings for namespaces', async () => {
+  const Mounts = [{ Type: 'bind', Source: `${victim}\0${'x'.repeat(1 << 16)}`, Target: '/m' }]
+  for (const HostConfig of [{ Mounts }, { Binds: [`${victim}\0x:/m`] }])
+    assert.doesNotMatch(await attempt('echo started', { HostConfig }), /^started/)
+})
+
+test('CVE-2022-36109, CVE-2023-25173: a program with the setgid bit cannot drop the primary group', async () => {
+  const groups = ['grep', 'Groups', '/proc/self/status']
+  const id = await host.launch('exec sleep 1000', { User: '1000:2000' })
+  for (const { output } of [await host.exec(id, groups), await host.run(groups.join(' '), { User: '1000:2000' })])
+    assert.match(output, /^Groups:\t2000\b/)
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('CVE-2024-40635, CVE-2026-46680, CVE-2026-30892: no number of a user turns into root', async () => {
+  await host.importImage('numbers:1', (tree) => {
+    mkdirSync(join(tree, 'etc'), { recursive: true })
+    writeFileSync(join(tree, 'etc/passwd'), `${2n ** 32n}:x:0:0::/:\n${2n ** 64n}:x:0:0::/:\n`)
+  })
+  for (const user of [2n ** 32n - 1n, 2n ** 32n, 2n ** 64n])
+    assert.doesNotMatch(await attempt('id -u', { Image: 'numbers:1', User: String(user) }), /^0$/m, String(user))
+  const id = await host.launch('exec sleep 1000')
+  assert.equal((await host.exec(id, ['id', '-u'], { User: '1' })).output, '1\n')
+  await host.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('CVE-2024-32473: an interface on a network without IPv6 has no IPv6', async () => {
+  assert.doesNotMatch((await host.run('cat /proc/net/if_inet6; ip link show eth0 >/dev/null')).output, /eth0/)
 })
 
 test('CVE-2021-30465: a volume has a link where another volume is mounted', async () => {

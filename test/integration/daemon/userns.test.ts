@@ -112,6 +112,20 @@ const listed = (path: string): string =>
     { encoding: 'utf8' },
   )
 
+test("CVE-2021-21284: the host's user that is root in containers can change no file of the daemon", () => {
+  // In the mapped mount, that user owns everything. `find` enters it only if it starts there.
+  const mapped = `${daemon.folder}/data/userns/${FIRST}.${FIRST}/files`
+  const paths = [`${daemon.folder}/data`, `${daemon.folder}/exec`, mapped]
+    .map((folder) => spawnSync('find', [folder, '-xdev', '-not', '-type', 'l'], { encoding: 'utf8' }).stdout)
+    .join('')
+  assert.ok(paths.includes(`${mapped}/containers`))
+  const tries = 'while IFS= read -r path; do if [ -w "$path" ]; then echo "$path"; fi; done'
+  const remapped = [`--reuid=${FIRST}`, `--regid=${FIRST}`, '--clear-groups']
+  const writable = execFileSync('setpriv', [...remapped, 'sh', '-c', tries], { input: paths, encoding: 'utf8' })
+  // The root folder of a running container is that user's own.
+  assert.equal(writable.replaceAll(/^.*\/overlay2\/containers\/\w+\/merged\n/gm, ''), '')
+})
+
 test('runc does the same', async () => {
   assert.equal(
     await printed("touch /new && stat -c '%u' /new /etc/hosts; ip link set lo down && echo ruled", {

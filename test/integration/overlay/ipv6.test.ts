@@ -104,6 +104,22 @@ describe('a bridge network with IPv6', () => {
     })
   }
 
+  it('CVE-2020-13401: lets no container offer itself to the host as router', async () => {
+    const router = await host.plane.createSandbox(sandboxRequest('router', ['dual'], { routes: true }))
+    // Even a host that accepts advertisements on its bridges must get none.
+    host.sh('for each in /proc/sys/net/ipv6/conf/*/accept_ra; do echo 2 > $each; done')
+    // The type 134, with a router lifetime of 600 s, to all nodes. Receivers require the hop limit 255 (RFC 4861, 6.1.2).
+    const advertise = `socket(S, 10, 3, 58) or die $!; setsockopt(S, 41, 18, 255) or die $!;
+      $to = pack("S n N H32 L", 10, 0, 0, "ff02" . "0" x 27 . "1", qx(ip -o link show eth0) + 0);
+      send(S, pack("C C n C C n N N", 134, 0, 0, 64, 0, 600, 0, 0), 0, $to) or die $!`
+    const inside = `nsenter --net=${router.netnsPath}`
+    sh(`${inside} ip -6 addr flush dev eth0 scope link && ${inside} ip -6 addr add fe80::66/64 dev eth0 nodad`)
+    sh(`${inside} perl -e '${advertise}'`)
+    await lab.ask(router.netnsPath, 'tcp', six(web), 80)
+    assert.doesNotMatch(host.sh('ip -6 route show default'), /proto ra/)
+    await host.plane.destroySandbox(router.containerId)
+  })
+
   it('lets a container that may change its network use a free address', async () => {
     const owner = await host.plane.createSandbox(sandboxRequest('owner', ['dual'], { routes: true }))
     sh(`nsenter --net=${owner.netnsPath} ip -6 addr add fd00:18::cafe/64 dev eth0 nodad`)

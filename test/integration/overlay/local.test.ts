@@ -446,6 +446,19 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('inside')
   })
 
+  it('CVE-2024-29018: send no names to outside servers when they are internal', async () => {
+    await host.plane.createNetwork(networkRequest('mute', { internal: true }))
+    await host.plane.createNetwork(networkRequest('open'))
+    const mute = await host.plane.createSandbox(sandboxRequest('mute', ['mute']))
+    const open = await host.plane.createSandbox(sandboxRequest('open', ['open']))
+    lab.resolve(mute.netnsPath, 'leaked.example.com')
+    lab.resolve(open.netnsPath, 'allowed.example.com')
+    for (let heard = ''; heard !== 'udp allowed.example.com'; heard = await upstream.line())
+      assert.doesNotMatch(heard, /leaked|ended/)
+    for (const state of [mute, open]) await host.plane.destroySandbox(state.containerId)
+    for (const name of ['mute', 'open']) await host.plane.removeNetwork(name)
+  })
+
   it('reach no published port when they are internal, and of the host only their gateway', async () => {
     await host.plane.createNetwork(networkRequest('inside', { internal: true, ipv6: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['inside']))
