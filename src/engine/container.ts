@@ -21,7 +21,7 @@ export class Container {
    */
   memoryFiles: readonly MemoryFile[] = []
   removing = false
-  /** Number of open views of its files while it is stopped. Their mounts stay until the last view is closed. */
+  /** Number of `docker cp` requests that use the stopped container's files. The files stay mounted while any does. */
   views = 0
   /**
    * Number of restarts that are currently stopping the container. Meanwhile `AutoRemove` does not apply. A stop sets
@@ -37,7 +37,7 @@ export class Container {
   sources: ReadonlyMap<string, string> = new Map()
   readonly #waiters = new Set<Waiter>()
   readonly #endListeners = new Set<() => void>()
-  /** Result of a task's run that `docker restart` has ended. Callers of `wait` have not received it yet. */
+  /** Exit code of a task's container that `docker restart` has stopped. It is held back from callers of `wait`. */
   #unreported: WaitResult | undefined
   #ended: PromiseWithResolvers<void> = Promise.withResolvers()
 

@@ -22,7 +22,7 @@ import type { OciRuntime } from '../runtime/container/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
 
-/** Filters of the Engine API. All keys must match, with any of their values. */
+/** Filters of the Engine API. An object must match every key, and matches a key if it has one of its values. */
 export type Filters = ReadonlyMap<string, readonly string[]>
 
 export type WaitCondition = 'not-running' | 'next-exit' | 'removed'
@@ -102,11 +102,14 @@ export interface CreateOptions {
   readonly platform?: string
   readonly request: ContainerCreateRequest
   readonly task?: TaskExtras
-  /** These files are lost when the daemon ends. Use them only for containers that are then created again. */
+  /**
+   * The daemon keeps these files only in memory. After the daemon has restarted, the container cannot be started with
+   * them, so the caller must create a new container.
+   */
   readonly memoryFiles?: readonly MemoryFile[]
   /**
-   * The caller removes the container. If the daemon ends before that, its next start removes it. `keep` turns it into a
-   * normal container.
+   * The caller removes the container. If the daemon ends before that, it removes the container at its next start.
+   * `keep` turns a temporary container into a normal one.
    */
   readonly temporary?: boolean
 }
@@ -207,7 +210,7 @@ export interface ContainerEngine {
   events(listener: (event: EngineEvent) => void): () => void
   /** Returns the running and stopped containers that were created from the image. */
   imageUsers(imageId: string): readonly { readonly containerId: string; readonly running: boolean }[]
-  /** Returns whether a container holds the address of this task, or is waiting for one. */
+  /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
   holdsAttachment(containerId: string, taskId: string): boolean
   /** Number of health probes since the start. */
   probeCounts(): { readonly run: number; readonly failed: number }

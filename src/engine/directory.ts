@@ -52,7 +52,9 @@ export class ContainerDirectory {
     return bare
   }
 
-  /** Protects an image from removal while a container is created from it. @returns the function that releases it */
+  /**
+   * Protects an image from removal while a container is created from it. @returns the function that releases the image
+   */
   holdImage(id: string, imageId: string): () => void {
     this.#creating.set(id, imageId)
     return () => this.#creating.delete(id)

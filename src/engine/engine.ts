@@ -77,8 +77,8 @@ import { listProcesses } from './queries/top.ts'
 import { applyUpdate } from './create/update.ts'
 
 /**
- * Interval for checking log sizes and processes. conmon does not report the size of logs, and may be unable to report
- * the end of a process.
+ * Interval for checking log sizes and processes. conmon does not report the size of logs, and cannot report the end of
+ * a process if it has itself been killed or stopped.
  */
 const CHECK_PERIOD_MS = 2_000
 /** How long `stop` waits for changes in progress. The daemon must end within 5 s, even if a change hangs. */

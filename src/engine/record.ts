@@ -92,7 +92,10 @@ export interface ContainerProgress {
   stoppedByUser: boolean
   /** Host ids that the current run uses. Absent if its root is root on the host. */
   remapped?: { readonly uids: IdRange; readonly gids: IdRange }
-  /** Host folders that the container could write to, and that its mounts name only through a link or a volume. */
+  /**
+   * Host folders that the container could write to, but that are not the `source` of one of its mounts: the real path
+   * of a source with symbolic links, or the `device` of a volume. See `files/host-sources.ts`.
+   */
   writableFolders?: readonly string[]
   /** Addresses on the cluster's networks that the current run holds. */
   attachments?: readonly Attachment[]
@@ -122,8 +125,8 @@ const FILE = 'container.jsonl'
 const FILE_LIMIT_BYTES = 256 * 1024
 
 /**
- * Uses two of libuv's four threads, because others need them too. Records that wait meanwhile share the next commit of
- * the file system.
+ * Each fsync blocks one of libuv's four threads, so two are left for other work. Waiting costs little: the next journal
+ * commit of the file system covers all records that were written meanwhile.
  */
 const SYNCS_AT_ONCE = 2
 
@@ -225,8 +228,8 @@ export class RecordStore {
   }
 
   /**
-   * Writes a new file with one record. It is synced before it replaces the old one, whose records may already be
-   * synced.
+   * Writes a new file with one record. The new file is synced before it replaces the old one. Otherwise a power failure
+   * could lose records that were already synced in the old file.
    */
   #replace(path: string, line: Buffer): void {
     const fd = openSync(`${path}.next`, 'w', 0o600)

@@ -248,7 +248,7 @@ function endpointsOf(
     ([name, settings]): [string, EndpointSettings] => [name === 'default' ? mode : name, settings ?? {}],
   )
   const endpoints: Record<string, EndpointSettings> = Object.fromEntries(sent)
-  // Clients may use the network's name or its id in both places.
+  // Clients may use the network's name or its id, both in `NetworkMode` and in `EndpointsConfig`.
   const known = Object.entries(endpoints).some(([name, settings]) => name === mode || settings.NetworkID === mode)
   if (!known && (sent.length === 0 || mode !== 'bridge')) endpoints[mode] = {}
   const main = endpoints[mode]

@@ -280,9 +280,10 @@ function initialProgress(): ContainerRecord['progress'] {
 }
 
 /**
- * Returns whether the record must survive a power failure from the start. This is not needed for a container that
- * removes itself, because the next start would remove it. It is not needed for a task either, because the task is
- * created again or replaced. But an anonymous volume of a task would be left over.
+ * Returns whether the new record must be synced to disk at once. This is not needed for a container that removes
+ * itself, because the daemon would remove it after a power failure anyway. It is not needed for a task either, because
+ * the task is created again or replaced. The exception is a task with an anonymous volume: without the record, nothing
+ * would remove that volume.
  */
 function mustBeDurable({ facts }: ContainerRecord): boolean {
   if (facts.hostConfig.AutoRemove || facts.temporary === true) return false

@@ -7,9 +7,9 @@ import { OPEN_PATH, openInRoot, readLink, withRoot } from '../../runtime/tree/in
 const SYSTEM_FOLDERS = /^(dev|dev\/pts|proc(\/.*)?)$/
 
 /**
- * Refuses a volume that would replace a container's devices or processes, also if a link in the image leads there.
- * Containers and images fill volumes, and older runtimes follow the links in them. For example, if `/dev/null` is a
- * link, runc before 1.2.8 exposes files that it should hide (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881).
+ * Refuses a volume at `/dev`, `/dev/pts` or in `/proc`, also if a link in the image leads there. An untrusted container
+ * or image can put symbolic links into a volume, and older runtimes follow them. For example, if `/dev/null` is a link,
+ * runc before 1.2.8 exposes files that it should hide (CVE-2025-31133, CVE-2025-52565, CVE-2025-52881).
  * @throws invalid-argument `volume-in-system-folder`
  */
 export function refuseSystemFolder(rootfs: string, destination: string): void {
@@ -25,8 +25,8 @@ export function refuseSystemFolder(rootfs: string, destination: string): void {
 const MAX_LINKS = 40
 
 /**
- * Follows all links of a path. Returns the result relative to the root. Parts that do not exist stay unchanged, but links
- * to them are followed: `/proc` is empty until the runtime mounts it.
+ * Follows all links of a path. Returns the result relative to the root. Parts that do not exist stay unchanged.
+ * Dangling links are followed too, because a link into `/proc` is dangling only until the runtime mounts `/proc`.
  */
 export function resolveInRoot(root: string, path: string, linksLeft = MAX_LINKS): string {
   return withRoot(root, (rootFd) => {

@@ -71,7 +71,7 @@ async function stoppedView(
 ): Promise<Found> {
   container.views += 1
   acquired.defer(() => releaseView(context, container))
-  // The descriptor keeps the files available after an unmount.
+  // Opens a folder and returns its descriptor's path in /proc, which still works after the folder is unmounted.
   const keep = (folder: string): string => sharedPathOf(acquired.adopt(openSync(folder, OPEN_FOLDER), closeSync))
   if (mount === undefined || mount.kind === 'tmpfs')
     return { view: { root: keep(await mountRootfs(context, container)), base: '/', path }, mayHang: false }

@@ -6,7 +6,10 @@ import type { EngineContext } from '../context.ts'
 import type { MountRecord } from '../record.ts'
 import type { MountedFolders } from './former-folders.ts'
 
-/** A container that can write to one of these controls the host anyway. They have many links to other places. */
+/**
+ * Links in these folders are not checked. They have many legitimate links to other places, and a container that can
+ * write to one of these folders controls the host anyway.
+ */
 const SYSTEM_FOLDER = /^\/(dev|etc|lib|proc|run|sys|usr|var|var\/run)?$/
 
 /** Cached results of `foldersOf`. Each bind mount needs those of all containers. */

@@ -8,7 +8,10 @@ import { OPEN_FOLDER, readAccountsOnMount, sharedPathOf } from '../../runtime/tr
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 
-/** The root folder of a container's first process. After chroot(2), this is not the root of the container. */
+/**
+ * The root folder of a container's first process. If that process has called chroot(2), this is not the root of the
+ * container.
+ */
 export class RunningRoot implements Disposable {
   readonly fd: number
   readonly #container: Container
@@ -64,7 +67,8 @@ export async function accountsOf(
   signal?: AbortSignal,
 ): Promise<AccountFiles> {
   using root = new RunningRoot(container)
-  // Every health check needs the accounts, and they are rarely in a volume.
+  // Avoid a file job, because every health check comes here. The job is needed only after chroot(2), or if /etc/passwd
+  // or /etc/group is on another mount, such as a volume.
   const own = root.isChrooted ? undefined : readAccountsOnMount(root.fd)
   return own ?? (await runFileJob('readAccounts', root.path, { mayHang: root.mayHang(), clock, signal }))
 }

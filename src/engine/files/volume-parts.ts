@@ -1,4 +1,7 @@
-/** Mounts folders and files within volumes, images (`subpath`) and shared host folders at a place that only the host can change. */
+/**
+ * Bind-mounts a part of a volume or image (`subpath`), or of a host folder that containers can write to, below the exec
+ * root. No container can change the paths there.
+ */
 import { existsSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
@@ -8,8 +11,9 @@ import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/snapshot/linux/syscalls.ts'
 
 /**
- * Provides paths of folders within volumes to the OCI runtime. In the volume itself, other containers could replace the
- * folder at any time. The runtime creates its own mounts from these, so they are removed once the container is created.
+ * Provides paths of folders within volumes to the OCI runtime. If the runtime got a path inside the volume, another
+ * container could replace the folder with a symbolic link before the runtime mounts it. The runtime makes its own bind
+ * mounts, so ours are removed once the container is created.
  */
 export class VolumeParts implements Disposable {
   readonly #folder: string

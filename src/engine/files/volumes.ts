@@ -105,7 +105,7 @@ export async function mountSources(
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
   for (const mount of container.mounts) {
-    // The bind mounts of temporary containers are chosen and filled by a Dockerfile.
+    // Temporary containers run build steps. A Dockerfile decides the destination and content of their bind mounts.
     const isUntrusted = mount.kind === 'bind' ? container.facts.temporary === true : mount.kind !== 'tmpfs'
     if (isUntrusted) refuseSystemFolder(context.rootfs, mount.destination)
     const { source, isFolder } = await sourceOf(volumes, container, mount, context)

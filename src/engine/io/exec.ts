@@ -45,7 +45,7 @@ interface Exec {
   /** Resolves when the exit code is known. */
   readonly done: Promise<undefined>
   readonly finish: () => void
-  /** Resolves when the terminal exists. If it never does, only `done` resolves. */
+  /** Resolves when the command has started, so that its terminal exists. If the start fails, only `done` resolves. */
   readonly began: PromiseWithResolvers<undefined>
 }
 
@@ -70,7 +70,7 @@ export class ExecTable {
   async create(container: Container, request: ExecCreateRequest): Promise<string> {
     requireRunning(container)
     if (!request.Cmd?.length) throw invalidArgument('no-command', 'No exec command specified')
-    // After the start, an error could only be written into the command's output.
+    // Check the user now. During `start`, an error could reach the client only as output of the command.
     if (request.User) resolveUser(request.User, [], await accountsOf(this.#context, container))
     // The container may have ended meanwhile.
     requireRunning(container)

@@ -1,6 +1,6 @@
 /**
- * Manages the forwarders of containers that log to the journal or a server, across starts, ends and restarts of
- * this process.
+ * Manages the forwarders of containers that log to the journal or a server. A forwarder begins when its container
+ * starts, or when the daemon restarts.
  */
 import { join } from 'node:path'
 import { sleep } from '../../base/clock.ts'

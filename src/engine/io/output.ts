@@ -65,8 +65,8 @@ export class LogRotation {
     const { Type, Config } = container.facts.hostConfig.LogConfig
     try {
       const plan = planLog(Type, Config ?? {})
-      // Do not compress a file that is not completely forwarded, because an interrupted forwarder continues in the
-      // plain file.
+      // Do not compress a file that is not completely forwarded, because an interrupted forwarder can only continue in
+      // the uncompressed file.
       const compress = plan.compress && !this.#forwarding.behind(container.id)
       if (plan.kept)
         await maybeRotate(logPath(this.#context, container.id), bundleFolder(this.#context, container.id), {

@@ -60,7 +60,7 @@ export class EndWatch {
     const key = monitor ?? process
     const checks = key === undefined ? MAX_CHECKS : (this.#checks.get(key) ?? 0) + 1
     if (key !== undefined) this.#checks.set(key, checks)
-    // A stopped conmon continues and then reports the exit code.
+    // If conmon was stopped by SIGSTOP, SIGCONT lets it continue and report the exit code.
     if (monitor) signalProcess(monitor, checks < MAX_CHECKS ? 'SIGCONT' : 'SIGKILL')
     return checks < MAX_CHECKS
   }

@@ -141,7 +141,7 @@ export class Ending {
     const run = progress.process
     const untilMs = clock.monotonicMs() + timeoutMs
     let waitMs = FIRST_HANDLER_POLL_MS
-    // A paused program cannot install a handler. The signal resumes it.
+    // Do not wait for a paused program, which cannot install a handler. `#send` unpauses it.
     while (run && !progress.paused && wouldDropSignal(run.pid, signal) && clock.monotonicMs() < untilMs) {
       await sleep(clock, waitMs)
       if (progress.process !== run) return
@@ -217,7 +217,7 @@ export class Ending {
   /** @param reference the container as the user named it */
   async remove(container: Container, reference: string, options: ContainerRemoveOptions): Promise<void> {
     if (container.removing) throw removalInProgress(reference)
-    // Use the queue, so that no start is in progress or begins between the check and the mark.
+    // Use the queue, so that no start is in progress or begins while `markRemoving` checks the state.
     await container.queue.run(() => {
       markRemoving(container, reference, options)
       return Promise.resolve()
@@ -236,7 +236,7 @@ export class Ending {
   }
 
   autoRemove(container: Container): void {
-    // Another caller is already removing it completely.
+    // Another caller is already removing the container.
     if (container.removing) return
     container.removing = true
     void container.queue

@@ -172,8 +172,8 @@ export class Lifecycle {
     progress.exitCode = 0
     this.#forwarding.begin(container, logTarget)
     acquired.move()
-    // Save the record before the program runs. If the daemon is killed before this point, its next start removes the
-    // waiting process. After it, the next start lets the process run.
+    // Save the record before the program runs. The container's first process is waiting for `runtime.start`. If the
+    // daemon is killed now, `recovery.ts` starts that process if the record was saved, and otherwise removes it.
     records.save(container.record)
     await runtime.start(container.id)
     this.#health.begin(container)
@@ -303,8 +303,8 @@ export class Lifecycle {
   }
 
   /**
-   * Links the files of the other container, because as in Docker both share them. They are not copied, because the
-   * other container may change them.
+   * Hard-links hosts, hostname and resolv.conf of the container whose network is shared, so that both see the same
+   * files, as in Docker. They are not copied, because the other container may change them.
    */
   #shareHostFiles(container: Container, other: Container): void {
     const [from, to] = [
@@ -380,8 +380,8 @@ export class Lifecycle {
     // Keep the exit file until the record is written, because the next start of the daemon may need it. The record of a
     // container that removes itself is no longer written.
     if (removesItself || records.note(container.record)) exits.discard(container.id)
-    // As in Docker, the event follows the release: its readers may use the container's ports at once. Compose 2.26
-    // even panics if it has handled this event before its request to stop the container is answered.
+    // As in Docker, `die` is sent only after `#release`, because a client that sees it may reuse the container's ports
+    // at once. Also, Compose 2.26 panics if it handles `die` before it gets the response to its stop request.
     events.container(container, 'die', { exitCode: String(exitCode), execDuration: String(Math.floor(ranMs / 1000)) })
     container.runEnded({ exitCode })
     if (decision.restart) this.#restartLater(container, decision.delayMs)
@@ -398,8 +398,8 @@ export class Lifecycle {
   }
 
   #wasOutOfMemory(container: Container): boolean {
-    // conmon creates a file when the memory cgroup notifies it. The cgroup's counter also includes events at the very
-    // end.
+    // conmon creates the file `oom` when the memory cgroup notifies it. It can miss a kill just before the container
+    // ends, so the cgroup's `oom_kill` counter is checked too.
     if (existsSync(join(bundleFolder(this.#context, container.id), 'oom'))) return true
     const cgroup = cgroupOf(this.#context, container)
     const text =
@@ -442,7 +442,7 @@ export class Lifecycle {
     this.#restartLater(container, decision.delayMs)
   }
 
-  /** Releases everything of a run except the log and the written files. */
+  /** Releases all resources of a run. The log and the container's writable layer stay. */
   #release(container: Container): Promise<void> {
     return releaseRun(this.#context, container, () => this.commandsEnded(container))
   }

@@ -30,7 +30,7 @@ export async function recover(
   await removeOrphanedNetworks(context, known)
   removeOrphanedFolders(context, known)
   removeLeftParts(context.options.execRoot)
-  // A disk may fail for a moment. The next start finds these containers again, with their files.
+  // Keep the snapshots of containers with an unreadable record. The disk error may be gone at the next start.
   await removeOrphanedSnapshots(context, new Set([...known, ...unreadable]))
   for (const id of broken) {
     context.options.logger.warn({ container: id }, 'removing a container with an incomplete record')

@@ -16,8 +16,8 @@ import { unmountSources } from '../files/volumes.ts'
 const COMMANDS_TIMEOUT_MS = 5_000
 
 /**
- * Releases a run that has ended, was interrupted or never began. It may already be released. The log and the written
- * files stay. Never rejects: errors are logged.
+ * Releases a run that has ended, was interrupted or never began. It may already be released. The log and the
+ * container's writable layer stay. Never rejects: errors are logged.
  * @param commandsEnded resolves when the commands of `docker exec` in the container have ended
  */
 export async function releaseRun(
@@ -41,7 +41,7 @@ export async function releaseRun(
     removal,
     unmounted,
     unmountSources(options.volumes, container),
-    // Hooks run in the bundle when the runtime forgets the container.
+    // Delete the bundle only after `forget`, which runs the container's OCI hooks in that folder.
     Promise.allSettled([withTimeLimit(context, commandsEnded()), forgotten]).then(() =>
       rm(bundle, { recursive: true, force: true }),
     ),
@@ -57,8 +57,8 @@ export async function releaseRun(
 }
 
 /**
- * Waits for commands, because a command that is starting creates files in the bundle. The wait is limited, so that a
- * blocked command does not delay the report of the container's end.
+ * Waits for the commands of `docker exec` to end, because a command that is starting creates files in the bundle. The
+ * wait is limited, so that a blocked command does not delay the report of the container's end.
  */
 async function withTimeLimit(context: EngineContext, commandsEnded: Promise<void>): Promise<void> {
   const late = new AbortController()

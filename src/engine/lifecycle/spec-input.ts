@@ -169,7 +169,10 @@ export function securityOptions(options: readonly string[]): SecurityChoices {
   }
 }
 
-/** Returns the id mappings. The runtime needs them to give the standard streams to root of the namespace. */
+/**
+ * Returns the id mappings. The user namespace exists already, but the runtime needs them to make the container's root
+ * user the owner of the standard streams.
+ */
 function idMappings({ uids, gids }: Remapping): NonNullable<SpecInput['idMappings']> {
   const mapping = ({ first, count }: IdRange): readonly OciIdMapping[] => [
     { containerID: 0, hostID: first, size: count },

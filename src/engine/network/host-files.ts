@@ -1,6 +1,7 @@
 /**
- * Writes /etc/hosts, /etc/hostname and /etc/resolv.conf of a container at each start. They are bound into the container
- * from the data root. The exec root is in memory, and a container could fill it by writing to these files.
+ * Writes /etc/hosts, /etc/hostname and /etc/resolv.conf of a container at each start. They are stored in the data root,
+ * and bind-mounted into the container. They are not in the exec root, because that is in memory, and a container could
+ * fill it by writing to them.
  */
 import {
   closeSync,
@@ -189,7 +190,7 @@ export function removeHostFile(path: string): void {
 
 /**
  * Creates a new file instead of changing the old one. A container that shares the network may still use the old file.
- * It may also hold a lease on it, which would block a write.
+ * That container may also hold a file lease (`F_SETLEASE`), which would block a write.
  */
 function writeHostFile(path: string, text: string): void {
   removeHostFile(path)
@@ -197,8 +198,8 @@ function writeHostFile(path: string, text: string): void {
 }
 
 /**
- * Changes a file in place, because a container has it mounted. The container can write to it or hold a lease on it, so
- * this never waits, reads a limited amount, and only logs a failure.
+ * Changes a file in place, because a container has it mounted. The container can write to it or hold a file lease on
+ * it, so this never waits, reads a limited amount, and only logs a failure.
  */
 function editHostFile({ options }: EngineContext, path: string, edit: (text: string) => string): void {
   try {

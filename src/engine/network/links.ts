@@ -46,7 +46,10 @@ export function checkLinks({ directory }: EngineContext, container: Container): 
       throw invalidArgument('no-such-link', `could not get container for ${name}: No such container: ${name}`)
 }
 
-/** Lets a container that has just joined the default bridge reach the exposed ports of its links, despite `--icc=false`. */
+/**
+ * Lets a container that has just joined the default bridge reach the exposed ports of the containers that it links to,
+ * despite `--icc=false`.
+ */
 export async function openLinks(context: EngineContext, container: Container): Promise<void> {
   const links = linksOf(container, context.directory)
   if (links.length > 0) await setPassages(context, container, links)

@@ -13,12 +13,12 @@ const MAX_BYTES = 16 << 20
 /** @throws invalid-argument `bad-ps-arguments` */
 export async function listProcesses(pids: readonly number[], psArguments: string): Promise<ContainerTop> {
   const args = psArguments.trim() === '' ? ['-ef'] : psArguments.trim().split(/\s+/)
-  // `-o pid=` can give the column another title. A file name or a list of pids could show processes outside the
-  // container.
+  // Refuse custom column titles. Rows are selected by the column `PID`, so giving that title to another column could
+  // show processes outside the container.
   if (args.some((arg) => /^-?(o|p|q|C|G|g|s|t|U|u)?pid\s*=/.test(arg) || /=\S*[A-Za-z]/.test(arg)))
     throw invalidArgument('bad-ps-arguments', `specifying "${psArguments}" is not allowed`)
   try {
-    // `-q` spares ps the other processes of the machine, but excludes sorting and trees.
+    // With `-q`, ps reads only these pids. It refuses `-q` together with sorting or trees, so retry without it.
     return await ps([...args, '-q', pids.join()], new Set(pids)).catch(() => ps(args, new Set(pids)))
   } catch (cause) {
     if (cause instanceof EssaimError) throw cause
