@@ -166,7 +166,7 @@ function free6(network: NetworkDefinition, address4: string, used: ReadonlySet<s
     const isFree = (address: string): boolean => !used.has(address) && (subnet.size <= 2n || address !== subnet.at(0n))
     const found = (address: string): Ipv6State => ({ address, prefixLength: subnet.length, gateway })
     if (paired && range.member(paired) && isFree(paired)) return found(paired)
-    // Start after the paired addresses, so that other containers can have theirs.
+    // Skip the addresses that are paired with IPv4 addresses, so that they stay free for other containers.
     const start = pair && range.first === pair.subnet6.base ? BigInt(prefixSize(pair.subnet.prefixLength)) : 0n
     for (let step = 0n; step < range.size; step += 1n) {
       const address = range.at((start + step) % range.size)

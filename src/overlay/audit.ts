@@ -49,8 +49,8 @@ export class Audit {
   }
 
   /**
-   * Checks the host's rules, which other programs may delete, and its connection table. A fault in either breaks
-   * connections at once. Does nothing while another check runs.
+   * Checks whether another program has deleted the host's rules, and whether the connection table is nearly full. Both
+   * break connections at once, so this runs more often than `run`. Does nothing while another check runs.
    */
   async watchRules(): Promise<void> {
     if (this.#watching) return

@@ -23,11 +23,11 @@ const RETRY_MS = 2_000
  */
 const CONTAINER_RETRY_MS = 500
 /**
- * Maximum number of attempts for a container's namespace. They take 2 s, as long as a drain waits for a node. After
- * that, the state is acknowledged, and the next change or audit tries again.
+ * Maximum number of attempts for a container's namespace. Together they take 2 s, which is how long the drain of a task
+ * waits for a node's acknowledgement. After that, the state is acknowledged, and the next change or audit tries again.
  */
 const CONTAINER_TRIES = 5
-/** Maximum number of addresses whose flows could not be ended. The oldest are dropped. */
+/** Maximum number of addresses that are kept for a retry if `#endFlows` fails. The oldest are dropped. */
 const ENDED_LIMIT = 4_096
 
 export interface ClusterProgrammerOptions {
@@ -155,12 +155,12 @@ export class ClusterProgrammer {
     await this.#holdMeshPorts()
     const flows = { dead: [...this.#ended], moved: [...this.#moved], silent: [...this.#silent] }
     const failures = await programmer.program(state.model(), repair === undefined ? {} : { repair })
-    // Save the flows before the state: the next process could not find them from the new state.
+    // Save the flows first. The new state no longer has their addresses, so after a crash they could not be found.
     if (hasFlows(flows)) state.store.saveFlowsToEnd(flows)
     state.store.saveCluster(cluster)
     if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
     else this.#acknowledge(cluster)
-    // New connections are already correct. This ends old ones whose clients still wait for an answer.
+    // New connections are already correct. This ends existing ones that still lead to removed endpoints.
     await this.#endFlows(flows)
   }
 

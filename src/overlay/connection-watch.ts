@@ -8,7 +8,10 @@ import type { NoticeKey, PlaneState } from './plane-state.ts'
 
 /** How long a container stays throttled. After that, it can fill the table again, for a few seconds. */
 const THROTTLE_MS = 10 * 60_000
-/** Pause when no container caused the full table. Reading it occupies the kernel thread for about a second. */
+/**
+ * Pause after a check has found that no container caused the full table. Reading the table occupies the kernel thread
+ * for about a second.
+ */
 const PAUSE_MS = 15_000
 
 export interface ConnectionWatchOptions {
@@ -17,7 +20,7 @@ export interface ConnectionWatchOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly kernel: Kernel
-  /** Entries that containers share. `nf_conntrack_max` by default. */
+  /** Number of entries in the connection table. `nf_conntrack_max` by default. */
   readonly tableSize: number | undefined
 }
 

@@ -82,7 +82,7 @@ export interface EndpointRequest {
    * Address with or without prefix length. Required for overlays. On local networks, the plane assigns one by default.
    */
   readonly address?: string
-  /** IPv6 address without prefix length. By default the one that is paired with the IPv4 address. */
+  /** IPv6 address without prefix length. By default it is derived from the IPv4 address (`ipam/ipv6.ts`). */
   readonly address6?: string
   readonly macAddress?: string
   /** Additional DNS names on this network, besides the container's name and short id. */
@@ -180,7 +180,10 @@ export interface SandboxState {
 
 /** Complete state of the cluster's networks for this node. The agent builds it from its assignments. */
 export interface ClusterNetworkState {
-  /** Sequence number of the assignment that this was built from. It is reported when the kernel has this state. */
+  /**
+   * Sequence number of the assignment that this was built from. `onProgrammed` reports it when the kernel has this
+   * state.
+   */
   readonly sequence: number
   readonly nodeId: string
   readonly dataPathPort: number
@@ -195,7 +198,7 @@ export interface ClusterNetworkState {
   readonly peers: readonly {
     readonly nodeId: string
     readonly vtepAddress: string
-    /** Small unique number of the node. It is the conntrack zone, mark and routing table of the mesh. */
+    /** Small unique number of the node. The mesh derives the node's conntrack zone, mark and routing table from it. */
     readonly ordinal: number
     /** Address of the node's gateway on the ingress network, in CIDR notation. Absent without an ingress network. */
     readonly ingressAddress?: string

@@ -12,12 +12,12 @@ const isOff = (key: string): boolean =>
   existsSync(`/proc/sys/${key}`) && readFileSync(`/proc/sys/${key}`, 'utf8').trim() === '0'
 
 /**
- * Enables forwarding and enlarges the neighbour tables. First stores between which links the host did not forward,
- * because the next process could not tell.
+ * Enables forwarding and enlarges the neighbour tables. If forwarding was off, it first stores the names of the host's
+ * links (`UnroutedLinks`). The next process finds forwarding on, and could not tell that it was off before.
  */
 export async function prepareHost(kernel: Kernel, state: PlaneState): Promise<void> {
   const { links } = await kernel.observe('', 'brief')
-  // Bridges lead to containers or virtual machines, whose program may enable forwarding later.
+  // Leave out bridges. They may belong to a program such as Docker or libvirt, which needs forwarding for them.
   const names = links.filter((link) => link.kind !== 'bridge' && link.master === 0).map((link) => link.name)
   const stored = state.store.loadUnrouted()
   const unrouted = (family: 'ip' | 'ip6'): readonly string[] =>

@@ -10,7 +10,10 @@ import type { Logger } from '../base/logger.ts'
 import { PendingConnections } from '../base/pending-connections.ts'
 import type { HostPort, RelayTarget } from './plan/publishing.ts'
 
-/** Maximum number of concurrent connections per port. Beyond it, the address with the most loses its oldest one. */
+/**
+ * Maximum number of concurrent connections per port. Beyond it, the oldest connection of the client address with the
+ * most connections is closed.
+ */
 export const CONNECTION_LIMIT = 1_024
 /** Maximum number of clients per UDP port. The least recently active one is dropped. */
 const CLIENT_LIMIT = 1_024
@@ -100,7 +103,8 @@ function join(client: Socket, server: Socket, sockets: Set<Socket>): void {
     socket.on('close', () => {
       sockets.delete(socket)
       if (socket.readableEnded && socket.writableFinished) return
-      // A reset fails while the FIN is being sent, and Node.js then never closes the descriptor.
+      // Pass the abort on as a TCP reset, unless `other` is still connecting or is already sending its FIN. During the
+      // FIN, `resetAndDestroy` fails, and Node.js then never closes the descriptor.
       if (other.writableEnded || other.connecting) other.destroy()
       else if (!other.destroyed) other.resetAndDestroy()
     })

@@ -60,7 +60,7 @@ export class LocalNetworks {
     state.defaultBridgeName = named('bridge')?.options[OPTION_BRIDGE_NAME] ?? ''
   }
 
-  /** Applies this start's settings to the default bridge, except addresses that running containers would lose. */
+  /** Applies the daemon's settings to the default bridge. Applies none if running containers would lose addresses. */
   #changeBridge(known: NetworkDefinition, wanted: NetworkRequest | undefined, running: readonly SandboxRecord[]): void {
     const { state } = this.#o
     const isUsed = running.some(({ endpoints }) => endpoints.some(({ networkId }) => networkId === known.id))
@@ -108,7 +108,7 @@ export class LocalNetworks {
     return network
   }
 
-  /** Creates this node's instance of a network of the cluster, if it needs one and has none. */
+  /** Creates the local copy (instance) of a cluster network that is not an overlay, unless it exists already. */
   async maybeInstantiate(id: string): Promise<void> {
     const { state } = this.#o
     const template = state.cluster?.templates?.find((each) => each.id === id)

@@ -2,8 +2,8 @@
  * Checks whether another node answers on the data path. Connects to its gateway on the ingress network, over VXLAN like
  * all traffic of the mesh.
  *
- * It uses the port number of VXLAN, but with TCP. The other node's own table refuses the connection before a host
- * firewall can drop it (`rules/host.ts`). A refusal proves that the node answers.
+ * It uses the port number of VXLAN, but with TCP. Essaim's nftables table on the other node refuses the connection
+ * before a host firewall can drop it (`rules/host.ts`). A refusal proves that the node answers.
  */
 import { connect } from 'node:net'
 

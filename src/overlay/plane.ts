@@ -63,12 +63,12 @@ const AUDIT_MS = 30_000
  */
 const RULES_MS = 1_000
 /**
- * Delay before remaining host ends of removed namespaces are deleted. Most of them disappear by themselves, many at a
- * time.
+ * Delay between the removal of a namespace and the deletion of the host ends of its veth pairs. By then the kernel has
+ * usually deleted them itself, which is faster because it deletes many at a time.
  */
 const SWEEP_MS = 1_000
 const DEFAULT_MTU = 1500
-/** Containers cannot reach systemd-resolved at this address. They get the servers that it asks, from this file. */
+/** Containers cannot reach systemd-resolved at this address. They get its upstream servers from this file instead. */
 const RESOLVED_STUB = '127.0.0.53'
 const RESOLVED_UPSTREAMS = '/run/systemd/resolve/resolv.conf'
 
@@ -271,7 +271,7 @@ export class Plane implements NetworkPlane {
 
   removeNetwork(id: string): Promise<void> {
     return this.#run(async (parts) => {
-      // Only the kernel can tell who has created the parent interface that exists now.
+      // Read the kernel's links again: the parent interface may only be deleted if it still has the plane's alias.
       if (parts.networks.remove(id).createsParent === true) parts.programmer.invalidate()
       await parts.programmer.program(this.#state.model())
     })

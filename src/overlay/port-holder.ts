@@ -68,7 +68,7 @@ export class PortHolder {
     return done
   }
 
-  /** Returns the bindings, and another one for each that also answers IPv6 clients through the relay. */
+  /** Returns the bindings, plus a copy with the address `::` for each one whose IPv6 clients the relay serves. */
   withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
     const relayed = bindings.filter(
       ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has({ protocol, port: hostPort }),

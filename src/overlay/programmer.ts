@@ -58,7 +58,7 @@ export interface HostProgramme extends LinkProgramme {
 }
 
 export interface ProgramOptions {
-  /** Creates missing ports again. Called when their bridges exist. */
+  /** Creates missing interfaces of containers again. Called after the bridges have been created. */
   readonly repair?: () => Promise<void>
 }
 
@@ -195,7 +195,7 @@ export class Programmer {
     )
   }
 
-  /** Restores the host's tables if another program has changed them. Returns true when it had. */
+  /** Restores the host's tables if another program has changed them. Returns true if a repair was needed. */
   async repairHostRules(): Promise<boolean> {
     const applied = this.#applied
     if (applied === undefined) return false
@@ -227,7 +227,7 @@ export class Programmer {
     return true
   }
 
-  /** Returns the description of a table as the kernel should report it. */
+  /** Returns what the step `nft.describe` should return for this table. */
   async #expected(table: Ruleset): Promise<string> {
     const known = this.#descriptions.get(table)
     if (known !== undefined) return known

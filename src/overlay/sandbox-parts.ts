@@ -102,7 +102,10 @@ export function overlayIpv6(network: NetworkDefinition, address: string): Ipv6St
   return { address: paired, prefixLength: pair.subnet6.prefixLength, gateway }
 }
 
-/** Returns the DNS servers that may be asked for a sandbox. On internal networks, only containers there count. */
+/**
+ * Returns the DNS servers that may be asked for a sandbox. If the sandbox is only on internal networks, it may use only
+ * servers that are containers on those networks.
+ */
 export function upstreamsFor(record: SandboxRecord, servers: readonly string[], state: PlaneState): readonly string[] {
   if (record.endpoints.some((endpoint) => !endpoint.internal && !endpoint.ingress)) return servers
   // Only bridges with a gateway count. For other networks, the host would send the query to its own router.

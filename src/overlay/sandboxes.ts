@@ -430,12 +430,12 @@ export class Sandboxes {
     if (record === undefined) return
     this.#o.state.putSandbox({ ...record, ready: false })
     await this.#o.resolvers.stop(containerId)
-    // Ports that were lost while the daemon was stopped may belong to another container by now.
+    // Do not release ports that could not be opened again after a daemon restart: another container may have them.
     const hasLostPorts = this.#o.state.noticeKeys('ports').some(({ subject }) => subject === containerId)
     try {
       await this.#takeDown(record)
     } finally {
-      // The record is gone in any case, so nothing would release them later.
+      // The record is gone in any case, so nothing would release the addresses and ports later.
       this.#releaseAddresses(record)
       if (!hasLostPorts) await this.#o.ports.release(record.ports)
     }
@@ -475,8 +475,8 @@ export class Sandboxes {
   }
 
   /**
-   * Deletes host ends that still exist although their namespace was removed. A process of the container may still run
-   * in it.
+   * Deletes host ends that still exist although their namespace was removed. This happens if a process still runs in
+   * the namespace, and so keeps it alive.
    */
   async sweep(): Promise<void> {
     const names = [...this.#vanishing]

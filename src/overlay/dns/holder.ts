@@ -62,7 +62,7 @@ export class SocketHolder {
     }
   }
 
-  /** Returns undefined for a missing or incomplete file. Its holder was never confirmed, so it has exited. */
+  /** Returns undefined for a missing or incomplete file. A holder exits by itself unless this file was written. */
   #storedIdentity(): ProcessIdentity | undefined {
     try {
       return JSON.parse(readFileSync(this.#file, 'utf8')) as ProcessIdentity

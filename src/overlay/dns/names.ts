@@ -156,8 +156,9 @@ export class NameTable {
   }
 
   /**
-   * Returns true for a name of this node's networks that the sandbox may not resolve. It must not be forwarded. Names
-   * with dots from other networks, such as the alias `api.example.com`, may exist outside and are forwarded.
+   * Returns true if any network of this node has the name. If `lookup` has not found it, it is on a network that the
+   * sandbox is not on, and the query must not be forwarded. The exception is a name with dots, such as the alias
+   * `api.example.com`, which may also exist in public DNS.
    */
   isPrivate(asked: string): boolean {
     const name = asked.toLowerCase()

@@ -35,7 +35,7 @@ function* freeSubnets(pool: AddressPoolDefinition, avoid: readonly Cidr[]): Gene
   while (base + step - 1 <= last) {
     const candidate: Cidr = { base, prefixLength: pool.size }
     let blocker = blockers[next]
-    // Each prefix is passed only once, because a worker can report tens of thousands.
+    // `next` only moves forward, which keeps the search linear: a worker can report tens of thousands of prefixes.
     while (blocker !== undefined && lastAddress(blocker) < base) blocker = blockers[(next += 1)]
     if (blocker === undefined || !overlaps(blocker, candidate)) {
       yield candidate

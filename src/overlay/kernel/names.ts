@@ -3,15 +3,12 @@ import { parseAddress } from '../ipam/cidr.ts'
 import { parseAddress6 } from '../ipam/ipv6.ts'
 
 /**
- * Prefix of the alias of every link that the plane creates. The owner's mark follows. It identifies leftovers and
- * protects links of other programs.
+ * Prefix of the alias of every link that the plane creates. The daemon's `owner` id follows it (see `aliasOf`). By the
+ * alias, the plane tells its own leftover links from those of other programs, which it must not delete.
  */
 export const ALIAS_PREFIX = 'essaim'
 
-/**
- * Name of the default bridge, which users expect. The second name is used when Docker already has a bridge of the first
- * name.
- */
+/** Name of the default bridge, which users expect. `essaim0` is used if Docker already has a `docker0`. */
 export const DEFAULT_BRIDGE = 'docker0'
 export const SECOND_BRIDGE = 'essaim0'
 

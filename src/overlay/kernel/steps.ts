@@ -1,8 +1,8 @@
 /**
  * Declares the operations of the kernel thread as plain data, which can be sent between threads.
  *
- * `ns` is the path of a namespace, or '' for the host's. Steps run in order. They are in groups that do not depend on
- * each other.
+ * `ns` is the path of a namespace, or '' for the host's. Steps run in order. A `Batch` divides them into groups, and a
+ * failure in one group does not stop the others.
  */
 import type { ProcessIdentity } from '../../base/process-identity.ts'
 import type {

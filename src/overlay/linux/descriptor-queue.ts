@@ -24,8 +24,8 @@ const MSG_CMSG_CLOEXEC = 0x4000_0000
 /** Size of the queue: some 1,000 messages. `put` fails when it is full. */
 const QUEUE_BYTES = 1 << 20
 /**
- * Additional size during a walk, for its end mark and the message that it moves. Without it, nothing could be removed
- * from a full queue.
+ * Additional size during `walk`, which appends an end mark, and a copy of each message before it removes the original.
+ * Without this room, nothing could be removed from a full queue.
  */
 const WALK_BYTES = 64 << 10
 /** Maximum number of steps of one walk. It is larger than the number of messages that fit. */

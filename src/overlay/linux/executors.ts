@@ -103,7 +103,10 @@ function observe(spaces: Namespaces, step: StepOf<'observe'>): Observation {
     : { ...observation, wireguard: spaces.withWireguard((socket) => socket.observe(link.name)) }
 }
 
-/** Closes a descriptor that libc has opened. Node's `fs` tracks the descriptors of a worker and would not know it. */
+/**
+ * Closes a descriptor that libc has opened. In a worker thread, `closeSync` expects only descriptors that `fs` has
+ * opened.
+ */
 function closeDescriptor(fd: number): undefined {
   libc.close(fd)
   return undefined
@@ -111,7 +114,7 @@ function closeDescriptor(fd: number): undefined {
 
 /**
  * Writes a sysctl unless it already has this value. Opens the file only once: /proc/sys/net shows the namespace of the
- * opening thread, and finding it is slow when there are many namespaces.
+ * opening thread, and looking up a path there is slow when there are many namespaces.
  */
 function writeSysctl(step: StepOf<'sysctl'>): void {
   // The plane's own keys are paths already, and an interface name may contain a dot. Users' keys start with `net.`.

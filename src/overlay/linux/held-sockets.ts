@@ -9,8 +9,8 @@ import { DescriptorQueue, type Parked } from './descriptor-queue.ts'
 import { check, libc, SYS_PIDFD_GETFD, SYS_PIDFD_OPEN } from './libc.ts'
 
 /**
- * With 200 containers, a walk visits 50 entries. Each queue has two descriptors in the holder, starting at descriptor
- * 3.
+ * Number of queues. With 200 containers, removing an entry then visits 50 entries. Each queue has two descriptors in
+ * the holder, starting at descriptor 3.
  */
 const QUEUES = 4
 const FIRST_DESCRIPTOR = 3

@@ -61,7 +61,7 @@ const SIGNAL_SET_BYTES = 128
 
 /**
  * Blocks all signals for the calling thread. A signal for the process, such as SIGCHLD, can be delivered to any thread.
- * It would interrupt a system call whose change was already made.
+ * On this thread, it could make a system call fail with EINTR after the kernel has already made the change.
  */
 export function blockSignals(): void {
   libc.pthreadSigmask(SIG_SETMASK, new Uint8Array(SIGNAL_SET_BYTES).fill(0xff), null)

@@ -166,8 +166,9 @@ export class Namespaces {
   /**
    * Runs one nftables transaction.
    *
-   * The new generation is only known when no other program has changed rules in between. The kernel checks this and
-   * refuses the transaction otherwise.
+   * The kernel counts all transactions of a namespace in its generation. This records the new generation, so that
+   * `checkRules` can detect transactions of other programs. To be sure of the number, it passes the expected current
+   * generation, and the kernel refuses the transaction if that differs. The last attempt passes none.
    *
    * @param whole whether the changes replace all of the plane's rules, whatever was there
    * @param owned makes this process the owner of the tables, if the kernel supports it. Another program that deletes

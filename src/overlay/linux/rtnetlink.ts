@@ -166,7 +166,7 @@ export class RouteSocket {
     )
   }
 
-  /** Makes a bridge treat frames for LLDP's address like other frames. */
+  /** Makes a bridge forward frames for LLDP's address, so that they pass the bridge's nftables rules like others. */
   filterLldp(name: string): void {
     const message = linkMessage(RTM_NEWLINK, NLM_F_ACK, 0).attrString(IFLA_IFNAME, name)
     message.nest(IFLA_LINKINFO, (info) => {

@@ -8,7 +8,10 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { deleteFlow, visitFlows, type Flow } from './conntrack.ts'
 import type { NetlinkSocket } from './netlink.ts'
 
-/** Fractions of the connection table. Above `CROWDED`, it is trimmed to `TRIMMED`. A container keeps `GUARANTEED`. */
+/**
+ * Fractions of the connection table's size. If more than `CROWDED` is used, flows are deleted down to `TRIMMED`.
+ * Trimming never leaves a container with less than `GUARANTEED`.
+ */
 const CROWDED = 0.9
 const TRIMMED = 0.75
 const GUARANTEED = 0.125

@@ -19,10 +19,7 @@ import {
   SOL_SOCKET,
 } from './libc.ts'
 
-/**
- * Length of the queue for TCP connections that are never accepted. Usually the rules redirect the packets before they
- * arrive here.
- */
+/** Backlog of listen(2). Sockets that only reserve a port receive no connections, because the rules redirect them. */
 const BACKLOG = 128
 
 /**

@@ -124,7 +124,8 @@ function externalBridge(
       hint: 'Stop that program, or start essaimd with another --bridge or in its own network namespace.',
     })
   }
-  // The plane stores the network, creates the bridge, and sets its alias before its address.
+  // The plane first stores the network, then creates the bridge, then sets its alias, then its address. So a bridge of
+  // a stored network without alias and address is left from an interrupted start, and is not the user's.
   const isUnfinished =
     isUnused && known !== undefined && !known.externalBridge && !addresses.some(({ index }) => index === link.index)
   return isUnfinished ? undefined : link

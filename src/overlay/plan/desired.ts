@@ -385,7 +385,10 @@ const endpointsApart = (model: Model): readonly EndpointRecord[] =>
     .flatMap((sandbox) => sandbox.endpoints)
     .filter((endpoint) => isApart(networkOf(model, endpoint.networkId)))
 
-/** Returns the other nodes' VXLAN addresses. Each node reports its own, and one invalid address would break the set. */
+/**
+ * Returns the other nodes' VXLAN addresses. Invalid ones are left out: each node reports its own address, and one
+ * invalid address would make the whole nftables set fail.
+ */
 const otherVteps = (cluster: ClusterNetworkState | undefined): readonly string[] =>
   (cluster?.peers ?? [])
     .filter((peer) => peer.nodeId !== cluster?.nodeId && isIpv4Text(peer.vtepAddress))

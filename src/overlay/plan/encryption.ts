@@ -28,7 +28,10 @@ export interface WireguardPlan {
 
 type Peer = ClusterNetworkState['peers'][number]
 
-/** A public key of 32 bytes in base64. Nodes report their own, and the kernel refuses others. */
+/**
+ * A public key of 32 bytes in base64. Keys come from the other nodes and must be checked, because the kernel refuses a
+ * malformed one.
+ */
 const PUBLIC_KEY = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
 /** Returns the UDP port of WireGuard, which is the same on all nodes of the cluster. */
@@ -65,9 +68,9 @@ export function wireguardPlan(model: Model, overlays: readonly NetworkDefinition
 }
 
 /**
- * Leaves out the peers that claim the address of a node with endpoints, but have another key. WireGuard routes an
- * address to the key that claimed it last, on whichever machine that key is. A hostile node could otherwise read the
- * packets for the real one.
+ * Leaves out the peers that report the same address as a node with endpoints, but another key. WireGuard encrypts the
+ * packets for an address with the key of the peer that was last given this address. So a hostile node could otherwise
+ * read another node's packets by reporting that node's address.
  */
 function withoutFalseClaims(peers: readonly Peer[], withEndpoints: ReadonlySet<string>): readonly Peer[] {
   const holders = Map.groupBy(

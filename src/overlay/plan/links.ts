@@ -100,8 +100,8 @@ function addressOf(cidr: string): { address: string; prefixLength: number } {
 }
 
 /**
- * Returns the steps for the user's own bridge. They only add what is missing. The bridge may not exist yet after a
- * boot. The other networks must still work then.
+ * Returns the steps for the user's own bridge. They only add what is missing. They tolerate a missing bridge, because
+ * it may not exist yet after a boot, and the other networks must still work then.
  */
 function externalBridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
   const steps: KernelStep[] = []

@@ -195,13 +195,14 @@ function withBridge(request: NetworkRequest, { existing, host }: LocalContext): 
 export function onExternalBridge(request: NetworkRequest, link: ObservedLink): NetworkRequest {
   if (link.kind !== 'bridge')
     throw invalidArgument('bridge-unusable', `existing interface ${link.name} is not a bridge`)
-  // The rules for this need the bridge's MAC address, which changes with its ports unless the plane sets it.
+  // The rules for `icc=false` need a fixed MAC address of the bridge. The plane does not set that of the user's bridge,
+  // so it can change when ports are added.
   if (!isTrue(request.options[OPTION_INTER_CONTAINER], true))
     throw invalidArgument(
       'bridge-unusable',
       `containers cannot be isolated from each other (icc) on the existing bridge ${link.name}`,
     )
-  // A port with a smaller MTU would lower that of the bridge.
+  // Use the bridge's MTU by default. A port with a smaller MTU would lower the MTU of the whole bridge.
   return { ...request, externalBridge: true, options: { [OPTION_MTU]: String(link.mtu), ...request.options } }
 }
 

@@ -108,8 +108,8 @@ export type UnroutedLinks = Readonly<Record<'ip' | 'ip6', readonly string[]>>
 
 /**
  * Returns the table size from which a container's neighbour limit is computed, or undefined for no limit. Containers
- * with CAP_NET_ADMIN have none, because they could delete the rules. Neither have those on ipvlan, where each
- * destination can be its own next hop.
+ * with CAP_NET_ADMIN have none, because they could delete the rules. Containers on ipvlan have none either, because
+ * there each destination can be a next hop.
  */
 export function neighbourLimitOf(model: Model, sandbox: SandboxRecord, family: 'ip' | 'ip6'): number | undefined {
   const endpoints = sandbox.endpoints.filter((endpoint) => family === 'ip' || endpoint.ipv6 !== undefined)

@@ -18,7 +18,8 @@ import {
 const ALL_ADDRESSES = { 4: '0.0.0.0', 6: '::' } as const
 
 /**
- * Splits a binding for all addresses if the two families need different ones. A routed family gets no port on the host.
+ * Splits a binding without a host address into one for each family, if a family has the gateway mode `routed` or the
+ * container has only IPv6. In the mode `routed`, no port is opened on the host.
  *
  * @param networks the network that receives published ports, for each family that the container has
  */

@@ -15,7 +15,10 @@ export const MESH_TABLE_BASE = 100
 
 const LOOPBACK = 'lo'
 
-/** Creates the namespace and sets its loopback up. Sockets that are bound before that would answer late. */
+/**
+ * Creates the namespace and sets its loopback up. The loopback must be up before the DNS sockets are bound, or they
+ * would answer late.
+ */
 export function namespaceSteps(
   path: string,
   options: {
@@ -29,8 +32,8 @@ export function namespaceSteps(
     { do: 'link.change', ns: path, change: { name: LOOPBACK, up: true } },
   ]
   if (options.onIngress) {
-    // Replies take another route than requests, so reverse path filtering must be off. The stricter value of `all` and
-    // the interface applies, and new namespaces inherit `all`.
+    // Replies take another route than requests, so reverse path filtering must be off. The kernel uses the higher of
+    // the values for `all` and for the interface. A new namespace inherits the host's values.
     for (const scope of ['all', 'default'])
       steps.push({ do: 'sysctl', ns: path, key: `net/ipv4/conf/${scope}/rp_filter`, value: '0' })
   }
@@ -110,8 +113,8 @@ function interfaceSteps(site: EndpointSite, endpoint: EndpointRecord): KernelSte
   const { hostInterface: host, interfaceName: peerName, macAddress: peerMacAddress } = endpoint
   const steps: KernelStep[] = [
     { do: 'link.veth', ns: '', name: host, mtu: site.mtu, master: site.bridge, peerNs: path, peerName, peerMacAddress },
-    // The peer is still down, so this link has no carrier. The kernel therefore adds no address before it reads this
-    // setting.
+    // The peer is still down, so this link has no carrier. The kernel therefore adds no link-local address before
+    // `noAddressGeneration` takes effect.
     { do: 'link.change', ns: '', change: { name: host, up: true, noAddressGeneration: true } },
   ]
   const learning = endpoint.driver === 'overlay' ? { learning: false } : {}
@@ -153,8 +156,9 @@ export function defaultRouteSteps(
     if (now6 !== undefined) steps.push({ do: 'route.add', ns: path, route: route(now6) })
   }
   const ingress = after.find((endpoint) => endpoint.ingress)
-  // A reply needs a default route before its mark can select another table. The host forwards new connections on this
-  // route only for tasks that are on no other network (`e_outgoing` in rules/host.ts).
+  // The kernel first routes a reply by the main table, and only then by its mark. So the main table needs a default
+  // route. The host forwards new connections on this route only for tasks that are on no other network (`e_outgoing` in
+  // rules/host.ts).
   if (ingress !== undefined && nodeGateway !== '' && !before.some((endpoint) => endpoint.ingress)) {
     const route = { link: ingress.interfaceName, destination: '', gateway: nodeGateway, metric: INGRESS_METRIC }
     steps.push({ do: 'route.add', ns: path, route })

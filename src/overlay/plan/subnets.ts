@@ -71,7 +71,7 @@ export function checkedSubnet(asked: SubnetDefinition, needsGateway: boolean): S
   }
 }
 
-/** Some IPAM plugins name all addresses as their pool, and then assign single ones. */
+/** Returns false for a subnet of length 0. Some IPAM plugins report `0.0.0.0/0`, which must not block all others. */
 function isOwned({ subnet }: SubnetDefinition): boolean {
   return !subnet.endsWith('/0')
 }

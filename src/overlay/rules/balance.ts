@@ -4,8 +4,9 @@
  * Returns the rules of a chain that sends each new connection to a random backend. Returns none without backends.
  *
  * The second rule is for packets that arrive while the kernel replaces the rules. For a moment, the old rule's map has
- * no elements, and its lookup finds nothing. Without another rule, the connection would be refused. The first of the
- * old backends still works then, because a drain starts only when the change is acknowledged.
+ * no elements, and its lookup finds nothing. Without another rule, the connection would be refused. So the second rule
+ * sends it to the first backend. Even if the change removes this backend, it still runs: its task is stopped only after
+ * the change is acknowledged.
  */
 export function balanceRules(backends: readonly string[], port?: number): readonly string[] {
   const suffix = port === undefined ? '' : `:${port}`

@@ -133,7 +133,8 @@ function addBalancing(
 
 /**
  * Sends each reply back through the node that the connection came from. The mark selects the routing table for this
- * node. Each node has its own conntrack zone, because a client can use the same port through two nodes.
+ * node. Each node has its own conntrack zone, because a client can connect through two nodes from the same source port.
+ * In one zone, these connections would look the same.
  */
 function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined): void {
   if (ingress === undefined) return

@@ -25,8 +25,8 @@ const overlaySubnets = (bridges: readonly GuardedBridge[], isInternal: boolean):
     .flatMap(({ subnets = [] }) => subnets)
 
 /**
- * Drops packets from outside that claim to come from one of our bridges. The routing table decides which addresses are
- * there, so a part of a bridge's subnet can still be routed to another machine.
+ * Drops packets from outside that claim to come from one of our bridges. The rule asks the routing table (`fib`)
+ * instead of comparing subnets, so that a part of a bridge's subnet can still be routed to another machine.
  */
 export function forgedSources(
   builder: RulesetBuilder,
@@ -35,11 +35,13 @@ export function forgedSources(
 ): readonly string[] {
   if (bridges.length === 0) return []
   const outside = 'iifname != @e_ours'
-  // nft cannot compare this name with a named set of interfaces, and would not load the rules that it has listed.
+  // List the bridges instead of using `@e_ours`. nft cannot compare `fib saddr oifname` with a named set, so `nft -f`
+  // would refuse a saved copy of the rules.
   const names = bridges.map(({ name }) => quoted(name))
   const leadsBack = `fib saddr oifname ${names.length === 1 ? names.join() : `{ ${names.join(', ')} }`}`
   if (words.family === 'ip') return [`${outside} ${leadsBack} drop`]
-  // Only in IPv4 does the kernel itself drop packets with the host's addresses. Every link has link-local addresses.
+  // In IPv4, the kernel itself drops incoming packets whose source is an address of the host. IPv6 needs a rule for
+  // that. Link-local addresses are exempt, because every link can use the same ones.
   const gateways = bridges.flatMap(({ addresses }) => addresses).filter((address) => !address.startsWith('fe80:'))
   builder.set('e_gateways', `type ${words.address}`, gateways)
   return [

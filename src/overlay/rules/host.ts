@@ -254,8 +254,9 @@ function addBridgeSets(builder: RulesetBuilder, input: HostRulesInput, { address
     'type ifname . ifname',
     input.bridges.filter((bridge) => bridge.interContainer && bridge.kind !== 'ingress').map(pair),
   )
-  // A container on the same bridge would reply directly, without the address translation. The mesh is excluded, because
-  // it keeps the client's address.
+  // Connections to a published port that come from the server's own bridge are masqueraded. Otherwise the server would
+  // reply directly to the client, and the reply would not be translated back. The mesh is excluded, because it keeps
+  // the client's address.
   builder.set(
     'e_hairpin',
     'type ifname . ifname',
@@ -335,8 +336,8 @@ function forwardRules(
   { family: ip }: FamilyWords,
 ): readonly string[] {
   return [
-    // Drops VXLAN packets of containers to outside. They would leave with this node's address, and other nodes would
-    // accept them. They are allowed between containers on one bridge.
+    // Drops VXLAN packets that containers send to other machines. They would leave with this node's address, and other
+    // nodes would accept them. They are allowed between containers on one bridge.
     ...(vxlanPort === undefined ? [] : [`iifname @e_ours oifname != @e_ours udp dport ${vxlanPort} drop`]),
     'oifname @e_overlays tcp flags syn tcp option maxseg size set rt mtu',
     'iifname @e_overlays tcp flags syn tcp option maxseg size set rt mtu',

@@ -30,7 +30,7 @@ const rateOver = (perSecond: number, burst: number): string =>
  */
 const tooManyHops = (tableSize: number): string => rateOver(Math.ceil(tableSize / 512), Math.ceil(tableSize / 16))
 
-/** Only Ethernet needs neighbours. On other links, each destination is its own next hop. */
+/** Matches only Ethernet links. Others create no neighbour entries, but each destination would count as a next hop. */
 const onNewHop = ({ family }: FamilyWords): string =>
   `meta oiftype ether rt ${family} nexthop != @e_hops jump e_new_hop`
 

@@ -31,8 +31,8 @@ const REGISTER_1 = 1
 const REGISTER32_0 = 8
 
 /**
- * Returns the register that starts at a slot of four bytes. The kernel accepts both names, and uses the same ones when
- * it lists rules.
+ * Returns the register that starts at a slot of four bytes. Every fourth slot has two register numbers. The kernel
+ * accepts both, and this returns the one that the kernel uses when it lists rules.
  */
 const registerAt = (slot: number): number => (slot % 4 === 0 ? REGISTER_1 + slot / 4 : REGISTER32_0 + slot)
 
