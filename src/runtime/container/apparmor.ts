@@ -11,7 +11,7 @@ const ENABLED = '/sys/module/apparmor/parameters/enabled'
 const LOADED = '/sys/kernel/security/apparmor/profiles'
 /** The profile below uses the syntax of this ABI version. Later versions give `network` another meaning. */
 const ABI = 'abi/3.0'
-/** An unused child profile, by which a later process recognises the profile below. */
+/** Name of an empty child profile. By it, `isOwnAppArmorProfile` tells our profile from Docker's of the same name. */
 const MARK = 'essaim-1'
 
 /** Returns whether the loaded profile is known to refuse AF_ALG and AF_VSOCK. That of Docker may allow them. */

@@ -79,7 +79,7 @@ export class CgroupLeaving {
   }
 
   async #move(added: readonly number[]): Promise<void> {
-    // A check for each hierarchy would not be safer: the pid could be reused right after any check.
+    // Check each pid only once, not for each hierarchy. More checks would not be safer: it can be reused after any.
     const pids = added.filter((pid) => this.#isOurs(pid))
     if (pids.length === 0) return
     for (const { outside } of this.#moves) {

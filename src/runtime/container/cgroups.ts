@@ -2,9 +2,9 @@
  * Reads and changes the machine's cgroups: version 1, version 2, or version 1 with an empty version 2 (hybrid), as
  * /proc/self/mountinfo lists them.
  *
- * crun refuses a hybrid machine while version 2 still holds a controller. No cgroup manager and no annotation changes
- * that. Therefore `adoptLeftControllers` mounts a version 1 hierarchy for each such controller, as systemd does on
- * hybrid machines.
+ * crun refuses a hybrid machine while version 2 still holds a controller. No value of `--cgroup-manager` and no
+ * annotation changes that. Therefore `adoptLeftControllers` mounts a version 1 hierarchy for each such controller, as
+ * systemd does on hybrid machines.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

@@ -1,9 +1,9 @@
 /**
  * Runs crun or runc through conmon: create, start, exec and cleanup.
  *
- * `start` needs no process. Both runtimes make the container's first process wait on a pipe in their state folder
- * (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When the pipe is missing,
- * it runs the runtime's own `start`.
+ * The method `start` usually spawns no process. Both runtimes make the container's first process wait on a pipe in
+ * their state folder (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
+ * the pipe is missing, it runs the runtime's own `start`.
  */
 import { execFile } from 'node:child_process'
 import {
@@ -203,7 +203,7 @@ export class OciRuntime {
     }
   }
 
-  /** Kills conmon's descendants again and again until it reports: it may not have started the runtime yet. */
+  /** Kills conmon's descendants repeatedly until conmon reports a result, because it may start the runtime later. */
   #killLaunch(started: Promise<number>, monitor: number): void {
     const timer = this.#clock.every(KILL_AGAIN_MS, () => killDescendants(monitor))
     void started.then(killQuietly, () => undefined).finally(() => timer.clear())
@@ -283,8 +283,8 @@ export class OciRuntime {
 }
 
 /**
- * Refuses a container in which a link has directed a mount to `/`. The mounted files would replace the system folders,
- * which the runtime trusts.
+ * Refuses a container in which a mount has landed on `/`, because its destination was a symbolic link. The mounted
+ * files would replace the system folders, which the runtime trusts.
  */
 function requireOwnRoot(pid: number, rootfs: string): void {
   const wanted = statSync(rootfs, { bigint: true })

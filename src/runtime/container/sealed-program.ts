@@ -38,8 +38,8 @@ export class SealedProgram {
       fd = makeMemoryFile(this.#path)
       writeWhole(fd, readFileSync(this.#path))
       sealFile(fd)
-      // The path goes through this process, so that no descriptor has to be passed on. The program needs this process
-      // only until its exec.
+      // This path names the daemon's own descriptor, so no child has to inherit it. Once the program has been executed,
+      // it no longer depends on the daemon.
       const path = `/proc/${process.pid}/fd/${fd}`
       await run(path, ['--version'], { timeout: TRIAL_TIMEOUT_MS })
       this.#copy = { path, identity }

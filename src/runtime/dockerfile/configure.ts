@@ -150,7 +150,10 @@ const describe = (name: string, pairs: readonly Pair[]): string =>
 const quoted = (words: readonly string[]): string => `[${words.map((word) => JSON.stringify(word)).join(' ')}]`
 const setOf = (names: readonly string[]): StringSet => Object.fromEntries(names.map((name) => [name, {}]))
 
-/** Cost of one port in a range. One instruction can still expose all ports of all three protocols. */
+/**
+ * What each port of a range spends of the instruction's allowance (`instructionAllowance`). One instruction can still
+ * expose all ports of all three protocols.
+ */
 const PORT_WORK = 40
 
 /**

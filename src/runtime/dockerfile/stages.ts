@@ -21,7 +21,7 @@ export interface Dockerfile {
   readonly gaps: readonly string[]
 }
 
-/** Stages are searched one by one, and their dependencies by recursion. Large real files have a hundred. */
+/** Bounds the linear search in `stageNamed` and the recursion in `neededStages`. Large real files have a hundred. */
 const MAX_STAGES = 1_000
 
 /** @throws invalid-argument `bad-dockerfile` with the line number */

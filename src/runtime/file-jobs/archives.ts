@@ -29,7 +29,7 @@ const O_NOFOLLOW = constants.O_NOFOLLOW
 export interface FilesView {
   /** Path on the host of the root file system, volume or bound folder. */
   readonly root: string
-  /** Whether `root` is that of a process, which may have called chroot(2). */
+  /** Whether `root` leads to the root folder of a running process, which may have called chroot(2). */
   readonly isOfProcess?: boolean
   /** The folder within `root` that is mounted. By default, `root` itself. */
   readonly subpath?: string | undefined
@@ -137,7 +137,7 @@ function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
   return posix.join(base, posix.relative(root, path))
 }
 
-/** Clients follow the reported link themselves, so it is checked here. */
+/** Describes a path. Clients follow `linkTarget` themselves, so a link that `GuardedLinks` refuses is an error. */
 export function statArchive(request: CopyRequest): PathStat {
   using opened = open(request)
   const fd = openAsked(opened, request.path, request.reference)

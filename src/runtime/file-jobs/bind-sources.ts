@@ -11,7 +11,7 @@ interface BindRequest {
   readonly source: string
   /** Folders that containers can write to. */
   readonly writable: readonly string[]
-  /** Parts of these folders that no link may give this mount. */
+  /** Parts of these folders that are mounted read-only. A link must not make them writable through this mount. */
   readonly readOnly: readonly string[]
 }
 
@@ -21,7 +21,10 @@ export interface BindSource {
   readonly real: string
   /** The links on the way, with the time of their creation in milliseconds since the epoch. */
   readonly links: readonly { readonly path: string; readonly madeMs: number }[]
-  /** Set if a container can change where the source's path leads. Open `path` below `root`, and follow no link. */
+  /**
+   * Set if a container can change where the source's path leads. The caller must then open `path` below `root` without
+   * following links.
+   */
   readonly part?: { readonly root: string; readonly path: string }
 }
 

@@ -1,7 +1,7 @@
 /**
- * Decides which links `docker cp` follows. It has the rights of the host's root, which a process in a container could
- * borrow with a link. So outside the container's root file system, a link must lead to a place where its owner can
- * write.
+ * Decides which links `docker cp` follows. The copy runs as root of the host. With a symbolic link, a process in a
+ * container could make the copy read or write files that the process itself may not. So outside the container's root
+ * file system, a link must lead to a place where its owner can write.
  */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
 import { permissionDenied, systemErrorCode } from '../../base/errors.ts'
@@ -72,7 +72,8 @@ export class GuardedLinks {
   #allows({ links, way }: Trail, fd: number, { isRootfs, covered }: LinkRules): boolean {
     const end = fstatSync(fd)
     const limited = links.filter((link) => !this.#isOfRoot(link))
-    // Below a read-only mount, a host folder has the very files that the container must not change.
+    // The path passes a place where the container sees another mount, which may be read-only. The view lacks that
+    // mount, so it could offer the same host files as writable.
     if (way.some(({ path }) => covered.includes(toText(path)))) return isRootfs && limited.length === 0
     if (isRootfs && end.dev === way[0]?.stats.dev) return true
     return limited.every(

@@ -1,11 +1,11 @@
 /**
  * Works on the files of volumes and mounted host folders, whose file system may stop answering (NFS, FUSE).
  *
- * A system call on such a file system waits without limit. On the main thread it would stop essaimd, and four of them
- * would occupy all of libuv's pool. So a job on such files runs in a process of its own, which is killed when it hangs.
- * That costs a tenth of a second, so jobs on local files run in the caller's process.
+ * A system call on such a file system waits without limit. On the main thread it would stop essaimd, and four such
+ * calls would occupy all of libuv's pool. So a job on such files runs in a process of its own, which is killed when it
+ * hangs. That costs a tenth of a second, so jobs on local files run in the caller's process.
  *
- * Callers: ask `mayHang` about each path, and make no other system call on it.
+ * Callers must pass the result of `mayHang(path)` to `runFileJob`, and make no system call on that path themselves.
  */
 import { runInProcess, type JobProcessOptions } from './launch.ts'
 import { perform, type JobName, type JobRequest, type JobResult } from './table.ts'

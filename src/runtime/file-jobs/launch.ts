@@ -67,11 +67,11 @@ class JobProcess {
   }
 
   #start(job: FileJobMessage): ChildProcess {
-    // With one thread in the pool, a call that hangs there also stops the reports.
+    // The child's `alive` reports need libuv's pool. With only one thread in it, a hanging call stops the reports.
     const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
     const child = fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] })
     const bytes = child.stdio[4] as Duplex
-    // The process reports why it has stopped reading.
+    // Ignore errors of the pipe. If the child stops reading, its report has the real error.
     bytes.on('error', () => undefined)
     this.#options.upload?.on('error', (error) => this.#failure.abort(error)).pipe(bytes)
     this.failed.addEventListener('abort', () => {

@@ -179,7 +179,7 @@ class ArchiveReader implements ImageArchive {
       chunk.length >= LONGEST_MAGIC &&
       detectCompression(chunk) === 'none'
     )
-      // After an error, the file is unpacked again if it really is a layer. That reports the error.
+      // Ignore errors, because the file may not be a layer. If it is, `loadLayer` unpacks it again and reports them.
       this.#sink.unpacking = this.#layers.prepare(() => ingest.follow(), { diffId: undefined }).catch(() => undefined)
     await ingest.write(chunk)
   }

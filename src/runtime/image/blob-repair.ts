@@ -57,7 +57,7 @@ export class BlobRepair {
       if (signal.aborted) return true
       const facts = { image: familiarString(name) }
       try {
-        // With `ofTask`, the pull does not change whether the image may be cleaned up automatically.
+        // With `ofTask`, the pull does not count as a use by a user, so it leaves `ImageRecord.ofTasks` unchanged.
         const context = { auth: {}, progress: () => undefined, signal, ofTask: true as const }
         await transfers.pull({ ...name, tag: undefined, digest: target }, platformOf(image.document), context)
         logger.info(facts, 'an image was repaired from the registry')

@@ -2,7 +2,8 @@
  * Creates one image for each build step, and finds an existing image that the same step has made before.
  *
  * There is no separate build cache. The record of an image that was built on this node has a hash of all inputs of its
- * step. The image's own claims are not trusted.
+ * step (`stepKey`). The history in an image's config can be forged, so it is used only for the images in
+ * `--cache-from`.
  */
 import type { ImageConfig, OciPlatform } from '../../engine-api/images.ts'
 import type { BuildCacheRecord } from '../../engine-api/system.ts'

@@ -34,7 +34,8 @@ export interface ImageSources<T> {
  *
  * @throws `no-space` when a node has the image but this node has no room for it
  * @throws data-loss `image-damaged` when the registry fails and a node has a damaged copy
- * @throws permission-denied `image-refused` when the registry fails and a node refuses the ticket
+ * @throws permission-denied `image-refused` when the registry fails and a node refuses the ticket (the task's
+ *   permission to fetch this image)
  * @throws unavailable `image-not-found-yet` when a node has still not answered after 15 s
  * @throws the registry's error otherwise; at once when every node has answered
  */

@@ -1,9 +1,9 @@
 /**
  * Checks what a manifest says about the blobs of its layers.
  *
- * Anybody can write a manifest for the config of another image, and both are then one image. Its blobs are saved,
- * pushed and sent to other nodes, also as part of images that are built from it. So every claim about a blob is
- * checked.
+ * An image's id is the digest of its config alone. So anybody can write a manifest with the config of an existing image
+ * and other blobs, and it is stored as a form of that image. These blobs could then be saved, pushed and sent to other
+ * nodes, also as part of images that are built from it. So every claim about a blob is checked.
  */
 import { createHash } from 'node:crypto'
 import { dataLoss } from '../../base/errors.ts'

@@ -43,7 +43,10 @@ interface Selection {
 
 /** Limit for the parsed documents of an archive, which can list one document many times. Enough for 2,000 images. */
 const MAX_DOCUMENT_BYTES = 256 << 20
-/** What each name counts against that limit. A name is a file that is synced while other changes of images wait. */
+/**
+ * Each image name counts this much against `MAX_DOCUMENT_BYTES`, which also limits the number of names. Storing a name
+ * syncs a file, and other changes of images wait meanwhile.
+ */
 const NAME_BYTES = 32 << 10
 
 export interface LoadedImage {
@@ -84,7 +87,10 @@ export async function loadImages(store: ImageStore, options: LoadOptions): Promi
   }
 }
 
-/** Returns the images to load. A name points to one image, so the machine's own platform comes last and keeps it. */
+/**
+ * Returns the images to load. A name can point to only one image. The machine's own platform is loaded last, so that
+ * the name ends up pointing to it.
+ */
 async function selectCandidates(
   store: ImageStore,
   archive: ImageArchive,
@@ -199,7 +205,7 @@ async function readDockerManifest(
     candidates.push({
       config,
       document,
-      // The blobs of the form are kept, so they are the ones to check.
+      // The record will list the blobs of `form`, so verify those rather than the files in `manifest.json`.
       layers: form?.layers ?? layers,
       names: (entry.RepoTags ?? []).map((tag) => nameOf(tag, form)),
       form,

@@ -51,7 +51,7 @@ function selectImages(store: ImageStore, references: readonly string[]): readonl
     if (tags.length > 0) continue
     const image = store.find(text)
     if (image === undefined) throw noSuchImage(text)
-    // An id with its algorithm also has the form of a name with a tag.
+    // An id such as `sha256:…` also parses as the name `sha256` with a tag.
     const isName = named?.tag !== undefined && named.digest === undefined && !text.startsWith('sha256:')
     add(image, text, isName ? [named] : [])
   }

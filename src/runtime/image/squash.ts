@@ -64,13 +64,16 @@ function squashedDocument(
   }
 }
 
-/** Yields the archive of the merged layer. Whiteouts come first, so that the entries of their folders set the times. */
+/**
+ * Yields the archive of the merged layer. Whiteouts come first. Creating one changes its folder's modification time,
+ * and the folder's later entry restores that time.
+ */
 async function* difference(folders: Readonly<Record<'before' | 'added' | 'after', string>>): AsyncGenerator<Buffer> {
   using stack = new DisposableStack()
   const open = (folder: string): number => stack.adopt(openSync(folder, OPEN_FOLDER), closeSync)
   const [before, after] = [open(folders.before), open(folders.after)]
   yield* whiteouts(before, after, '')
-  // A layer that deletes an entry also has its folder.
+  // Only the folders in `added` need a comparison: a layer that deletes an entry also contains its parent folder.
   for await (const { path, stats } of entriesBelow(open(folders.added)))
     if (stats.isDirectory()) yield* whiteouts(before, after, `${path}/`)
   yield* folderTar(folders.added) as AsyncIterable<Buffer>

@@ -24,7 +24,7 @@ const SAME_PATH: MapFolder = (path) => path
  * Mounts the files of an image.
  *
  * @param imageId id of the image; '' for an empty tree
- * @param place returns where a path is visible with the file owners that the tree must have
+ * @param place converts a host path to the path with remapped file owners (`--userns-remap`)
  * @throws not-found `no-such-image`; failed-precondition `overlay-mount-failed`
  */
 export async function openImageTree(

@@ -14,7 +14,7 @@ import { SYSLOG_OPTIONS, syslogPlan, type SyslogPlan } from './targets/syslog-op
 export interface LogPlan {
   /** False for the driver `none`: no log is written or can be read. */
   readonly kept: boolean
-  /** False when the user has disabled reading the log here, so that lines are only available at the target. */
+  /** False if `docker logs` is refused: with the driver `none`, or with the option `cache-disabled`. */
   readonly readable: boolean
   /** Maximum size of one file in bytes; undefined when the log never rotates. */
   readonly maxBytes: number | undefined

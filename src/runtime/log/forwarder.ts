@@ -99,7 +99,7 @@ export class LogForwarder {
     })
   }
 
-  /** True while a rotated file still has to be sent. It must not be compressed or deleted. */
+  /** True while a rotated file still has to be sent. That file must not be compressed. */
   get behind(): boolean {
     return this.#follower?.behind ?? false
   }

@@ -206,7 +206,7 @@ export class RegistryClient {
       if (remainingBytes < 0)
         throw dataLoss('document-too-long', `the registry sent more than ${LONGEST_TAG_LIST} bytes of tags`)
       const body = JSON.parse(content.toString('utf8')) as { readonly tags?: readonly unknown[] | null }
-      // Tags become parts of addresses and names.
+      // Skip invalid tags, because tags are put into URLs and image names.
       for (const tag of body.tags ?? []) if (isTag(tag)) tags.push(tag)
       const next: string | undefined = /<([^<>]+)>\s*;\s*rel="?next"?/.exec(headerText(answer.headers['link']))?.[1]
       url = next === undefined ? undefined : new URL(next, `${this.endpoint.url}/v2/${path}/tags/`).href

@@ -9,13 +9,16 @@ import { hostname } from 'node:os'
 import type { Dispatcher } from 'undici'
 import { permissionDenied } from '../../base/errors.ts'
 
-/** Marks the requests of pulls and downloads. The Engine API and the metrics refuse them. */
+/**
+ * Marks the requests of pulls and downloads. The Engine API and the metrics server refuse requests with this header, so
+ * that a redirect cannot make the daemon call itself.
+ */
 export const DOWNLOAD_HEADER = 'essaim-download'
 
 const LINK_LOCAL = new BlockList()
 LINK_LOCAL.addSubnet('169.254.0.0', 16, 'ipv4')
 LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
-// AWS, Google and Alibaba have the same service at these addresses.
+// AWS, Google and Alibaba also serve a machine's credentials at these addresses.
 for (const address of ['fd00:ec2::254', 'fd20:ce::254']) LINK_LOCAL.addAddress(address, 'ipv6')
 LINK_LOCAL.addAddress('100.100.100.200')
 
@@ -36,7 +39,7 @@ function isIn(list: BlockList, host: string): boolean {
 
 const isLoopback = (host: string): boolean => isIn(LOOPBACK, host) || /(^|\.)localhost\.?$/.test(host)
 
-/** Returns whether a reader sees that the host is this machine. */
+/** Returns whether the host plainly names this machine: a loopback address, `localhost` or the machine's host name. */
 function namesThisMachine(host: string): boolean {
   return isLoopback(host) || host === hostname().toLowerCase()
 }
@@ -130,7 +133,10 @@ export class DownloadPolicy extends DestinationPolicy {
   }
 }
 
-/** Refuses plain HTTP. A registry with a certificate could otherwise name any service of this machine as its token server. */
+/**
+ * Refuses plain HTTP. A registry that is reached over verified HTTPS could otherwise name any service of this machine
+ * as its token server.
+ */
 export const refusePlainHttp: Dispatcher.DispatcherComposeInterceptor = (dispatch) => (options, handler) => {
   const { protocol, origin } = new URL(options.origin ?? '')
   if (protocol === 'https:') return dispatch(options, handler)

@@ -27,7 +27,7 @@ function watched(
   let [bytes, waitedS] = [0, 0]
   const tick = (controller: Dispatcher.DispatchController): void => {
     if (bytes >= LEAST_BYTES) [bytes, waitedS] = [0, 0]
-    // While the reader here is busy, the server cannot send.
+    // Do not count the time while our own reader has paused the answer: the server cannot send then.
     else if (!controller.paused) waitedS += 1
     if (waitedS < PERIOD_S) return
     timer?.clear()

@@ -1,9 +1,10 @@
 /**
  * Transfers images between nodes: `GET /v1/blobs/<digest>` with a ticket, over mutual TLS that the caller sets up.
  *
- * A ticket is valid for one target digest. The server sends only blobs that belong to this target. It supports ranges,
- * so that an interrupted transfer can resume, even at another node. With the header `essaim-verify`, the server first
- * checks the blob and answers 410 when it was damaged.
+ * A ticket is a token that permits one node to fetch one image, named by the digest of its index or manifest (the
+ * target). The server sends only blobs that belong to this target. It supports ranges, so that an interrupted transfer
+ * can resume, even at another node. With the header `essaim-verify`, the server first checks the blob and answers 410
+ * when it was damaged.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable, Writable } from 'node:stream'
@@ -147,7 +148,7 @@ async function pipeUnlessStalled(source: Readable, response: PeerResponse, clock
   }
 }
 
-/** Returns a blob of an image on this node. A missing blob was damaged and deleted. */
+/** Returns a blob of an image on this node. Reports a missing blob as damaged: only damaged blobs get deleted. */
 async function wholeBlob({ images }: PeerServerOptions, digest: string, verify: boolean): Promise<ContentBlob> {
   try {
     if (!verify || (await images.verifyBlob(digest))) return images.contentBlob(digest)

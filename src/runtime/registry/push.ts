@@ -18,7 +18,7 @@ import { gzip } from '../snapshot/compression.ts'
 import { headerText, pullScope, pushScope, type RegistryClient } from './client.ts'
 
 export interface PushTarget {
-  /** With `records`, a blob that another repository of the registry has is not uploaded. */
+  /** With `records`, a blob that another repository of the registry has is mounted from there, not uploaded. */
   readonly store: Pick<ImageStore, 'content' | 'clock'> & Partial<Pick<ImageStore, 'records'>>
   readonly client: RegistryClient
   /** The repository, without tag and digest. */
@@ -77,8 +77,8 @@ export async function pushTag(request: PushRequest): Promise<void> {
 const withoutIndex = ({ attestations: _, ...form }: ImageForm): ImageForm => ({ ...form, target: form.manifest })
 
 /**
- * Returns a form with compressed layers: the form that the tag points to, or a new one. Other forms only provide their
- * layers, because anybody may have written their manifests and attestations.
+ * Returns a form with compressed layers: the form that the tag points to, or a new one. A new one takes only the layers
+ * of the image's other forms, because anybody may have written their manifests and attestations.
  */
 async function pushableForm(request: PushRequest, lease: Lease): Promise<ImageForm> {
   const { store, image } = request

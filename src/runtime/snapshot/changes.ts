@@ -59,7 +59,10 @@ class LowerFolders implements Disposable {
   /** The folder of `#level` in each of its layers. */
   #open: { readonly layer: number; readonly fd: number }[] = []
 
-  /** Opens a folder in its layers. On the way up, the kernel resolves whole paths, and other work runs in between. */
+  /**
+   * Opens a folder in each of its lower layers. A child of the current folder is opened by its name. Any other is
+   * opened by its whole path, which can be slow, so other work may run before each long path.
+   */
   async enter(level: Level): Promise<void> {
     if (level === this.#level) return
     const slash = level.path.lastIndexOf('/')

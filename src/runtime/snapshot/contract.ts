@@ -2,9 +2,9 @@
  * Provides the root filesystems of containers. Each consists of the image's shared layers and a writable folder of the
  * container.
  *
- * Some mounts are synchronous, because nothing may happen between a check and the mount. Container starts mount and
- * create folders off the main thread. A mount waits for mounts of other processes, and changing a filesystem can wait
- * for its journal.
+ * Some mounts are synchronous, because nothing may happen between a check and the mount. At the start of a container,
+ * the mount and the creation of folders run off the main thread, because they can block. A mount waits for mounts of
+ * other processes, and changing a filesystem can wait for its journal.
  */
 import type { Readable } from 'node:stream'
 import type { FilesystemChange } from '../../engine-api/containers.ts'
@@ -22,7 +22,7 @@ export interface Rootfs {
   readonly merged: string
 }
 
-/** Returns the path where a folder is visible with other file owners. */
+/** Converts a host path to the path at which containers see it with remapped file owners (`--userns-remap`). */
 export type MapFolder = (path: string) => string
 
 /** The upper folder of an overlayfs. */

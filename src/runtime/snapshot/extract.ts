@@ -42,8 +42,8 @@ const HARMLESS_WARNING = /: Removing leading `/
 const MAX_ERROR_LENGTH = 2_000
 
 /**
- * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and creates links that
- * point outside last. When this function returns or throws, tar has ended.
+ * Extracts an archive. Nothing is written outside the folder: GNU tar refuses `..` in names, and it creates links that
+ * point outside the folder only after all other files. When this function returns or throws, tar has ended.
  *
  * @throws invalid-argument `bad-archive`; resource-exhausted `no-space`; the signal's reason; errors of `tap` and
  * `onEntry`

@@ -80,8 +80,9 @@ function refused(paths: OverlayPaths, error: unknown): Error {
 const arePlain = (options: string): boolean => options.length <= LONGEST_OPTIONS && /^[\w/.,:=-]*$/.test(options)
 
 /**
- * Mounts with the lower folders named by descriptors. Each then takes only some 25 bytes, whatever its path. A
- * Dockerfile can choose such a path, and options that are cut off could end in `:/`, the host's root.
+ * Mounts with the lower folders named by descriptors. Each then takes only some 25 bytes, whatever its path. This
+ * matters because a Dockerfile can influence the path of a lower folder. If the kernel cut off long options right after
+ * `:/`, the host's root would become a lower folder.
  */
 function mountByDescriptors(paths: OverlayPaths): void {
   const opened: number[] = []

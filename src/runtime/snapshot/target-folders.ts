@@ -1,5 +1,5 @@
 /**
- * Finds the folders that an archive is unpacked into, while processes of a container may exchange them.
+ * Finds the folders that an archive is unpacked into, while processes of a container may replace them.
  *
  * Each folder is opened by one name from its open parent. A path that has led to a folder once must lead to the same
  * folder until the end. Otherwise an unprivileged process could direct root's files and permissions to another place.

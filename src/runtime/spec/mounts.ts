@@ -54,8 +54,9 @@ export const isInSystemFolder = (path: string): boolean => /^\/(dev|proc|sys)(\/
 /**
  * Sorts mounts, so that none is hidden by a later mount on its parent folder.
  *
- * The system folders come last. A container can put a link into the path of any other mount, and so direct its own
- * files to `/dev` or `/proc`. The runtime trusts these folders: it opens `/dev/null` with all rights, and passes it on.
+ * The system folders come last, so that they cover any mount that has landed there. With a link in the destination's
+ * path, a container can redirect another mount, and so its own files, to `/dev` or `/proc`. The runtime trusts these
+ * folders: for example, it opens `/dev/null` with full privileges and passes the descriptor to the container.
  */
 export function inMountOrder(mounts: readonly OciMount[]): readonly OciMount[] {
   const phaseOf = ({ destination }: OciMount): number => Number(isInSystemFolder(destination))
@@ -135,7 +136,7 @@ function mountOf(mount: PlannedMount, recursiveReadOnly: boolean): OciMount {
   // A file has no mounts below it, and crun refuses the recursive option for files.
   const deep = recursiveReadOnly && mount.kind !== 'file' && !mount.nonRecursive && !mount.readOnlyNonRecursive
   const readOnly = deep ? 'rro' : 'ro'
-  // crun 1.8 takes the `r` of a propagation as a request to bind recursively.
+  // A non-recursive bind needs `private` instead of `rprivate`: crun 1.8 binds recursively if it sees the `r`.
   const propagation = mount.propagation || 'rprivate'
   return {
     destination: mount.destination,

@@ -53,7 +53,10 @@ const PERSONALITIES = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff]
  */
 export type ForeignCalls = 'none' | 'no-socketcall' | 'all'
 
-/** Leaving the call out is not enough: libseccomp extends the rules for `socket` to it, without their conditions. */
+/**
+ * Refuses socketcall(2) explicitly. Otherwise libseccomp would allow it because `socket` is allowed, but without the
+ * conditions on the address family.
+ */
 const NO_SOCKETCALL: OciSeccompRule = { names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: ENOSYS }
 
 /**

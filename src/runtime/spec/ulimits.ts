@@ -71,8 +71,8 @@ function checkedName(request: UlimitRequest): string {
 /**
  * Returns the spec as JSON, with the exact value of RLIM_INFINITY.
  *
- * The runtime must read the same paths that were checked here. Half a surrogate pair is U+FFFD in Node's system calls,
- * but crun reads it as `?`. So it is written as U+FFFD.
+ * The runtime must read the same paths that were checked here. Node's system calls convert an unpaired UTF-16 surrogate
+ * in a path to U+FFFD, but crun would read its JSON escape as `?`. So it is written as U+FFFD.
  */
 export function specJson(spec: unknown): string {
   return JSON.stringify(spec)

@@ -14,7 +14,10 @@ const RANGE_BYTES = 32 << 20
 
 const [readOnPool, writeOnPool] = [promisify(read), promisify(writev)]
 
-/** Opens the content of a regular file that was opened with OPEN_PATH. Fails instead of waiting for a lease. */
+/**
+ * Opens the content of a regular file that was opened with OPEN_PATH. Fails instead of waiting if another process holds
+ * a file lease (`F_SETLEASE`).
+ */
 export const openContent = (fd: number): number =>
   openSync(`/proc/self/fd/${fd}`, constants.O_RDONLY | constants.O_NONBLOCK)
 

@@ -39,7 +39,7 @@ async function removeBelow(folder: number, name: string, top: Top | undefined, d
       using stack = new DisposableStack()
       const fd = stack.adopt(openUnlessMounted(folder, name), closeSync)
       const stats = fstatSync(fd)
-      // While a file is open, deleting it frees nothing.
+      // Close a file first. Otherwise the kernel would free its blocks only at the close, on the main thread.
       if (!stats.isDirectory()) stack.dispose()
       if (stats.isDirectory()) await removeFolder(fd, target, top, depth)
       else if (stats.size > SMALL_BYTES) await unlink(target)
@@ -55,8 +55,8 @@ async function removeBelow(folder: number, name: string, top: Top | undefined, d
 }
 
 /**
- * Opens an entry, and refuses a mount point. The kernel protects only the mount points of the caller's namespace. It
- * would unmount those of a container.
+ * Opens an entry, and refuses a mount point. The kernel refuses to delete only the mount points of the caller's own
+ * namespace. Deleting a container's mount point would succeed, and would unmount it.
  */
 function openUnlessMounted(folder: number, name: string): number {
   try {

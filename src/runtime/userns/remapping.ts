@@ -146,7 +146,7 @@ export class Remapping {
 
   /**
    * Lets the root user of containers reach a folder in the data root, by giving its parent folders that user's group.
-   * Their other content stays closed.
+   * That lets the user pass through these folders, but does not open what else is in them.
    */
   openWay(path: string): void {
     for (let folder = dirname(path); `${folder}/`.startsWith(`${this.#dataRoot}/`); folder = dirname(folder)) {

@@ -25,7 +25,7 @@ export interface CopyUpRequest {
   readonly destination: string
   /** The folder within the volume that is mounted. By default, the whole volume. */
   readonly subpath?: string | undefined
-  /** Returns the path where the volume has the same file owners as `rootfs`. */
+  /** Converts the volume's path to the one with remapped file owners, as `rootfs` has them (`--userns-remap`). */
   readonly place?: (path: string) => string
 }
 

@@ -79,7 +79,10 @@ export interface PartMount {
   readonly path: string
   /** A path that only the host can change. It is created if it is missing. */
   readonly target: string
-  /** Make a shared mount private before you unmount it. Otherwise what the host has mounted inside goes with it. */
+  /**
+   * `MS_PRIVATE`, `MS_SLAVE` or `MS_SHARED`. A shared mount must be made private before it is unmounted. Otherwise the
+   * host's own mounts inside it are unmounted too.
+   */
   readonly propagation: number
   /** Further restrictions of openat2(2). */
   readonly resolve?: number | undefined

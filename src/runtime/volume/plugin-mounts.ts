@@ -77,7 +77,7 @@ export async function unmountByPlugin(volume: PluginVolume): Promise<void> {
 export async function removeByPlugin(volume: PluginVolume, { force }: { readonly force: boolean }): Promise<void> {
   const { plugins, logger, driver, name } = volume
   try {
-    // The other calls would wait for a plugin that has been uninstalled.
+    // Fail at once if the plugin has been uninstalled. The following calls would wait for it.
     await plugins.resolve(driver)
     await unmountByPlugin(volume)
     await plugins.remove(driver, name)

@@ -10,7 +10,7 @@ export const FLUENTD_OPTIONS = [
   'fluentd-async',
   'fluentd-request-ack',
   'fluentd-sub-second-precision',
-  // These have no effect. The log file is the buffer, and the forwarder retries as long as it has the lines.
+  // These have no effect. The log file is the buffer, and the forwarder retries until a line is sent.
   'fluentd-async-reconnect-interval',
   'fluentd-buffer-limit',
   'fluentd-max-retries',

@@ -7,7 +7,7 @@ import { parseServerAddress, refuse, type Options, type ServerAddress } from '..
 import type { LogOrigin, LogTarget } from './contract.ts'
 import { openWire } from './wire.ts'
 
-/** The options for TCP have no effect, because the forwarder retries as long as it has the lines. */
+/** The `gelf-tcp-*` options have no effect: the forwarder retries until the line is sent. */
 export const GELF_OPTIONS = [
   'gelf-address',
   'gelf-compression-type',

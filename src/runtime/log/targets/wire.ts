@@ -10,7 +10,7 @@ import { DatagramSocket } from './datagrams.ts'
 
 /** A server that does not accept the connection, or does not answer, within this time is treated as unreachable. */
 const ANSWER_TIMEOUT_MS = 10_000
-/** An answer is searched for in this many of the last received bytes. */
+/** `received` looks for the server's receipt in each new chunk, and in this many bytes before it. */
 const ANSWER_LIMIT_BYTES = 1024
 
 /** Paths of the TLS files on this node. */
@@ -22,7 +22,7 @@ export interface TlsPaths {
 }
 
 export interface Wire {
-  /** Sends data. With `receipt`, a stream also waits until the server has sent these bytes. */
+  /** Sends data. With `receipt`, a stream socket also waits until the server's answer contains those bytes. */
   send(data: Buffer, receipt?: Buffer): Promise<void>
   close(): void
 }
