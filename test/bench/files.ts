@@ -181,6 +181,8 @@ for (const [name, actions] of Object.entries(OPERATIONS)) {
   const prepare = async (engine: BenchEngine): Promise<void> => {
     rmSync(out, { recursive: true, force: true })
     for (const action of actions.slice(0, -1)) await action(engine)
+    // The client syncs the files of `export` and `save`. It must not wait for what was written before.
+    await runCommand('sync', ['--file-system', folder])
   }
   const measure = (engine: BenchEngine): Promise<Measured> => timed(engine, async () => await actions.at(-1)?.(engine))
   const { ours, peer, secondPeer } = await alternate(engines, Number(options.rounds), measure, prepare)
