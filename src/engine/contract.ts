@@ -202,6 +202,7 @@ export interface ContainerEngine {
   statArchive(reference: string, path: string, signal?: AbortSignal): Promise<PathStat>
 
   connectNetwork(reference: string, network: NetworkName, settings: EndpointSettings): Promise<void>
+  /** With `force`, the reference can also name the endpoint of a container that no longer exists. */
   disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void>
   /** Disconnects the containers of users from the cluster's networks. Only logs failures. */
   leaveClusterNetworks(): Promise<void>

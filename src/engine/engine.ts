@@ -35,7 +35,7 @@ import {
   DEFAULT_RUNTIMES,
   type EngineOptions,
 } from './components.ts'
-import { connectNetwork, disconnectNetwork, leaveClusterNetworks } from './network/connections.ts'
+import { connectNetwork, disconnectNetwork, leaveClusterNetworks, removeStaleEndpoint } from './network/connections.ts'
 import type { Container } from './container.ts'
 import { bundleFolder, cgroupOf, nowNs, remappingOf, timed, type EngineContext } from './context.ts'
 import type {
@@ -440,6 +440,8 @@ export class Engine implements ContainerEngine {
   }
 
   async disconnectNetwork(reference: string, network: NetworkName, force: boolean): Promise<void> {
+    if (force && this.#context.directory.find(reference) === undefined)
+      return removeStaleEndpoint(this.#context, reference, network)
     return disconnectNetwork(this.#context, this.#get(reference), network, force)
   }
 

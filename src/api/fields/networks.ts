@@ -72,5 +72,9 @@ export const NETWORK_CONNECT_FIELDS: readonly Field[] = [
 
 export const NETWORK_DISCONNECT_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Container', 'text', 'id or name of the container'],
-  ['Force', 'flag', "also disconnects a container from the host's network"],
+  [
+    'Force',
+    'flag',
+    "also disconnects a container from the host's network, or removes the endpoint of a container that no longer exists",
+  ],
 ])

@@ -1,5 +1,5 @@
 /** Connects containers to networks and disconnects them, also while they run. */
-import { conflict } from '../../base/errors.ts'
+import { conflict, notFound } from '../../base/errors.ts'
 import type { EndpointSettings } from '../../engine-api/containers.ts'
 import type { NetworkDefinition } from '../../overlay/contract.ts'
 import { attachOne, detach, needsAttachment } from './attachments.ts'
@@ -154,6 +154,26 @@ export async function disconnectNetwork(
     updateHostFiles(context, container, before)
   })
   if (container.running && known) publishEvent(context, container, 'disconnect', known)
+}
+
+/**
+ * Removes an endpoint whose container no longer exists (`disconnect --force`). One remains if its release has failed.
+ *
+ * @param reference the name or the full id that the container had
+ * @throws not-found `network-not-found`, `endpoint-not-found`
+ */
+export async function removeStaleEndpoint(
+  { options: { plane }, directory }: EngineContext,
+  reference: string,
+  network: NetworkName,
+): Promise<void> {
+  const { id } = requireNetwork(plane, network.id)
+  const stale = plane.sandboxes().find(({ containerId, endpoints }) => {
+    const endpoint = endpoints.find(({ networkId }) => networkId === id)
+    return endpoint && [containerId, endpoint.dnsNames[0]].includes(reference) && !directory.find(containerId)
+  })
+  if (stale === undefined) throw notFound('endpoint-not-found', `endpoint ${reference} not found`)
+  await plane.destroySandbox(stale.containerId)
 }
 
 /**

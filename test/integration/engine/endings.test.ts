@@ -179,3 +179,13 @@ test('a stop signal right after the start reaches a program that installs its ha
   })
   assert.deepEqual(await Promise.all(ends), new Array(ends.length).fill(5))
 })
+
+test('disconnect with force removes an endpoint whose container no longer exists', async () => {
+  await node.call('POST', '/networks/create', { Name: 'stale' })
+  assert.equal((await node.call('POST', '/stale-endpoint/stale')).status, 201)
+  const disconnect = (Force: boolean) => node.call('POST', '/networks/stale/disconnect', { Container: 'gone', Force })
+  assert.match((await disconnect(false)).body.toString(), /No such container: gone/)
+  assert.equal((await disconnect(true)).status, 200)
+  assert.match((await disconnect(true)).body.toString(), /endpoint gone not found/)
+  assert.equal((await node.call('DELETE', '/networks/stale')).status, 204)
+})

@@ -103,6 +103,23 @@ const task: ApiRoute = {
     })
   },
 }
+/** Creates an endpoint without a container, like one whose release has failed. */
+const staleEndpoint: ApiRoute = {
+  method: 'POST',
+  path: '/stale-endpoint/{network}',
+  async handle(ctx) {
+    const networkId = plane.network(ctx.params['network'] ?? '')?.id ?? ''
+    await plane.createSandbox({
+      containerId: 'f'.repeat(64),
+      containerName: 'gone',
+      hostname: 'gone',
+      dns: { nameservers: [], search: [], options: [] },
+      endpoints: [{ networkId, aliases: [], driverOptions: {} }],
+      ports: [],
+    })
+    ctx.empty(201)
+  },
+}
 const ping: ApiRoute = { method: 'GET', path: '/_ping', handle: async (ctx) => ctx.json(200, 'OK') }
 const headPing: ApiRoute = {
   method: 'HEAD',
@@ -123,6 +140,7 @@ const routes = [
   load,
   importRoute,
   task,
+  staleEndpoint,
   ping,
   ...networks,
   headPing,
