@@ -40,7 +40,6 @@ before(async () => {
     'service',
     'create',
     '--detach',
-    '--no-resolve-image',
     '--name',
     'web',
     '--replicas',

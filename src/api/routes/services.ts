@@ -145,14 +145,16 @@ async function readSpec(
     ...(current && { current }),
   })
   if (sent.task !== undefined) checkTaskSettings(sent.task)
-  if (!deps.pinsImages) return { spec: sent, warnings: [] }
+  const resolve = (image: string): Promise<PinnedImage | undefined> =>
+    deps.resolveImage(image, registryAuth, ctx.signal)
+  if (!deps.pinsImages || (await staysUnpinned(ctx, sent, current, resolve))) return { spec: sent, warnings: [] }
   // Mounted images are resolved without credentials: `registryAuth` is only for the registry of the service's image.
   const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
   const runtime = spec.task?.runtime
   if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }
   if (runtime.value.image === '' || runtime.value.image.includes('@')) return { spec, warnings: [] }
   const image = withFollowedTag(runtime.value.image, spec)
-  const found = await deps.resolveImage(image, registryAuth, ctx.signal)
+  const found = await resolve(image)
   const resolved = found ?? pinnedBefore(image, current)
   if (resolved === undefined) return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
   const { placement } = spec.task
@@ -165,6 +167,25 @@ async function readSpec(
   }
   const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
   return { spec: { ...spec, task }, warnings: found === undefined ? [stale] : [] }
+}
+
+/**
+ * Returns whether the user wants an image without a digest (`--no-resolve-image`). `essaim` says so in the query.
+ * Docker's client does not, but it pins images itself unless it has that option, or the lookup fails.
+ */
+async function staysUnpinned(
+  ctx: RouteContext,
+  { task, annotations }: ServiceSpec,
+  current: ServiceSpec | undefined,
+  resolve: (image: string) => Promise<PinnedImage | undefined>,
+): Promise<boolean> {
+  const image = task?.runtime?.$case === 'container' ? task.runtime.value.image : ''
+  // Image updates compare digests.
+  if (image.includes('@') || annotations?.labels['essaim.update'] !== undefined) return false
+  if (!ctx.query.flag('resolveImage', true)) return true
+  if (ctx.version < CLIENT_PINS_SINCE || ctx.headers['user-agent']?.startsWith('Docker-Client/') !== true) return false
+  // After a failed lookup, the service must keep its digest.
+  return pinnedBefore(image, current) === undefined || (await resolve(image)) !== undefined
 }
 
 /**

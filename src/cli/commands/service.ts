@@ -59,6 +59,7 @@ const create: CommandSpec = {
     const spec = await specOfFlags(image, args, options, cli.env, lookupOf(client))
     const auth = options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined
     const created = await client.json<{ ID: string; Warnings?: readonly string[] | null }>('POST', '/services/create', {
+      query: { resolveImage: options['resolveImage'] === false ? '0' : undefined },
       body: spec,
       headers: { ...(auth !== undefined && { 'X-Registry-Auth': auth }) },
     })
@@ -72,6 +73,8 @@ const create: CommandSpec = {
 interface UpdateExtras {
   readonly rollback?: boolean
   readonly auth?: string | undefined
+  /** Whether the manager pins an image that has no digest. Defaults to false. */
+  readonly resolveImage?: boolean
 }
 
 async function sendUpdate(
@@ -87,6 +90,7 @@ async function sendUpdate(
         version: service.Version.Index,
         registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
         rollback: extras.rollback === true ? 'previous' : undefined,
+        resolveImage: extras.resolveImage === true ? undefined : '0',
       },
       body: spec,
       headers: { ...(extras.auth !== undefined && { 'X-Registry-Auth': extras.auth }) },
@@ -119,6 +123,7 @@ const update: CommandSpec = {
       })
       const image = String((spec['TaskTemplate'] as { ContainerSpec: { Image: string } }).ContainerSpec.Image)
       await sendUpdate(cli, service, withOwnFields(spec), {
+        resolveImage: options['image'] !== undefined && options['resolveImage'] !== false,
         auth: options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined,
       })
     }

@@ -213,18 +213,23 @@ async function deployService(
   const image = String(((spec['TaskTemplate'] as Json)['ContainerSpec'] as Json)['Image'])
   const headers =
     options['withRegistryAuth'] === true ? { 'X-Registry-Auth': registryAuthOf(cli.configDir, image, 'refused') } : {}
+  const query = { resolveImage: options['resolveImage'] === 'never' ? '0' : undefined }
   if (known === undefined) {
     cli.stdout.write(`Creating service ${name}\n`)
     const { ID, Warnings } = await failing(
       `failed to create service ${name}`,
-      client.json<{ ID: string; Warnings?: string[] | null }>('POST', '/services/create', { body: spec, headers }),
+      client.json<{ ID: string; Warnings?: string[] | null }>('POST', '/services/create', {
+        query,
+        body: spec,
+        headers,
+      }),
     )
     for (const warning of Warnings ?? []) cli.stderr.write(`${warning}\n`)
     return ID
   }
   cli.stdout.write(`Updating service ${name} (id: ${known.ID})\n`)
   const request = {
-    query: { version: known.Version.Index },
+    query: { ...query, version: known.Version.Index },
     body: withOwnFields(withKeptFields(spec, known, options['resolveImage'] as string)),
     headers,
   }

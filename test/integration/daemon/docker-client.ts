@@ -10,8 +10,8 @@ import type { Daemon } from '../../kit/daemon-under-test.ts'
  */
 export type Docker = (line: string, ...more: readonly string[]) => Promise<string>
 
-export function dockerOf({ socket }: Pick<Daemon, 'socket'>): Docker {
+export function dockerOf({ socket }: Pick<Daemon, 'socket'>, program = DOCKER): Docker {
   const env = { PATH: process.env['PATH'], DOCKER_CONFIG: '/nonexistent', DOCKER_HOST: `unix://${socket}` }
   return async (line, ...more) =>
-    (await promisify(execFile)(DOCKER, [...line.split(' '), ...more], { env })).stdout.trim()
+    (await promisify(execFile)(program, [...line.split(' '), ...more], { env })).stdout.trim()
 }

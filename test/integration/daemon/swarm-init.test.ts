@@ -5,7 +5,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { eventually } from '../../kit/cluster.ts'
+import { DOCKER, eventually, ROOT } from '../../kit/cluster.ts'
 import { commandsOf } from '../../kit/page.ts'
 import { until } from '../manager/swarm-nodes.ts'
 import { Machine, type Daemon } from '../../kit/daemon-under-test.ts'
@@ -90,16 +90,34 @@ test('a locked manager can be unlocked right after a restart', LIMIT, async () =
   await eventually('the plain key', async () => !(await readFile(keyFile, 'utf8')).includes('ENCRYPTED'))
 })
 
+const imageOf = (name: string): Promise<string> =>
+  dockerOf(daemon)(`service inspect ${name} -f {{.Spec.TaskTemplate.ContainerSpec.Image}}`)
+
+for (const [name, program] of [
+  ['docker', DOCKER],
+  ['essaim', join(ROOT, 'bin/essaim')],
+] as const)
+  test(`with --no-resolve-image of ${name}, a service has the tag until an update names the image`, LIMIT, async () => {
+    const client = dockerOf(daemon, program)
+    await client(`service create -d --name ${name} --replicas 0 --no-resolve-image box:1 sh`)
+    await client(`service update -d --env-add A=1 ${name}`)
+    assert.equal(await imageOf(name), 'box:1')
+    await client(`service update -d --image box:1 ${name}`)
+    assert.match(await imageOf(name), /^box:1@sha256:/)
+    await client(`service update -d --image box:1 --no-resolve-image ${name}`)
+    assert.equal(await imageOf(name), 'box:1')
+  })
+
 test('with DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1, only clients pin images', LIMIT, async () => {
-  const docker = dockerOf(daemon)
-  const imageOf = async (name: string): Promise<string> => {
-    await docker(`service create -d --name ${name} --replicas 0 --no-resolve-image box:1 sh`)
-    return docker(`service inspect ${name} -f {{.Spec.TaskTemplate.ContainerSpec.Image}}`)
+  const created = async (Name: string): Promise<string> => {
+    const spec = { Name, Mode: { Replicated: { Replicas: 0 } }, TaskTemplate: { ContainerSpec: { Image: 'box:1' } } }
+    await eventually('the manager', async () => (await daemon.call('POST', '/services/create', spec)).status === 201)
+    return imageOf(Name)
   }
-  assert.match(await imageOf('pinned'), /^box:1@sha256:/)
+  assert.match(await created('pinned'), /^box:1@sha256:/)
   await daemon.end()
   await daemon.start({ env: { DOCKER_SERVICE_PREFER_OFFLINE_IMAGE: '1' } })
-  assert.equal(await imageOf('unpinned'), 'box:1')
+  assert.equal(await created('unpinned'), 'box:1')
 })
 
 test(
