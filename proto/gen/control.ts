@@ -170,6 +170,19 @@ export interface CreateNetworkRequest {
   readonly spec: NetworkSpec | undefined;
 }
 
+export interface NetworkDriverReport {
+  /** Id of the network. */
+  readonly id: string;
+  readonly options: { [key: string]: string };
+  /** Why the plugin has not accepted the network; empty if it has. */
+  readonly error: string;
+}
+
+export interface NetworkDriverReport_OptionsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
 /** The addresses in use on a network, in CIDR notation. */
 export interface NetworkUsage {
   /** All addresses of nodes, services and tasks. */
@@ -1569,6 +1582,137 @@ export const CreateNetworkRequest = {
     message.spec = (object.spec !== undefined && object.spec !== null)
       ? NetworkSpec.fromPartial(object.spec)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseNetworkDriverReport(): NetworkDriverReport {
+  return { id: "", options: {}, error: "" };
+}
+
+export const NetworkDriverReport = {
+  encode(message: NetworkDriverReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    Object.entries(message.options).forEach(([key, value]) => {
+      NetworkDriverReport_OptionsEntry.encode({ key: key as any, value }, writer.uint32(18).fork()).ldelim();
+    });
+    if (message.error !== "") {
+      writer.uint32(26).string(message.error);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NetworkDriverReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNetworkDriverReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          const entry2 = NetworkDriverReport_OptionsEntry.decode(reader, reader.uint32());
+          if (entry2.value !== undefined) {
+            message.options[entry2.key] = entry2.value;
+          }
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NetworkDriverReport>): NetworkDriverReport {
+    return NetworkDriverReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NetworkDriverReport>): NetworkDriverReport {
+    const message = createBaseNetworkDriverReport() as any;
+    message.id = object.id ?? "";
+    message.options = Object.entries(object.options ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.error = object.error ?? "";
+    return message;
+  },
+};
+
+function createBaseNetworkDriverReport_OptionsEntry(): NetworkDriverReport_OptionsEntry {
+  return { key: "", value: "" };
+}
+
+export const NetworkDriverReport_OptionsEntry = {
+  encode(message: NetworkDriverReport_OptionsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NetworkDriverReport_OptionsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNetworkDriverReport_OptionsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NetworkDriverReport_OptionsEntry>): NetworkDriverReport_OptionsEntry {
+    return NetworkDriverReport_OptionsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NetworkDriverReport_OptionsEntry>): NetworkDriverReport_OptionsEntry {
+    const message = createBaseNetworkDriverReport_OptionsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };
@@ -3113,6 +3257,16 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  reportNetworkDriver: {
+    path: "/essaim.v1.Control/ReportNetworkDriver",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: NetworkDriverReport) => Buffer.from(NetworkDriverReport.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => NetworkDriverReport.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   createSecret: {
     path: "/essaim.v1.Control/CreateSecret",
     requestStream: false,
@@ -3264,6 +3418,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getNetwork: handleUnaryCall<GetRequest, Network>;
   getNetworkUsage: handleUnaryCall<GetRequest, NetworkUsage>;
   removeNetwork: handleUnaryCall<RemoveRequest, Empty>;
+  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  reportNetworkDriver: handleUnaryCall<NetworkDriverReport, Empty>;
   createSecret: handleUnaryCall<CreateSecretRequest, Secret>;
   listSecrets: handleUnaryCall<ListRequest, SecretList>;
   getSecret: handleUnaryCall<GetRequest, Secret>;
@@ -3553,6 +3709,22 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   removeNetwork(
     request: RemoveRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** Stores the answer of a network's plugin. Only the first successful answer counts. */
+  reportNetworkDriver(
+    request: NetworkDriverReport,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportNetworkDriver(
+    request: NetworkDriverReport,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  reportNetworkDriver(
+    request: NetworkDriverReport,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

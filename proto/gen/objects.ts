@@ -850,6 +850,8 @@ export interface NetworkSpec {
     | undefined;
   /** For drivers other than overlay: name of a configuration network, from which each node takes its own settings. */
   readonly configFrom: string;
+  /** True if the driver is a plugin with the scope `global`. It connects the nodes, and the cluster assigns the addresses. */
+  readonly globalPlugin: boolean;
 }
 
 export interface Network {
@@ -865,6 +867,8 @@ export interface Network {
   readonly nodeLocal: boolean;
   /** Why the network cannot be used yet. Shown in the status of its tasks. */
   readonly allocationError: string;
+  /** Only with `global_plugin`: the options that the plugin has chosen for all nodes. Tasks wait until this is set. */
+  readonly driverState: Driver | undefined;
 }
 
 export interface SecretSpec {
@@ -7398,6 +7402,7 @@ function createBaseNetworkSpec(): NetworkSpec {
     ingress: false,
     ipam: undefined,
     configFrom: "",
+    globalPlugin: false,
   };
 }
 
@@ -7426,6 +7431,9 @@ export const NetworkSpec = {
     }
     if (message.configFrom !== "") {
       writer.uint32(66).string(message.configFrom);
+    }
+    if (message.globalPlugin !== false) {
+      writer.uint32(72).bool(message.globalPlugin);
     }
     return writer;
   },
@@ -7493,6 +7501,13 @@ export const NetworkSpec = {
 
           message.configFrom = reader.string();
           continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.globalPlugin = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7519,12 +7534,22 @@ export const NetworkSpec = {
     message.ingress = object.ingress ?? false;
     message.ipam = (object.ipam !== undefined && object.ipam !== null) ? Ipam.fromPartial(object.ipam) : undefined;
     message.configFrom = object.configFrom ?? "";
+    message.globalPlugin = object.globalPlugin ?? false;
     return message;
   },
 };
 
 function createBaseNetwork(): Network {
-  return { id: "", meta: undefined, spec: undefined, ipam: undefined, vni: 0, nodeLocal: false, allocationError: "" };
+  return {
+    id: "",
+    meta: undefined,
+    spec: undefined,
+    ipam: undefined,
+    vni: 0,
+    nodeLocal: false,
+    allocationError: "",
+    driverState: undefined,
+  };
 }
 
 export const Network = {
@@ -7549,6 +7574,9 @@ export const Network = {
     }
     if (message.allocationError !== "") {
       writer.uint32(58).string(message.allocationError);
+    }
+    if (message.driverState !== undefined) {
+      Driver.encode(message.driverState, writer.uint32(66).fork()).ldelim();
     }
     return writer;
   },
@@ -7609,6 +7637,13 @@ export const Network = {
 
           message.allocationError = reader.string();
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.driverState = Driver.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7632,6 +7667,9 @@ export const Network = {
     message.vni = object.vni ?? 0;
     message.nodeLocal = object.nodeLocal ?? false;
     message.allocationError = object.allocationError ?? "";
+    message.driverState = (object.driverState !== undefined && object.driverState !== null)
+      ? Driver.fromPartial(object.driverState)
+      : undefined;
     return message;
   },
 };

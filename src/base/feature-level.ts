@@ -24,6 +24,9 @@ export const LOCAL_VOLUMES_LEVEL = 3
 /** Needed for networks of the cluster that are not overlays. An earlier build drops `NetworkSpec.config_from`. */
 export const NODE_NETWORKS_LEVEL = 4
 
+/** Needed for `NetworkSpec.global_plugin` and `Network.driver_state`, which an earlier build drops. */
+export const GLOBAL_PLUGINS_LEVEL = 4
+
 /** Needed for `Cluster.http` and `Endpoint.routed`. An earlier build drops these fields, and sends no routes. */
 export const HTTP_LEVEL = 4
 

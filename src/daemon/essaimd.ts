@@ -102,6 +102,7 @@ async function stopParts(parts: Parts, listeners: ApiListeners | undefined, with
   parts.devices.stop()
   await parts.clusterEvents.stop()
   await parts.tagAnswers.stop()
+  await parts.globalNetworks.stop()
   await Promise.all([
     listeners?.close(),
     parts.builder.stop().then(() => parts.buildkit.stop()),

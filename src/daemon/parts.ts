@@ -57,6 +57,7 @@ import {
 } from './config/part-settings.ts'
 import { programFile, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
+import { concernsPlugins, globalNetworks } from './global-networks.ts'
 import { NodePlugins } from './plugins.ts'
 import { tagAnswers } from './tag-answers.ts'
 import { SwarmNode } from './node/swarm.ts'
@@ -98,6 +99,7 @@ export class Parts {
   readonly control: ControlClient
   readonly clusterEvents: ClusterEvents
   readonly tagAnswers: ReconcileLoop
+  readonly globalNetworks: ReconcileLoop
 
   constructor(configuration: Configuration, clock: Clock, logger: Logger) {
     const { dataRoot } = configuration
@@ -131,6 +133,7 @@ export class Parts {
     this.control = controlOf(this)
     this.clusterEvents = clusterEventsOf(this)
     this.tagAnswers = tagAnswersOf(this)
+    this.globalNetworks = globalNetworksOf(this)
   }
 }
 
@@ -430,6 +433,13 @@ function controlOf(parts: Parts): ControlClient {
   })
 }
 
+function globalNetworksOf({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
+  const isLeader = (): boolean | undefined => (swarm.status().manager ? swarm.status().managerState?.leader : undefined)
+  const loop = globalNetworks({ clock, logger, control, drivers: plugins.globalDrivers, isLeader })
+  swarm.onManagerState(() => loop.kick())
+  return loop
+}
+
 function tagAnswersOf({ clock, logger, control, images, swarm }: Parts): ReconcileLoop {
   return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
 }
@@ -442,5 +452,8 @@ function clusterEventsOf(parts: Parts): ClusterEvents {
     bus,
     control,
     isManager: () => swarm.status().manager,
+    onChange: (event) => {
+      if (concernsPlugins(event)) parts.globalNetworks.kick()
+    },
   })
 }

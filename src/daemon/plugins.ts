@@ -3,7 +3,13 @@ import type { EngineDescription_Plugin } from '../../proto/gen/objects.ts'
 import { untilAborted } from '../base/lifecycle.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { NetworkDefinition } from '../overlay/contract.ts'
-import { ManagedPlugins, PluginAuthorization, PluginDirectory, type ManagedPluginOptions } from '../plugins/index.ts'
+import {
+  GlobalDrivers,
+  ManagedPlugins,
+  PluginAuthorization,
+  PluginDirectory,
+  type ManagedPluginOptions,
+} from '../plugins/index.ts'
 import type { Volumes } from '../runtime/volume/index.ts'
 import type { EventBus } from './events/event-bus.ts'
 
@@ -20,6 +26,7 @@ export interface NodePluginOptions extends Omit<ManagedPluginOptions, 'usersOf' 
 export class NodePlugins {
   readonly managed: ManagedPlugins
   readonly directory: PluginDirectory
+  readonly globalDrivers: GlobalDrivers
   readonly authorization: PluginAuthorization
   readonly #options: NodePluginOptions
   readonly #loops: readonly ReconcileLoop[]
@@ -37,6 +44,7 @@ export class NodePlugins {
       },
     })
     this.directory = new PluginDirectory(this.managed, options.clock)
+    this.globalDrivers = new GlobalDrivers(this.directory)
     this.authorization = new PluginAuthorization(this.directory, options.authorizers)
     this.#loops = [
       new ReconcileLoop(options, {

@@ -31,6 +31,8 @@ export interface NetworkDefinition {
   readonly driver: NetworkDriver
   /** Name of the plugin, if the driver is `plugin`. */
   readonly plugin?: string
+  /** Whether the plugin connects the nodes. As on overlays, the cluster then assigns the addresses. */
+  readonly global?: boolean
   readonly ipam?: ExternalIpam
   readonly scope: 'local' | 'swarm'
   /** First the IPv4 subnets, then the IPv6 subnets. */
@@ -79,7 +81,8 @@ export interface EndpointRequest {
   /** The addresses on a network with an external IPAM driver. */
   readonly assigned?: PluginLink['assigned']
   /**
-   * Address with or without prefix length. Required for overlays. On local networks, the plane assigns one by default.
+   * Address with or without prefix length. Required where the cluster assigns addresses. Otherwise the plane
+   * assigns one by default.
    */
   readonly address?: string
   /** IPv6 address without prefix length. By default it is derived from the IPv4 address (`ipam/ipv6.ts`). */

@@ -429,7 +429,7 @@ export class Programmer {
   async endFlows(model: Model, flows: FlowsToEnd): Promise<void> {
     const places = [
       '',
-      ...model.sandboxes.filter((record) => record.ready && hasOverlay(record)).map((record) => record.netnsPath),
+      ...model.sandboxes.filter((record) => record.ready && mayReachTasks(record)).map((record) => record.netnsPath),
     ]
     await this.#kernel.run(
       places.map((ns) => ({ do: 'flows.reset', ns, ...flows, ...(ns === '' ? { probeMark: PROBE_MARK } : {}) })),
@@ -479,6 +479,6 @@ function changeDeduplicator(): (step: KernelStep) => KernelStep {
 const isOverlayBridge = (name: string): boolean => /^ov\d+$/.test(name)
 const isTunnel = (name: string): boolean => /^vx\d+$/.test(name)
 
-function hasOverlay(record: SandboxRecord): boolean {
-  return record.endpoints.some((endpoint) => endpoint.driver === 'overlay')
+function mayReachTasks(record: SandboxRecord): boolean {
+  return record.endpoints.some(({ driver }) => driver === 'overlay' || driver === 'plugin')
 }

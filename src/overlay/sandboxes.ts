@@ -18,6 +18,7 @@ import {
   OPTION_HOST_BINDING,
   publishingEndpoint,
   publishingEndpoint6,
+  hasClusterAddresses,
   type EndpointRecord,
   type Model,
   type SandboxRecord,
@@ -175,7 +176,7 @@ export class Sandboxes {
     network: NetworkDefinition,
     request: EndpointRequest,
   ): Pick<EndpointRecord, 'address' | 'prefixLength' | 'gateway' | 'ipv6'> {
-    if (network.driver !== 'overlay') return this.#o.addresses.assign(network, { ...request, withoutIpv6 })
+    if (!hasClusterAddresses(network)) return this.#o.addresses.assign(network, { ...request, withoutIpv6 })
     if (request.address === undefined) {
       throw failedPrecondition('address-missing', `no address was allocated on network ${network.name}`, {
         retryable: true,

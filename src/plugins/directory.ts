@@ -48,6 +48,10 @@ export class PluginDirectory {
     throw notFound('plugin-incapable', `plugin "${name}" does not implement ${capability}`)
   }
 
+  isManaged(name: string): boolean {
+    return this.#managed.active(name) !== undefined
+  }
+
   /** Calls a plugin that should exist, and waits for it if it is starting. No call is delivered twice. */
   call<T>(capability: Capability, name: string, call: Call<T>): Promise<T> {
     return this.withRetries(async () => await callPlugin((await this.find(capability, name)).address, call))

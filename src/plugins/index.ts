@@ -12,5 +12,6 @@
 export { PluginAuthorization } from './authorization.ts'
 export { PluginDirectory } from './directory.ts'
 export { ManagedPlugins, type ManagedPluginOptions } from './managed/plugins.ts'
+export { GlobalDrivers, type GlobalNetwork } from './networks/global.ts'
 export { withNetworkPlugins } from './networks/index.ts'
 export { volumePlugins } from './volumes.ts'

@@ -55,6 +55,12 @@ export function list<T>(item: Shape<T>): Shape<readonly T[]> {
   return (value, path) => anyList(value, path).map((each, at) => item(each, `${path}[${at}]`))
 }
 
+/** An object with any names, whose values are strings. */
+export const texts: Shape<Readonly<Record<string, string>>> = (value, path) =>
+  Object.fromEntries(
+    Object.entries(anyObject(value, path)).map(([name, each]) => [name, text(each, `${path}.${name}`)]),
+  )
+
 export function object<T>(fields: { readonly [K in keyof T]: Shape<T[K]> }): Shape<T> {
   return (value, path) => {
     const given = new Map(Object.entries(anyObject(value, path)).map(([name, each]) => [name.toLowerCase(), each]))

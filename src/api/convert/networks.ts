@@ -26,6 +26,8 @@ import { NetworkSpec, type IpamConfig, type Network } from '../../../proto/gen/o
 import { addressPart, pairedAddress, pairOf, Prefix } from '../../overlay/ipam/index.ts'
 import { timeToJson } from './json.ts'
 
+export type SwarmNetworkRequest = NetworkCreateRequest & Pick<NetworkSpec, 'globalPlugin'>
+
 /** The cluster's networks. Only available on managers. */
 export interface SwarmNetworks {
   list(signal?: AbortSignal): Promise<readonly NetworkResource[]>
@@ -34,7 +36,7 @@ export interface SwarmNetworks {
   /** Returns undefined while the leader runs a version that does not know this call. */
   usage(id: string, signal?: AbortSignal): Promise<NetworkUsage | undefined>
   /** Creates a network and returns its id. */
-  create(request: NetworkCreateRequest, signal?: AbortSignal): Promise<string>
+  create(request: SwarmNetworkRequest, signal?: AbortSignal): Promise<string>
   remove(id: string, signal?: AbortSignal): Promise<void>
 }
 
@@ -72,6 +74,8 @@ export function clusterNetworks(control: NetworkControl): SwarmNetworks {
 }
 
 const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
+/** Says that a freed address is reused last, which is always so. dockerd adds it to the user's IPAM options. */
+const SERIAL = { 'com.docker.network.ipam.serial': 'true' }
 
 function clusterNetworkToJson(network: Network): NetworkResource {
   const { spec } = network
@@ -88,7 +92,7 @@ function clusterNetworkToJson(network: Network): NetworkResource {
     EnableIPv6: spec?.ipv6 ?? false,
     IPAM: {
       Driver: ipam?.driver?.name || 'default',
-      Options: Object.keys(ipamOptions).length > 0 ? ipamOptions : null,
+      Options: Object.keys(ipamOptions).length > 0 ? { ...ipamOptions, ...(!network.nodeLocal && SERIAL) } : null,
       Config: (ipam?.configs ?? []).map(ipamConfigToJson),
     },
     Internal: spec?.internal ?? false,
@@ -97,7 +101,7 @@ function clusterNetworkToJson(network: Network): NetworkResource {
     ConfigFrom: { Network: spec?.configFrom ?? '' },
     ConfigOnly: false,
     Containers: null,
-    Options: { ...spec?.driver?.options, ...vni },
+    Options: { ...spec?.driver?.options, ...network.driverState?.options, ...vni },
     Labels: { ...spec?.annotations?.labels },
   }
 }
@@ -135,7 +139,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
-function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
+function networkSpecOf(request: SwarmNetworkRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(
       'config-only',
@@ -152,6 +156,7 @@ function networkSpecOf(request: NetworkCreateRequest): NetworkSpec {
     attachable: request.Attachable === true,
     ingress: request.Ingress === true,
     configFrom: request.ConfigFrom?.Network ?? '',
+    globalPlugin: request.globalPlugin,
     ...(ipam
       ? {
           ipam: {

@@ -2,6 +2,7 @@
  * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.55.
  */
 import { conflict, EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
+import { networkPluginOf } from '../../base/plugin-names.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'
 import type {
   NetworkConnectRequest,
@@ -19,6 +20,7 @@ import {
   localNetworkRequest,
   localNetworkToJson,
   withDefaults,
+  type SwarmNetworkRequest,
   type SwarmNetworks,
   type NetworkDefaults,
 } from '../convert/networks.ts'
@@ -31,6 +33,8 @@ export interface NetworkRouteDeps {
   readonly plane: Pick<NetworkPlane, 'networks' | 'network' | 'createNetwork' | 'removeNetwork' | 'sandboxes'>
   readonly engine: Pick<ContainerEngine, 'connectNetwork' | 'disconnectNetwork'>
   readonly defaults?: NetworkDefaults
+  /** Returns whether a plugin has the scope `global`. Its networks belong to the cluster. */
+  readonly isGlobalPlugin?: (plugin: string) => Promise<boolean>
   /** Returns undefined when this node is not a manager. */
   readonly cluster: () => SwarmNetworks | undefined
   /**
@@ -164,14 +168,16 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
   const sent = (await bodyOf(ctx, 'POST /networks/create')) as NetworkCreateRequest
   const request = withDefaults(sent, deps.defaults ?? new Map())
   if ((request.Name ?? '').trim() === '') throw invalidArgument('name-missing', 'network name is required')
-  const shared = request.Driver === 'overlay' || request.Scope === 'swarm' || request.Ingress === true
-  const id = await (shared ? createShared : createLocal)(ctx, deps, request)
+  const plugin = request.ConfigOnly === true ? undefined : networkPluginOf(request.Driver ?? '')
+  const globalPlugin = plugin !== undefined && (await deps.isGlobalPlugin?.(plugin)) === true
+  const shared = globalPlugin || request.Driver === 'overlay' || request.Scope === 'swarm' || request.Ingress === true
+  const id = await (shared ? createShared(ctx, deps, { ...request, globalPlugin }) : createLocal(ctx, deps, request))
   if (!shared)
     deps.emit(networkEvent(deps, 'create', { id, name: request.Name ?? '', type: request.Driver || 'bridge' }))
   ctx.json(201, { Id: id, Warning: '' })
 }
 
-function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: NetworkCreateRequest): Promise<string> {
+function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: SwarmNetworkRequest): Promise<string> {
   const cluster = deps.requireCluster()
   if (deps.plane.networks().some((network) => network.scope === 'local' && network.name === request.Name))
     throw nameTaken(request)

@@ -115,6 +115,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
       plane,
       engine,
       defaults: parts.configuration().networkDefaults,
+      isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
         // Throws unless this node has a running manager.

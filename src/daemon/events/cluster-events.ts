@@ -23,6 +23,8 @@ export interface ClusterEventsComponents {
   readonly control: { watch(request: WatchRequest, signal?: AbortSignal): AsyncIterable<WatchEvent> }
   /** Whether this node has a running manager. */
   isManager(): boolean
+  /** Called with each message of the watch, also if it is not published. */
+  onChange?(event: WatchEvent): void
 }
 
 export class ClusterEvents {
@@ -70,6 +72,7 @@ export class ClusterEvents {
     try {
       for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
         if (event.established) this.#active.resolve(undefined)
+        this.#components.onChange?.(event)
         const published = clusterEventOf(event)
         if (published !== undefined)
           bus.emit(published.type, published.action, published.id, published.attributes, 'swarm')

@@ -167,6 +167,11 @@ export class SwarmNode {
     return this.#membership.identity()
   }
 
+  /** Calls the listener when the state of this node's manager changes, for example when it becomes the leader. */
+  onManagerState(listener: () => void): void {
+    this.#supervisor.onState(listener)
+  }
+
   status(): SwarmStatus {
     const problems = {
       removal: this.#removal,

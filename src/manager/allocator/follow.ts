@@ -97,6 +97,8 @@ export class Follower {
       return
     }
     this.#failedNetworks.delete(network.id)
+    // Its plugin may have answered.
+    if (network.spec?.globalPlugin === true) this.#unblock(network.id, Number.POSITIVE_INFINITY)
     if (this.allocations.hasNetwork(network.id)) return
     this.allocations.openNetwork(network)
     this.#unblock(network.id, Number.POSITIVE_INFINITY)

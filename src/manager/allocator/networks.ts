@@ -31,8 +31,12 @@ export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'
 const INGRESS_PREFIX = 16
 
 export function isAllocated(network: Network): boolean {
-  return network.nodeLocal || network.vni !== 0
+  return network.nodeLocal || network.vni !== 0 || (network.spec?.globalPlugin === true && network.ipam !== undefined)
 }
+
+/** Returns true until the network's plugin has accepted it. Nodes cannot create the network before that. */
+export const awaitsPlugin = ({ spec, driverState }: Network): boolean =>
+  spec?.globalPlugin === true && driverState === undefined
 
 export function findIngress(view: ReadView): Network | undefined {
   for (const network of view.list('network')) if (network.spec?.ingress === true) return network
@@ -65,7 +69,7 @@ export function predefinedNetworks(random: Random): readonly Network[] {
 export function allocateNetwork(view: ReadView, network: Network, lingering: readonly Cidr[]): Network {
   const others = [...view.list('network')].filter((other) => other.id !== network.id && isAllocated(other))
   const configs = subnetsFor(view, network, others, lingering)
-  const vni = chooseVni(network, others)
+  const vni = network.spec?.globalPlugin === true ? 0 : chooseVni(network, others)
   if (typeof configs === 'string' || vni === undefined) {
     const reason = typeof configs === 'string' ? configs : 'no free VXLAN network identifier'
     return { ...network, allocationError: reason }

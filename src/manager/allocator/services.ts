@@ -11,7 +11,7 @@ import {
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations } from './allocations.ts'
-import { findIngress, isAllocated } from './networks.ts'
+import { awaitsPlugin, findIngress, isAllocated } from './networks.ts'
 
 export function needsIngress(service: Service): boolean {
   return (service.spec?.endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
@@ -114,5 +114,7 @@ export function whyNoAddress(network: Network | undefined, networkId: string): s
   if (network === undefined) return `network ${networkId} not found`
   const name = network.spec?.annotations?.name ?? networkId
   if (network.allocationError !== '') return `network ${name} cannot be used: ${network.allocationError}`
-  return isAllocated(network) ? `no free address in network ${name}` : `network ${name} is not allocated yet`
+  return isAllocated(network) && !awaitsPlugin(network)
+    ? `no free address in network ${name}`
+    : `network ${name} is not allocated yet`
 }

@@ -8,7 +8,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations, Holding } from './allocations.ts'
-import { isAllocated } from './networks.ts'
+import { awaitsPlugin, isAllocated } from './networks.ts'
 import { isServiceAllocated, networksOf, whyNoAddress } from './services.ts'
 
 export type TaskOutcome =
@@ -91,7 +91,7 @@ function attach(
   const network = view.get('network', config.target)
   const base = { networkId: config.target, aliases: config.aliases, driverOptions: config.driverOptions }
   if (network?.nodeLocal === true) return { ...base, addresses: [] }
-  if (network === undefined || !isAllocated(network))
+  if (network === undefined || !isAllocated(network) || awaitsPlugin(network))
     return { reason: whyNoAddress(network, config.target), networkId: config.target }
   const [asked] = config.addresses
   if (asked !== undefined) {

@@ -4,18 +4,19 @@ import type {
   Empty,
   GetRequest,
   ListRequest,
+  NetworkDriverReport,
   NetworkList,
   NetworkUsage,
   RemoveRequest,
 } from '../../../proto/gen/control.ts'
 import { Network, TaskState, type NetworkAttachment, type NetworkSpec } from '../../../proto/gen/objects.ts'
 import { alreadyExists, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { NODE_NETWORKS_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { GLOBAL_PLUGINS_LEVEL, NODE_NETWORKS_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { newClusterObjectId } from '../../base/ids.ts'
 import { hasPlugin, networkPluginOf } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { PREDEFINED_LABEL, findIngress, needsIngress } from '../allocator/index.ts'
-import type { ReadView } from '../store/contract.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -24,6 +25,8 @@ import { taskName } from './tasks.ts'
 import { isNodeLocal, validateNetworkSpec } from './validate/network.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'driver', 'scope', 'type']
+/** A plugin's error is copied into the status of each waiting task, so it is cut. */
+const MAX_ERROR_LENGTH = 1_000
 
 export function networkHandlers({ store, random }: ControlParts) {
   return {
@@ -64,7 +67,21 @@ export function networkHandlers({ store, random }: ControlParts) {
       })
       return {}
     },
+
+    async reportNetworkDriver(report: NetworkDriverReport): Promise<Empty> {
+      await store.update((view) => takeReport(view, report))
+      return {}
+    },
   }
+}
+
+function takeReport(view: WriteView, { id, options, error }: NetworkDriverReport): void {
+  const network = view.get('network', id)
+  if (network?.spec?.globalPlugin !== true || network.driverState !== undefined) return
+  const allocationError = error.slice(0, MAX_ERROR_LENGTH)
+  const driverState = error === '' ? { name: network.spec.driver?.name ?? '', options } : undefined
+  if (driverState !== undefined || allocationError !== network.allocationError)
+    view.update('network', { ...network, driverState, allocationError })
 }
 
 function usageOf(view: ReadView, id: string): NetworkUsage {
@@ -124,12 +141,10 @@ function checkPlugin(view: ReadView, { driver }: NetworkSpec): void {
 }
 
 function checkNew(view: ReadView, spec: NetworkSpec): void {
+  const level = view.cluster()?.featureLevel ?? 0
   if (isNodeLocal(spec))
-    requireLevel(
-      view.cluster()?.featureLevel ?? 0,
-      NODE_NETWORKS_LEVEL,
-      'networks of the cluster can have other drivers than overlay',
-    )
+    requireLevel(level, NODE_NETWORKS_LEVEL, 'networks of the cluster can have other drivers than overlay')
+  if (spec.globalPlugin) requireLevel(level, GLOBAL_PLUGINS_LEVEL, 'networks can have a plugin with the scope global')
   checkPlugin(view, spec)
   const name = spec.annotations?.name ?? ''
   if (view.byName('network', name).length > 0) throw nameTaken('network', `network with name ${name} already exists`)

@@ -46,6 +46,7 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     GetNetwork: CONTROL,
     GetNetworkUsage: CONTROL,
     RemoveNetwork: CONTROL,
+    ReportNetworkDriver: CONTROL,
     CreateSecret: CONTROL,
     ListSecrets: CONTROL,
     GetSecret: CONTROL,

@@ -128,7 +128,9 @@ export class SchedulerCore {
   }
 
   setNetwork(network: Network): void {
-    const subnets = (network.ipam?.configs ?? []).map((config) => config.subnet)
+    // A plugin may give the host an address in its own subnet. That is no conflict.
+    const configs = network.spec?.globalPlugin === true ? [] : (network.ipam?.configs ?? [])
+    const subnets = configs.map((config) => config.subnet)
     const plugin = networkPluginOf(network.spec?.driver?.name)
     if (subnets.join() === this.#cluster.subnetsOf(network.id).join() && plugin === this.#cluster.pluginOf(network.id))
       return

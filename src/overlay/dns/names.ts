@@ -3,7 +3,7 @@ import { shortId } from '../../base/ids.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
 import { backendsOf, clusterAddresses } from '../plan/desired.ts'
-import { endpointAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
+import { endpointAddresses, hasClusterAddresses, type Model, type SandboxRecord } from '../plan/model.ts'
 
 /** Docker's time to live for names whose address does not change. */
 const STABLE_TTL_S = 600
@@ -19,6 +19,8 @@ export interface NameEntry {
 
 interface NetworkNames {
   readonly name: string
+  /** Whether the cluster provides the names. */
+  readonly isShared: boolean
   /** Entries by name, with IPv4 and IPv6 addresses. The IPv6 addresses that `partnerOf` computes are not stored. */
   readonly entries: Map<string, Omit<NameEntry, 'addresses6'>>
   /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
@@ -34,11 +36,12 @@ export class NameTable {
 
   constructor(model: Model) {
     for (const network of [...model.networks, ...(model.cluster?.networks ?? [])]) {
-      const pair = network.ipv6 && network.driver === 'overlay' ? pairOf(network.subnets) : undefined
+      const pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
       const partnerOf = (address: string): string | undefined =>
         pair && pairedAddress(pair.subnet, pair.subnet6, address)
       this.#networks.set(network.id, {
         name: network.name.toLowerCase(),
+        isShared: hasClusterAddresses(network),
         entries: new Map(),
         pointers: new Map(),
         partnerOf,
@@ -72,12 +75,13 @@ export class NameTable {
   #addSandbox(model: Model, sandbox: SandboxRecord): void {
     const clustered = clusterAddresses(model.cluster)
     for (const endpoint of sandbox.endpoints) {
-      if (endpoint.driver === 'overlay') {
+      const isShared = endpoint.driver === 'overlay' || this.#networks.get(endpoint.networkId)?.isShared === true
+      if (isShared) {
         // The cluster's state tells which tasks are serving. The short id is only known on this node.
         this.#put(endpoint.networkId, [shortId(sandbox.containerId)], [endpoint.address], BRIEF_TTL_S)
         if (clustered.has(endpoint)) continue
       }
-      const addresses = endpoint.driver === 'overlay' ? [endpoint.address] : endpointAddresses(endpoint)
+      const addresses = isShared ? [endpoint.address] : endpointAddresses(endpoint)
       this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), addresses, BRIEF_TTL_S)
       for (const address of addresses) this.#putPointer(endpoint.networkId, address, sandbox.containerName)
     }

@@ -28,6 +28,8 @@ export function planLocalNetwork(request: NetworkRequest, context: LocalContext)
   if (request.ipv4 === false && !request.ipv6) throw invalidArgument('no-family', 'IPv4 or IPv6 must be enabled')
   // The plugins then provide both the addresses and the interfaces.
   if (request.driver === 'plugin' && request.ipam !== undefined) return request
+  // The managers have chosen its subnets.
+  if (request.global === true) return request
   if (request.driver !== 'plugin') checkDriverOptions(request)
   const network = withHostLink(request, context)
   // As in Docker, subnets of a family that is turned off are ignored.

@@ -185,3 +185,7 @@ export function publishingEndpoint(endpoints: readonly EndpointRecord[]): Endpoi
 export function publishingEndpoint6(endpoints: readonly EndpointRecord[]): EndpointRecord | undefined {
   return gatewayEndpoint6(endpoints.filter((endpoint) => endpoint.driver === 'bridge' || endpoint.driver === 'overlay'))
 }
+
+/** Returns whether the managers assign a network's addresses, and tell all nodes its names. */
+export const hasClusterAddresses = ({ driver, global }: NetworkDefinition): boolean =>
+  driver === 'overlay' || global === true

@@ -54,7 +54,10 @@ export class VipTable {
   #rebuild(cluster: ClusterNetworkState): void {
     const backends = backendsOf(cluster)
     const pairs = new Map(
-      cluster.networks.map((network) => [network.id, network.ipv6 ? pairOf(network.subnets) : undefined]),
+      [...cluster.networks, ...(cluster.templates ?? [])].map((network) => [
+        network.id,
+        network.ipv6 ? pairOf(network.subnets) : undefined,
+      ]),
     )
     const found = new Map<string, VipRules[]>()
     const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])

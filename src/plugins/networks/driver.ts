@@ -1,5 +1,5 @@
 /** The protocol of network plugins. Source: moby, libnetwork/docs/remote.md. */
-import { hasCode, notImplemented } from '../../base/errors.ts'
+import { failedPrecondition, hasCode } from '../../base/errors.ts'
 import type {
   EndpointRequest,
   EndpointState,
@@ -21,6 +21,8 @@ const PROTOCOL_NUMBERS = { tcp: 6, udp: 17, sctp: 132 } as const
 
 const matching = (expected: string, pattern: RegExp): Shape<string | undefined> =>
   parsed(expected, (given) => pattern.exec(given)?.[0])
+
+export const GET_SCOPE = { method: 'NetworkDriver.GetCapabilities', body: {}, reply: object({ Scope: text }) }
 
 const CREATED = object({
   Interface: object({
@@ -58,14 +60,13 @@ export class DriverPlugin {
     this.#defer = defer
   }
 
-  /** @throws not-implemented `plugin-scope` */
-  async requireLocalScope(): Promise<void> {
-    const { Scope } = await this.#call('GetCapabilities', {}, object({ Scope: text }))
-    if (Scope !== 'local')
-      throw notImplemented(
-        'plugin-scope',
-        `network plugin ${this.#name} does not have the scope "local"; only the overlay driver can connect nodes by itself`,
-      )
+  /** @throws failed-precondition `plugin-scope` */
+  async requireScope(wanted: 'local' | 'global'): Promise<void> {
+    const { Scope } = await this.#directory.call('networkdriver', this.#name, GET_SCOPE)
+    if (Scope !== wanted)
+      throw failedPrecondition('plugin-scope', `network plugin ${this.#name} does not have the scope "${wanted}"`, {
+        hint: 'create the network on a manager that has the same plugin',
+      })
   }
 
   async createNetwork(network: NetworkDefinition): Promise<void> {
@@ -139,10 +140,19 @@ function idsOf({ networkId, endpointId }: EndpointState): object {
   return { NetworkID: networkId, EndpointID: endpointId }
 }
 
-function poolsOf({ subnets, ipam, ipv4 = true, ipv6 }: NetworkDefinition, family: Family): readonly object[] {
+export function poolsOf(
+  {
+    subnets,
+    ipam,
+    ipv4 = true,
+    ipv6,
+    global,
+  }: Pick<NetworkDefinition, 'subnets' | 'ipam' | 'ipv4' | 'ipv6' | 'global'>,
+  family: Family,
+): readonly object[] {
   if (!(family === 4 ? ipv4 : ipv6)) return []
   if (ipam?.driver === NO_IPAM) return [{ AddressSpace: NO_IPAM, Pool: everyAddress(family) }]
-  const AddressSpace = ipam?.pools[0]?.addressSpace ?? 'LocalDefault'
+  const AddressSpace = ipam?.pools[0]?.addressSpace ?? (global === true ? 'GlobalDefault' : 'LocalDefault')
   return subnets
     .filter((each) => familyOf(each.subnet) === family)
     .map(({ subnet: Pool, gateway, reserved }) => {

@@ -121,7 +121,7 @@ class NetworkPlugins {
     return await this.#claiming(async (begin) => {
       const defer = begin({ id, networkId: id })
       const driver = plugin ? new DriverPlugin(this.#directory(), plugin, defer) : undefined
-      await driver?.requireLocalScope()
+      await driver?.requireScope('local')
       const pools = ipam && (await (await this.#ipamPlugin(ipam, defer)).requestPools(asked))
       const network = await this.#plane.createNetwork({ ...asked, ...pools, ...(plugin && { plugin }), id })
       await driver?.createNetwork(network)
@@ -240,7 +240,7 @@ class NetworkPlugins {
         )
       await this.#claiming(async (begin) => {
         const driver = new DriverPlugin(this.#directory(), plugin, begin({ id, networkId: id, subnets }))
-        await driver.requireLocalScope()
+        await driver.requireScope(network.global === true ? 'global' : 'local')
         await driver.createNetwork(network)
       })
     })

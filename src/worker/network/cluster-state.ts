@@ -25,8 +25,9 @@ const PROTOCOLS: Readonly<Record<number, PlaneProtocol>> = {
 
 /** Returns the state with sequence 0. The caller sets the sequence. */
 export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): ClusterNetworkState {
-  const overlays = [...items.networks.values()].filter((network) => !network.nodeLocal)
-  const templates = [...items.networks.values()].filter((network) => network.nodeLocal && !isPredefined(network))
+  const isOverlay = ({ nodeLocal, spec }: Network): boolean => !nodeLocal && spec?.globalPlugin !== true
+  const overlays = [...items.networks.values()].filter(isOverlay)
+  const templates = [...items.networks.values()].filter((network) => !isOverlay(network) && !isPredefined(network))
   const [listeners] = items.httpListeners.values()
   return {
     sequence: 0,
@@ -84,8 +85,12 @@ function template(network: Network): NetworkDefinition {
     ...definition(network),
     driver: (['macvlan', 'ipvlan'] as const).find((name) => name === spec?.driver?.name) ?? 'bridge',
     ...(plugin !== undefined && { driver: 'plugin', plugin }),
-    subnets: (spec?.ipam?.configs ?? []).map((config) => ({ ...subnet(config), reserved: config.reserved })),
+    subnets: ((network.ipam ?? spec?.ipam)?.configs ?? []).map((config) => ({
+      ...subnet(config),
+      reserved: config.reserved,
+    })),
     ...(spec?.configFrom && { configFrom: spec.configFrom }),
+    ...(spec?.globalPlugin && { global: true, options: { ...spec.driver?.options, ...network.driverState?.options } }),
   }
 }
 

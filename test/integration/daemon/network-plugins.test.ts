@@ -90,7 +90,7 @@ test('a refusal or a wrong reply leaves nothing behind', async () => {
     plugin.faults.clear()
     assert.deepEqual([...plugin.held], before)
   }
-  await fails('GetCapabilities', { Scope: 'global' }, BOTH, /scope "local"/)
+  await fails('GetCapabilities', { Scope: 'global' }, BOTH, /not supported in swarm mode/)
   await fails('CreateNetwork', { Err: 'no uplink' }, BOTH, /no uplink/)
   await docker(BOTH)
   const run = 'run --rm --network both box:1 echo'

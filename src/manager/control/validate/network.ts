@@ -39,14 +39,15 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
 }
 
 /** Returns true for a network of which each node creates its own instance. */
-export const isNodeLocal = ({ driver }: NetworkSpec): boolean => (driver?.name || 'overlay') !== 'overlay'
+export const isNodeLocal = ({ driver, globalPlugin }: NetworkSpec): boolean =>
+  !globalPlugin && (driver?.name || 'overlay') !== 'overlay'
 
 function validateDriver(spec: NetworkSpec): void {
   const driver = spec.driver?.name || 'overlay'
-  if (driver === 'overlay' && spec.configFrom !== '')
+  if (!isNodeLocal(spec) && spec.configFrom !== '')
     throw badField(
       'ConfigFrom',
-      'an overlay has the same settings on all nodes, and cannot use a configuration network',
+      `${spec.globalPlugin ? 'a network of a global plugin' : 'an overlay'} has the same settings on all nodes, and cannot use a configuration network`,
     )
   if (['host', 'null', 'none'].includes(driver))
     throw badField(
@@ -55,7 +56,7 @@ function validateDriver(spec: NetworkSpec): void {
     )
   if (driver !== 'overlay' && spec.ingress) throw badField('Driver', 'the ingress network must be an overlay')
   // Without `--config-from`, all nodes would assign the same addresses on one physical network.
-  if (driver.endsWith('vlan') && spec.configFrom === '')
+  if (isNodeLocal(spec) && driver.endsWith('vlan') && spec.configFrom === '')
     throw badField(
       'ConfigFrom',
       `a ${driver} network of the cluster needs --config-from, with another --ip-range on each node`,

@@ -19,6 +19,7 @@ test('a service that is created gets its addresses, its tasks go through PENDING
         ingress: false,
         ipam: undefined,
         configFrom: '',
+        globalPlugin: false,
       },
     },
     call,
