@@ -15,7 +15,7 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { cloneRepository } from '../../../src/build/git.ts'
 import { openRemoteArchive } from '../../../src/runtime/registry/remote-archive.ts'
 import { eventually } from '../../kit/cluster.ts'
-import { createScratchArea } from './images-fixture.ts'
+import { createScratchArea, openStore } from './images-fixture.ts'
 
 const [METADATA, REMOTE] = ['169.254.169.254', '198.18.7.1']
 const place = createScratchArea()
@@ -174,6 +174,9 @@ test("the machine's proxy is used with its login and its exceptions, also on the
   await assert.rejects(clone('https://secure.example/x.git'), /TLS|SSL/i)
   assert.deepEqual([...new Set(seen)], ['remote.example Basic YTpi', 'secure.example:443 Basic YTpi'])
   assert.match(await download('http://remote.example/'), /remote.example/)
+  const { images } = await openStore(place, 'proxy')
+  await assert.rejects(images.pull('registry.example/x:1', {}))
+  assert.ok(seen.includes('registry.example:443 Basic YTpi'), seen.join())
 })
 
 test('a repository cannot make git take more than 2 GiB of memory', async (t) => {

@@ -43,6 +43,11 @@ describe('flags', () => {
     assert.equal(configuration.init, true)
   })
 
+  test('an empty file sets nothing', () => {
+    const [empty, plain] = ['', '{}'].map((text) => withConfigFile(text, (file) => read('--config-file', file)))
+    assert.deepEqual({ ...empty, configFile: '' }, { ...plain, configFile: '' })
+  })
+
   test('proxies come from flags, or from their object in the file', () => {
     const text = '{"proxies": {"http-proxy": "http://p:1", "no-proxy": "example.org"}}'
     const { configuration } = withConfigFile(text, (file) => read('--config-file', file, '--https-proxy', 'http://q:2'))
