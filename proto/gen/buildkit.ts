@@ -23,6 +23,15 @@ import _m0 from "protobufjs/minimal.js";
 
 export const protobufPackage = "moby.buildkit.v1";
 
+export const BuildHistoryEventType = { STARTED: 0, COMPLETE: 1 } as const;
+
+export type BuildHistoryEventType = typeof BuildHistoryEventType[keyof typeof BuildHistoryEventType];
+
+export namespace BuildHistoryEventType {
+  export type STARTED = typeof BuildHistoryEventType.STARTED;
+  export type COMPLETE = typeof BuildHistoryEventType.COMPLETE;
+}
+
 export interface Timestamp {
   readonly seconds: number;
   readonly nanos: number;
@@ -210,6 +219,61 @@ export interface UsageRecord {
   readonly recordType: string;
   readonly shared: boolean;
   readonly parents: readonly string[];
+}
+
+export interface BuildHistoryRequest {
+  readonly activeOnly: boolean;
+  readonly ref: string;
+  /** False asks for later changes too. */
+  readonly earlyExit: boolean;
+}
+
+export interface BuildHistoryEvent {
+  readonly type: BuildHistoryEventType;
+  readonly record: BuildHistoryRecord | undefined;
+}
+
+export interface BuildHistoryRecord {
+  readonly ref: string;
+  readonly frontend: string;
+  readonly frontendAttributes: { [key: string]: string };
+  readonly error: BuildError | undefined;
+  readonly createdAt: Timestamp | undefined;
+  readonly completedAt: Timestamp | undefined;
+  readonly exporterResponse: { [key: string]: string };
+  readonly cachedSteps: number;
+  readonly totalSteps: number;
+  readonly completedSteps: number;
+}
+
+export interface BuildHistoryRecord_FrontendAttributesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface BuildHistoryRecord_ExporterResponseEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+/** google.rpc.Status */
+export interface BuildError {
+  readonly code: number;
+  readonly message: string;
+}
+
+export interface UpdateBuildHistoryRequest {
+  readonly ref: string;
+  readonly pinned: boolean;
+  readonly remove: boolean;
+}
+
+export interface UpdateBuildHistoryResponse {
+}
+
+/** Not part of BuildKit: the file with the progress of a build. */
+export interface BuildLog {
+  readonly messages: readonly StatusResponse[];
 }
 
 function createBaseTimestamp(): Timestamp {
@@ -2384,6 +2448,630 @@ export const UsageRecord = {
   },
 };
 
+function createBaseBuildHistoryRequest(): BuildHistoryRequest {
+  return { activeOnly: false, ref: "", earlyExit: false };
+}
+
+export const BuildHistoryRequest = {
+  encode(message: BuildHistoryRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.activeOnly !== false) {
+      writer.uint32(8).bool(message.activeOnly);
+    }
+    if (message.ref !== "") {
+      writer.uint32(18).string(message.ref);
+    }
+    if (message.earlyExit !== false) {
+      writer.uint32(24).bool(message.earlyExit);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildHistoryRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildHistoryRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.activeOnly = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.ref = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.earlyExit = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildHistoryRequest>): BuildHistoryRequest {
+    return BuildHistoryRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildHistoryRequest>): BuildHistoryRequest {
+    const message = createBaseBuildHistoryRequest() as any;
+    message.activeOnly = object.activeOnly ?? false;
+    message.ref = object.ref ?? "";
+    message.earlyExit = object.earlyExit ?? false;
+    return message;
+  },
+};
+
+function createBaseBuildHistoryEvent(): BuildHistoryEvent {
+  return { type: 0, record: undefined };
+}
+
+export const BuildHistoryEvent = {
+  encode(message: BuildHistoryEvent, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.type !== 0) {
+      writer.uint32(8).int32(message.type);
+    }
+    if (message.record !== undefined) {
+      BuildHistoryRecord.encode(message.record, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildHistoryEvent {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildHistoryEvent() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.type = reader.int32() as any;
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.record = BuildHistoryRecord.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildHistoryEvent>): BuildHistoryEvent {
+    return BuildHistoryEvent.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildHistoryEvent>): BuildHistoryEvent {
+    const message = createBaseBuildHistoryEvent() as any;
+    message.type = object.type ?? 0;
+    message.record = (object.record !== undefined && object.record !== null)
+      ? BuildHistoryRecord.fromPartial(object.record)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseBuildHistoryRecord(): BuildHistoryRecord {
+  return {
+    ref: "",
+    frontend: "",
+    frontendAttributes: {},
+    error: undefined,
+    createdAt: undefined,
+    completedAt: undefined,
+    exporterResponse: {},
+    cachedSteps: 0,
+    totalSteps: 0,
+    completedSteps: 0,
+  };
+}
+
+export const BuildHistoryRecord = {
+  encode(message: BuildHistoryRecord, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.ref !== "") {
+      writer.uint32(10).string(message.ref);
+    }
+    if (message.frontend !== "") {
+      writer.uint32(18).string(message.frontend);
+    }
+    Object.entries(message.frontendAttributes).forEach(([key, value]) => {
+      BuildHistoryRecord_FrontendAttributesEntry.encode({ key: key as any, value }, writer.uint32(26).fork()).ldelim();
+    });
+    if (message.error !== undefined) {
+      BuildError.encode(message.error, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.createdAt !== undefined) {
+      Timestamp.encode(message.createdAt, writer.uint32(50).fork()).ldelim();
+    }
+    if (message.completedAt !== undefined) {
+      Timestamp.encode(message.completedAt, writer.uint32(58).fork()).ldelim();
+    }
+    Object.entries(message.exporterResponse).forEach(([key, value]) => {
+      BuildHistoryRecord_ExporterResponseEntry.encode({ key: key as any, value }, writer.uint32(74).fork()).ldelim();
+    });
+    if (message.cachedSteps !== 0) {
+      writer.uint32(120).int32(message.cachedSteps);
+    }
+    if (message.totalSteps !== 0) {
+      writer.uint32(128).int32(message.totalSteps);
+    }
+    if (message.completedSteps !== 0) {
+      writer.uint32(136).int32(message.completedSteps);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildHistoryRecord {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildHistoryRecord() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ref = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.frontend = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          const entry3 = BuildHistoryRecord_FrontendAttributesEntry.decode(reader, reader.uint32());
+          if (entry3.value !== undefined) {
+            message.frontendAttributes[entry3.key] = entry3.value;
+          }
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.error = BuildError.decode(reader, reader.uint32());
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.createdAt = Timestamp.decode(reader, reader.uint32());
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.completedAt = Timestamp.decode(reader, reader.uint32());
+          continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          const entry9 = BuildHistoryRecord_ExporterResponseEntry.decode(reader, reader.uint32());
+          if (entry9.value !== undefined) {
+            message.exporterResponse[entry9.key] = entry9.value;
+          }
+          continue;
+        case 15:
+          if (tag !== 120) {
+            break;
+          }
+
+          message.cachedSteps = reader.int32();
+          continue;
+        case 16:
+          if (tag !== 128) {
+            break;
+          }
+
+          message.totalSteps = reader.int32();
+          continue;
+        case 17:
+          if (tag !== 136) {
+            break;
+          }
+
+          message.completedSteps = reader.int32();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildHistoryRecord>): BuildHistoryRecord {
+    return BuildHistoryRecord.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildHistoryRecord>): BuildHistoryRecord {
+    const message = createBaseBuildHistoryRecord() as any;
+    message.ref = object.ref ?? "";
+    message.frontend = object.frontend ?? "";
+    message.frontendAttributes = Object.entries(object.frontendAttributes ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.error = (object.error !== undefined && object.error !== null)
+      ? BuildError.fromPartial(object.error)
+      : undefined;
+    message.createdAt = (object.createdAt !== undefined && object.createdAt !== null)
+      ? Timestamp.fromPartial(object.createdAt)
+      : undefined;
+    message.completedAt = (object.completedAt !== undefined && object.completedAt !== null)
+      ? Timestamp.fromPartial(object.completedAt)
+      : undefined;
+    message.exporterResponse = Object.entries(object.exporterResponse ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.cachedSteps = object.cachedSteps ?? 0;
+    message.totalSteps = object.totalSteps ?? 0;
+    message.completedSteps = object.completedSteps ?? 0;
+    return message;
+  },
+};
+
+function createBaseBuildHistoryRecord_FrontendAttributesEntry(): BuildHistoryRecord_FrontendAttributesEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildHistoryRecord_FrontendAttributesEntry = {
+  encode(message: BuildHistoryRecord_FrontendAttributesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildHistoryRecord_FrontendAttributesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildHistoryRecord_FrontendAttributesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildHistoryRecord_FrontendAttributesEntry>): BuildHistoryRecord_FrontendAttributesEntry {
+    return BuildHistoryRecord_FrontendAttributesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(
+    object: DeepPartial<BuildHistoryRecord_FrontendAttributesEntry>,
+  ): BuildHistoryRecord_FrontendAttributesEntry {
+    const message = createBaseBuildHistoryRecord_FrontendAttributesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildHistoryRecord_ExporterResponseEntry(): BuildHistoryRecord_ExporterResponseEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildHistoryRecord_ExporterResponseEntry = {
+  encode(message: BuildHistoryRecord_ExporterResponseEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildHistoryRecord_ExporterResponseEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildHistoryRecord_ExporterResponseEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildHistoryRecord_ExporterResponseEntry>): BuildHistoryRecord_ExporterResponseEntry {
+    return BuildHistoryRecord_ExporterResponseEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildHistoryRecord_ExporterResponseEntry>): BuildHistoryRecord_ExporterResponseEntry {
+    const message = createBaseBuildHistoryRecord_ExporterResponseEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildError(): BuildError {
+  return { code: 0, message: "" };
+}
+
+export const BuildError = {
+  encode(message: BuildError, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.code !== 0) {
+      writer.uint32(8).int32(message.code);
+    }
+    if (message.message !== "") {
+      writer.uint32(18).string(message.message);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildError {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildError() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.code = reader.int32();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.message = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildError>): BuildError {
+    return BuildError.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildError>): BuildError {
+    const message = createBaseBuildError() as any;
+    message.code = object.code ?? 0;
+    message.message = object.message ?? "";
+    return message;
+  },
+};
+
+function createBaseUpdateBuildHistoryRequest(): UpdateBuildHistoryRequest {
+  return { ref: "", pinned: false, remove: false };
+}
+
+export const UpdateBuildHistoryRequest = {
+  encode(message: UpdateBuildHistoryRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.ref !== "") {
+      writer.uint32(10).string(message.ref);
+    }
+    if (message.pinned !== false) {
+      writer.uint32(16).bool(message.pinned);
+    }
+    if (message.remove !== false) {
+      writer.uint32(24).bool(message.remove);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateBuildHistoryRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateBuildHistoryRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ref = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.pinned = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.remove = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateBuildHistoryRequest>): UpdateBuildHistoryRequest {
+    return UpdateBuildHistoryRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UpdateBuildHistoryRequest>): UpdateBuildHistoryRequest {
+    const message = createBaseUpdateBuildHistoryRequest() as any;
+    message.ref = object.ref ?? "";
+    message.pinned = object.pinned ?? false;
+    message.remove = object.remove ?? false;
+    return message;
+  },
+};
+
+function createBaseUpdateBuildHistoryResponse(): UpdateBuildHistoryResponse {
+  return {};
+}
+
+export const UpdateBuildHistoryResponse = {
+  encode(_: UpdateBuildHistoryResponse, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UpdateBuildHistoryResponse {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUpdateBuildHistoryResponse() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UpdateBuildHistoryResponse>): UpdateBuildHistoryResponse {
+    return UpdateBuildHistoryResponse.fromPartial(base ?? {});
+  },
+  fromPartial(_: DeepPartial<UpdateBuildHistoryResponse>): UpdateBuildHistoryResponse {
+    const message = createBaseUpdateBuildHistoryResponse() as any;
+    return message;
+  },
+};
+
+function createBaseBuildLog(): BuildLog {
+  return { messages: [] };
+}
+
+export const BuildLog = {
+  encode(message: BuildLog, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.messages) {
+      StatusResponse.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildLog {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildLog() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.messages.push(StatusResponse.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildLog>): BuildLog {
+    return BuildLog.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildLog>): BuildLog {
+    const message = createBaseBuildLog() as any;
+    message.messages = object.messages?.map((e) => StatusResponse.fromPartial(e)) || [];
+    return message;
+  },
+};
+
 export type ControlService = typeof ControlService;
 export const ControlService = {
   solve: {
@@ -2440,6 +3128,26 @@ export const ControlService = {
     responseSerialize: (value: UsageRecord) => Buffer.from(UsageRecord.encode(value).finish()),
     responseDeserialize: (value: Buffer) => UsageRecord.decode(value),
   },
+  listenBuildHistory: {
+    path: "/moby.buildkit.v1.Control/ListenBuildHistory",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: BuildHistoryRequest) => Buffer.from(BuildHistoryRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => BuildHistoryRequest.decode(value),
+    responseSerialize: (value: BuildHistoryEvent) => Buffer.from(BuildHistoryEvent.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => BuildHistoryEvent.decode(value),
+  },
+  updateBuildHistory: {
+    path: "/moby.buildkit.v1.Control/UpdateBuildHistory",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateBuildHistoryRequest) =>
+      Buffer.from(UpdateBuildHistoryRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateBuildHistoryRequest.decode(value),
+    responseSerialize: (value: UpdateBuildHistoryResponse) =>
+      Buffer.from(UpdateBuildHistoryResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => UpdateBuildHistoryResponse.decode(value),
+  },
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
@@ -2449,6 +3157,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   info: handleUnaryCall<InfoRequest, InfoResponse>;
   diskUsage: handleUnaryCall<DiskUsageRequest, DiskUsageResponse>;
   prune: handleServerStreamingCall<PruneRequest, UsageRecord>;
+  listenBuildHistory: handleServerStreamingCall<BuildHistoryRequest, BuildHistoryEvent>;
+  updateBuildHistory: handleUnaryCall<UpdateBuildHistoryRequest, UpdateBuildHistoryResponse>;
 }
 
 export interface ControlClient extends Client {
@@ -2517,6 +3227,30 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   prune(request: PruneRequest, options?: Partial<CallOptions>): ClientReadableStream<UsageRecord>;
   prune(request: PruneRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<UsageRecord>;
+  listenBuildHistory(
+    request: BuildHistoryRequest,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<BuildHistoryEvent>;
+  listenBuildHistory(
+    request: BuildHistoryRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<BuildHistoryEvent>;
+  updateBuildHistory(
+    request: UpdateBuildHistoryRequest,
+    callback: (error: ServiceError | null, response: UpdateBuildHistoryResponse) => void,
+  ): ClientUnaryCall;
+  updateBuildHistory(
+    request: UpdateBuildHistoryRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: UpdateBuildHistoryResponse) => void,
+  ): ClientUnaryCall;
+  updateBuildHistory(
+    request: UpdateBuildHistoryRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: UpdateBuildHistoryResponse) => void,
+  ): ClientUnaryCall;
 }
 
 export const ControlClient = makeGenericClientConstructor(ControlService, "moby.buildkit.v1.Control") as unknown as {

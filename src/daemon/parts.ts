@@ -292,6 +292,7 @@ function buildkitOf(parts: Parts): Buildkit {
     builder,
     clock,
     logger: logger.child({ part: 'buildkit' }),
+    historyFolder: join(parts.configuration.dataRoot, 'build', 'history'),
     version: version.product,
   })
 }

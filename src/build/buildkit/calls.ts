@@ -68,6 +68,8 @@ export interface BuildkitParts {
   readonly builder: Builder
   readonly clock: Clock
   readonly logger: Logger
+  /** A persistent folder that nothing else uses. */
+  readonly historyFolder: string
   /** Version of Essaim. */
   readonly version: string
 }

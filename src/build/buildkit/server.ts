@@ -28,15 +28,16 @@ import {
   failedPrecondition,
   hasCode,
   messageOf,
-  notFound,
   notImplemented,
   unavailable,
 } from '../../base/errors.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
 import { ClientFiles, contextOf, credentialsOf, secretOf, sshAgentOf } from './client-files.ts'
+import { ClientObjects } from './client-objects.ts'
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
+import { BuildHistory } from './history.ts'
 import { askedBuild, cacheSources, exportOf, type AskedBuild, type FrontendAttributes } from './request.ts'
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
@@ -68,12 +69,14 @@ export class BuildkitServer {
   readonly #injector: ConnectionInjector
   readonly #jobs: ClientObjects<Job>
   readonly #sessions: ClientObjects<Session>
+  readonly #history: BuildHistory
   readonly #attached = new Set<Session>()
 
   constructor(parts: BuildkitParts) {
     this.#parts = parts
     this.#jobs = new ClientObjects(parts.clock, 'job')
     this.#sessions = new ClientObjects(parts.clock, 'session')
+    this.#history = new BuildHistory(parts)
     const { logger } = parts
     this.#server.addService(ControlService, {
       solve: unary(logger, (call, request: SolveRequest) => this.#solve(call, request)),
@@ -81,6 +84,7 @@ export class BuildkitServer {
         this.#status(call, request, write),
       ),
       ...cacheHandlers(parts),
+      ...this.#history.handlers(),
     })
     this.#server.addService(LLBBridgeService, {
       ping: unary(logger, async () => ({
@@ -135,7 +139,9 @@ export class BuildkitServer {
         request.frontend === ''
           ? await job.asked.promise
           : frontendOptions(request.frontend, request.frontendAttributes, request.frontendInputs)
-      return { exporterResponse: attributes === undefined ? {} : await this.#build(job, request, attributes, signal) }
+      if (attributes === undefined) return { exporterResponse: {} }
+      const build = (): Promise<Readonly<Record<string, string>>> => this.#build(job, request, attributes, signal)
+      return { exporterResponse: await this.#history.record(request.ref, attributes, job.trace, build) }
     } finally {
       job.ended.resolve()
       clock.after(REMEMBERED_MS, () => this.#jobs.remove(request.ref, job))
@@ -242,6 +248,9 @@ export class BuildkitServer {
     { ref }: StatusRequest,
     write: (response: StatusResponse) => Promise<void>,
   ): Promise<void> {
+    const stored = this.#jobs.has(ref) ? undefined : this.#history.logOf(ref)
+    for (const response of stored ?? []) await write(response)
+    if (stored !== undefined) return
     const { trace, ended } = await this.#jobs.get(ref, signal)
     const stop = await trace.read(write)
     signal.addEventListener('abort', stop, { once: true })
@@ -323,63 +332,5 @@ async function checkHealth(session: Session, clock: Clock): Promise<void> {
     if (!hasCode(error, 'session-refused')) throw error
   } finally {
     timer.clear()
-  }
-}
-
-/** Time limit for waiting until an object is added. */
-const ARRIVAL_TIMEOUT_MS = 20_000
-
-/**
- * Holds jobs or sessions by the ids that clients give them. A client's calls arrive in any order, so a call may name an
- * object before it exists.
- */
-class ClientObjects<T> {
-  readonly #clock: Clock
-  /** Kind of object, for error messages: `session`. */
-  readonly #kind: string
-  readonly #objects = new Map<string, T>()
-  readonly #waiting = new Map<string, Set<(value: T) => void>>()
-
-  constructor(clock: Clock, kind: string) {
-    this.#clock = clock
-    this.#kind = kind
-  }
-
-  /** Adds an object. It replaces an earlier one with the same id. */
-  add(id: string, value: T): void {
-    this.#objects.set(id, value)
-    for (const take of this.#waiting.get(id) ?? []) take(value)
-    this.#waiting.delete(id)
-  }
-
-  /** Removes an object. Does nothing if another object has replaced it. */
-  remove(id: string, value: T): void {
-    if (this.#objects.get(id) === value) this.#objects.delete(id)
-  }
-
-  /**
-   * Waits until the object is added, and returns it.
-   * @throws not-found `no-such-id` after the time limit; the signal's reason
-   */
-  async get(id: string, signal: AbortSignal): Promise<T> {
-    signal.throwIfAborted()
-    const found = this.#objects.get(id)
-    if (found !== undefined) return found
-    const { promise, resolve, reject } = Promise.withResolvers<T>()
-    const waiting = this.#waiting.get(id) ?? new Set()
-    const abort = (): void => reject(signal.reason as Error)
-    const timer = this.#clock.after(ARRIVAL_TIMEOUT_MS, () =>
-      reject(notFound('no-such-id', `no such ${this.#kind}: ${id}`)),
-    )
-    this.#waiting.set(id, waiting.add(resolve))
-    signal.addEventListener('abort', abort, { once: true })
-    try {
-      return await promise
-    } finally {
-      timer.clear()
-      signal.removeEventListener('abort', abort)
-      waiting.delete(resolve)
-      if (waiting.size === 0 && this.#waiting.get(id) === waiting) this.#waiting.delete(id)
-    }
   }
 }

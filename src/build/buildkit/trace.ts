@@ -6,11 +6,11 @@
  * client reads.
  */
 import {
+  StatusResponse,
   Vertex,
   VertexLog,
   VertexStatus,
   VertexWarning,
-  type StatusResponse,
   type Timestamp,
 } from '../../../proto/gen/buildkit.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -30,10 +30,15 @@ export type TraceReader = (response: StatusResponse) => Promise<void>
  */
 const MAX_KEPT = 1_000
 
+/** Limit for the messages of one build in the history. Beyond it, only the starts and ends of steps are recorded. */
+const MAX_RECORDED_BYTES = 1 << 20
+
 /** State that the traces of a build and of its stages share. */
 class Shared {
   readonly readers = new Set<TraceReader>()
   kept: StatusResponse[] | undefined = []
+  readonly recorded: StatusResponse[] = []
+  recordedBytes = 0
   readonly vertices = new Map<Instruction, Vertex>()
   /** Names of the stages so far. A stage based on another stage has no image to fetch. */
   readonly stages = new Set<string>()
@@ -56,9 +61,17 @@ export class Trace implements BuildReporter {
     this.#shared = shared
   }
 
-  /** Sends all kept and later messages to the reader. @returns a function that removes the reader */
+  /** The messages so far, for the history. */
+  get recorded(): readonly StatusResponse[] {
+    return this.#shared.recorded
+  }
+
+  /**
+   * Sends the earlier and all later messages to the reader. The first reader gets the kept ones, others the recorded ones.
+   * @returns a function that removes the reader
+   */
   async read(reader: TraceReader): Promise<() => void> {
-    const kept = this.#shared.kept ?? []
+    const kept = this.#shared.kept ?? [...this.#shared.recorded]
     this.#shared.kept = undefined
     this.#shared.readers.add(reader)
     for (const response of kept) await reader(response)
@@ -235,12 +248,22 @@ export class Trace implements BuildReporter {
 
   async #sendStatus(update: Partial<StatusResponse>): Promise<void> {
     const response = { vertexes: [], statuses: [], logs: [], warnings: [], ...update }
+    this.#record(response)
     this.#shared.kept?.push(response)
     if ((this.#shared.kept?.length ?? 0) > MAX_KEPT) this.#shared.kept?.shift()
     const taken = Promise.all([...this.#shared.readers].map((reader) => reader(response)))
     await untilAborted(taken, this.#shared.ending).catch((error: unknown) => {
       if (this.#shared.ending?.aborted !== true) throw error
     })
+  }
+
+  #record(response: StatusResponse): void {
+    const shared = this.#shared
+    if (response.vertexes.length === 0) {
+      if (shared.recordedBytes > MAX_RECORDED_BYTES) return
+      shared.recordedBytes += StatusResponse.encode(response).len
+    }
+    shared.recorded.push(response)
   }
 
   /** Returns the current time. Each result is later than the last, because clients sort vertices by time. */

@@ -15,6 +15,13 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { credentials } from '@grpc/grpc-js'
+import {
+  ControlClient,
+  type BuildHistoryEvent,
+  type BuildHistoryRecord,
+  type StatusResponse,
+} from '../../../proto/gen/buildkit.ts'
 import { DOCKER, DOCKER_20_10, eventually, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 
@@ -281,5 +288,36 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       ids.map((id) => ids.indexOf(id)),
       [0, 0, 2, 3, 4],
     )
+  })
+
+  /** buildx 0.13 has no command `history`, so this makes its calls. */
+  async function withControl<T>(use: (control: ControlClient) => Promise<T>): Promise<T> {
+    const control = new ControlClient(`unix://${daemon.socket}`, credentials.createInsecure())
+    return await use(control).finally(() => control.close())
+  }
+  const history = (): Promise<BuildHistoryRecord[]> =>
+    withControl((control) =>
+      control
+        .listenBuildHistory({ ref: '', activeOnly: false, earlyExit: true })
+        .map(({ record }: BuildHistoryEvent) => record)
+        .toArray(),
+    )
+
+  test('the history has the options, the error and the output of a build, also after a restart', async () => {
+    const Dockerfile = 'FROM box:1\nARG WHO\nRUN echo hello $WHO; false'
+    await refusal('--network', 'none', '--build-arg', 'WHO=history', contextOf({ Dockerfile }))
+    await daemon.end()
+    await daemon.start()
+    const isIt = (record: BuildHistoryRecord): boolean => record.frontendAttributes['build-arg:WHO'] === 'history'
+    const { ref = '', error } = (await history()).find(isIt) ?? {}
+    assert.match(error?.message ?? '', /exit code: 1/)
+    const log = (await withControl((control) => control.status({ ref }).toArray())) as StatusResponse[]
+    assert.equal(
+      Buffer.concat(log.flatMap(({ logs }) => logs.map(({ message }) => message))).toString(),
+      'hello history\n',
+    )
+    const removal = { ref, remove: true, pinned: false }
+    assert.ifError(await withControl((control) => new Promise((done) => control.updateBuildHistory(removal, done))))
+    assert.ok(!(await history()).some(isIt))
   })
 })
