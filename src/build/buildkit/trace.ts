@@ -261,7 +261,7 @@ export class Trace implements BuildReporter {
     const shared = this.#shared
     if (response.vertexes.length === 0) {
       if (shared.recordedBytes > MAX_RECORDED_BYTES) return
-      shared.recordedBytes += StatusResponse.encode(response).len
+      shared.recordedBytes += StatusResponse.encode(response).pos
     }
     shared.recorded.push(response)
   }

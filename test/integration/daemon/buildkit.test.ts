@@ -296,11 +296,12 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     return await use(control).finally(() => control.close())
   }
   const history = (): Promise<BuildHistoryRecord[]> =>
-    withControl((control) =>
-      control
-        .listenBuildHistory({ ref: '', activeOnly: false, earlyExit: true })
-        .map(({ record }: BuildHistoryEvent) => record)
-        .toArray(),
+    withControl(
+      (control) =>
+        control
+          .listenBuildHistory({ ref: '', activeOnly: false, earlyExit: true })
+          .map(({ record }: BuildHistoryEvent) => record)
+          .toArray() as Promise<BuildHistoryRecord[]>,
     )
 
   test('the history has the options, the error and the output of a build, also after a restart', async () => {
