@@ -107,6 +107,7 @@ export class ManagerApi implements AsyncDisposable {
         path: '/info',
         handle: async (ctx) => ctx.json(200, { Swarm: { LocalNodeState: 'active', ControlAvailable: this.isManager } }),
       },
+      distribution,
       ...serviceRoutes({
         pinsImages: true,
         control,
@@ -131,4 +132,14 @@ export class ManagerApi implements AsyncDisposable {
       ...configRoutes({ control }),
     ]
   }
+}
+
+/** Docker's client pins images with this route. */
+const distribution: ApiRoute = {
+  method: 'GET',
+  path: '/distribution/{name...}/json',
+  async handle(ctx) {
+    if (ctx.params['name']?.startsWith('known') !== true) ctx.json(404, { message: 'no such image' })
+    else ctx.json(200, { Descriptor: { digest: DIGEST }, Platforms: [{ architecture: 'amd64', os: 'linux' }] })
+  },
 }
