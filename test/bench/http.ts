@@ -144,12 +144,10 @@ async function changes(): Promise<Row[]> {
   const rule = await medianMs(11, (round) =>
     addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
   )
-  await settle()
-  const anyHost = await medianMs(11, (round) =>
+  const bothMemory = pssOf(haproxyPids())
+  const anyHost = await medianMs(3, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
-  const bothMemory = pssOf(haproxyPids())
-  const renewal = await medianMs(1, settle)
   assert.deepEqual(node.warnings, [])
   return [
     row('1,000 routes and certificates: add one of each', route, 'ms'),
@@ -157,7 +155,6 @@ async function changes(): Promise<Row[]> {
     row('the same: add a route with a new middleware', middleware, 'ms'),
     row('the same: add a route with a complex rule', rule, 'ms'),
     row('the same: add a rule without a host', anyHost, 'ms'),
-    row('the same: start the main process after a pause', renewal, 'ms'),
     row('the same: memory of HAProxy', memory, 'MB'),
     row('the same: with the interim and standby processes', bothMemory, 'MB'),
   ]

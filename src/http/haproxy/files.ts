@@ -4,14 +4,7 @@
  * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
-import {
-  CERTIFICATE_LIST,
-  DIVERTED_LIST,
-  socketFile,
-  UNUSUAL_LIST,
-  UNUSUAL_PATH,
-  type ProcessRole,
-} from './frontends.ts'
+import { CERTIFICATE_LIST, socketFile, type ProcessRole } from './frontends.ts'
 import { listEntry, pemOf, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
@@ -84,8 +77,6 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
     [configurationFile(layout.role), `${sections.join('\n\n')}\n`],
     [SCRIPT_FILE, script(socketFile(layout.role, 'internal'))],
     [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
-    [DIVERTED_LIST, ''],
-    [UNUSUAL_LIST, `${UNUSUAL_PATH}\n`],
     // The first certificate is the default for unknown names.
     [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],
     ...certificates.map(([file, certificate]) => [file, pemOf(certificate)] as const),

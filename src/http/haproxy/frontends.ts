@@ -1,15 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../engine-api/swarm.ts'
-import type { Route, Scheme } from '../routes/index.ts'
-import {
-  ambiguityRules,
-  interimBackend,
-  matchingRules,
-  RETURNED,
-  ROUTED_HOST,
-  SCHEMES,
-  TABLE_FILE,
-} from './matching.ts'
+import type { Scheme } from '../routes/index.ts'
+import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { matches, word } from './syntax.ts'
 
@@ -22,14 +14,6 @@ export interface Listeners {
 
 export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
-/** Regular expressions. The main process passes requests for the matching hosts to the interim process. */
-export const DIVERTED_LIST = '../diverted-hosts.list'
-/**
- * Regular expressions for the key of a request, `<scheme>:<host>:<path>?` (matching.ts). A request that matches one of
- * them is "unusual", and must pass all rules. See `IS_ORDINARY`.
- */
-export const UNUSUAL_LIST = '../unusual-requests.list'
-export const UNUSUAL_PATH = String.raw`[%;\x5C]|/[/.]`
 export const WEBHOOK_SOCKET = 'webhooks.sock'
 
 /** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
@@ -66,16 +50,14 @@ const UNAMBIGUOUS_HEADERS = [
 const WAITS = '{ var(txn.route) -m end :waits }'
 
 /**
- * Most requests need none of the rules for tunnels, odd paths, `/.well-known/`, idle services and diverted hosts. Those
- * rules would cost them a twentieth of the proxy's time.
+ * Most requests need none of the rules for tunnels, odd paths, `/.well-known/` and idle services. Those rules would
+ * cost them a twentieth of the proxy's time.
  */
 const IS_ORDINARY = [
-  `!{ var(txn.key) -m reg -f ${UNUSUAL_LIST} }`,
+  `!${matches('path', 'reg', String.raw`[%;\x5C]|/[/.]`)}`,
   '!METH_CONNECT !{ req.hdr(upgrade) -m found }',
   `!${WAITS}`,
 ].join(' ')
-
-const IS_DIVERTED = `{ ${ROUTED_HOST} -i -m reg -f ${DIVERTED_LIST} } !{ so_name -m str ${RETURNED} }`
 
 const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
 const ANSWER_CHALLENGE = [
@@ -85,7 +67,11 @@ const ANSWER_CHALLENGE = [
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
-export function frontendSections(role: ProcessRole, listeners: Listeners, routes: readonly Route[]): readonly string[] {
+export function frontendSections(
+  role: ProcessRole,
+  listeners: Listeners,
+  routes: readonly PlacedRoute[],
+): readonly string[] {
   const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
   const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
@@ -94,14 +80,10 @@ export function frontendSections(role: ProcessRole, listeners: Listeners, routes
       `frontend ${scheme}`,
       ...(role === 'main' ? bindPort(scheme, listeners) : []),
       `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
-      ...frontendRules(role, scheme, listeners, routes),
-      ...(role === 'main' ? acceptReturned(scheme) : returnToMain(scheme)),
-      `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
+      ...frontendRules(scheme, listeners, routes),
       // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
       ...passingBackend(`successor-${scheme}`, socketFile('main', scheme)),
-      ...(role === 'main'
-        ? passingBackend(interimBackend(scheme), socketFile('interim', scheme))
-        : passingBackend(`${RETURNED}-${scheme}`, returnSocket(scheme))),
+      ...passingBackend(interimBackend(scheme), socketFile('interim', scheme)),
       ...tracer(role, scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
       'http-request set-log-level silent',
@@ -127,26 +109,11 @@ function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly strin
   return port === 0 ? [] : [`bind 0.0.0.0:${port}${hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]
 }
 
-const returnSocket = (scheme: Scheme): string => socketFile('main', `${RETURNED}-${scheme}`)
-
-const acceptReturned = (scheme: Scheme): readonly string[] => [
-  `bind unix@${returnSocket(scheme)} mode 666 accept-proxy name ${RETURNED}`,
-]
-
-const returnToMain = (scheme: Scheme): readonly string[] => [
-  `use_backend ${RETURNED}-${scheme} if { var(txn.route) -m beg ${RETURNED}: }`,
-]
-
 /**
  * Returns the rules that clean up a request and choose its route. A request that is passed to another HAProxy process
  * runs through them twice. So the second run must give the same result as the first.
  */
-function frontendRules(
-  role: ProcessRole,
-  scheme: Scheme,
-  listeners: Listeners,
-  routes: readonly Route[],
-): readonly string[] {
+function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   const matching = matchingRules(routes, scheme)
   return [
     'log ring@requests len 2048 local0',
@@ -157,9 +124,8 @@ function frontendRules(
     'http-request allow if { stopping }',
     ...UNAMBIGUOUS_HEADERS,
     ...forwardingHeaders(scheme, listeners),
-    // Shortcut: ordinary requests skip the remaining rules. An interim process omits it, because fewer rules start
-    // sooner.
-    ...(role === 'main' ? [...matching, `http-request allow if ${IS_ORDINARY}`] : []),
+    ...matching,
+    `http-request allow if ${IS_ORDINARY}`,
     ...NO_TUNNELS,
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
     ...NORMALISATION,
@@ -169,12 +135,10 @@ function frontendRules(
     // Match again, because `NORMALISATION` may have changed the path.
     ...matching,
     ...ambiguityRules(routes, scheme),
-    // A change first diverts a route's hosts, and then removes the route from the table. A request reads the table
-    // first and the diverted hosts second. So even during the change, it finds the route or the diversion.
-    `http-request set-var(txn.route) str(${interimBackend(scheme)}) if ${IS_DIVERTED}`,
     `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
     // The process may have been replaced while the request waited.
     'http-request unset-var(txn.route) if { stopping }',
+    `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
   ]
 }
 

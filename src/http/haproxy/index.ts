@@ -17,9 +17,9 @@ import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
 import { socketFile, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
-import { divertsHosts, interimPart, listEntry, pemOf, planChange, planStart } from './layout.ts'
-import type { Backend, Diversion, Layout, Wanted, WantedRoute } from './layout.ts'
-import { conditionsOf, interimBackend, RETURNED } from './matching.ts'
+import { interimPart, listEntry, pemOf, planChange, planStart } from './layout.ts'
+import type { Backend, Layout, Wanted, WantedRoute } from './layout.ts'
+import { conditionsOf, interimBackend } from './matching.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad } from './process.ts'
 import { PLAIN_PROFILE, profileOf } from './profile.ts'
 import { fingerprint } from './syntax.ts'
@@ -189,11 +189,9 @@ export class Haproxy {
 
   /** Asks HAProxy which route a request would take. No task sees the request. */
   async match(probe: Probe): Promise<Route | undefined> {
-    // With diverted patterns, the interim process knows all rules and the main process does not.
-    const hasPatterns = this.#main?.layout.diverted.patterns.size !== 0
-    for (const { layout } of hasPatterns ? this.#active().toReversed() : this.#active()) {
+    for (const { layout } of this.#active()) {
       const backend = await backendFor(probe, this.#launcher.path(socketFile(layout.role, `trace-${probe.scheme}`)))
-      if (backend !== interimBackend(probe.scheme) && backend !== RETURNED) return layout.backends.get(backend)?.route
+      if (backend !== interimBackend(probe.scheme)) return layout.backends.get(backend)?.route
     }
     return undefined
   }
@@ -218,8 +216,7 @@ export class Haproxy {
     const wanted = this.#wanted(state)
     const next = planChange(main.layout, wanted)
     if (next === undefined) return false
-    if (divertsHosts(next)) {
-      const refused = this.#refused.size
+    if (next.diverted.size > 0) {
       if (!this.#isLarge) return false
       // The main process loads new certificates while the interim process starts.
       const results = await Promise.allSettled([
@@ -227,18 +224,15 @@ export class Haproxy {
         this.#changeInterim(wanted, next.diverted),
       ])
       for (const result of results) if (result.status === 'rejected') throw result.reason
-      // HAProxy has refused new lines, so `next` may divert hosts by an invalid pattern. Plan again without those
-      // routes.
-      if (this.#refused.size > refused) return this.#change(state)
     }
     return change(main, next)
   }
 
-  async #changeInterim(wanted: Wanted, diverted: Diversion): Promise<void> {
+  async #changeInterim(wanted: Wanted, hosts: ReadonlySet<string>): Promise<void> {
     const interim = this.#interim
-    const part = interimPart(wanted, diverted)
+    const part = interimPart(wanted, hosts)
     const next = interim?.isConnected === true ? planChange(interim.layout, part) : undefined
-    if (interim !== undefined && next !== undefined && (await change(interim, next))) return
+    if (interim !== undefined && next?.diverted.size === 0 && (await change(interim, next))) return
     if (interim === undefined) this.#divertedMs = this.#components.clock.monotonicMs()
     this.#interim = await this.#start(interim, () => ({
       ...part,
@@ -277,7 +271,6 @@ export class Haproxy {
       role: 'main',
       listeners: { ports, trustedProxies, hasIpv6: existsSync('/proc/net/if_inet6') },
       routes: routes.map(({ route, servers }) => this.#unlessRefused({ route, servers, profile: profileOf(route) })),
-      returned: [],
       certificates: new Map(files.filter(([file]) => file !== '')),
       challenges,
     }

@@ -9,20 +9,15 @@
  * for them, and passes their requests to an interim process. That process has only the routes of these hosts and no
  * certificates, so it starts quickly. The next main process serves all hosts itself again.
  *
- * A rule that names no host diverts the hosts that match its `HostRegexp`, or all hosts. The interim process then also
- * knows the rules of all other routes. If one of those wins, it returns the request:
- *
- *     client ──► main ──diverted──► interim ──► task of the new route
- *                 │ ◄───returned────┘
- *                 └──► task of another route
+ * A rule that names no host always needs a new main process. It competes with the routes of every host, so two processes
+ * would have to agree on one request while they change one after the other. In between, a request could pass a protected
+ * route. With whole hosts, exactly one process decides.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import { hostsOf, isExactHost, type Condition, type Route, type Term } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, DIVERTED_LIST, frontendSections, UNUSUAL_LIST } from './frontends.ts'
-import type { Listeners, ProcessRole } from './frontends.ts'
-import { priorityIn, RETURNED, routeTable, ruleKey, TABLE_FILE } from './matching.ts'
+import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type ProcessRole } from './frontends.ts'
+import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
-import { bounded } from './syntax.ts'
 
 export interface WantedRoute {
   readonly route: Route
@@ -35,8 +30,6 @@ export interface Wanted {
   readonly role: ProcessRole
   readonly listeners: Listeners
   readonly routes: readonly WantedRoute[]
-  /** The routes whose requests an interim process returns to the main process. */
-  readonly returned: readonly Route[]
   /** The keys are file names. A name changes with the file's content. */
   readonly certificates: ReadonlyMap<string, HttpCertificate>
   readonly challenges: readonly HttpChallenge[]
@@ -46,20 +39,10 @@ export interface Backend extends WantedRoute {
   readonly backend: string
 }
 
-/** The hosts whose requests go to the interim process. */
-export interface Diversion {
-  readonly hosts: ReadonlySet<string>
-  /** Regular expressions for more hosts. */
-  readonly patterns: ReadonlySet<string>
-}
-
-export const divertsHosts = ({ diverted }: Layout): boolean => diverted.hosts.size + diverted.patterns.size > 0
-
 export interface Layout extends Pick<Wanted, 'role' | 'listeners' | 'certificates'> {
   readonly frontends: string
-  /** The keys of the conditions that `frontends` has. */
-  readonly rules: ReadonlySet<string>
-  readonly diverted: Diversion
+  /** The hosts whose requests go to the interim process. */
+  readonly diverted: ReadonlySet<string>
   /** The backends that serve a route, by name. */
   readonly backends: ReadonlyMap<string, Backend>
   readonly spares: readonly Pick<Backend, 'backend' | 'profile'>[]
@@ -84,63 +67,42 @@ export function planStart(wanted: Wanted): Layout {
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  const ruled = [...wanted.routes.map(({ route }) => route), ...wanted.returned].filter(
-    (route) => ruleKey(route) !== '',
-  )
-  const frontends = frontendSections(wanted.role, wanted.listeners, ruled).join('\n')
-  const diverted = { hosts: new Set<string>(), patterns: new Set<string>() }
-  return layoutOf(wanted, backends, { frontends, rules: new Set(ruled.map(ruleKey)), spares, diverted })
+  const frontends = frontendSections(wanted.role, wanted.listeners, backends).join('\n')
+  return layoutOf(wanted, backends, { frontends, spares, diverted: new Set() })
 }
 
 /** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
 export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
   if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
   const { backends, spares, misfits } = place(current, wanted.routes)
-  if (current.role === 'interim' && misfits.length > 0) return undefined
-  // A route without terms is internal: other routes use it for error pages or logins. It has no hosts to divert.
-  if (misfits.some(({ router }) => router.terms.length === 0)) return undefined
-  if (!wanted.returned.every((route) => hasConditions(current, route))) return undefined
-  const terms = misfits.flatMap(({ router }) => router.terms)
-  const diverted = {
-    hosts: current.diverted.hosts.union(new Set(hostsOf(terms))),
-    patterns: current.diverted.patterns.union(new Set(terms.filter((term) => !namesHost(term)).map(hostPattern))),
-  }
-  return layoutOf(wanted, backends, { frontends: current.frontends, rules: current.rules, spares, diverted })
+  if (!misfits.every(namesItsHosts)) return undefined
+  const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
+  return layoutOf(wanted, backends, { frontends: current.frontends, spares, diverted })
 }
 
 /** Returns the state that the interim process needs to serve the hosts. */
-export function interimPart(wanted: Wanted, { hosts, patterns }: Diversion): Wanted {
+export function interimPart(wanted: Wanted, hosts: ReadonlySet<string>): Wanted {
   const isDiverted = (condition: Condition): boolean => isExactHost(condition) && hosts.has(condition.value)
-  const mayBeDiverted = (term: Term): boolean => !namesHost(term) || term.some(isDiverted)
-  const { routes = [], others = [] } = Object.groupBy(wanted.routes, ({ route: { router } }) =>
-    router.terms.length === 0 || router.terms.some(mayBeDiverted) ? 'routes' : 'others',
-  )
-  const returned = patterns.size === 0 ? [] : others.map(({ route }) => route)
-  return { ...wanted, role: 'interim', routes, returned, certificates: new Map() }
+  const mayMatch = ({ route }: WantedRoute): boolean =>
+    !namesItsHosts(route) || route.router.terms.some((term) => term.some(isDiverted))
+  return { ...wanted, role: 'interim', routes: wanted.routes.filter(mayMatch), certificates: new Map() }
 }
 
-const namesHost = (term: Term): boolean => term.some(isExactHost)
+/** Is false for an internal route, which has no terms: it works for other routes, whatever their hosts. */
+const namesItsHosts = ({ router: { terms } }: Route): boolean =>
+  terms.length > 0 && terms.every((term) => term.some(isExactHost))
 
-const EVERYTHING = '^'
-/** The runtime API gives a special meaning to some other characters, such as spaces and `;`. */
-const SAFE_PATTERN = /^[\w.^$*+?|()[\]{},:\\-]+$/
-
-/** Returns a regular expression that matches at least the hosts that the term accepts. */
-function hostPattern(term: Term): string {
-  const pattern = term.find(({ subject, test, negated }) => subject === 'host' && test === 'regexp' && !negated)?.value
-  return pattern !== undefined && SAFE_PATTERN.test(pattern) ? bounded(pattern) : EVERYTHING
-}
-
-/** Finds a backend for each route. `misfits` are the routes for which the process lacks conditions or a backend. */
+/** Finds a backend for each route. `misfits` are the routes for which the process lacks rules or has outdated ones. */
 function place(current: Layout, routes: readonly WantedRoute[]) {
   const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
   const choose = ({ route, profile }: WantedRoute): string | undefined => {
-    if (!hasConditions(current, route)) return undefined
-    const before = earlier.get(route.id)
-    earlier.delete(route.id)
-    if (before?.profile.key === profile.key) return before.backend
-    const at = spares.findIndex((spare) => spare.profile.key === profile.key)
+    const [before, conditions] = [earlier.get(route.id), conditionsKey(route)]
+    if (before?.profile.key === profile.key && conditionsKey(before.route) === conditions) {
+      earlier.delete(route.id)
+      return before.backend
+    }
+    const at = conditions === '' ? spares.findIndex((spare) => spare.profile.key === profile.key) : -1
     return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
   }
   const backends: Backend[] = []
@@ -151,23 +113,16 @@ function place(current: Layout, routes: readonly WantedRoute[]) {
     if (backend === undefined) misfits.push(route)
     else backends.push({ route, profile, servers, backend })
   }
+  for (const { route } of earlier.values()) if (conditionsKey(route) !== '') misfits.push(route)
   return { backends, spares, misfits }
 }
 
-function hasConditions({ rules }: Layout, route: Route): boolean {
-  const key = ruleKey(route)
-  return key === '' || rules.has(key)
-}
-
 function layoutOf(
-  { role, listeners, returned, certificates, challenges }: Wanted,
+  { role, listeners, certificates, challenges }: Wanted,
   backends: readonly Backend[],
-  rest: Pick<Layout, 'frontends' | 'rules' | 'spares' | 'diverted'>,
+  rest: Pick<Layout, 'frontends' | 'spares' | 'diverted'>,
 ): Layout {
-  const table = routeTable(
-    [...backends, ...returned.map((route) => ({ route, backend: RETURNED }))],
-    rest.diverted.hosts,
-  )
+  const table = routeTable(backends, rest.diverted)
   for (const { token, keyAuthorization } of challenges) {
     // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
     if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))
@@ -184,13 +139,12 @@ function layoutOf(
  * Returns the commands for a change, in groups that are sent together. New servers and certificates are added before the
  * table leads requests to them. Old servers are disabled last.
  */
-export function commandsFor(before: Layout, after: Layout, servers: ServerChanges): readonly (readonly Command[])[] {
+export function commandsFor(before: Layout, after: Layout): readonly (readonly Command[])[] {
   return [
     ...certificateCommands(before.certificates, after.certificates).map((command) => [command]),
-    ...servers.added.map(addServer),
-    ...diversionCommands(before.diverted, after.diverted).map((command) => [command]),
+    ...serversOnlyIn(after, before).map(addServer),
     ...tableCommands(before.table, after.table).map((command) => [command]),
-    ...servers.removed.map(({ id }) => [{ text: `disable server ${id}` }]),
+    ...serversOnlyIn(before, after).map(({ id }) => [{ text: `disable server ${id}` }]),
   ]
 }
 
@@ -200,17 +154,7 @@ interface Server extends Pick<Backend, 'backend' | 'profile'> {
   readonly address: string
 }
 
-export interface ServerChanges {
-  readonly added: readonly Server[]
-  readonly removed: readonly Server[]
-}
-
-export const serverChanges = (before: Layout, after: Layout): ServerChanges => ({
-  added: serversOnlyIn(after, before),
-  removed: serversOnlyIn(before, after),
-})
-
-function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
+export function serversOnlyIn(layout: Layout, other: Layout): readonly Server[] {
   if (layout.backends === other.backends) return []
   return [...layout.backends.values()].flatMap(({ backend, profile, servers }) => {
     const others = other.backends.get(backend)?.servers ?? []
@@ -245,32 +189,18 @@ function addServer({ id, address, backend, profile }: Server): readonly Command[
 }
 
 /**
- * Returns the commands that add patterns to `DIVERTED_LIST`. Ordinary requests skip the rule that reads this list
- * (`IS_ORDINARY` in frontends.ts). So with the first pattern, `UNUSUAL_LIST` gets an entry that matches all requests.
- */
-function diversionCommands(before: Diversion, after: Diversion): readonly Command[] {
-  const added = [...after.patterns.difference(before.patterns)]
-  return [
-    ...added.map((pattern) => `add acl ${DIVERTED_LIST} ${pattern.replaceAll('\\', '\\\\')}`),
-    ...(before.patterns.size === 0 && added.length > 0 ? [`add acl ${UNUSUAL_LIST} ${EVERYTHING}`] : []),
-  ].map((text) => ({ text }))
-}
-
-/**
- * Returns the commands that change the route table. Entries with a higher priority are added first and removed last.
- * Otherwise, between two commands, a request for `/admin` could reach a route for `/` that asks for no password.
+ * Returns the commands that change the route table. Longer paths are added first and removed last. Otherwise, between two
+ * commands, a request for `/admin` could reach a route for `/` that asks for no password.
  */
 function tableCommands(before: Layout['table'], after: Layout['table']): readonly Command[] {
   if (before === after) return []
   const changed = [...after.keys()].filter((key) => before.get(key) !== after.get(key))
   const removed = [...before.keys()].filter((key) => !after.has(key))
-  const weakestFirst = (keys: readonly string[], table: Layout['table']): readonly string[] =>
-    keys.toSorted((a, b) => priorityIn(table.get(a)) - priorityIn(table.get(b)) || a.length - b.length)
   return [
-    ...weakestFirst(changed, after)
-      .toReversed()
+    ...changed
+      .sort((a, b) => b.length - a.length)
       .map((key) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${after.get(key) ?? ''}`),
-    ...weakestFirst(removed, before).map((key) => `del map ${TABLE_FILE} ${key}`),
+    ...removed.sort((a, b) => a.length - b.length).map((key) => `del map ${TABLE_FILE} ${key}`),
   ].map((text) => ({ text: text.replaceAll(';', '\\;') }))
 }
 

@@ -8,11 +8,9 @@
  *     https:example.org:             b0:19       Host(`example.org`)
  *     https:example.org:/shop        b1:42       Host(`example.org`) && PathPrefix(`/shop`)
  *     https:example.org:/robots.txt? b2:42       Host(`example.org`) && Path(`/robots.txt`)
- *     rule:5f0c…                     b3:20       HostRegexp(`^shop-`)
  *
  * The value is the backend and the route's priority. All other rules become conditions in the configuration. They
- * replace the result of the table if their priority is higher. Their value is in the table too, so removing the entry
- * turns the conditions off.
+ * replace the result of the table if their priority is higher.
  */
 import { isExactHost, PRIORITY_LIMIT } from '../routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
@@ -35,9 +33,6 @@ export const waitsForTasks = (route: Route): boolean => route.targets.some((targ
 
 /** Names the backend that passes requests to the interim process. */
 export const interimBackend = (scheme: Scheme): string => `interim-${scheme}`
-
-/** In the table of an interim process, this takes the place of the backend for a route that the main process serves. */
-export const RETURNED = 'returned'
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
@@ -132,25 +127,17 @@ export function routeTable(routes: readonly PlacedRoute[], diverted: Iterable<st
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
     const { id, router } = placed.route
     if (router.terms.length === 0) table.set(`internal:${fingerprint(id)}`, placed.backend)
-    const [value, rule] = [valueOf(placed), ruleKey(placed.route)]
-    if (rule !== '') table.set(rule, value)
+    const value = valueOf(placed)
     for (const entry of divide(router).entries) add(entry, value)
   }
   return table
 }
 
-/**
- * Returns the table key `rule:<hash>` for a route that needs conditions in the configuration, or '' if it needs none.
- * The key changes when the conditions do.
- */
-export function ruleKey({ id, router }: Route): string {
-  const { others } = divide(router)
-  if (others.length === 0 || router.schemes.length === 0) return ''
-  return `rule:${fingerprint(JSON.stringify([id, others, router.schemes, router.priority]))}`
+/** Returns a text that changes whenever the route's conditions in the configuration do. '' if it has none. */
+export function conditionsKey(route: Route): string {
+  const { others } = divide(route.router)
+  return others.length === 0 ? '' : JSON.stringify([others, route.router.schemes, valueOf({ route, backend: '' })])
 }
-
-/** Returns the priority in a value of the table. Internal routes and challenges have none, and rank above all. */
-export const priorityIn = (value = ''): number => Number(value.split(':')[1] ?? PRIORITY_LIMIT + 1)
 
 /** A condition in HAProxy's syntax. */
 interface ProxyCondition {
@@ -185,7 +172,7 @@ function proxyCondition({ subject, name, test, value, negated }: Condition, path
 }
 
 /** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
-export function matchingRules(routes: readonly Route[], scheme: Scheme): readonly string[] {
+export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
   return readingRules(routes, scheme, LITERAL)
 }
 
@@ -194,7 +181,7 @@ export function matchingRules(routes: readonly Route[], scheme: Scheme): readonl
  * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. These rules must come after
  * `matchingRules`.
  */
-export function ambiguityRules(routes: readonly Route[], scheme: Scheme): readonly string[] {
+export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
   // No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
   const loosen = word(`path,regsub(";[^/]*",,g),regsub("${ENCODED_SLASH}",/,g),regsub(//+,/,g)`)
   const dotSegment = `${ANY_SLASH}[.][.]?(${ANY_SLASH}|;|$)`
@@ -208,30 +195,31 @@ export function ambiguityRules(routes: readonly Route[], scheme: Scheme): readon
   ]
 }
 
-function readingRules(routes: readonly Route[], scheme: Scheme, reading: Reading): readonly string[] {
+function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: Reading): readonly string[] {
   const { path, result, key, condition } = reading
   const suffix = condition && ` if ${condition}`
   const unrouted = `unrouted-${scheme}:${-PRIORITY_LIMIT - 1}`
-  const others = routes.filter(({ router }) => router.schemes.includes(scheme))
+  const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
   return [
     `http-request set-var-fmt(${key}) ${scheme}:%[${HOST}]:%[${path}]?${suffix}`,
     `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted})${suffix}`,
-    ...others.flatMap((route) => conditionsOf(route, reading).flatMap((term) => termRules(route, term, result))),
+    ...others.flatMap((placed) =>
+      conditionsOf(placed.route, reading).flatMap((term) => termRules(placed, term, result)),
+    ),
   ]
 }
 
 /** Returns one rule for each condition, because a line can have only 64 words. They do nothing if `result` is unset. */
-function termRules(route: Route, conditions: readonly ProxyCondition[], result: string): readonly string[] {
+function termRules(placed: PlacedRoute, conditions: readonly ProxyCondition[], result: string): readonly string[] {
   const isCandidate = '{ var(txn.candidate) -m found }'
-  const isBetter = `{ var(${result}),field(2,:) -m int lt ${route.router.priority} }`
+  const isBetter = `{ var(${result}),field(2,:) -m int lt ${placed.route.router.priority} }`
   return [
-    // Without the entry in the table, the variable stays unset.
-    `http-request set-var(txn.candidate) str(${ruleKey(route)}),map_beg(${TABLE_FILE}) if ${isBetter}`,
+    `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,
     ...conditions.flatMap(({ holds, isUndecided }) => [
       ...(isUndecided === undefined ? [] : [`http-request deny deny_status 400 if ${isCandidate} ${isUndecided}`]),
       `http-request unset-var(txn.candidate) unless ${isCandidate} ${holds}`,
     ]),
-    `http-request set-var(${result}) var(txn.candidate)`,
+    `http-request set-var(${result}) str(${valueOf(placed)}) if ${isCandidate}`,
     'http-request unset-var(txn.candidate)',
   ]
 }

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
 import { internalError } from '../../base/errors.ts'
 import type { Route } from '../routes/index.ts'
-import { commandsFor, serverChanges, type Layout } from './layout.ts'
+import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
 import { SAMPLES_PER_SECOND } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'
 import { WAITING_LINE } from './script.ts'
@@ -83,8 +83,7 @@ export class HaproxyProcess {
     const before = this.#layout
     this.#layout = next
     for (const { backend, route } of next.backends.values()) this.#routes.set(backend, route)
-    const servers = serverChanges(before, next)
-    for (const group of commandsFor(before, next, servers)) {
+    for (const group of commandsFor(before, next)) {
       const replies = await this.#api.askAll(group.map(({ text }) => text))
       const failed = group.findIndex(({ success = /^$/ }, at) => !success.test(replies[at] ?? ''))
       if (failed < 0) continue
@@ -93,8 +92,8 @@ export class HaproxyProcess {
       // Show only the command's first line, because the following lines may contain a private key.
       throw internalError('proxy-command', `HAProxy refuses "${text.replace(/\n.*/s, '')}": ${reply}`)
     }
-    for (const { id } of servers.added) this.#disabled.delete(id)
-    for (const { id } of servers.removed) this.#disabled.add(id)
+    for (const { id } of serversOnlyIn(next, before)) this.#disabled.delete(id)
+    for (const { id } of serversOnlyIn(before, next)) this.#disabled.add(id)
   }
 
   async deleteUnusedServers(): Promise<void> {

@@ -58,7 +58,7 @@ test('a new middleware works at once, and the main process takes over after a pa
   assert.deepEqual(node.warnings, [])
 })
 
-test('a rule outside the route table comes and goes in the same main process, even if it names no host', async () => {
+test('a rule outside the route table comes and goes, and only a rule without a host replaces the main process', async () => {
   await using node = new TestProxy()
   const other = (rule: string, address: string, name = 'other') =>
     routed(name, { [`routers.${name}.rule`]: rule }, { addresses: [address] })
@@ -76,45 +76,7 @@ test('a rule outside the route table comes and goes in the same main process, ev
   assert.deepEqual([await tasks(), node.pid], ['2256', pid])
   await node.serve([...lasting, other('HostRegexp(`^app`) && Method(`GET`)', '127.0.0.5')])
   assert.equal(await tasks(), '5226')
-  await node.serve([...lasting, other('Method(`POST`) && PathPrefix(`/`)', '127.0.0.5')])
-  assert.equal(await tasks(), '2526')
-  await node.serve([routed('app')])
-  assert.deepEqual([await tasks(), node.pid, node.warnings], ['2222', pid, []])
-})
-
-test('a rule without a host diverts only matching hosts, and other routes get their requests back', async () => {
-  await using node = new TestProxy()
-  const guard = { 'routers.app.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' }
-  const lasting = [routed('app', { ...guard, 'routers.app.observability.accesslogs': 'true' }), routed('other')]
-  const rule = 'HostRegexp(`^a\\w+\\.test$`)'
-  const fallback = routed(
-    'any',
-    { 'routers.any.rule': rule, 'routers.any.priority': '1' },
-    { addresses: ['127.0.0.5'] },
-  )
-  await node.serve(lasting)
-  await node.serve([...lasting, fallback])
-  assert.equal((await received('https://ABC.test/')).task, '127.0.0.5')
-  assert.equal(await statusOf('https://app.test/'), 403)
-  const { task, headers } = await received('https://app.test/', { localAddress: '127.0.0.9' })
-  assert.deepEqual(
-    [task, headers['x-forwarded-for'], headers['x-forwarded-proto']],
-    ['127.0.0.2', '127.0.0.9', 'https'],
-  )
-  const logged = async () => (await node.proxy.accessLog.tail('app', 10)).map(({ Client }) => Client).join()
-  await eventually('one entry for each request', async () => (await logged()) === '127.0.0.1,127.0.0.9')
-  for (const [host, router] of Object.entries({ abc: 'any', app: 'app', other: 'other' })) {
-    const steps = await node.proxy.trace({
-      url: new URL(`http://${host}.test/`),
-      method: 'GET',
-      headers: {},
-      client: '::1',
-    })
-    assert.match(JSON.stringify(steps.find(({ Step }) => Step === 'router')), RegExp(`${router}/${router}`))
-  }
-
-  process.kill(node.interimPid, 'SIGSTOP')
-  assert.equal(await statusOf('https://other.test/'), 200)
+  assert.notEqual(node.pid, pid)
 })
 
 test('no request passes a protected route without a host while its middleware changes', async () => {
@@ -139,21 +101,6 @@ test('no request passes a protected route without a host while its middleware ch
   }
   const results = await Promise.allSettled([...clients, change().finally(() => (isOver = true))])
   assert.deepEqual([results.filter(({ status }) => status === 'rejected'), node.warnings], [[], []])
-})
-
-test('a removed rule has no effect any more, although its conditions stay in the process', async () => {
-  await using node = new TestProxy()
-  const slow = routed('slow', { 'routers.slow.rule': 'PathRegexp(`^(/[a-z]+)+/admin`)' }, { addresses: ['127.0.0.5'] })
-  const undecided = `http://app.test${'/a'.repeat(10_000)}/admin`
-  const answers = async () => [(await received('http://app.test/a/admin')).task, await statusOf(undecided)]
-  await node.serve([routed('app'), slow])
-  const { pid } = node
-  assert.deepEqual(await answers(), ['127.0.0.5', 400])
-  await node.serve([routed('app')])
-  // The request now reaches the application, which finds its path too long.
-  assert.deepEqual(await answers(), ['127.0.0.2', 431])
-  await node.serve([routed('app'), slow])
-  assert.deepEqual([await answers(), node.pid, node.interimPid], [['127.0.0.5', 400], pid, 0])
 })
 
 test('a trusted proxy keeps its headers through the interim process, and other clients do not', async () => {
