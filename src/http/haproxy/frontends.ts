@@ -174,7 +174,8 @@ function passingBackend(name: string, socket: string): readonly string[] {
     'http-reuse never',
     'use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }',
     `server h1 unix@${socket} send-proxy-v2`,
-    `server h2 unix@${socket} send-proxy-v2 proto h2 weight 0`,
+    // When the other process is replaced, it closes its idle connections. A stream that is on its way would be reset.
+    `server h2 unix@${socket} send-proxy-v2 proto h2 weight 0 max-reuse 0`,
   ]
 }
 
