@@ -198,6 +198,18 @@ test('a standby process whose essaimd is killed ends without reading a configura
   await eventually('its end', async () => identify(standby) === undefined)
 })
 
+test('without HAProxy, the error says how to install it', () => {
+  const [standby, clock] = ['http/haproxy/standby', 'base/clock'].map((name) =>
+    import.meta.resolve(`../../../src/${name}.ts`),
+  )
+  const script = `await new (await import('${standby}')).StandbyProcess([], '/').run('/dev/null', (await import('${clock}')).systemClock())`
+  const hidden = 'mount -t tmpfs none /usr/sbin && exec "$0" --input-type=module -e "$1"'
+  const { stderr } = spawnSync('unshare', ['--mount', 'sh', '-c', hidden, process.execPath, script], {
+    encoding: 'utf8',
+  })
+  assert.match(stderr, /HAProxy is not installed.*code: 'haproxy-missing'/s)
+})
+
 test('a killed interim process is replaced, and it ends with the ingress', async () => {
   await using node = new TestProxy()
   await node.serve([routed('app')])

@@ -195,3 +195,9 @@ test('sampled requests count with their weight, for one minute', () => {
   assert.deepEqual([percentile(Latencies, 0.5), percentile(Latencies, 0.99)], [3, 1_200])
   assert.equal(meter.figures('r', 90_000).RequestsPerSecond, 0)
 })
+
+test('labels that choose a network or one of several Traefiks cause no warning', () => {
+  const keys = ['swarm.network', 'docker.network', 'docker.lbswarm', 'constraint', 'constraint-label', 'backend']
+  const labels = Object.fromEntries(keys.map((key) => [key, 'public']))
+  assert.deepEqual(source('app', { enable: 'true', ...labels }).declarations.warnings, [])
+})

@@ -84,3 +84,11 @@ test('a webhook needs its token, and is not lost with the leader or the registry
   await leader.pass(30)
   assert.match(leader.service.imageUpdate!.message, /was rolled back/)
 })
+
+test("swarm-cronjob's label query-registry follows the tag", async () => {
+  const cronjob = { 'swarm.cronjob.enable': 'true', 'swarm.cronjob.schedule': '@yearly' }
+  const leader = await Leader.with({ ...cronjob, 'swarm.cronjob.query-registry': 'true' })
+  await push(leader, '2')
+  await leader.pass(300)
+  assert.equal(containerOf(leader.service.spec)?.image, image('2'))
+})

@@ -52,3 +52,12 @@ test('labels on the containers instead of the service cause a warning', () => {
   const spec = specOf({}, { task: { runtime: { $case: 'container', value: { labels: { 'essaim.update': '5m' } } } } })
   assert.match(checkAutomation(spec, CLUSTER).join(), /deploy.labels/)
 })
+
+test("swarm-cronjob's labels cause warnings if they are unknown, or need credentials that the service lacks", () => {
+  const labels = { enable: 'true', schedule: '@daily', 'registry-auth': 'true', later: '1' }
+  const spec = specOf(Object.fromEntries(Object.entries(labels).map(([key, value]) => [`swarm.cronjob.${key}`, value])))
+  assert.match(
+    checkAutomation(spec, CLUSTER).join(),
+    /swarm.cronjob.later.*registry-auth: the service has no credentials/,
+  )
+})
