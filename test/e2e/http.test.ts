@@ -1,6 +1,6 @@
 /** The HTTP ingress on a cluster: docs/http.md, and typical stacks that were written for Traefik. */
 import assert from 'node:assert/strict'
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
@@ -9,6 +9,7 @@ import { commandsOf } from '../kit/page.ts'
 
 const PAGE = join(ROOT, 'docs/http.md')
 const STACKS = join(import.meta.dirname, 'stacks')
+const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 
 /** The images of the stacks, with their ports. */
 const STAND_INS = {
@@ -161,6 +162,21 @@ test("a container gets routes from its own labels, and not from its image's", as
   await worker.docker('rm', '--force', 'solo')
   await expect('http://solo/', /404 page not found/)
 })
+
+test(
+  'the replicas of a Compose service share a route',
+  { skip: !existsSync(COMPOSE) && 'Compose 2 is not there' },
+  async () => {
+    const services = { api: { image: 'example/api:2', scale: 2, labels: ['traefik.enable=true'] } }
+    const options = { env: { DOCKER_HOST: `unix://${manager.socket}` }, input: JSON.stringify({ services }) }
+    const compose = (line: string) => runCommand(COMPOSE, `-p local -f - ${line}`.split(' '), options)
+    assert.partialDeepStrictEqual(await compose('up --detach'), { status: 0 })
+    await expect('http://api-local/', /example\/api:2/, [], [manager])
+    await eventually('both replicas', async () => /Host\(`api-local`\).* 2\/2/.test(await essaim('http ls')))
+    await compose('down --timeout 0')
+    await expect('http://api-local/', /404 page not found/, [], [manager])
+  },
+)
 
 test('a container on an internal network cannot use the proxy to reach other services', async () => {
   const visitFrom = async (name: string, prefix: string, ...flags: string[]): Promise<string> => {
