@@ -8,7 +8,7 @@ import { failedPrecondition } from './errors.ts'
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
  * level once every manager supports it. After that, an earlier build refuses the log.
  */
-export const FEATURE_LEVEL = 4
+export const FEATURE_LEVEL = 5
 
 /**
  * Needed for `ClusterSpec.node_cert_expiry_ms`. An earlier build drops this field and issues certificates of 90 days.
@@ -24,9 +24,6 @@ export const LOCAL_VOLUMES_LEVEL = 3
 /** Needed for networks of the cluster that are not overlays. An earlier build drops `NetworkSpec.config_from`. */
 export const NODE_NETWORKS_LEVEL = 4
 
-/** Needed for `NetworkSpec.global_plugin` and `Network.driver_state`, which an earlier build drops. */
-export const GLOBAL_PLUGINS_LEVEL = 4
-
 /** Needed for `Cluster.http` and `Endpoint.routed`. An earlier build drops these fields, and sends no routes. */
 export const HTTP_LEVEL = 4
 
@@ -41,6 +38,9 @@ export const AUTOMATION_LEVEL = 4
 
 /** Needed for `Cluster.demoted_nodes` and `NodeCertificate.earlier_expiry_ms`, which an earlier build drops. */
 export const OLD_CERTIFICATES_LEVEL = 4
+
+/** Needed for `NetworkSpec.global_plugin` and `Network.driver_state`, which an earlier build drops. */
+export const GLOBAL_PLUGINS_LEVEL = 5
 
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
