@@ -97,3 +97,29 @@ test('a health check has the method, host, port and status of its labels', async
   assert.deepEqual([method, url, headers.host], ['HEAD', '/up', 'check.test'])
   await eventually('the wrong status to count', async () => (await statusOf('http://app.test/')) === 503)
 })
+
+test('a task that does not answer its health check in time gets no requests', async () => {
+  const silent = createServer(() => undefined)
+  await once(silent.listen(8_005).unref(), 'listening')
+  const options = { path: '/', port: '8005', interval: '30s', timeout: '50ms' }
+  await node.serve([routed('app', below('services.app.loadbalancer.healthcheck', options))])
+  await eventually('the check to fail', async () => (await statusOf('http://app.test/')) === 503)
+  silent.closeAllConnections()
+})
+
+test('the answer to a preflight request has the allowed headers and their lifetime', async () => {
+  const options = { accessControlAllowHeaders: 'X-A,X-B', accessControlMaxAge: '60' }
+  await serveWith('headers', { accessControlAllowOriginList: '*', ...options })
+  const preflight = { origin: 'https://other.test', 'access-control-request-method': 'PUT' }
+  const { headers } = await visit('http://app.test/', { method: 'OPTIONS', headers: preflight })
+  assert.deepEqual([headers['access-control-allow-headers'], headers['access-control-max-age']], ['X-A,X-B', '60'])
+})
+
+test('a rate limit can count all clients of a host together', async () => {
+  const rule = { 'routers.app.rule': 'Host(`a.test`) || Host(`b.test`)' }
+  await serveWith('ratelimit', { average: '1', period: '1h', 'sourceCriterion.requestHost': 'true' }, rule)
+  const statuses = []
+  for (const [at, host] of ['a', 'a', 'b'].entries())
+    statuses.push(await statusOf(`http://${host}.test/`, { localAddress: `127.0.1.${at}` }))
+  assert.deepEqual(statuses, [200, 429, 200])
+})
