@@ -18,6 +18,7 @@ interface Report {
 }
 
 type Filters = Readonly<Record<string, readonly string[]>>
+type Step = readonly [path: string, query: { readonly filters: Filters; readonly all?: boolean }]
 
 export const prune: CommandSpec = {
   name: 'prune',
@@ -34,8 +35,8 @@ export const prune: CommandSpec = {
     const filters = parseFilters(options['filter'] as string[] | undefined)
     if (options['force'] !== true && !(await confirmed(cli, warningOf(all, volumes, filters)))) return 0
     let reclaimed = 0
-    for (const [path, applied] of stepsOf(all, volumes, filters)) {
-      const report = await pruned(cli, path, applied)
+    for (const step of stepsOf(all, volumes, filters)) {
+      const report = await pruned(cli, step)
       cli.stdout.write(textOf(report))
       reclaimed += report.SpaceReclaimed ?? 0
     }
@@ -63,23 +64,19 @@ function warningOf(all: boolean, volumes: boolean, filters: Filters): string {
 }
 
 /** Returns the requests in order. Containers come first, because removing them makes other objects unused. */
-function stepsOf(
-  all: boolean,
-  volumes: boolean,
-  filters: Filters,
-): readonly (readonly [path: string, filters: Filters])[] {
+function stepsOf(all: boolean, volumes: boolean, filters: Filters): readonly Step[] {
   return [
-    ['/containers/prune', filters],
-    ['/networks/prune', filters],
-    ...(volumes ? [['/volumes/prune', filters] as const] : []),
-    ['/images/prune', { ...filters, dangling: [all ? 'false' : 'true'] }],
-    ['/build/prune', filters],
+    ['/containers/prune', { filters }],
+    ['/networks/prune', { filters }],
+    ...(volumes ? [['/volumes/prune', { filters }] as const] : []),
+    ['/images/prune', { filters: { ...filters, dangling: [all ? 'false' : 'true'] } }],
+    ['/build/prune', { filters, all }],
   ]
 }
 
-async function pruned({ client }: Cli, path: string, filters: Filters): Promise<Report> {
+async function pruned({ client }: Cli, [path, query]: Step): Promise<Report> {
   try {
-    return (await client().json<Report | undefined>('POST', path, { query: { filters } })) ?? {}
+    return (await client().json<Report | undefined>('POST', path, { query })) ?? {}
   } catch (error) {
     // An engine without builds has no build cache.
     if (

@@ -78,8 +78,10 @@ export interface Recorded {
   readonly headers: Readonly<Record<string, string | undefined>>
 }
 
-/** An engine that records each request and refuses it. */
+/** An engine that records each request and, by default, refuses it. */
 export class Recorder {
+  /** Set this for commands that send several requests. Each gets an empty object as its response. */
+  accepts = false
   readonly recorded: Recorded[] = []
   readonly #server: Server
 
@@ -97,7 +99,8 @@ export class Recorder {
           body: text === '' ? undefined : (JSON.parse(text) as unknown),
           headers: { auth: request.headers['x-registry-auth'] as string | undefined },
         })
-        response.writeHead(500, { 'Content-Type': 'application/json' }).end('{"message":"recorded"}')
+        const [status, body] = this.accepts ? [200, '{}'] : [500, '{"message":"recorded"}']
+        response.writeHead(status, { 'Content-Type': 'application/json' }).end(body)
       })
     })
   }

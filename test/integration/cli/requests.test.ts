@@ -142,6 +142,18 @@ function inOrder(body: unknown): unknown {
   }
 }
 
+test('system prune sends the same requests, also with --all', { skip: dockerIsMissing }, async (t) => {
+  recorder.accepts = true
+  t.after(() => (recorder.accepts = false))
+  for (const line of ['system prune -f', 'system prune -f --all --volumes --filter label=a']) {
+    const sent = async (client: 'docker' | 'essaim'): Promise<unknown> => {
+      assert.equal((await clients[client](line.split(' '))).status, 0)
+      return recorder.take().map((request) => essential([request]))
+    }
+    assert.deepEqual(await sent('essaim'), await sent('docker'))
+  }
+})
+
 test('a failing or missing ssh gives an error message without a stack trace', async () => {
   const over = async (script: string): Promise<{ readonly status: number; readonly stderr: string }> => {
     const folder = join(clients.folder, 'path')
