@@ -1,11 +1,11 @@
 /**
  * Finds the engine's address from `-H`, DOCKER_HOST, the context, or the default sockets. Also reads the TLS settings.
  */
-import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import { contextInUse, contextOf, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
 
 export interface TlsFiles {
   readonly ca?: Buffer
@@ -53,18 +53,15 @@ export function defaultConfigDir(env: NodeJS.ProcessEnv): string {
 }
 
 /**
- * Returns the engine's endpoint. The order of precedence is `-H`, `--context`, DOCKER_HOST, DOCKER_CONTEXT, and the
- * current context.
+ * Returns the endpoint of the context in use. That of the default context is `-H`, DOCKER_HOST, or a default socket.
  *
- * @throws invalid-argument `host` for an invalid address
+ * @throws invalid-argument `host` for an invalid address; not-found `context`
  */
 export function endpointOf(options: ConnectionFlags, env: NodeJS.ProcessEnv): EngineEndpoint {
-  const fromHost = options.host ?? (options.context === undefined ? env['DOCKER_HOST'] : undefined)
-  if (fromHost !== undefined && fromHost !== '') return parseHost(fromHost, tlsOf(options, env))
-  const context = options.context ?? env['DOCKER_CONTEXT'] ?? currentContext(options.configDir)
-  if (context !== undefined && context !== 'default' && context !== '')
-    return endpointOfContext(options.configDir, context)
-  return parseHost(`unix://${defaultSocket()}`, undefined)
+  const context = contextInUse(options.configDir, env, { host: options.host, name: options.context })
+  if (context !== DEFAULT_CONTEXT) return endpointOfContext(options.configDir, context)
+  const host = options.host ?? env['DOCKER_HOST']
+  return host ? parseHost(host, tlsOf(options, env)) : parseHost(`unix://${defaultSocket()}`, undefined)
 }
 
 function defaultSocket(): string {
@@ -144,40 +141,13 @@ function readWhere(
   }
 }
 
-function currentContext(configDir: string): string | undefined {
-  try {
-    const config = JSON.parse(readFileSync(join(configDir, 'config.json'), 'utf8')) as { currentContext?: string }
-    return config.currentContext
-  } catch {
-    // The file is missing or cannot be parsed. Use the default context.
-    return undefined
-  }
-}
-
-/** Reads a context from contexts/meta/<SHA-256 of the name>/meta.json. */
 function endpointOfContext(configDir: string, name: string): EngineEndpoint {
-  const id = createId(name)
-  try {
-    const meta = JSON.parse(readFileSync(join(configDir, 'contexts/meta', id, 'meta.json'), 'utf8')) as {
-      Endpoints?: { docker?: { Host?: string; SkipTLSVerify?: boolean } }
-    }
-    const { Host = '', SkipTLSVerify = false } = meta.Endpoints?.docker ?? {}
-    const folder = join(configDir, 'contexts/tls', id, 'docker')
-    const files = {
-      ...readWhere('ca', join(folder, 'ca.pem'), false),
-      ...readWhere('cert', join(folder, 'cert.pem'), false),
-      ...readWhere('key', join(folder, 'key.pem'), false),
-    }
-    return parseHost(Host, Object.keys(files).length === 0 ? undefined : { ...files, verify: !SkipTLSVerify })
-  } catch (error) {
-    if (systemErrorCode(error) !== 'ENOENT') throw error
-    throw invalidArgument(
-      'context',
-      `context "${name}": context not found: open ${join(configDir, 'contexts/meta', id, 'meta.json')}: no such file or directory`,
-    )
+  const { Host = '', SkipTLSVerify = false } = contextOf(configDir, name).Endpoints.docker ?? {}
+  const folder = join(tlsFolder(configDir, name), 'docker')
+  const files = {
+    ...readWhere('ca', join(folder, 'ca.pem'), false),
+    ...readWhere('cert', join(folder, 'cert.pem'), false),
+    ...readWhere('key', join(folder, 'key.pem'), false),
   }
-}
-
-function createId(name: string): string {
-  return createHash('sha256').update(name).digest('hex')
+  return parseHost(Host, Object.keys(files).length === 0 ? undefined : { ...files, verify: !SkipTLSVerify })
 }

@@ -118,14 +118,18 @@ export function changeConfig(configDir: string, change: (config: Record<string, 
 }
 
 export interface ContextChoice {
-  readonly host?: string
-  readonly name?: string
+  readonly host?: string | undefined
+  readonly name?: string | undefined
 }
 
-/** Returns the name of the context that commands use. With `-H` or DOCKER_HOST, this is the default context. */
+/**
+ * Returns the name of the context that commands use. The order of precedence is `-H`, `--context`, DOCKER_HOST,
+ * DOCKER_CONTEXT, and the current context. `-H` and DOCKER_HOST select the default context. As in Docker, an empty name
+ * or variable counts as not set.
+ */
 export function contextInUse(configDir: string, env: NodeJS.ProcessEnv, wanted: ContextChoice): string {
-  if (wanted.name !== undefined) return wanted.name
-  if (wanted.host !== undefined || (env['DOCKER_HOST'] ?? '') !== '') return DEFAULT_CONTEXT
-  const fromEnv = env['DOCKER_CONTEXT'] ?? ''
-  return fromEnv !== '' ? fromEnv : (readConfigFile(configDir).currentContext ?? DEFAULT_CONTEXT)
+  if (wanted.host !== undefined) return DEFAULT_CONTEXT
+  if (wanted.name) return wanted.name
+  if (env['DOCKER_HOST']) return DEFAULT_CONTEXT
+  return env['DOCKER_CONTEXT'] || readConfigFile(configDir).currentContext || DEFAULT_CONTEXT
 }
