@@ -19,8 +19,8 @@ export function parseDetachKeys(text: string): readonly number[] {
 }
 
 /**
- * Emits `detach` when the keys are pressed, and passes all other input on. An incomplete key sequence is passed on when
- * another key follows.
+ * Passes input on until the keys are pressed. Then emits `detach`, ends its output, and discards further input. An
+ * incomplete key sequence is passed on when another key follows.
  */
 export class DetachFilter extends Transform {
   readonly #keys: readonly number[]
@@ -36,12 +36,18 @@ export class DetachFilter extends Transform {
       done(null, chunk)
       return
     }
+    if (this.#matched === this.#keys.length) {
+      done()
+      return
+    }
     const passed: number[] = []
     for (const byte of chunk) {
       if (byte === this.#keys[this.#matched]) {
         this.#matched += 1
         if (this.#matched === this.#keys.length) {
           this.emit('detach')
+          this.push(Buffer.from(passed))
+          this.push(null)
           done()
           return
         }

@@ -2,7 +2,7 @@
  * Sends standard output and errors over one connection. With a terminal, the data is sent as it is. Otherwise, each
  * chunk has a header of 8 bytes.
  */
-import type { Duplex, Writable } from 'node:stream'
+import { finished, type Duplex, type Writable } from 'node:stream'
 import { once } from 'node:events'
 import { invalidArgument } from '../../base/errors.ts'
 import type { AttachedStreams } from '../../engine/contract.ts'
@@ -83,15 +83,18 @@ export async function pump(
 ): Promise<void> {
   connection.on('error', () => undefined)
   const gone = once(connection, 'close', { signal }).catch(() => undefined)
-  if (streams.stdin) {
+  const { stdin } = streams
+  if (stdin) {
     const filter = new DetachFilter(streams.tty ? detachKeys : [])
-    filter.once('detach', () => {
+    const detach = (): void => {
       streams.close()
       connection.end()
-    })
+    }
+    // Closing the streams may close the container's input, so wait until it has got what was typed before the keys.
+    filter.once('detach', () => finished(stdin, { readable: false }, detach))
     filter.on('error', () => undefined)
-    streams.stdin.on('error', () => undefined)
-    connection.pipe(filter).pipe(streams.stdin)
+    stdin.on('error', () => undefined)
+    connection.pipe(filter).pipe(stdin)
   } else connection.resume()
   void gone.then(() => streams.close())
   for await (const { stream, data } of streams.output) {

@@ -152,3 +152,14 @@ test('a terminal takes a new size', async () => {
   assert.equal((await node.call('POST', `/containers/${id}/resize?h=40&w=120`)).status, 200)
   assert.match(await all, /40 120/)
 })
+
+test('input that arrives together with the detach keys reaches the container, up to the keys', async () => {
+  const id = await node.create({ ...shell('read a; read b; echo "got $a $b"'), OpenStdin: true, Tty: true })
+  await node.startContainer(id)
+  const first = await attachSocket(id, 'stream=1&stdin=1&stdout=1')
+  first.socket.send('before\n\x10\x11after\n')
+  await first.all
+  const second = await attachSocket(id, 'stream=1&stdin=1&stdout=1')
+  second.socket.send('second\nthird\n')
+  assert.match(await second.all, /got before second/)
+})

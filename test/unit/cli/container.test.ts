@@ -12,6 +12,11 @@ test('the detach sequence is found across chunks and does not reach the containe
   assert.deepEqual(scanner.feed(Buffer.from('\x11')), { data: Buffer.alloc(0), detached: true })
 })
 
+test('input before the detach sequence in the same chunk reaches the container', () => {
+  const scanner = createDetachScanner(parseDetachKeys(undefined))
+  assert.deepEqual(scanner.feed(Buffer.from('ab\x10\x11cd')), { data: Buffer.from('ab'), detached: true })
+})
+
 test('an incomplete detach sequence is passed to the container', () => {
   const scanner = createDetachScanner(parseDetachKeys('ctrl-a,x'))
   scanner.feed(Buffer.from('\x01'))
