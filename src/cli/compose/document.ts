@@ -3,7 +3,7 @@
  * name the file and line.
  */
 import { readFileSync } from 'node:fs'
-import { isNode, isPair, isScalar, LineCounter, parseDocument, visit, type Document, type ScalarTag } from 'yaml'
+import { isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit, type Document, type ScalarTag } from 'yaml'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
@@ -48,6 +48,7 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   })
   const [error] = document.errors
   if (error !== undefined) throw invalidArgument('compose-file', `yaml: ${file}: ${error.message}`)
+  dropResetInLists(document)
   const parsed: unknown = document.toJS({ maxAliasCount: MAX_ALIASES })
   if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
   const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
@@ -98,11 +99,23 @@ function lineOf(document: Document, lines: LineCounter, path: Path): number {
   return 1
 }
 
+/**
+ * Removes list items with `!reset`, and keys with `!reset` inside list items. As in Docker Compose, this does not remove
+ * the items of earlier files.
+ */
+function dropResetInLists(document: Document): void {
+  visit(document, (_key, node, ancestors) => {
+    const value = isPair(node) ? node.value : node
+    return isNode(value) && value.tag === '!reset' && ancestors.some(isSeq) ? visit.REMOVE : undefined
+  })
+}
+
+/** Returns the paths of the values with the tag. Lists are not searched: a position means nothing in another file. */
 function tagged(document: Document, tag: string): readonly Path[] {
   const paths: Path[] = []
   visit(document, {
     Node(_key, node, ancestors) {
-      if (!('tag' in node) || node.tag !== tag) return
+      if (!('tag' in node) || node.tag !== tag || ancestors.some(isSeq)) return
       paths.push(ancestors.flatMap((each) => (isPair(each) && isScalar(each.key) ? [String(each.key.value)] : [])))
     },
   })

@@ -673,6 +673,25 @@ describe('extends and include', () => {
     assert.deepEqual(at(web, 'TaskTemplate.ContainerSpec.Args'), ['a'])
   })
 
+  for (const [title, ports, expected] of [
+    ['!reset on a list item drops only that item', '[!reset "81:81", "82:82"]', [80, 82]],
+    ['!reset inside a list item drops only that key', '[{ target: 81, published: !reset 81 }]', [undefined, 80]],
+    ['!override on a list item does not replace the list', '[!override "81:81"]', [80, 81]],
+  ] as const) {
+    test(title, () => {
+      const place = beside({
+        'stack.yml': 'services:\n  web: { image: x, ports: ["80:80"] }\n',
+        'over.yml': `services:\n  web: { ports: ${ports} }\n`,
+      })
+      const [web] = loaded(place, 'stack.yml', 'over.yml').services
+      const found = at(web, 'EndpointSpec.Ports') as readonly { PublishedPort?: number }[] | undefined
+      assert.deepEqual(
+        found?.map(({ PublishedPort }) => PublishedPort),
+        expected,
+      )
+    })
+  }
+
   test('an optional env file may be missing', () => {
     assert.equal(
       at(service('env_file: [{ path: nosuch.env, required: false }]'), 'TaskTemplate.ContainerSpec.Env'),
