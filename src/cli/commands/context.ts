@@ -347,7 +347,7 @@ const importCommand: CommandSpec = {
   async run(cli, [name = '', file = '']) {
     checkContextName(name)
     if (hasContext(cli.configDir, name)) throw conflict('context', `context ${JSON.stringify(name)} already exists`)
-    const { meta, tls } = unpackContext(file === '-' ? await buffer(cli.stdin) : readPem(file))
+    const { meta, tls } = unpackContext(file === '-' ? await buffer(cli.stdin) : readFileSync(file))
     writeContext(cli.configDir, { ...meta, Name: name }, tls)
     cli.stdout.write(`${name}\n`)
     cli.stderr.write(`Successfully imported context ${JSON.stringify(name)}\n`)

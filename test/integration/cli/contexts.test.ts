@@ -51,3 +51,8 @@ for (const [title, { flags = [], hasDockerHost = false, ...variables }, expected
     }
   })
 }
+
+test('the import of a missing file names only that file', { skip: dockerIsMissing }, async () => {
+  const args = ['context', 'import', 'new', join(clients.folder, 'nosuch')]
+  assert.deepEqual(await clients.essaim(args), await clients.docker(args))
+})
