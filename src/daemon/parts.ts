@@ -30,7 +30,7 @@ import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
 import { Volumes } from '../runtime/volume/index.ts'
 import { fromServiceError } from '../manager/rpc/index.ts'
-import { containerExecutor, describeNode, parseGenericResource } from '../worker/index.ts'
+import { containerExecutor, describeNode } from '../worker/index.ts'
 import { servedToManagers } from '../api/routes/remote-containers.ts'
 import type { ReconcileLoop } from '../base/reconcile-loop.ts'
 import { ownContainerRoutes } from './api/api-routes.ts'
@@ -389,7 +389,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
       engineLabels: Object.fromEntries(
         configuration.labels.map((label) => label.split(/=(.*)/s, 2) as [string, string]),
       ),
-      genericResources: configuration.genericResources.flatMap((entry) => parseGenericResource(entry) ?? []),
+      genericResources: configuration.genericResources,
       plugins: [
         { type: 'Network', name: 'overlay' },
         { type: 'Network', name: 'bridge' },

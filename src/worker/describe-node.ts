@@ -68,12 +68,3 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     httpDomains: source.httpDomains?.() ?? [],
   }
 }
-
-/** Parses `gpu=UUID1` or `gpu=2`, as dockerd does. Returns undefined if the text is invalid. */
-export function parseGenericResource(text: string): GenericResource | undefined {
-  const [kind, value, ...rest] = text.split('=')
-  if (kind === undefined || kind === '' || value === undefined || value === '' || rest.length > 0) return undefined
-  return /^\d+$/.test(value)
-    ? { kind, named: undefined, discrete: Number(value) }
-    : { kind, named: value, discrete: undefined }
-}

@@ -15,7 +15,7 @@
  * - call `leave` before `stop` if the node leaves the cluster.
  */
 export type { CredentialsProvider, AgentCredentials } from './agent/connection.ts'
-export { describeNode, parseGenericResource, type NodeFactsOptions, type NodeFactsSource } from './describe-node.ts'
+export { describeNode, type NodeFactsOptions, type NodeFactsSource } from './describe-node.ts'
 export type { TaskEngine, TaskImages } from './executor/container-controller.ts'
 export {
   containerExecutor,

@@ -2,7 +2,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { randomUUID } from 'node:crypto'
-import { invalidArgument } from '../../base/errors.ts'
+import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { DeviceListing } from '../../runtime/cdi/index.ts'
 import { LOG_DRIVERS } from '../../runtime/log/index.ts'
 import type { GenericResourceInfo, SwarmInfo, SystemInfo, VersionReply } from '../../engine-api/system.ts'
@@ -116,7 +116,7 @@ export async function systemInfo(parts: InfoParts): Promise<SystemInfo> {
     NCPU: hostInfo.cpus,
     MemTotal: hostInfo.memoryBytes,
     GenericResources:
-      configuration.genericResources.length === 0 ? null : configuration.genericResources.flatMap(parseGenericResource),
+      configuration.genericResources.length === 0 ? null : configuration.genericResources.map(genericResourceInfo),
     DockerRootDir: configuration.dataRoot,
     HttpProxy: proxyOf('HTTP_PROXY'),
     HttpsProxy: proxyOf('HTTPS_PROXY'),
@@ -265,16 +265,10 @@ function backingFilesystem(dataRoot: string): string {
   return best?.[2] ?? 'unknown'
 }
 
-/** Parses a resource. `gpu=UUID1` is a named resource, and `ssd=3` is a count. */
-export function parseGenericResource(entry: string): readonly GenericResourceInfo[] {
-  const [kind = '', value = ''] = entry.split(/=(.*)/s)
-  if (kind === '' || value === '')
-    throw invalidArgument('configuration', `--node-generic-resource: "${entry}" must be kind=value`)
-  return [
-    /^\d+$/.test(value)
-      ? { DiscreteResourceSpec: { Kind: kind, Value: Number(value) } }
-      : { NamedResourceSpec: { Kind: kind, Value: value } },
-  ]
+function genericResourceInfo({ kind, named, discrete = 0 }: GenericResource): GenericResourceInfo {
+  return named === undefined
+    ? { DiscreteResourceSpec: { Kind: kind, Value: discrete } }
+    : { NamedResourceSpec: { Kind: kind, Value: named } }
 }
 
 /** Returns the OCI runtimes: those found in PATH, and those from the configuration. */

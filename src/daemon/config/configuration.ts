@@ -3,10 +3,14 @@
  *
  * As in dockerd, a setting with different values in both places is an error.
  */
+import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
+import { checkInsecureRegistry } from '../../runtime/registry/endpoints.ts'
+import { planUlimits } from '../../runtime/spec/index.ts'
 import { FLAGS, flagByKey, type DaemonFlag } from './flags.ts'
+import { parseGenericResources } from './generic-resources.ts'
 import {
   parseMetricsAddress,
   bridgeSettings,
@@ -55,7 +59,7 @@ export interface Configuration {
   readonly directRouting: boolean
   readonly networkDefaults: NetworkDefaults
   readonly hostGatewayAddresses: readonly string[]
-  readonly genericResources: readonly string[]
+  readonly genericResources: readonly GenericResource[]
   readonly cdiFolders: readonly string[]
   readonly defaultAdvertiseAddress: string
   /** Port on which other nodes fetch images, and managers reach the containers of tasks. */
@@ -226,6 +230,8 @@ export function configurationOf(settings: Settings): Configuration {
   for (const label of list('label')) {
     if (!/^[^=\s]+=.*$/.test(label)) throw configurationError(`bad attribute format: ${label} (a label is key=value)`)
   }
+  for (const registry of list('insecure-registry')) checkInsecureRegistry(registry)
+  for (const server of list('dns')) checkedAddress('dns', server)
   return {
     dataRoot,
     execRoot,
@@ -245,7 +251,7 @@ export function configurationOf(settings: Settings): Configuration {
     directRouting: flag('allow-direct-routing'),
     networkDefaults: parseNetworkDefaults(list('default-network-opt')),
     hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
-    genericResources: list('node-generic-resource'),
+    genericResources: parseGenericResources(list('node-generic-resource')),
     cdiFolders: list('feature').includes('cdi=false')
       ? []
       : cdiFolders(settings.has('cdi-spec-dir') ? list('cdi-spec-dir') : undefined),
@@ -358,16 +364,11 @@ function parsePair(name: string, entry: string): [string, string] {
 
 function parseUlimit(entry: string): DefaultUlimit {
   const [name, limits] = parsePair('default-ulimit', entry)
-  const [soft, hard = soft] = limits.split(':').map(Number)
-  if (
-    soft === undefined ||
-    hard === undefined ||
-    Number.isNaN(soft) ||
-    Number.isNaN(hard) ||
-    (hard !== -1 && soft > hard)
-  ) {
+  const [soft = NaN, hard = soft] = /^-?\d+(:-?\d+)?$/.test(limits) ? limits.split(':').map(Number) : []
+  if (Number.isNaN(soft) || (hard !== -1 && soft > hard))
     throw configurationError(`--default-ulimit: "${entry}" must be name=soft[:hard] with soft not above hard`)
-  }
+  // Throws for an unknown name, which would otherwise fail the start of every container.
+  planUlimits([], [{ Name: name, Soft: soft, Hard: hard }], undefined)
   return { name, soft, hard }
 }
 

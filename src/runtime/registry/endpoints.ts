@@ -100,9 +100,17 @@ function mirrorEndpoint(text: string, options: RegistryOptions): RegistryEndpoin
  */
 export function checkRegistryOptions(options: RegistryOptions): void {
   for (const mirror of options.mirrors) mirrorEndpoint(mirror, options)
-  for (const entry of options.insecure) {
-    if (entry.includes('://'))
-      throw invalidArgument('bad-insecure-registry', `insecure registry ${entry} should not contain '://'`)
+  for (const entry of options.insecure) checkInsecureRegistry(entry)
+}
+
+/** @throws invalid-argument `bad-insecure-registry` */
+export function checkInsecureRegistry(entry: string): void {
+  if (entry.includes('://'))
+    throw invalidArgument('bad-insecure-registry', `insecure registry ${entry} should not contain '://'`)
+  try {
+    addRange(new BlockList(), entry)
+  } catch (cause) {
+    throw invalidArgument('bad-insecure-registry', `insecure registry ${entry} has an invalid prefix length`, { cause })
   }
 }
 

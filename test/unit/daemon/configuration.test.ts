@@ -74,6 +74,15 @@ describe('flags', () => {
     ['--label=novalue', /a label is key=value/],
     ['--default-address-pool=base=10.0.0.0/8', /must be base=CIDR,size=n/],
     ['--default-ulimit=nofile=9:3', /soft not above hard/],
+    ['--default-ulimit=files=3', /invalid ulimit type: files/],
+    ['--default-ulimit=nofile=', /must be name=soft/],
+    ['--default-ulimit=nofile=1.5', /must be name=soft/],
+    ['--dns=resolver', /--dns: "resolver" is not an IP address/],
+    ['--insecure-registry=http://r', /should not contain/],
+    ['--insecure-registry=10.0.0.0/33', /prefix length/],
+    ['--node-generic-resource=gpu', /must be kind=value/],
+    ['--node-generic-resource=a=b=c', /must be kind=value/],
+    ['--node-generic-resource=gpu=-1', /must not be negative/],
     ['--data-root=relative', /--data-root must be an absolute path/],
     ['--host=http://x', /unable to parse host/],
     ['--debug=maybe', /invalid argument "maybe" for "--debug" flag/],
@@ -94,6 +103,19 @@ describe('flags', () => {
       withConfigFile('{}', (file) => read('--config-file', file, argument))
     })
   }
+
+  test('each kind of generic resource has either names or one count', () => {
+    const resources = (...entries: string[]): unknown =>
+      withConfigFile(JSON.stringify({ 'node-generic-resources': entries }), (file) => read('--config-file', file))
+        .configuration.genericResources
+    assert.deepEqual(resources('gpu=a', 'ssd = 3', 'gpu=b'), [
+      { kind: 'gpu', named: 'a' },
+      { kind: 'ssd', discrete: 3 },
+      { kind: 'gpu', named: 'b' },
+    ])
+    assert.throws(() => resources('gpu=a', 'gpu=2'), { code: 'configuration' })
+    assert.throws(() => resources('gpu=1', 'gpu=2'), { code: 'configuration' })
+  })
 
   test('a flag without a meaning here is accepted with a warning', () => {
     const { configuration } = withConfigFile('{}', (file) => read('--config-file', file, '--live-restore'))
