@@ -139,7 +139,11 @@ export function createOrphanMarker(components: LoopComponents): LeaderLoop {
   const downSinceMs = new Map<string, number>()
   return createKeyedLoop(components, {
     name: 'orphan-marker',
-    initial: (view) => [...view.list('node')].filter((node) => isLost(node)).map(({ id }) => id),
+    initial(view) {
+      // While another manager was the leader, a node may have returned and failed again.
+      downSinceMs.clear()
+      return [...view.list('node')].filter((node) => isLost(node)).map(({ id }) => id)
+    },
     follow({ kind, object, type }, _view, mark) {
       if (kind !== 'node') return
       if (type === 'remove' || !isLost(object as Node)) downSinceMs.delete(object.id)

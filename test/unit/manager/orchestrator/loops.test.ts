@@ -1,7 +1,7 @@
 /** Complete loops with a real store, for cases that the transcripts do not cover. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Node, Service, TaskState } from '../../../../proto/gen/objects.ts'
+import { Node, NodeState, Service, Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { createOrchestration } from '../../../../src/manager/orchestrator/index.ts'
@@ -166,5 +166,29 @@ test('tasks of a service that was removed while there was no leader are removed'
     store.view((view) => view.count('task')),
     0,
   )
+  await stopAll(loops)
+})
+
+test('a manager that leads again counts the day until tasks are orphaned from the start', async () => {
+  const HOUR_MS = 3_600_000
+  const { store, clock, loops } = await start()
+  const running = { desiredState: TaskState.RUNNING, status: { state: TaskState.RUNNING } }
+  await store.update((view) => {
+    view.create('node', Node.fromPartial({ id: 'n', status: { state: NodeState.DOWN } }))
+    view.create('service', web(1))
+    view.create('task', Task.fromPartial({ id: 't', serviceId: 's', slot: 1, nodeId: 'n', ...running }))
+  })
+  const stateAfter = async (hours: number): Promise<TaskState | undefined> => {
+    await rest(store)
+    await clock.advance(hours * HOUR_MS)
+    await rest(store)
+    return store.view((view) => view.get('task', 't')?.status?.state)
+  }
+  assert.equal(await stateAfter(23), TaskState.RUNNING)
+  // Under another leader, the node may return and fail again. Stopped loops do not see that.
+  await stopAll(loops)
+  for (const loop of loops) await loop.start()
+  assert.equal(await stateAfter(23), TaskState.RUNNING)
+  assert.equal(await stateAfter(2), TaskState.ORPHANED)
   await stopAll(loops)
 })
