@@ -51,6 +51,16 @@ export function mountRequests(
   return [...requested.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
 }
 
+/**
+ * Returns whether a start must fail if the source of this bind mount is missing. As in Docker, this holds for `--mount`
+ * without `CreateMountpoint`, but not for `-v` and `--volumes-from`.
+ */
+export function requiresSource({ Mounts }: HostConfig, { destination }: MountRecord): boolean {
+  return (Mounts ?? []).some(
+    ({ Target = '', BindOptions }) => cleanDestination(Target) === destination && !BindOptions?.CreateMountpoint,
+  )
+}
+
 /** Normalises a path: `/a/../b/` becomes `/b`. @throws invalid-argument for relative paths and for `/` */
 export function cleanDestination(path: string): string {
   if (!path.startsWith('/'))

@@ -12,7 +12,7 @@ import type { Remapping } from '../../runtime/userns/index.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { Container } from '../container.ts'
 import type { MemoryFile } from '../contract.ts'
-import type { MountRequest } from '../create/mount-requests.ts'
+import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
 import type { MountRecord } from '../record.ts'
 import { refuseSystemFolder } from '../create/system-folders.ts'
 import { noteWritable } from './host-sources.ts'
@@ -74,11 +74,14 @@ function kindOf(path: string, clock: Clock): Promise<BindSource['kind']> {
 }
 
 async function requireBindSource(source: string, clock: Clock): Promise<void> {
-  if ((await kindOf(source, clock)) === 'missing')
-    throw invalidArgument(
-      'bad-mount',
-      `invalid mount config for type "bind": bind source path does not exist: ${source}`,
-    )
+  if ((await kindOf(source, clock)) === 'missing') throw missingSource(source)
+}
+
+function missingSource(source: string): Error {
+  return invalidArgument(
+    'bad-mount',
+    `invalid mount config for type "bind": bind source path does not exist: ${source}`,
+  )
 }
 
 export function releaseVolumes(volumes: VolumeService, containerId: string, mounts: readonly MountRecord[]): void {
@@ -152,7 +155,7 @@ async function sourceOf(
     const image = { containerId: container.id, imageId, place }
     return await withMountedImage(snapshots, image, (folder) => partOf(folder, subpath ?? '.'))
   }
-  if (mount.kind === 'bind' || name === undefined) return await hostSource(mount, context)
+  if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
   const path = await volumes.mount(name, container.id, (device) => context.findHostSource(device, mount))
   const device = volumes.inspect(name).Options?.['device']
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
@@ -161,12 +164,20 @@ async function sourceOf(
   return subpath === undefined ? { source: path, isFolder: true } : await partOf(place(path), subpath)
 }
 
-/** Creates a folder if the path does not exist. */
-async function hostSource(mount: MountRecord, context: MountContext): ReturnType<typeof sourceOf> {
+/**
+ * Creates a folder if the path does not exist and the mount allows that.
+ * @throws invalid-argument `bad-mount`
+ */
+async function hostSource(
+  container: Container,
+  mount: MountRecord,
+  context: MountContext,
+): ReturnType<typeof sourceOf> {
   const { remapping, clock, parts } = context
   const { source, propagation } = mount
   const { kind, part } = await context.findHostSource(source, mount)
   if (kind === 'missing') {
+    if (requiresSource(container.facts.hostConfig, mount)) throw missingSource(source)
     const [owner, options] = [remapping?.owner({ uid: 0, gid: 0 }), { mayHang: mayHang(source), clock }]
     await (part
       ? runFileJob('makePart', { ...part, owner }, options)

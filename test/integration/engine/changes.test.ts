@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { NodeUnderTest } from './node-under-test.ts'
@@ -72,6 +72,28 @@ test('a read-only bind is read-only all the way down, unless only the top is req
     assert.equal(existsSync(join(top, 'x')), false)
   } finally {
     execFileSync('umount', ['-l', join(top, 'below')])
+  }
+})
+
+test('a start is refused while the source of a --mount is missing; -v and CreateMountpoint create it', async () => {
+  const source = join(node.folder, 'disk')
+  const mount = { Type: 'bind', Source: source, Target: '/b/' } as const
+  mkdirSync(source)
+  const { id } = await node.run({ Cmd: ['true'], HostConfig: { Mounts: [mount] } })
+  rmdirSync(source)
+  const reply = await node.call('POST', `/containers/${id}/start`)
+  assert.deepEqual([reply.status, existsSync(source)], [400, false])
+  assert.match(reply.json<{ message: string }>().message, /bind source path does not exist/)
+  mkdirSync(source)
+  await node.startContainer(id)
+  await node.wait(id)
+
+  const creating = { ...mount, BindOptions: { CreateMountpoint: true } }
+  for (const HostConfig of [{ Binds: [`${source}:/b`] }, { Mounts: [creating] }]) {
+    const other = await node.create({ Cmd: ['true'], HostConfig })
+    rmdirSync(source)
+    await node.startContainer(other)
+    assert.deepEqual([await node.wait(other), existsSync(source)], [0, true])
   }
 })
 
