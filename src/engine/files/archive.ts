@@ -3,7 +3,7 @@ import type { Readable } from 'node:stream'
 import { permissionDenied } from '../../base/errors.ts'
 import { runFileJob, type PathStat } from '../../runtime/file-jobs/index.ts'
 import { resolveUser } from '../../runtime/spec/index.ts'
-import type { Owner } from '../../runtime/tree/index.ts'
+import { readAccounts, withRoot, type Owner } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import { remappingOf, type EngineContext } from '../context.ts'
 import { holdView, type HeldView } from './files-view.ts'
@@ -69,6 +69,14 @@ export async function putArchive(
 }
 
 async function ownerOf(context: EngineContext, { container, signal }: Copy): Promise<Owner | undefined> {
-  if (container.facts.config.User === '' || !container.running) return undefined
-  return resolveUser(container.facts.config.User, [], await accountsOf(context, container, signal))
+  const { User } = container.facts.config
+  if (User === '') return undefined
+  // The view of the copy may be a volume. A stopped container has its users in the root file system, as at a start.
+  using top = await holdView(context, container, '/')
+  const { root, isOfProcess } = top.view
+  return resolveUser(
+    User,
+    [],
+    isOfProcess ? await accountsOf(context, container, signal) : withRoot(root, readAccounts),
+  )
 }

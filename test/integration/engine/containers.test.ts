@@ -356,6 +356,23 @@ test('files are copied in and out, and links resolve inside the container', asyn
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test("cp -a gives files to the container's user, also while the container is stopped", async () => {
+  const id = await node.create({ Cmd: ['sleep', '1000'], User: 'web:log', Volumes: { '/data': {} } })
+  writeFileSync(join(node.folder, 'owned'), '')
+  const archive = execFileSync('tar', ['-C', node.folder, '--owner=:7', '--group=:7', '-c', 'owned'])
+  const copyTo = async (path: string): Promise<void> => {
+    const url = `/containers/${id}/archive?path=${path}&copyUIDGID=1`
+    assert.equal((await node.call('PUT', url, archive, 'application/x-tar')).status, 200)
+  }
+  await copyTo('/tmp')
+  await copyTo('/data')
+  await node.startContainer(id)
+  await copyTo('/etc')
+  const { stdout } = await node.exec(id, ['busybox', 'stat', '-c', '%u:%g', '/tmp/owned', '/data/owned', '/etc/owned'])
+  await node.call('DELETE', `/containers/${id}?force=1&v=1`)
+  assert.equal(stdout, '33:50\n33:50\n33:50\n')
+})
+
 test(
   'runc runs containers as well',
   { skip: existsSync('/usr/sbin/runc') ? false : 'runc is not installed' },
