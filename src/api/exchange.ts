@@ -48,7 +48,7 @@ export class Exchange implements RouteContext {
   readonly signal: AbortSignal
   /**
    * Checks a response before it is sent. If it rejects, the client gets its error instead. A streamed response starts
-   * without waiting for the check, and is cut off if the check rejects. It is not called for `hijack` and `webSocket`.
+   * without waiting for the check, and is cut off if the check rejects. So is a hijacked connection or a WebSocket.
    */
   review: ((response: ResponseSummary) => Promise<void>) | undefined
   readonly #input: ExchangeInput
@@ -165,7 +165,8 @@ export class Exchange implements RouteContext {
   }
 
   #reviewStream(status: number, contentType: string): void {
-    this.review?.({ status, contentType, body: '' }).catch(() => this.#input.response.destroy())
+    const { socket, response } = this.#input
+    this.review?.({ status, contentType, body: '' }).catch(() => (socket ?? response).destroy())
   }
 
   stream(status: number, contentType: string, headers: Readonly<Record<string, string>> = {}): Writable {
@@ -201,9 +202,10 @@ export class Exchange implements RouteContext {
   hijack(contentType: string): Duplex {
     this.#answer('hijacked')
     const { request, response, socket } = this.#input
+    const protocol = request.headers.upgrade
+    this.#reviewStream(socket === undefined || protocol === undefined ? 200 : 101, contentType)
     if (socket === undefined) return ignoringErrors(plainDuplex(request, response, contentType))
     response.detachSocket(socket)
-    const protocol = request.headers.upgrade
     // A client that has started with HTTP/2 expects no HTTP/1 response.
     if (request.httpVersionMajor !== 2)
       socket.write(
@@ -233,6 +235,7 @@ export class Exchange implements RouteContext {
     try {
       const connection = upgradeToWebSocket(request, socket, { text: this.version < 28 })
       this.#answer('hijacked')
+      this.#reviewStream(101, '')
       return ignoringErrors(connection)
     } catch (error) {
       response.assignSocket(socket)

@@ -2,9 +2,11 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
+import { once } from 'node:events'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import WebSocket from 'ws'
 import { DOCKER, eventually, ROOT, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { commandsOf } from '../../kit/page.ts'
@@ -293,6 +295,7 @@ describe('an authorization plugin', () => {
     readonly RequestHeaders: Record<string, string>
     readonly RequestBody?: string
     readonly ResponseBody?: string
+    readonly ResponseStatusCode?: number
   }
   const decoded = (body = ''): string => Buffer.from(body, 'base64').toString()
 
@@ -337,6 +340,27 @@ describe('an authorization plugin', () => {
       [RequestUri, RequestBody, RequestHeaders['X-Registry-Auth'], RequestHeaders['Content-Type']],
       ['/auth', undefined, undefined, 'application/json'],
     )
+    await authorizeWith()
+  })
+
+  test('is asked about the response of a hijacked connection, and a refusal closes it', async () => {
+    const statuses: (number | undefined)[] = []
+    await using _plugin = await servePlugin<Question>('/run/docker/plugins/cutter/cutter.sock', ['authz'], {
+      'AuthZPlugin.AuthZReq': () => ({ Allow: true }),
+      'AuthZPlugin.AuthZRes': ({ RequestUri, ResponseStatusCode }) => {
+        const isHijacked = /\/exec\/\w+\/start|\/attach/.test(RequestUri)
+        if (isHijacked) statuses.push(ResponseStatusCode)
+        return { Allow: !isHijacked }
+      },
+    })
+    await authorizeWith('cutter')
+    await docker('run -d --name cut box:1 sleep 999')
+    // The refusal ends both calls. The sleep only limits how long a failing test waits.
+    await attempt('exec cut sleep 20')
+    assert.deepEqual(statuses, [101])
+    await once(new WebSocket(`ws+unix://${daemon.socket}:/containers/cut/attach/ws?stream=1&stdout=1`), 'close')
+    assert.deepEqual(statuses, [101, 101])
+    await docker('rm -f cut')
     await authorizeWith()
   })
 
