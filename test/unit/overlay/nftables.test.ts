@@ -9,7 +9,7 @@ describe('rules as messages (test/integration/overlay/nftables.test.ts compares 
     'dnat to',
     'ip daddr { 10.0.0.1',
     'meta l4proto quic drop',
-    'ip saddr 10.0.0.0/9 drop',
+    'ip saddr 10.0.0.0/33 drop',
     'iifname vmap e_vips',
   ]) {
     it(`refuses "${rule}"`, () => {

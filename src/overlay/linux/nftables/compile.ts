@@ -248,6 +248,7 @@ class Compiler {
   #comparePrefix({ type, load }: Selector, token: string, inverted: boolean): void {
     const [address = '', length = ''] = token.split('/')
     const [value, bits] = [type.parse(address), Number(length)]
+    assert.ok(bits >= 0 && bits <= 8 * type.bytes, `nftables: invalid length of a prefix: ${this.#text}`)
     if (bits > 0 && bits % 8 === 0) this.put(load(0, bits / 8), x.compare(value.subarray(0, bits / 8), inverted))
     else {
       const mask = Buffer.from(value.map((_, at) => 0xff_00 >> Math.min(8, Math.max(0, bits - 8 * at))))
