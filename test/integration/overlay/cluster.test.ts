@@ -382,7 +382,7 @@ describe('a cluster of three hosts', () => {
     await lab.ask(cluster.netns('d2'), 'udp', '10.0.1.11', 81)
     assert.equal(await neighbour.line(), '10.0.1.22', 'no forged datagram came')
     for (const id of ['w2', 'w3']) cluster.tasks.get(id)!.serving = false
-    await cluster.program()
+    await cluster.serve('w1')
     const answers = [
       await asUser('./echo-client.ts', 'tcp', '127.0.0.1', '8080', '1', ''),
       await asUser('./echo-client.ts', 'udp', '127.0.0.1', '8080', '1', ''),

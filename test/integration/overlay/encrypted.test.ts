@@ -4,11 +4,38 @@
  */
 import assert from 'node:assert/strict'
 import { after, before, it } from 'node:test'
-import type { ClusterNetworkState, SandboxState } from '../../../src/overlay/index.ts'
-import { Lab, sandboxRequest, tried, type Host } from './hosts.ts'
+import type { ClusterNetworkState, NetworkDefinition, SandboxState } from '../../../src/overlay/index.ts'
+import { here, Lab, sandboxRequest, tried, type Host } from './hosts.ts'
 
 const VNI = 70_001
+const NOBODY = 65_534
 const ADDRESSES = ['10.77.0.11', '10.77.0.12']
+const VAULT: NetworkDefinition = {
+  id: 'vault',
+  name: 'vault',
+  driver: 'overlay',
+  scope: 'swarm',
+  subnets: [{ subnet: '10.77.0.0/24', gateway: '10.77.0.1' }],
+  internal: false,
+  attachable: true,
+  ingress: false,
+  ipv6: false,
+  labels: {},
+  options: { encrypted: '' },
+  vni: VNI,
+  createdAtMs: 0,
+}
+const INGRESS: NetworkDefinition = {
+  ...VAULT,
+  id: 'ingress',
+  name: 'ingress',
+  subnets: [{ subnet: '10.255.0.0/16', gateway: '10.255.0.1' }],
+  ingress: true,
+  vni: VNI + 1,
+}
+/** The second task's place on the ingress network. */
+const BACKEND = { networkId: 'ingress', address: '10.255.2.1/16', aliases: [] }
+const PORTS = (['tcp', 'udp'] as const).map((protocol) => ({ protocol, publishedPort: 8080, targetPort: 80 }))
 
 let lab: Lab
 let sequence = 0
@@ -22,47 +49,37 @@ before(async () => {
 
 after(() => lab.close())
 
-/** Gives every host a state with one task on each host. */
-async function program(): Promise<void> {
+/** Gives every host a state with one task on each host. With `mesh`, the second task serves a published port. */
+async function program(mesh = false): Promise<void> {
   sequence += 1
   const keys = await Promise.all(lab.hosts.map((host) => host.plane.tunnelKey()))
   const state: Omit<ClusterNetworkState, 'nodeId' | 'dataPathAddress'> = {
     sequence,
     dataPathPort: 4789,
-    networks: [
-      {
-        id: 'vault',
-        name: 'vault',
-        driver: 'overlay',
-        scope: 'swarm',
-        subnets: [{ subnet: '10.77.0.0/24', gateway: '10.77.0.1' }],
-        internal: false,
-        attachable: true,
-        ingress: false,
-        ipv6: false,
-        labels: {},
-        options: { encrypted: '' },
-        vni: VNI,
-        createdAtMs: 0,
-      },
-    ],
+    networks: mesh ? [VAULT, INGRESS] : [VAULT],
     peers: lab.hosts.map((host, index) => ({
       nodeId: `n${index}`,
       vtepAddress: host.address,
       ordinal: index + 1,
       tunnelKey: keys[index]!,
+      ...(mesh ? { ingressAddress: `10.255.0.${index + 1}/16` } : {}),
     })),
-    services: [],
-    endpoints: ADDRESSES.map((address, index) => ({
-      taskId: `t${index}`,
-      networkId: 'vault',
-      serviceId: '',
-      nodeId: `n${index}`,
-      address: `${address}/24`,
-      name: `t${index}`,
-      aliases: [],
-      serving: true,
-    })),
+    services: mesh
+      ? [{ serviceId: 'web', name: 'web', aliases: [], mode: 'vip', networkId: 'ingress', ports: PORTS }]
+      : [],
+    endpoints: [
+      ...ADDRESSES.map((address, index) => ({
+        taskId: `t${index}`,
+        networkId: 'vault',
+        serviceId: '',
+        nodeId: `n${index}`,
+        address: `${address}/24`,
+        name: `t${index}`,
+        aliases: [],
+        serving: true,
+      })),
+      ...(mesh ? [{ ...BACKEND, taskId: 't1', serviceId: 'web', nodeId: 'n1', name: 't1', serving: true }] : []),
+    ],
   }
   await Promise.all(
     lab.hosts.map((host, index) =>
@@ -71,10 +88,13 @@ async function program(): Promise<void> {
   )
 }
 
-const task = (host: Host, index: number): Promise<SandboxState> =>
+const task = (host: Host, index: number, more: readonly (typeof BACKEND)[] = []): Promise<SandboxState> =>
   host.plane.createSandbox(
     sandboxRequest(`t${index}`, [], {
-      endpoints: [{ networkId: 'vault', address: `${ADDRESSES[index]!}/24`, aliases: [], driverOptions: {} }],
+      endpoints: [{ networkId: 'vault', address: `${ADDRESSES[index]!}/24`, aliases: [] }, ...more].map((endpoint) => ({
+        ...endpoint,
+        driverOptions: {},
+      })),
       taskId: `t${index}`,
     }),
   )
@@ -125,4 +145,35 @@ it('carries an encrypted network through WireGuard only, or refuses it where the
 
   await Promise.all(lab.hosts.map((host, index) => host.plane.destroySandbox(states[index]!.containerId)))
   assert.doesNotMatch(one.sh('ip -o link'), /essaim-wg/)
+})
+
+it('CVE-2026-92542: lets no user of a node send VXLAN packets through the tunnel, although users reach tasks', async (t) => {
+  if (!kernelHasWireguard()) {
+    t.skip('this kernel has no WireGuard')
+    return
+  }
+  await program(true)
+  const [one, two] = lab.hosts as [Host, Host]
+  const [first, second] = [await task(one, 0), await task(two, 1, [BACKEND])]
+  const server = await lab.server(second.netnsPath, 'second')
+  const run = (user: number, netns: string, script: string, ...args: readonly string[]): Promise<string> =>
+    lab
+      .companion(netns, ['env', `SEND_AS=${user}`, 'SEND_THROUGH=essaim-wg', process.execPath, here(script), ...args])
+      .line()
+  const forge = (user: number, source: string): Promise<string> =>
+    run(user, one.netns, './vxlan-forger.ts', two.address, '4789', String(VNI), source, ADDRESSES[1]!, '80')
+  const ask = (netns: string, transport: string, address: string, port: number): Promise<string> =>
+    run(NOBODY, netns, './echo-client.ts', transport, address, String(port), '1', '')
+
+  assert.match(await forge(NOBODY, '10.77.0.101'), /sendto.*Operation not permitted/)
+  // Root's packet shows that the attack would work.
+  assert.equal(await forge(0, '10.77.0.102'), 'sent')
+  assert.equal(await server.line(), '10.77.0.102')
+
+  for (const transport of ['tcp', 'udp']) {
+    assert.equal(await ask(one.netns, transport, '127.0.0.1', 8080), 'second 10.255.0.1')
+    assert.equal(await ask(first.netnsPath, transport, ADDRESSES[1]!, 80), `second ${ADDRESSES[0]!}`)
+    assert.equal(await ask(first.netnsPath, transport, one.address, 8080), `second ${one.address}`)
+  }
+  assert.equal(counted(4789), 0)
 })

@@ -1,9 +1,9 @@
 /**
  * Sends one forged VXLAN packet with a UDP datagram in it, as any program can.
  * Arguments: address and port of the node, VNI, and the inner datagram's source address, destination address and
- * destination port.
+ * destination port. With `SEND_THROUGH`, the socket is bound to that link, which needs no privilege.
  */
-import { createSocket } from 'node:dgram'
+import { spawnSync } from 'node:child_process'
 import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
 import { frameOf } from './frames.ts'
 
@@ -20,9 +20,10 @@ const frame = frameOf({
 })
 const vxlan = Buffer.from([8, 0, 0, 0, Number(vni) >> 16, (Number(vni) >> 8) & 255, Number(vni) & 255, 0])
 
-const socket = createSocket('udp4')
-socket.send(Buffer.concat([vxlan, frame]), Number(port), node, (error) => {
-  // The sender's own host may block the packet.
-  process.stdout.write(error === null ? 'sent\n' : `${error.message}\n`)
-  socket.close()
-})
+const link = process.env['SEND_THROUGH'] === undefined ? '' : `,so-bindtodevice=${process.env['SEND_THROUGH']}`
+
+// Node cannot bind a socket to a link.
+const input = Buffer.concat([vxlan, frame])
+const { status, stderr } = spawnSync('socat', ['-u', '-', `UDP4-SENDTO:${node}:${port}${link}`], { input })
+// The sender's own host may block the packet.
+process.stdout.write(status === 0 ? 'sent\n' : `${String(stderr).trim()}\n`)
