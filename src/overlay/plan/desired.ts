@@ -337,7 +337,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     dead: overlays.flatMap((network) => model.dead.get(network.id) ?? []),
     relayed: proxyPorts(model),
     vxlanPort: model.cluster?.dataPathPort,
-    nodeAddress: [model.cluster?.dataPathAddress ?? ''].find(isIpv4Text),
+    nodeAddress: model.cluster?.dataPathAddress,
     vteps: otherVteps(model.cluster),
     encryptedVnis: overlays.filter(isEncrypted).map((network) => network.vni ?? 0),
     neighbourTableSize: model.neighbourTableSize,

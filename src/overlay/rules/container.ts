@@ -144,15 +144,17 @@ function addIngress(builder: RulesetBuilder, ingress: RulesIngress | undefined):
   builder.map('e_marks', 'typeof ether saddr : ct mark', ordinals)
   builder.chain(
     'e_zone',
-    [
-      ...ingress.overlaySubnets.map((subnet) => `${from} ip saddr ${subnet} drop`),
-      `${from} ct original zone set ether saddr map @e_zones`,
-    ],
+    [`${from} ct original zone set ether saddr map @e_zones`],
     'type filter hook prerouting priority -300',
   )
   builder.chain(
     'e_mark',
-    [`${from} ct state new ct mark set ether saddr map @e_marks`, `${from} meta mark set ct mark`],
+    [
+      // Open connections stay: a task may have opened them with its own address before its node was upgraded.
+      ...ingress.overlaySubnets.map((subnet) => `${from} ip saddr ${subnet} ct state invalid,new drop`),
+      `${from} ct state new ct mark set ether saddr map @e_marks`,
+      `${from} meta mark set ct mark`,
+    ],
     'type filter hook prerouting priority -150',
   )
   // This chain is empty, but without it, incoming connections of different zones collide.

@@ -1,4 +1,5 @@
 /** Creates the host's rules that keep other machines, and the host's own users, from posing as containers. */
+import { isIpv4Text } from '../ipam/cidr.ts'
 import type { RulesetBuilder } from '../kernel/ruleset.ts'
 import { quoted, type FamilyWords } from './words.ts'
 
@@ -18,6 +19,9 @@ export interface GuardedBridge {
  * to 6. A mark would do too, but the routing rules and firewalls of other programs react to marks.
  */
 const SENT_INTO_OVERLAY = 'e5a1:0'
+
+/** Stands for a node whose address cannot be the source of an IPv4 packet to a task (RFC 7600). */
+const DUMMY_ADDRESS = '192.0.0.8'
 
 const overlaySubnets = (bridges: readonly GuardedBridge[], isInternal: boolean): readonly string[] =>
   bridges
@@ -67,12 +71,12 @@ export function forgedInternalSources(bridges: readonly GuardedBridge[], { famil
 export function hideTaskAddresses(
   bridges: readonly GuardedBridge[],
   ingress: readonly string[],
-  nodeAddress: string | undefined,
+  nodeAddress = '',
 ): readonly string[] {
-  if (nodeAddress === undefined) return []
+  const source = isIpv4Text(nodeAddress) && !nodeAddress.startsWith('127.') ? nodeAddress : DUMMY_ADDRESS
   return ingress.flatMap((name) =>
     overlaySubnets(bridges, false).map(
-      (subnet) => `ip saddr ${subnet} oifname ${quoted(name)} ct status dnat snat to ${nodeAddress}`,
+      (subnet) => `ip saddr ${subnet} oifname ${quoted(name)} ct status dnat snat to ${source}`,
     ),
   )
 }
