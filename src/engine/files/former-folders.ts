@@ -105,10 +105,12 @@ export class FormerFolders {
 /** Each entry starts a line, so that an incomplete one does not damage the next. */
 const linesOf = (entries: readonly Entry[]): string => entries.map((entry) => `\n${JSON.stringify(entry)}`).join('')
 
-/** Returns nothing for a line that an interrupted write has left. */
+/** Returns nothing for a damaged line, such as an interrupted write leaves. */
 function parseLine(line: string): readonly Entry[] {
   try {
-    return [JSON.parse(line) as Entry]
+    const [access, path, removedMs] = JSON.parse(line) as readonly unknown[]
+    const isEntry = (access === 'rw' || access === 'ro') && typeof path === 'string' && typeof removedMs === 'number'
+    return isEntry ? [[access, path, removedMs]] : []
   } catch {
     return []
   }

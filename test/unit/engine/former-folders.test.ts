@@ -60,3 +60,12 @@ test('a failed or interrupted write loses no other folder', async (t) => {
   const paths = ['/unwritten', '/before', '/after']
   assert.deepEqual(remembered(await started(root), paths), paths)
 })
+
+test('lines of JSON that are no entries are ignored', async (t) => {
+  const root = dataRoot(t)
+  await add(await started(root), '/kept')
+  const lines = ['null', '5', '{}', '"text"', '[]', '["ro",5,1]', '["rw","/kept","soon"]', '["other","/x",1]']
+  appendFileSync(join(root, 'former-folders.jsonl'), `\n${lines.join('\n')}`)
+  const folders = await started(root)
+  assert.deepEqual([remembered(folders, ['/kept']), folders.readOnlyParts()], [['/kept'], []])
+})
