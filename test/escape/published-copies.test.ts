@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { rawTar, type RawMember } from '../kit/raw-tar.ts'
-import { AttackedHost, HOST_PROGRAMS } from './attacked-host.ts'
+import { AttackedHost, HOST_PROGRAMS, RUNTIME } from './attacked-host.ts'
 
 const host = new AttackedHost('c')
 const ESSAIM = new URL('../../bin/essaim', import.meta.url).pathname
@@ -110,6 +110,8 @@ test('CVE-2024-45310: a folder of a shared volume is exchanged with a link while
   assertHostUntouched()
   // Every runtime may share a volume without a mount inside, and mount inside a volume that is not shared.
   await host.run('true', { HostConfig: { Binds: ['shared:/v', 'inner:/beside'] } })
+  // Compose files often give several services `.:/app` and `/app/node_modules`.
+  if (RUNTIME === 'crun') await host.run('true', { HostConfig: { Binds: ['shared:/v', 'inner:/v/modules'] } })
   await remove(attacker)
   await host.run('true', { HostConfig: { Binds: ['shared:/v', 'inner:/v/inside'] } })
 })
