@@ -144,7 +144,7 @@ describe('authorisation of every method for every kind of caller', () => {
     ]))
   test('a worker', async () =>
     walk(await leaf(root, 'worker', 'worker'), node('worker', 'worker'), ['role-not-authorized']))
-  test('a manager', async () =>
+  test("a manager, or anybody who signs a certificate in its name with the root's key", async () =>
     walk(await leaf(root, 'manager', 'manager'), node('manager', 'manager'), ['role-not-authorized']))
   test('a manager that was demoted, with its old certificate', async () =>
     walk(await leaf(root, 'demoted', 'manager'), node('demoted', 'worker'), ['role-not-authorized']))

@@ -194,6 +194,18 @@ test(
   },
 )
 
+test('a removed node joins again with a token that was not rotated', LIMIT, async () => {
+  await using swarm = new TestSwarm()
+  const [one, two] = [await swarm.add(), await swarm.add()]
+  await one.init()
+  const { worker } = await one.tokens()
+  await two.join(one, worker)
+  await one.control.removeNode({ reference: two.id, force: true })
+  await two.swarm.leave({ force: true })
+  await two.join(one, worker)
+  assert.equal(summary(await one.nodes())[two.id], 'worker')
+})
+
 test('a demoted manager loses the streams that it has opened before', LIMIT, async (t) => {
   await using swarm = new TestSwarm()
   const [one, two] = [await swarm.add(), await swarm.add()]

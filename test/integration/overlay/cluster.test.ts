@@ -418,6 +418,14 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
+  it('lets root of a node send packets into an overlay in which the node has no task', async () => {
+    await cluster.run('b1', 1, 'books', { back: '10.0.3.13' })
+    const args = [cluster.host(1).address, '4789', '4099', '10.0.3.101', '10.0.3.13', '80']
+    await lab.companion(cluster.host(3).netns, [process.execPath, here('./vxlan-forger.ts'), ...args]).line()
+    assert.equal(await cluster.servers.get('b1')!.line(), '10.0.3.101')
+    await cluster.die('b1')
+  })
+
   it('blocks access from a local internal network to the ports of the mesh', async () => {
     const host = lab.hosts[0]!
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))

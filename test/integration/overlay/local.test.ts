@@ -163,6 +163,18 @@ describe('local networks of one host', () => {
     for (const companion of [listener, neighbour]) await companion.end()
   })
 
+  it('lets a container call unpublished ports of its neighbours, the host, and what the host routes to', async () => {
+    for (const [netns, address] of [
+      [web.netnsPath, addressOf(web)],
+      [host.netns, host.address],
+      [lab.outside, '198.18.0.10'],
+    ] as const) {
+      const server = await lab.server(netns, 'reached', 7010)
+      assert.match((await lab.ask(client.netnsPath, 'tcp', address, 7010))[0]!, /^reached /, address)
+      await server.end()
+    }
+  })
+
   it('masquerades outgoing traffic', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', '198.18.0.10', 7000), [`outside ${host.address}`])

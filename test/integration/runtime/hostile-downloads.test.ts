@@ -179,6 +179,19 @@ test("the machine's proxy is used with its login and its exceptions, also on the
   assert.ok(seen.includes('registry.example:443 Basic YTpi'), seen.join())
 })
 
+test("the machine's proxy decides where a host name leads, even to the loopback interface", async (t) => {
+  const proxy = await serve('127.0.0.1', 3129, (asked, answer) => {
+    asked.pipe(request(asked.url ?? '', (got) => got.pipe(answer)))
+  })
+  proxy.on('connect', ({ url = '' }, client) => {
+    pipeline(client, connect(80, url.replace(/:80$/, '')), client, () => undefined)
+    client.write('HTTP/1.1 200 OK\r\n\r\n')
+  })
+  setEnvironment(t, { http_proxy: 'http://127.0.0.1:3129', no_proxy: '' })
+  const body = await openRemoteArchive('http://inward.example/', systemClock(), t.signal, 'never')
+  assert.match(await text(body), /remote.example/)
+})
+
 test('a repository cannot make git take more than 2 GiB of memory', async (t) => {
   const line = (data: string): string => (data.length + 4).toString(16).padStart(4, '0') + data
   // The pack announces a commit of 3 GiB. Source: gitprotocol-pack(5), gitformat-pack(5).

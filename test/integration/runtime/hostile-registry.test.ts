@@ -201,6 +201,39 @@ test('a registry that sends a few bytes a minute does not hold a pull open', asy
   await assert.rejects(buffer(await store.images.openUrl(`http://${registry}/token`)), { code: 'transfer-too-slow' })
 })
 
+test('a registry delays other pulls while its layers take all turns to download', async () => {
+  const store = await openStore(place, 'turns', { downloadsAtOnce: 1 })
+  const second = rawTar({ name: 'g', data: 'y' })
+  const settings = Buffer.from(config.toString().replace(digestOf(layer), digestOf(second)))
+  const other = {
+    ...manifest,
+    config: descriptor(MEDIA.ociConfig, settings),
+    layers: [descriptor(MEDIA.ociLayer, second)],
+  }
+  const held = Promise.withResolvers<ServerResponse>()
+  let wasHeld: boolean | undefined
+  let isHeld = true
+  answers = {
+    ...honest,
+    [LAYER]: (response) => held.resolve(response),
+    '/v2/y/manifests/1': send(JSON.stringify(other)),
+    [`/v2/y/blobs/${digestOf(settings)}`]: send(settings),
+    [`/v2/y/blobs/${digestOf(second)}`]: (response) => {
+      wasHeld = isHeld
+      response.end(second)
+    },
+  }
+  const slow = store.images.pull(`${registry}/x:1`, {})
+  const response = await held.promise
+  const delayed = store.images.pull(`${registry}/y:1`, {})
+  // A slow machine can only make this test pass, not fail.
+  await delay(500)
+  isHeld = false
+  response.end(layer)
+  await Promise.all([slow, delayed])
+  assert.equal(wasHeld, false)
+})
+
 test('a web server that never finishes its headers does not hold a download open', async () => {
   const slowly =
     (first: string, next: string): Answer =>

@@ -234,6 +234,12 @@ describe('managers, composed', () => {
       'its next certificate is a worker’s',
       () => two.store.view((view) => view.get('node', 'm1')?.role) === NodeRole.WORKER,
     )
+    // Both have the root's key, and the demotion has not replaced it.
+    for (const { store } of [one, two])
+      assert.equal(
+        store.view((view) => view.cluster()?.rootCa?.keyPem),
+        root.keyPem,
+      )
     await group.settle(Promise.all([one.stop(), two.stop()]))
   })
 

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AssignmentChange } from '../../../../proto/gen/dispatcher.ts'
 import {
+  AcmeCertificate,
+  Cluster,
   Network,
   Node,
   NodeState,
@@ -142,6 +144,23 @@ test('a secret is sent with its first task and removed with its last', async () 
   assert.deepEqual(news(feed), [])
   await write((view) => setState(view, 't2', TaskState.COMPLETE))
   assert.deepEqual(news(feed), ['-secret s1'])
+})
+
+test('a node without tasks receives the private keys of HTTPS certificates', async () => {
+  const { board, write } = await setUp()
+  const feed = board.open('w1')
+  await write((view) => {
+    view.create(
+      'cluster',
+      Cluster.fromPartial({ id: 'c1', spec: { annotations: { name: 'default' } }, http: { enabled: true } }),
+    )
+    view.create('acmeCertificate', AcmeCertificate.fromPartial({ id: 'shop.example', issued: { keyPem: 'the key' } }))
+  })
+  board.flush()
+  const keys = [...feed.pending.values()].flatMap(({ item }) =>
+    item?.$case === 'httpCertificate' ? item.value.keyPem : [],
+  )
+  assert.deepEqual(keys, ['the key'])
 })
 
 test('a network with all its endpoints and peers comes with the first task there', async () => {

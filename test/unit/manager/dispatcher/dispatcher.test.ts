@@ -19,6 +19,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
+import { nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
 import {
   channelPair,
   createDispatcher,
@@ -607,6 +608,29 @@ test("a node's name cannot send escape sequences to the terminals of users", asy
     await group.clock.advance(150)
     assert.equal(hostname(), 'plain')
   }
+  await group.close()
+})
+
+test("a worker is believed about its hostname, engine labels, resources and addresses, but sets no node's labels", async () => {
+  const group = await setUp(2)
+  const session = connect(group.managers[1], 'w1')
+  const claims = {
+    hostname: 'vault',
+    engine: { labels: { safe: 'yes' } },
+    resources: { memoryBytes: 2 ** 50 },
+    dataPathAddress: '192.0.2.2',
+    localSubnets: ['10.0.0.0/9'],
+  }
+  await group.clock.advance(50)
+  session.channel.send(described(NodeDescription.fromPartial(claims)))
+  await group.clock.advance(150)
+  const node = group.managers[1]!.store.view((view) => view.get('node', 'w1'))!
+  assert.partialDeepStrictEqual(node.description, claims)
+  const constraints = ['node.hostname==vault', 'engine.labels.safe==yes', 'node.labels.safe==yes']
+  assert.deepEqual(
+    constraints.map((each) => nodeMatches(parseConstraints([each]), node)),
+    [true, true, false],
+  )
   await group.close()
 })
 
