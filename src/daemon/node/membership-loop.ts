@@ -67,6 +67,7 @@ export class MembershipLoop {
   #takenCertificate = ''
   #mayHaveManagerLeftovers = true
   #removedAtMs: number | undefined
+  #isChangingRole = false
   /** Address of the twin that the last search found. */
   #twin: string | undefined
   #asking: AbortController | undefined
@@ -90,6 +91,11 @@ export class MembershipLoop {
   /** True if the Raft group has removed this node's manager and its new role is not known yet. */
   get isRemovedFromGroup(): boolean {
     return this.#removedAtMs !== undefined
+  }
+
+  /** True from a promotion or demotion until a manager serves on this node. The agent works throughout. */
+  get isChangingRole(): boolean {
+    return this.#isChangingRole || this.#components.supervisor.state?.phase === ManagerPhase.REMOVED
   }
 
   kick(): void {
@@ -117,6 +123,7 @@ export class MembershipLoop {
     this.#asking?.abort(new Error('the node is leaving the swarm'))
     this.#notice = undefined
     this.#removedAtMs = undefined
+    this.#isChangingRole = false
     this.#heardManagers = []
   }
 
@@ -149,6 +156,7 @@ export class MembershipLoop {
   ): Promise<void> {
     const { membership, supervisor } = this.#components
     this.#mayHaveManagerLeftovers = true
+    if (membership.record && membership.record.role !== issued.role) this.#isChangingRole = true
     // The manager's process writes the same files.
     if (supervisor.running) await supervisor.stop({ transferLeadership: false })
     await membership.writeCredentials(issued.credentials)
@@ -174,8 +182,10 @@ export class MembershipLoop {
 
   /** Executes the next step. @returns that step; `ask-certificate` is returned but left to the caller */
   async #takeStep(): Promise<MembershipStep | undefined> {
-    const { record } = this.#components.membership
+    const { membership, supervisor } = this.#components
+    const { record } = membership
     if (record === undefined) return undefined
+    if (supervisor.state?.phase === ManagerPhase.RUNNING) this.#isChangingRole = false
     const step = planMembership(await this.#facts(record))
     if (step !== undefined && step !== 'ask-certificate') await this.#execute[step](record)
     return step
@@ -223,6 +233,7 @@ export class MembershipLoop {
     'start-manager': (record) => this.#components.supervisor.start(this.#components.configuration(record)),
     'end-manager': async (record) => {
       const { membership, supervisor, clock } = this.#components
+      if (record.role === 'manager') this.#isChangingRole = true
       await supervisor.stop({ transferLeadership: false })
       await membership.state.removeManagerFiles()
       this.#mayHaveManagerLeftovers = false

@@ -18,18 +18,27 @@ export interface NodeProblems {
   readonly membership: string
 }
 
+/** The node's manager, as far as essaimd knows it. */
+export interface ManagerFacts {
+  /** Undefined if no manager process has reported yet. */
+  readonly state: ManagerState | undefined
+  /** The manager starts after a promotion, or ends after a demotion. */
+  readonly isChangingRole: boolean
+}
+
 /** @param nowMs wall clock */
 export function swarmStatus(
   membership: NodeIdentityStore,
-  managerState: ManagerState | undefined,
+  manager: ManagerFacts,
   problems: NodeProblems,
   nowMs: number,
 ): SwarmStatus {
   const { record, credentials } = membership
+  const managerState = manager.state
   const copied = record?.twin === undefined ? '' : copiedNode(record.twin).message
   const fatal = copied || problems.removal || (credentials ? certificateError(credentials.certificate, nowMs) : '')
   return {
-    state: localNodeState(record, fatal, managerState?.phase),
+    state: localNodeState(record, fatal, manager),
     nodeId: record?.nodeId ?? '',
     nodeAddress: record?.advertise.host ?? '',
     manager: managerState?.phase === ManagerPhase.RUNNING,
@@ -73,12 +82,12 @@ function certificateError(certificatePem: string, nowMs: number): string {
 function localNodeState(
   record: SwarmRecord | undefined,
   error: string,
-  phase: ManagerPhase | undefined,
+  { state, isChangingRole }: ManagerFacts,
 ): LocalNodeState {
   if (!record) return 'inactive'
   if (error !== '') return 'error'
   if (record.role === 'worker') return 'active'
-  switch (phase) {
+  switch (state?.phase) {
     case ManagerPhase.RUNNING:
       return 'active'
     case ManagerPhase.LOCKED:
@@ -86,6 +95,7 @@ function localNodeState(
     case ManagerPhase.FAILED:
       return 'error'
     default:
-      return 'pending'
+      // As in Docker: the node remains a member, and its tasks keep running.
+      return isChangingRole ? 'active' : 'pending'
   }
 }

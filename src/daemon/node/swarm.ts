@@ -179,7 +179,8 @@ export class SwarmNode {
       lostAddress: this.#membership.record?.isAddressOwn === true && !this.#addresses.isOwn,
       membership: this.#loop.failure,
     }
-    return swarmStatus(this.#membership, this.#supervisor.state, problems, this.#components.clock.wallMs())
+    const manager = { state: this.#supervisor.state, isChangingRole: this.#loop.isChangingRole }
+    return swarmStatus(this.#membership, manager, problems, this.#components.clock.wallMs())
   }
 
   /**

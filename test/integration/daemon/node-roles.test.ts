@@ -91,6 +91,24 @@ test('a node whose agent cannot open its database reports it, and continues once
   assert.equal(two.agentFailure, '')
 })
 
+test('a node stays active while it is promoted and demoted', LIMIT, async () => {
+  const states = new Set<string>()
+  const watch = setInterval(() => states.add(two.swarm.status().state), 1)
+  try {
+    await one.setRole(two.id, NodeRole.MANAGER)
+    await serves(two, 2)
+    await one.setRole(two.id, NodeRole.WORKER)
+    await until(
+      'it is a worker',
+      () => Promise.resolve(two.swarm.identity()?.role),
+      (role) => role === 'worker',
+    )
+  } finally {
+    clearInterval(watch)
+  }
+  assert.deepEqual([...states], ['active'])
+})
+
 test('a node that is promoted while it is stopped becomes a manager when it starts', LIMIT, async () => {
   const { id } = two
   await two.stopDaemon()
