@@ -75,6 +75,8 @@ export class StreamHub {
   #socket: AttachSocket | undefined
   #paused = false
   #finished = false
+  /** `finish` was called for the run that the socket belongs to. */
+  #isEndKnown = false
   /** Input that came before the container started. */
   readonly #early: Buffer[] = []
   #earlyBytes = 0
@@ -97,6 +99,7 @@ export class StreamHub {
   connect(folder: string): void {
     if (this.#socket) return
     this.#finished = false
+    this.#isEndKnown = false
     this.#socket = AttachSocket.connect(folder, {
       output: (chunk) => {
         this.#distribute(chunk)
@@ -104,7 +107,9 @@ export class StreamHub {
       ended: () => {
         if (this.#socket === undefined) return
         this.#socket = undefined
-        this.finish()
+        this.#finished = true
+        // Clients inspect the exit code as soon as their streams end, so the streams wait for `finish`.
+        if (this.#isEndKnown) this.#endAll()
       },
     })
     for (const data of this.#early) void this.#socket.write(data)
@@ -165,6 +170,7 @@ export class StreamHub {
    */
   finish(): void {
     this.#finished = true
+    this.#isEndKnown = true
     this.#forgetEarly()
     if (!this.#socket) this.#endAll()
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -42,6 +42,18 @@ test('a WebSocket carries what is typed and what is printed, unframed, and close
   socket.send('hello\n')
   assert.deepEqual((await all).split('\n').toSorted(), ['', 'got hello', 'problem'])
   assert.equal(await node.wait(id), 0)
+})
+
+test('the exit code is known when the attached streams end', async () => {
+  const id = await node.create({ Cmd: ['sleep', '1000'] })
+  const { all } = await attachSocket(id, 'stream=1&stdout=1')
+  await node.startContainer(id)
+  // conmon always closes the streams before the end is known. If it is killed, the time between the two is long.
+  const status = readFileSync(`/proc/${(await node.inspect(id)).State.Pid}/status`, 'utf8')
+  process.kill(Number(/^PPid:\s+(\d+)/m.exec(status)?.[1]), 'SIGKILL')
+  await all
+  const { State } = await node.inspect(id)
+  assert.deepEqual([State.Running, State.ExitCode], [false, 255])
 })
 
 test('a WebSocket gives only the streams that are requested, and the log before them', async () => {
