@@ -37,7 +37,8 @@ const SAFE_OPTIONS = ['nosuid', 'noexec', 'nodev']
 const MAX_TERMINALS = 1_024
 
 /**
- * Returns the default mounts and the requested ones. A requested mount replaces a default at the same path.
+ * Returns the default mounts and the requested ones. A requested mount replaces a default at the same path. As in
+ * Docker, a bind of the host's /dev also replaces the defaults below it.
  *
  * @throws invalid-argument `volume-in-system-folder`
  */
@@ -45,7 +46,14 @@ export function planMounts(plan: MountPlan): readonly OciMount[] {
   refuseNestingInSystemFolders(plan)
   const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
   const taken = new Set(own.map((mount) => mount.destination))
-  const base = baseMounts(plan).filter((mount) => !taken.has(mount.destination))
+  // The host's /dev has its own mounts. The runtime would create missing folders in it, or fail if it is read-only.
+  const hasHostDevices = plan.mounts.some(
+    ({ kind, source, destination }) => kind === 'bind' && source === '/dev' && destination === '/dev',
+  )
+  // A shared /dev/shm is a bind, which the user has asked for.
+  const isReplaced = ({ destination, type }: OciMount): boolean =>
+    taken.has(destination) || (hasHostDevices && destination.startsWith('/dev/') && type !== 'bind')
+  const base = baseMounts(plan).filter((mount) => !isReplaced(mount))
   return inMountOrder([...base, ...own])
 }
 

@@ -62,6 +62,13 @@ test('--ipc none mounts no /dev/shm, and cgroups are writable only on request', 
   assert.doesNotMatch(await docker('exec idle cat /proc/mounts'), writable)
 })
 
+test("a bind of the host's /dev is not covered by the default mounts below /dev", async () => {
+  const terminals = (mounts: string): number => mounts.split('\n').filter((line) => line.includes(' /dev/pts ')).length
+  const ofHost = machine.run('cat', '/proc/mounts')
+  assert.equal(terminals(await printed('-v /dev:/dev:ro', 'cat /proc/mounts')), terminals(ofHost))
+  assert.match(await printed('-t -v /dev:/dev:ro', 'echo works'), /works/)
+})
+
 test("a container on the host's network has the host's /etc/hosts", async () => {
   assert.ok((await printed('--network host', 'cat /etc/hosts')).startsWith(readFileSync('/etc/hosts', 'utf8').trim()))
 })
