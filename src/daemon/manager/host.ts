@@ -213,7 +213,18 @@ export class ManagerHost {
     this.#running = undefined
     if (running && options.transferLeadership) await this.#transfer(running.manager)
     this.#stopping.abort(new Error('the manager process is stopping'))
-    if (running) await this.#stopParts(running)
+    if (!running) return
+    await this.#finishSealing(running.manager)
+    await this.#stopParts(running)
+  }
+
+  /** Completes a change of the unlock key. Otherwise the old key would still open the files at the next start. */
+  async #finishSealing(manager: Manager): Promise<void> {
+    const cluster = manager.store.view((view) => view.cluster())
+    if (!cluster) return
+    await this.#secrets.follow(cluster, manager.raft).catch((error: unknown) => {
+      this.#components.logger.warn({ error }, "cannot update the manager's keys on disk; the next start tries again")
+    })
   }
 
   async #stopParts(running: Running): Promise<void> {

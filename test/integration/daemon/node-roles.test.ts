@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, globSync, openSync, readdirSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, globSync, openSync, readdirSync, renameSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -255,4 +256,30 @@ test('an unlocked manager with autolock recovers its cluster without asking for 
   assert.notEqual(key, '')
   await alone.init({ forceNewCluster: true })
   assert.equal(await alone.swarm.unlockKey(), key)
+})
+
+test('a manager that stops right after a rotation of the unlock key needs the new key', LIMIT, async () => {
+  const alone = await swarm.add()
+  await alone.init({ spec: ClusterSpec.fromPartial({ autoLockManagers: true }) })
+  const oldKey = await alone.swarm.unlockKey()
+  // The first attempt to encrypt the files with the new key fails. So the work is not done when the manager stops.
+  const folder = join(alone.dataRoot, 'swarm/certificates')
+  renameSync(folder, `${folder}.away`)
+  writeFileSync(folder, 'in the way')
+  const { meta, spec } = await alone.cluster()
+  const rotation = { rotateWorkerToken: false, rotateManagerToken: false, rotateUnlockKey: true }
+  await alone.control.updateCluster({ version: meta?.version ?? 0, spec, ...rotation })
+  const newKey = await alone.swarm.unlockKey()
+  await until(
+    'the attempt has failed',
+    () => readFile(join(alone.dataRoot, 'manager.log'), 'utf8'),
+    (log) => log.includes("cannot update the manager's keys"),
+  )
+  rmSync(folder)
+  renameSync(`${folder}.away`, folder)
+  await alone.stopDaemon()
+  await alone.start()
+  await alone.swarm.ready()
+  await assert.rejects(alone.swarm.unlock(oldKey), { code: 'invalid-unlock-key' })
+  await alone.swarm.unlock(newKey)
 })
