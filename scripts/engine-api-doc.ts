@@ -18,8 +18,7 @@ newest. An error is \`{"message": …}\` with the status of its class. A route t
 itself; any other path answers 404.
 
 A client has 60 s to send the headers, and 60 s for a JSON body. After that it gets 408. An archive may pause for 10 minutes.
-Attached streams, followed logs, events and idle connections have no time limit. Without TLS, the connection is closed after the response
-to an archive in chunked encoding.
+Attached streams, followed logs, events and idle connections have no time limit.
 
 All sockets together accept 4,096 connections. At this limit, a new connection replaces the longest idle one, or gets 503 if all are busy.
 Streams (attach, exec, wait, events, logs, stats, archives, images) cannot use the last 64 connections, so \`ps\` and \`stop\` still work.

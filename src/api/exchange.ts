@@ -2,13 +2,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Duplex, Readable, type Writable } from 'node:stream'
-import type { Clock } from '../base/clock.ts'
+import type { Clock, Timer } from '../base/clock.ts'
 import { deadlineExceeded, EssaimError, invalidArgument, resourceExhausted, unavailable } from '../base/errors.ts'
-import { drained } from '../base/streams.ts'
+import { countMoved, drained } from '../base/streams.ts'
 import { parseJsonBody } from './json-body.ts'
 import { JSON_SEQUENCE, Query, type ApiVersion, type JsonStream, type Method, type RouteContext } from './route.ts'
 import { replyOfError } from './status.ts'
-import { parsedBody } from './upload.ts'
 
 /** Maximum size of a JSON body. No request of the Engine API needs more. */
 const MAX_JSON_BODY_BYTES = 16 * 1024 * 1024
@@ -16,13 +15,16 @@ const MAX_JSON_BODY_BYTES = 16 * 1024 * 1024
 /** If a client reads slowly, `write` waits once this many bytes of progress lines are queued. */
 const STREAM_HIGH_WATER_BYTES = 256 * 1024
 
+/** A route receives a body in chunks of this size. Reading from the client pauses while two chunks are queued. */
+const BODY_BYTES = 256 << 10
+/** A smaller chunk is passed to the route after this time. */
+const BODY_DELAY_MS = 5
+
 export interface ExchangeInput {
   readonly request: IncomingMessage
   readonly response: ServerResponse
   /** The raw connection, for a route that takes it over. It starts after the request's headers. */
   readonly socket?: Socket
-  /** The body, if it is not read from `request`. */
-  readonly upload?: Readable
   readonly path: string
   readonly version: ApiVersion
   readonly params: Readonly<Record<string, string>>
@@ -78,8 +80,21 @@ export class Exchange implements RouteContext {
   get bodyStream(): Readable {
     this.#bodyStream ??= this.#bytes
       ? Readable.from(this.#bytes, { objectMode: false })
-      : (this.#input.upload ?? parsedBody(this.#input.request, this.#input))
+      : this.#withStallLimit(detachedBody(this.#input.request, this.#input.clock))
     return this.#bodyStream
+  }
+
+  /** Ends the body if the client sends nothing for `stallMs`. The whole transfer has no time limit. */
+  #withStallLimit(body: Readable): Readable {
+    const { request, limits } = this.#input
+    request.setTimeout(limits.stallMs, () => {
+      if (request.readableEnded) return
+      // Data is waiting to be read, so the delay is ours and not the client's. Start the time limit again.
+      if (body.readableLength > 0) request.setTimeout(limits.stallMs)
+      else body.destroy(deadlineExceeded('body-stalled', 'timed out waiting for more of the request body'))
+    })
+    body.once('end', () => request.setTimeout(0))
+    return body
   }
 
   async body(): Promise<unknown> {
@@ -299,6 +314,42 @@ function jsonResponse(status: number, value: unknown): ResponseSummary {
 function exitCodeOf(thrown: unknown): { readonly code?: number } {
   const code = thrown instanceof EssaimError ? thrown.facts['exitCode'] : undefined
   return typeof code === 'number' ? { code } : {}
+}
+
+/**
+ * Returns the request's body as a separate stream. A route can destroy it without closing the connection, so that the
+ * client still gets a response.
+ */
+function detachedBody(request: IncomingMessage, clock: Clock): Readable {
+  const body = new Readable({ highWaterMark: 2 * BODY_BYTES, read: () => void request.resume() })
+  // Clients send at most 32 KiB at a time. Passing on many chunks together saves most of the work.
+  const chunks: Buffer[] = []
+  let bytes = 0
+  let timer: Timer | undefined
+  const passOn = (): void => {
+    const joined = Buffer.concat(chunks.splice(0))
+    bytes = 0
+    timer?.clear()
+    countMoved(joined.length)
+    if (joined.length > 0 && !body.destroyed && !body.push(joined)) request.pause()
+  }
+  request.on('data', (chunk: Buffer) => {
+    bytes += chunk.length
+    if (chunks.push(chunk) === 1) timer = clock.after(BODY_DELAY_MS, passOn)
+    if (bytes >= BODY_BYTES) passOn()
+  })
+  request.once('end', () => {
+    passOn()
+    body.push(null)
+  })
+  request.once('close', () => {
+    if (!request.readableEnded)
+      body.destroy(unavailable('body-cut', 'the client closed the connection in the middle of the request body'))
+  })
+  // If the route stops reading, discard the rest of the body. Otherwise the next request on the connection would never
+  // be read.
+  body.on('error', () => undefined).once('close', () => request.resume())
+  return body
 }
 
 /**

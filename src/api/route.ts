@@ -87,8 +87,6 @@ export interface ApiRoute {
   readonly long?: boolean | ((query: Query) => boolean)
   /** True when the route takes over the connection (`hijack`, `webSocket`). Defaults to false. */
   readonly takesOver?: boolean
-  /** True when the body is a large archive that the route reads from `bodyStream` (upload.ts). Defaults to false. */
-  readonly uploads?: boolean
   /** Handles a request. `docs/engine-api.md` lists the fields of query and body. */
   handle(ctx: RouteContext): Promise<void>
 }

@@ -13,12 +13,11 @@ import { EssaimError, invalidArgument, notFound, systemErrorCode, unavailable, n
 import type { Logger } from '../base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionLimit } from './connections.ts'
-import { Exchange, type ExchangeInput } from './exchange.ts'
+import { Exchange } from './exchange.ts'
 import { KNOWN_ROUTES } from './known-routes.ts'
 import type { Query, ApiRoute, Method } from './route.ts'
 import { createRouter, NEWEST_API_VERSION, splitTarget, splitVersion, type ApiRouter } from './router.ts'
 import { replyOfError } from './status.ts'
-import { canReadDirectly, directBody } from './upload.ts'
 
 /** Limits for clients. */
 export interface ApiLimits {
@@ -92,8 +91,8 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
   const connections = new ConnectionLimit(limits.connections, clock, logger)
   const serving = { ...options, limits, connections, clock, logger, authorization: components.authorization }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
-  const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, raw: Raw = {}): void => {
-    handle(router, request, response, { ...serving, raw, share }).catch((error: unknown) => {
+  const answer = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
+    handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
       logger.error({ error, url: request.url }, 'request failed with an unexpected error')
       response.destroy()
     })
@@ -112,18 +111,26 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
         if (share?.takes?.(request) !== false) answer(request, response, share)
       })
       server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
+        // A client can close its connection at any time. The exchange handles this in `close`.
+        socket.on('error', () => socket.destroy())
+        // The client may close its sending side and still read output. Sockets of a TLS server do not allow this by
+        // default.
+        socket.allowHalfOpen = true
         if (!(socket instanceof Socket)) throw new TypeError("the HTTP server's socket is not a net.Socket")
-        const response = lastResponse(request, socket)
-        if (response === undefined) return
-        if (routeOf(request, router)?.uploads === true) {
-          const upload = directBody(socket, head, response, serving)
-          if (upload !== undefined) answer(request, response, share, { upload })
+        const response = new ServerResponse(request)
+        try {
+          response.assignSocket(socket)
+        } catch {
+          // The client has not waited for the response to its previous request, which still owns the connection.
+          socket.destroy()
           return
         }
+        response.shouldKeepAlive = false
+        if (request.headers.expect?.toLowerCase() === '100-continue') response.writeContinue()
         // This was a normal HTTP response. Close the connection, even if the client keeps its side open.
         response.on('finish', () => socket.destroySoon())
         if (head.length > 0) socket.unshift(head)
-        answer(request, response, share, { socket })
+        answer(request, response, share, socket)
       })
       server.on('clientError', (error: Error, socket: Duplex) => {
         if (takeOverHttp2(server, socket, error)) return
@@ -132,25 +139,6 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
       })
     },
   }
-}
-
-/** Creates the response for a connection that Node's parser has given up. Returns undefined if it has to close it. */
-function lastResponse(request: IncomingMessage, socket: Socket): ServerResponse | undefined {
-  // A client can close its connection at any time. The exchange handles this in `close`.
-  socket.on('error', () => socket.destroy())
-  // The client may close its sending side and still read output. Sockets of a TLS server do not allow this by default.
-  socket.allowHalfOpen = true
-  const response = new ServerResponse(request)
-  try {
-    response.assignSocket(socket)
-  } catch {
-    // The client has not waited for the response to its previous request, which still owns the connection.
-    socket.destroy()
-    return undefined
-  }
-  response.shouldKeepAlive = false
-  if (request.headers.expect?.toLowerCase() === '100-continue') response.writeContinue()
-  return response
 }
 
 /** Responds to a malformed request, if the connection is still open, and closes the connection. */
@@ -171,15 +159,12 @@ function isLong({ long = false }: ApiRoute, query: Query): boolean {
   return typeof long === 'function' ? long(query) : long
 }
 
-/** What replaces the request's own stream when Node's parser has given up the connection. */
-type Raw = Pick<ExchangeInput, 'socket' | 'upload'>
-
 interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
   readonly limits: ApiLimits
   readonly connections: ConnectionLimit
   readonly clock: Clock
   readonly logger: Logger
-  readonly raw: Raw
+  readonly socket: Socket | undefined
   readonly share: ServerShare | undefined
   readonly authorization: Authorization | undefined
 }
@@ -198,7 +183,7 @@ async function handle(
   router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, experimental = false, limits, connections, clock, logger, raw, share, authorization }: Serving,
+  { version, experimental = false, limits, connections, clock, logger, socket, share, authorization }: Serving,
 ): Promise<void> {
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
   response.setHeader('Docker-Experimental', String(experimental))
@@ -210,7 +195,7 @@ async function handle(
   const exchange = new Exchange({
     request,
     response,
-    ...raw,
+    ...(socket === undefined ? {} : { socket }),
     path: versioned.path,
     version: 'version' in versioned ? versioned.version : NEWEST_API_VERSION,
     params: found?.params ?? {},
@@ -235,7 +220,7 @@ async function handle(
         'too many streaming connections: the remaining ones are reserved for short requests; try again later',
       )
     }
-    if (raw.socket !== undefined) await exchange.text()
+    if (socket !== undefined) await exchange.text()
     if (authorization?.names().length) await authorize(authorization, request, exchange, found.route.path)
     await found.route.handle(exchange)
   } catch (error) {
@@ -271,7 +256,7 @@ export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[]
  * request. Node would read it as the next request.
  *
  * After parsing the headers, Node reads `request.upgrade` to decide whether to provide the raw connection. This class
- * computes that property from the route's `takesOver` and `uploads`.
+ * computes that property from the route's `takesOver`.
  */
 function requestClass(router: ApiRouter): typeof IncomingMessage {
   return class ApiRequest extends IncomingMessage {
@@ -286,17 +271,10 @@ function requestClass(router: ApiRouter): typeof IncomingMessage {
   }
 }
 
-function routeOf({ method = '', url = '' }: IncomingMessage, router: ApiRouter): ApiRoute | undefined {
-  return router.find(method, splitVersion(splitTarget(url).path).path)?.route
-}
-
-function isTakenOver(request: IncomingMessage, router: ApiRouter): boolean {
-  const { method, headers } = request
+function isTakenOver({ method = '', url = '', headers }: IncomingMessage, router: ApiRouter): boolean {
   // No route has this method. Node closes the connection.
   if (method === 'CONNECT') return true
-  const route = routeOf(request, router)
-  if (route?.uploads === true) return canReadDirectly(request)
-  if (route?.takesOver !== true) return false
+  if (router.find(method, splitVersion(splitTarget(url).path).path)?.route.takesOver !== true) return false
   // A chunked body needs Node's parser, so its connection is not taken over. The exception is a client that requests an
   // upgrade: it may send `Transfer-Encoding: chunked`, but never sends a chunk.
   return headers['transfer-encoding'] === undefined || headers.upgrade !== undefined

@@ -25,7 +25,7 @@ export interface BuildRouteDeps {
 
 export function buildRoutes(deps: BuildRouteDeps): readonly ApiRoute[] {
   return [
-    { method: 'POST', path: '/build', long: true, uploads: true, handle: (ctx) => build(ctx, deps) },
+    { method: 'POST', path: '/build', long: true, handle: (ctx) => build(ctx, deps) },
     { method: 'POST', path: '/build/prune', since: 31, handle: (ctx) => prune(ctx, deps) },
     {
       method: 'POST',

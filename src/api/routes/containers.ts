@@ -74,13 +74,7 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
     },
     { method: 'HEAD', path: '/containers/{id}/archive', handle: (ctx) => statArchive(ctx, engine) },
     { method: 'GET', path: '/containers/{id}/archive', long: true, handle: (ctx) => getArchive(ctx, engine) },
-    {
-      method: 'PUT',
-      path: '/containers/{id}/archive',
-      long: true,
-      uploads: true,
-      handle: (ctx) => putArchive(ctx, engine),
-    },
+    { method: 'PUT', path: '/containers/{id}/archive', long: true, handle: (ctx) => putArchive(ctx, engine) },
   ]
 }
 

@@ -55,8 +55,8 @@ export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
   const { images } = deps
   return [
     { method: 'GET', path: '/images/json', handle: (ctx) => list(ctx, images) },
-    { method: 'POST', path: '/images/create', long: true, uploads: true, handle: (ctx) => create(ctx, images) },
-    { method: 'POST', path: '/images/load', long: true, uploads: true, handle: (ctx) => load(ctx, images) },
+    { method: 'POST', path: '/images/create', long: true, handle: (ctx) => create(ctx, images) },
+    { method: 'POST', path: '/images/load', long: true, handle: (ctx) => load(ctx, images) },
     { method: 'GET', path: '/images/search', handle: (ctx) => search(ctx, images) },
     { method: 'GET', path: '/images/get', long: true, handle: (ctx) => save(ctx, images, ctx.query.all('names')) },
     { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, images) },
