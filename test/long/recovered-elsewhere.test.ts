@@ -29,9 +29,9 @@ async function becomesWorker(node: TestNode): Promise<void> {
   await until(
     'it is a worker',
     () => node.status(),
-    ({ state, managerState }) => state === 'active' && managerState === undefined,
+    ({ state, managerState }) =>
+      state === 'active' && managerState === undefined && node.swarm.identity()?.role === 'worker',
   )
-  assert.equal(node.swarm.identity()?.role, 'worker')
 }
 
 async function joinsAgain(by: TestNode, node: TestNode): Promise<void> {

@@ -145,7 +145,8 @@ test('a manager with a damaged log says what to do, and a demotion and a promoti
   await until(
     'it is a worker',
     () => two.status(),
-    (status) => status.state === 'active' && status.managerState === undefined,
+    (status) =>
+      status.state === 'active' && status.managerState === undefined && two.swarm.identity()?.role === 'worker',
   )
   await one.setRole(id, NodeRole.MANAGER)
   await serves(two, 3)

@@ -117,9 +117,9 @@ test('nodes, including the leader, can be promoted and demoted, except the last 
   await until(
     'the leader has become a worker',
     () => one.status(),
-    ({ state, manager, managerState }) => state === 'active' && !manager && managerState === undefined,
+    ({ state, manager, managerState }) =>
+      state === 'active' && !manager && managerState === undefined && one.swarm.identity()?.role === 'worker',
   )
-  assert.equal(one.swarm.identity()?.role, 'worker')
   assert.equal(existsSync(path.join(one.dataRoot, 'swarm/raft')), false, 'nothing of the log is left')
   assert.deepEqual(summary(await two.nodes()), { [one.id]: 'worker', [two.id]: 'leader' })
 
@@ -279,9 +279,9 @@ test('a manager that was demoted while it was down learns of it when it comes ba
   await until(
     'it is a worker',
     () => three.status(),
-    ({ state, managerState }) => state === 'active' && managerState === undefined,
+    ({ state, managerState }) =>
+      state === 'active' && managerState === undefined && three.swarm.identity()?.role === 'worker',
   )
-  assert.equal(three.swarm.identity()?.role, 'worker')
   assert.equal(three.id, id)
 })
 

@@ -89,7 +89,8 @@ test(
     await until(
       'it has become one',
       () => two.status(),
-      ({ state, managerState }) => state === 'active' && managerState === undefined,
+      ({ state, managerState }) =>
+        state === 'active' && managerState === undefined && two.swarm.identity()?.role === 'worker',
     )
     await two.stopDaemon()
     cpSync(kept, folder, { recursive: true })
@@ -97,9 +98,9 @@ test(
     await until(
       'it is a worker',
       () => two.status(),
-      ({ state, managerState }) => state === 'active' && managerState === undefined,
+      ({ state, managerState }) =>
+        state === 'active' && managerState === undefined && two.swarm.identity()?.role === 'worker',
     )
-    assert.equal(two.swarm.identity()?.role, 'worker')
     assert.equal(two.id, id)
   },
 )
