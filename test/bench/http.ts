@@ -144,7 +144,10 @@ async function changes(): Promise<Row[]> {
   const rule = await medianMs(11, (round) =>
     addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
   )
+  await eventually('the replaced processes to end', async () => haproxyPids().length === 3)
   const bothMemory = pssOf(haproxyPids())
+  await settle()
+  const peakMemory = pssOf(haproxyPids())
   const anyHost = await medianMs(3, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
@@ -157,6 +160,7 @@ async function changes(): Promise<Row[]> {
     row('the same: add a rule without a host', anyHost, 'ms'),
     row('the same: memory of HAProxy', memory, 'MB'),
     row('the same: with the interim and standby processes', bothMemory, 'MB'),
+    row('the same: while the main process is replaced', peakMemory, 'MB'),
   ]
 }
 
