@@ -37,7 +37,8 @@ export async function refuseSharedMountPoints(
     if (inner === undefined) continue
     throw failedPrecondition(
       'runtime-too-old',
-      `cannot mount ${inner.destination} inside ${destination}, which another container can write to: this runc would let that container create files on the host (CVE-2024-45310)`,
+      `cannot mount ${inner.destination} inside ${destination}, which another container can write to: ` +
+        'this runc would let that container create files on the host (CVE-2024-45310)',
       { hint: 'use crun, or runc 1.1.14 or later' },
     )
   }
