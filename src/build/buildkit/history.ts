@@ -51,7 +51,9 @@ export class BuildHistory {
     trace: Trace,
     run: () => Promise<Exported>,
   ): Promise<Exported> {
-    const frontendAttributes = withoutPassword(options)
+    const frontendAttributes = Object.fromEntries(
+      Object.entries(options).map(([name, value]) => [name, withoutCredentials(value)]),
+    )
     const started = { ref, frontend: 'dockerfile.v0', frontendAttributes, createdAt: this.#now() }
     this.#records.set(ref, BuildHistoryRecord.fromPartial(started))
     try {
@@ -59,7 +61,7 @@ export class BuildHistory {
       this.#complete({ ...started, exporterResponse }, trace)
       return exporterResponse
     } catch (error) {
-      const message = messageOf(error)
+      const message = withoutCredentials(messageOf(error))
       const code = message.endsWith('context canceled') ? status.CANCELLED : status.UNKNOWN
       this.#complete({ ...started, error: { code, message } }, trace)
       throw error
@@ -169,8 +171,5 @@ function readRecord(path: string): BuildHistoryRecord | undefined {
   }
 }
 
-/** Removes the credentials from the URL of a remote context. */
-function withoutPassword(options: FrontendAttributes): FrontendAttributes {
-  const { context } = options
-  return context === undefined ? options : { ...options, context: context.replace(/^(\w+:\/\/)[^/]*@/, '$1') }
-}
+/** Removes the user and the password from each URL in a text. */
+const withoutCredentials = (text: string): string => text.replaceAll(/:\/\/[^/\s]*@/g, '://')

@@ -1,13 +1,12 @@
 /** Keeps an old runc from creating mount points in folders that another container can change meanwhile. */
 import { failedPrecondition } from '../../base/errors.ts'
 import type { OciRuntime } from '../../runtime/container/index.ts'
+import { isWithin } from '../../runtime/file-jobs/index.ts'
 import type { OciSpec } from '../../runtime/oci/runtime-spec.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import { resolveInRoot } from '../create/system-folders.ts'
 import { foldersOf } from './host-sources.ts'
-
-const isWithin = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
 
 /**
  * Refuses a mount inside a volume or host folder that a running container can write to. That container could exchange a

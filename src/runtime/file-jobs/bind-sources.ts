@@ -70,7 +70,8 @@ function creationMs(link: string): number {
   return birthtimeMs || ctimeMs
 }
 
-const isWithin = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
+/** Returns whether a path is the folder or below it. Both must be normalised. */
+export const isWithin = (path: string, folder: string): boolean => `${path}/`.startsWith(`${folder}/`)
 
 /**
  * Checks a link that a container may have made in `folder`, on the way from `source` to `real`.

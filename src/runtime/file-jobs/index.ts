@@ -11,7 +11,7 @@ import { runInProcess, type JobProcessOptions } from './launch.ts'
 import { perform, type JobName, type JobRequest, type JobResult } from './table.ts'
 
 export type { FilesView, PathStat } from './archives.ts'
-export { checkLink, type BindSource } from './bind-sources.ts'
+export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
 export type { LinkRules } from './guarded-links.ts'
 export { hasRemoteMount, mayHang } from './remote.ts'
 

@@ -305,13 +305,15 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     )
 
   test('the history has the options, the error and the output of a build, also after a restart', async () => {
-    const Dockerfile = 'FROM box:1\nARG WHO\nRUN echo hello $WHO; false'
-    await refusal('--network', 'none', '--build-arg', 'WHO=history', contextOf({ Dockerfile }))
+    const Dockerfile = 'FROM box:1\nARG WHO\nRUN echo hello $WHO; false https://ann:secret@a.test'
+    const args = ['WHO=history', 'http_proxy=http://ann:secret@proxy.test'].flatMap((each) => ['--build-arg', each])
+    await refusal('--network', 'none', ...args, contextOf({ Dockerfile }))
     await daemon.end()
     await daemon.start()
     const isIt = (record: BuildHistoryRecord): boolean => record.frontendAttributes['build-arg:WHO'] === 'history'
     const { ref = '', error } = (await history()).find(isIt) ?? {}
     assert.match(error?.message ?? '', /exit code: 1/)
+    assert.doesNotMatch(JSON.stringify((await history()).find(isIt)), /ann:secret/)
     const log = (await withControl((control) => control.status({ ref }).toArray())) as StatusResponse[]
     assert.equal(
       Buffer.concat(log.flatMap(({ logs }) => logs.map(({ message }) => message))).toString(),

@@ -113,7 +113,7 @@ test('a request without a host gets 404', async () => {
   socket.destroy()
 })
 
-test('of two routes with the same priority, the same one wins in both processes', async () => {
+test('of two routes with the same priority, the same one wins after a change', async () => {
   await using node = new TestProxy()
   const lasting = [guarded('admin', 'Host(`app.test`) && Method(`GET`)'), open('public', 'PathPrefix(`/`)', 100)]
   await node.serve(lasting)

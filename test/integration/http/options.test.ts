@@ -99,12 +99,13 @@ test('a health check has the method, host, port and status of its labels', async
 })
 
 test('a task that does not answer its health check in time gets no requests', async () => {
-  const silent = createServer(() => undefined)
-  await once(silent.listen(8_005).unref(), 'listening')
+  // Within the default time limit, this answer would count as healthy.
+  const slow = createServer((_request, response) => void setTimeout(() => response.end(), 1_000))
+  await once(slow.listen(8_005).unref(), 'listening')
   const options = { path: '/', port: '8005', interval: '30s', timeout: '50ms' }
   await node.serve([routed('app', below('services.app.loadbalancer.healthcheck', options))])
   await eventually('the check to fail', async () => (await statusOf('http://app.test/')) === 503)
-  silent.closeAllConnections()
+  slow.closeAllConnections()
 })
 
 test('the answer to a preflight request has the allowed headers and their lifetime', async () => {
