@@ -163,7 +163,6 @@ export class ExecTable {
     try {
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
       mkdirSync(folder, { recursive: true, mode: 0o700 })
-      const { consoleSize } = spec
       writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({
         containerId: container.id,
@@ -181,8 +180,6 @@ export class ExecTable {
       if (exec.hub.wanted || !options.detach) exec.hub.connect(folder)
       launch.release()
       exec.pid = await launch.started
-      // crun 1.8 ignores the size in the spec of an exec. This fails only if the command has ended already.
-      if (consoleSize) await resizeTerminal(folder, consoleSize.height, consoleSize.width).catch(() => undefined)
       exec.began.resolve(undefined)
       this.#context.events.container(container, `exec_start: ${(request.Cmd ?? []).join(' ')}`, { execID: exec.id })
     } catch (thrown) {

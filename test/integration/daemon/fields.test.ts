@@ -170,10 +170,14 @@ test('exec runs with the environment, the user, the folder, the privileges and t
   assert.match(await run({ Cmd: ['grep', 'CapEff', '/proc/self/status'] }), /00000000a80425fb/)
   assert.doesNotMatch(await run({ Cmd: ['grep', 'CapEff', '/proc/self/status'], Privileged: true }), /00000000a80425fb/)
   assert.equal((await exec(id, { Cmd: ['sh', '-c', 'echo no; echo yes >&2'], AttachStdout: false })).stderr, 'yes\n')
-  // crun sets the terminal's size while the command starts.
+  // crun sets the terminal's size while the command starts. Without a size, busybox's stty fails with exit code 0.
   assert.match(
     await run(
-      { Cmd: ['sh', '-c', 'until stty size 2>/dev/null; do sleep 0.01; done'], Tty: true, ConsoleSize: [33, 99] },
+      {
+        Cmd: ['sh', '-c', 'until stty size 2>/dev/null | grep 3; do sleep 0.01; done'],
+        Tty: true,
+        ConsoleSize: [33, 99],
+      },
       { Tty: true, ConsoleSize: [33, 99] },
     ),
     /33 99/,

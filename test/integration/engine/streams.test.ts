@@ -5,6 +5,7 @@ import { request } from 'node:http'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import WebSocket from 'ws'
+import { eventually } from '../../kit/cluster.ts'
 import { unframe } from '../../kit/unframe.ts'
 import { NodeUnderTest } from './node-under-test.ts'
 
@@ -16,6 +17,11 @@ const shell = (text: string): { readonly Cmd: readonly string[] } => ({ Cmd: ['s
 const logging = (Type: string, Config: Readonly<Record<string, string>> = {}): { readonly HostConfig: object } => ({
   HostConfig: { LogConfig: { Type, Config } },
 })
+
+async function conmonOf(id: string): Promise<number> {
+  const status = readFileSync(`/proc/${(await node.inspect(id)).State.Pid}/status`, 'utf8')
+  return Number(/^PPid:\s+(\d+)/m.exec(status)?.[1])
+}
 
 /** Resolves when the socket is open. `all` resolves with the received data when it closes. */
 async function attachSocket(
@@ -49,8 +55,7 @@ test('the exit code is known when the attached streams end', async () => {
   const { all } = await attachSocket(id, 'stream=1&stdout=1')
   await node.startContainer(id)
   // conmon always closes the streams before the end is known. If it is killed, the time between the two is long.
-  const status = readFileSync(`/proc/${(await node.inspect(id)).State.Pid}/status`, 'utf8')
-  process.kill(Number(/^PPid:\s+(\d+)/m.exec(status)?.[1]), 'SIGKILL')
+  process.kill(await conmonOf(id), 'SIGKILL')
   await all
   const { State } = await node.inspect(id)
   assert.deepEqual([State.Running, State.ExitCode], [false, 255])
@@ -163,6 +168,17 @@ test('a terminal takes a new size', async () => {
   await ready
   assert.equal((await node.call('POST', `/containers/${id}/resize?h=40&w=120`)).status, 200)
   assert.match(await all, /40 120/)
+})
+
+test('a terminal ends with the last of several sizes that conmon reads at once', async () => {
+  const id = await node.create({ ...shell('until [ "$(stty size)" = "43 123" ]; do sleep 0.05; done'), Tty: true })
+  await node.startContainer(id)
+  const conmon = await conmonOf(id)
+  process.kill(conmon, 'SIGSTOP')
+  for (const size of ['h=41&w=121', 'h=42&w=122', 'h=43&w=123'])
+    assert.equal((await node.call('POST', `/containers/${id}/resize?${size}`)).status, 200)
+  process.kill(conmon, 'SIGCONT')
+  await eventually('the last size', async () => !(await node.inspect(id)).State.Running)
 })
 
 test('input that arrives together with the detach keys reaches the container, up to the keys', async () => {
