@@ -29,13 +29,14 @@ const MAX_BUILDS = 50
 const LOG_ENDING = '.log'
 
 type Exported = Readonly<Record<string, string>>
+type HistoryParts = Pick<BuildkitParts, 'clock' | 'logger' | 'historyFolder'>
 
 export class BuildHistory {
-  readonly #parts: BuildkitParts
+  readonly #parts: HistoryParts
   /** By the client's reference, the oldest first. */
   readonly #records = new Map<string, BuildHistoryRecord>()
 
-  constructor(parts: BuildkitParts) {
+  constructor(parts: HistoryParts) {
     this.#parts = parts
     try {
       for (const record of this.#load()) this.#records.set(record.ref, record)
@@ -126,7 +127,8 @@ export class BuildHistory {
     try {
       const completed = [...this.#records.values()].filter(({ completedAt }) => completedAt)
       for (const { ref } of completed.filter((each) => each !== record).slice(0, 1 - MAX_BUILDS)) this.#remove(ref)
-      writeDurablySync(path + LOG_ENDING, BuildLog.encode({ messages: recorded }).finish(), { synced: false })
+      const messages = recorded.map(progressWithoutCredentials)
+      writeDurablySync(path + LOG_ENDING, BuildLog.encode({ messages }).finish(), { synced: false })
       writeDurablySync(path, BuildHistoryRecord.encode(record).finish(), { synced: false })
     } catch (error) {
       this.#records.delete(record.ref)
@@ -173,3 +175,20 @@ function readRecord(path: string): BuildHistoryRecord | undefined {
 
 /** Removes the user and the password from each URL in a text. */
 const withoutCredentials = (text: string): string => text.replaceAll(/:\/\/[^/\s]*@/g, '://')
+
+/** Misses a URL that a command has written in several parts. */
+function progressWithoutCredentials({ vertexes, logs, ...rest }: StatusResponse): StatusResponse {
+  return {
+    ...rest,
+    vertexes: vertexes.map((step) => ({
+      ...step,
+      name: withoutCredentials(step.name),
+      error: withoutCredentials(step.error),
+    })),
+    // Output need not be text. Latin-1 keeps every byte.
+    logs: logs.map((log) => ({
+      ...log,
+      message: Buffer.from(withoutCredentials(log.message.toString('latin1')), 'latin1'),
+    })),
+  }
+}
