@@ -3,7 +3,8 @@
  * name the file and line.
  */
 import { readFileSync } from 'node:fs'
-import { isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit, type Document, type ScalarTag } from 'yaml'
+import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit } from 'yaml'
+import type { Document, Node, ScalarTag } from 'yaml'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import { interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
@@ -23,6 +24,9 @@ export interface DocumentOptions {
   readonly stdin?: string
   readonly skipInterpolation?: boolean
 }
+
+/** The node that each alias stands for. */
+type Targets = ReadonlyMap<unknown, Node | undefined>
 
 /** Limits the size to which aliases can expand a file. */
 const MAX_ALIASES = 10_000
@@ -48,11 +52,12 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   })
   const [error] = document.errors
   if (error !== undefined) throw invalidArgument('compose-file', `yaml: ${file}: ${error.message}`)
+  const targets = resolveAliases(document, file, lines)
   dropResetInLists(document)
   const parsed: unknown = document.toJS({ maxAliasCount: MAX_ALIASES })
   if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
   const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
-  const marks = { reset: tagged(document, '!reset'), override: tagged(document, '!override') }
+  const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
   const tree = withoutExtensions(
     options.skipInterpolation === true ? parsed : (interpolateTree(parsed, options.environment, where) as Tree),
   )
@@ -68,6 +73,25 @@ function read(file: string): string {
       throw invalidArgument('compose-file', `open ${file}: no such file or directory`)
     throw error
   }
+}
+
+/** Finds the node of each alias in one pass. The library would search the whole file for each. */
+function resolveAliases(document: Document, file: string, lines: LineCounter): Targets {
+  const anchors = new Map<string, Node>()
+  const targets = new Map<unknown, Node | undefined>()
+  visit(document, {
+    Value(_key, node) {
+      if (node.anchor !== undefined) anchors.set(node.anchor, node)
+    },
+    Alias(_key, alias, ancestors) {
+      const target = anchors.get(alias.source)
+      targets.set(alias, target)
+      if (target === undefined || !ancestors.includes(target)) return
+      const { line } = lines.linePos(alias.range?.[0] ?? 0)
+      throw invalidArgument('compose-file', `${file}:${line}: the alias *${alias.source} is inside its own anchor`)
+    },
+  })
+  return targets
 }
 
 /** Removes the top-level `x-` fields, which only hold content for anchors. */
@@ -111,13 +135,24 @@ function dropResetInLists(document: Document): void {
 }
 
 /** Returns the paths of the values with the tag. Lists are not searched: a position means nothing in another file. */
-function tagged(document: Document, tag: string): readonly Path[] {
-  const paths: Path[] = []
-  visit(document, {
-    Node(_key, node, ancestors) {
-      if (!('tag' in node) || node.tag !== tag || ancestors.some(isSeq)) return
-      paths.push(ancestors.flatMap((each) => (isPair(each) && isScalar(each.key) ? [String(each.key.value)] : [])))
-    },
-  })
-  return paths
+function tagged(document: Document, targets: Targets, tag: string): readonly Path[] {
+  const search = (node: unknown, path: Path): readonly Path[] =>
+    isNode(node) && node.tag === tag
+      ? [path]
+      : [...entriesOf(targets, node)].flatMap(([key, value]) => search(value, [...path, key]))
+  return search(document.contents, [])
+}
+
+/**
+ * Returns the entries of a mapping, with aliases resolved and `<<` applied: its own keys win, then those of earlier
+ * sources. Source: https://yaml.org/type/merge.html
+ */
+function entriesOf(targets: Targets, mapping: unknown): ReadonlyMap<string, unknown> {
+  if (!isMap(mapping)) return new Map()
+  const resolved = (node: unknown): unknown => targets.get(node) ?? node
+  const own = new Map(mapping.items.map(({ key, value }) => [(isScalar(key) && key.source) || '', resolved(value)]))
+  const merged = own.get('<<')
+  own.delete('<<')
+  const sources = isSeq(merged) ? merged.items.map(resolved) : [merged]
+  return new Map([...sources.toReversed().flatMap((source) => [...entriesOf(targets, source)]), ...own])
 }

@@ -673,6 +673,33 @@ describe('extends and include', () => {
     assert.deepEqual(at(web, 'TaskTemplate.ContainerSpec.Args'), ['a'])
   })
 
+  for (const [title, web, expected] of [
+    ['!reset works through an alias', '*closed', []],
+    ['!reset works through a merge key', '{ <<: [*closed, *moved] }', []],
+    ['!override works through a merge key', '{ <<: [*moved, *closed] }', [81]],
+    ['a key of the service itself replaces a merged !reset', '{ <<: *closed, ports: ["82:82"] }', [80, 82]],
+  ] as const) {
+    test(title, () => {
+      const anchors = 'x-closed: &closed { ports: !reset [] }\nx-moved: &moved { ports: !override ["81:81"] }'
+      const place = beside({
+        'stack.yml': 'services:\n  web: { image: x, ports: ["80:80"] }\n',
+        'over.yml': `${anchors}\nservices:\n  web: ${web}\n`,
+      })
+      assert.deepEqual(publishedPorts(place), expected)
+    })
+  }
+
+  test('an alias inside its own anchor is refused', () => {
+    const place = beside({ 'stack.yml': 'services:\n  web: &web { image: x, labels: *web }\n' })
+    assert.throws(() => loaded(place, 'stack.yml'), /stack\.yml:2: the alias \*web is inside its own anchor/)
+  })
+
+  function publishedPorts(place: ReturnType<typeof beside>): readonly (number | undefined)[] | undefined {
+    const [web] = loaded(place, 'stack.yml', 'over.yml').services
+    const found = at(web, 'EndpointSpec.Ports') as readonly { PublishedPort?: number }[] | undefined
+    return found?.map(({ PublishedPort }) => PublishedPort)
+  }
+
   for (const [title, ports, expected] of [
     ['!reset on a list item drops only that item', '[!reset "81:81", "82:82"]', [80, 82]],
     ['!reset inside a list item drops only that key', '[{ target: 81, published: !reset 81 }]', [undefined, 80]],
@@ -683,12 +710,7 @@ describe('extends and include', () => {
         'stack.yml': 'services:\n  web: { image: x, ports: ["80:80"] }\n',
         'over.yml': `services:\n  web: { ports: ${ports} }\n`,
       })
-      const [web] = loaded(place, 'stack.yml', 'over.yml').services
-      const found = at(web, 'EndpointSpec.Ports') as readonly { PublishedPort?: number }[] | undefined
-      assert.deepEqual(
-        found?.map(({ PublishedPort }) => PublishedPort),
-        expected,
-      )
+      assert.deepEqual(publishedPorts(place), expected)
     })
   }
 
