@@ -1,0 +1,65 @@
+/** Sends queries from the manager to this machine's essaimd. essaimd reads them from a stream, and answers each with a call. */
+import type { Empty } from '../../proto/gen/control.ts'
+import type { Clock } from '../base/clock.ts'
+import { deadlineExceeded } from '../base/errors.ts'
+import { untilAborted } from '../base/lifecycle.ts'
+import type { CallContext, MessageSink } from './rpc/contract.ts'
+
+/** Longer than essaimd's own time limits, so that the user gets essaimd's more precise error. */
+const ANSWER_MS = 40_000
+
+interface Numbered {
+  readonly id: number
+}
+
+/** Callers limit the number of open queries. */
+export class Queries<Query extends Numbered, Answer extends Numbered> {
+  readonly #clock: Clock
+  readonly #open = new Map<number, { readonly query: Query; resolve(answer: Answer): void }>()
+  #sink: MessageSink<Query> | undefined
+  #lastId: number
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+    // A late answer to an earlier manager process must not match a query of this one.
+    this.#lastId = Math.floor(clock.wallMs()) * 1_000
+  }
+
+  /** The handler of the stream of queries. */
+  readonly watch = async (_: Empty, sink: MessageSink<Query>, { signal }: CallContext): Promise<void> => {
+    this.#sink = sink
+    for (const { query } of this.#open.values()) this.#send(query)
+    await untilAborted(new Promise(() => undefined), signal).catch(() => undefined)
+    if (this.#sink === sink) this.#sink = undefined
+  }
+
+  /** The handler of answers. */
+  readonly answer = async (answer: Answer): Promise<Empty> => {
+    this.#open.get(answer.id)?.resolve(answer)
+    return {}
+  }
+
+  /** @throws deadline-exceeded `no-answer`; the signal's reason */
+  async ask(fields: Omit<Query, 'id'>, signal: AbortSignal): Promise<Answer> {
+    signal.throwIfAborted()
+    this.#lastId += 1
+    const query = { ...fields, id: this.#lastId } as Query
+    const { promise, resolve, reject } = Promise.withResolvers<Answer>()
+    const timer = this.#clock.after(ANSWER_MS, () =>
+      reject(deadlineExceeded('no-answer', "the leader's essaimd does not answer")),
+    )
+    this.#open.set(query.id, { query, resolve })
+    this.#send(query)
+    try {
+      return await untilAborted(promise, signal)
+    } finally {
+      timer.clear()
+      this.#open.delete(query.id)
+    }
+  }
+
+  /** If essaimd is not connected, it receives the query when it connects again. */
+  #send(query: Query): void {
+    this.#sink?.write(query).catch(() => undefined)
+  }
+}
