@@ -25,6 +25,9 @@ export interface Holding {
   readonly address: string
 }
 
+/** An address (CIDR), or the reason why there is none, as a text for a task's status. */
+export type Assignment = { readonly address: string } | { readonly reason: string }
+
 /** The range of automatically chosen ports, as in swarm. */
 const FIRST_DYNAMIC_PORT = 30_000
 const LAST_DYNAMIC_PORT = 32_767
@@ -82,11 +85,19 @@ export class Allocations {
 
   // Addresses.
 
-  /**
-   * Returns a free address (CIDR) of the network, or undefined if there is none. It belongs to an owner only after
-   * `hold`.
-   */
-  allocate(networkId: string): string | undefined {
+  /** Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`. */
+  assign(network: Network, asked?: string): Assignment {
+    if (asked === undefined) {
+      const address = this.#allocate(network.id)
+      return address === undefined ? { reason: `no free address in network ${nameOf(network)}` } : { address }
+    }
+    const { result, address } = this.#take(network.id, asked)
+    if (result === 'taken') return { address }
+    const why = result === 'in-use' ? 'is already in use' : 'is outside its subnets'
+    return { reason: `address ${asked} ${why} in network ${nameOf(network)}` }
+  }
+
+  #allocate(networkId: string): string | undefined {
     for (const space of this.#spaces.get(networkId) ?? []) {
       const address = space.allocate()
       if (address !== undefined) return `${address}/${space.subnet.prefixLength}`
@@ -94,8 +105,7 @@ export class Allocations {
     return undefined
   }
 
-  /** Reserves an address that a user requested. */
-  take(networkId: string, address: string): { readonly result: TakeResult; readonly address: string } {
+  #take(networkId: string, address: string): { readonly result: TakeResult; readonly address: string } {
     for (const space of this.#spaces.get(networkId) ?? []) {
       const result = space.take(addressPart(address))
       if (result !== 'outside') return { result, address: `${addressPart(address)}/${space.subnet.prefixLength}` }
@@ -103,7 +113,7 @@ export class Allocations {
     return { result: 'outside', address }
   }
 
-  /** Frees an address that was allocated but never passed to `hold`. */
+  /** Frees an address that was assigned but never passed to `hold`. */
   release({ networkId, address }: Holding): void {
     for (const space of this.#spaces.get(networkId) ?? []) {
       if (prefixLengthPart(address, space.subnet.prefixLength) === space.subnet.prefixLength)
@@ -119,7 +129,7 @@ export class Allocations {
   hold(owner: AllocationOwner, holdings: readonly Holding[]): readonly string[] {
     const freed = this.held(owner).filter((old) => !holdings.some((kept) => sameHolding(old, kept)))
     for (const holding of freed) this.release(holding)
-    for (const { networkId, address } of holdings) this.take(networkId, address)
+    for (const { networkId, address } of holdings) this.#take(networkId, address)
     for (const holding of holdings) this.#count(holding, 1)
     for (const holding of this.held(owner)) this.#count(holding, -1)
     if (holdings.length > 0) this.#holdings.set(owner, holdings)
@@ -173,6 +183,8 @@ export class Allocations {
     return undefined
   }
 }
+
+export const nameOf = ({ id, spec }: Network): string => spec?.annotations?.name ?? id
 
 function portKey(port: PortConfig): string {
   return `${port.protocol}/${port.publishedPort}`

@@ -55,6 +55,7 @@ function attachmentsFor(node: Node, view: ReadView, allocations: Allocations): r
   if (ingress === undefined || !isAllocated(ingress)) return []
   const known = node.attachments.find((attachment) => attachment.networkId === ingress.id)
   if (known !== undefined && known.addresses.length > 0) return [known]
-  const address = allocations.allocate(ingress.id)
-  return address === undefined ? [] : [{ networkId: ingress.id, addresses: [address], aliases: [], driverOptions: {} }]
+  const assigned = allocations.assign(ingress)
+  if ('reason' in assigned) return []
+  return [{ networkId: ingress.id, addresses: [assigned.address], aliases: [], driverOptions: {} }]
 }

@@ -10,8 +10,8 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
-import type { Allocations } from './allocations.ts'
-import { awaitsPlugin, findIngress, isAllocated } from './networks.ts'
+import { nameOf, type Allocations } from './allocations.ts'
+import { findIngress, isAllocated } from './networks.ts'
 
 export function needsIngress(service: Service): boolean {
   return (service.spec?.endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
@@ -96,25 +96,25 @@ function chooseVirtualIps(
     const network = view.get('network', networkId)
     if (network?.nodeLocal === true) continue
     const known = current.find((virtual) => virtual.networkId === networkId)
-    const address =
-      known?.address ?? (network !== undefined && isAllocated(network) ? allocations.allocate(networkId) : undefined)
-    if (address === undefined) {
+    const assigned =
+      known ??
+      (network !== undefined && isAllocated(network)
+        ? allocations.assign(network)
+        : { reason: whyNotReady(network, networkId) })
+    if ('reason' in assigned) {
       for (const holding of fresh) allocations.release(holding)
-      return whyNoAddress(network, networkId)
+      return assigned.reason
     }
-    const virtual = known ?? { networkId, address }
+    const virtual = known ?? { networkId, address: assigned.address }
     if (known === undefined) fresh.push(virtual)
     chosen.push(virtual)
   }
   return chosen
 }
 
-/** Returns why a network has no free address, as a text for a task's status. */
-export function whyNoAddress(network: Network | undefined, networkId: string): string {
+/** Returns why a network gives no addresses yet, as a text for a task's status. */
+export function whyNotReady(network: Network | undefined, networkId: string): string {
   if (network === undefined) return `network ${networkId} not found`
-  const name = network.spec?.annotations?.name ?? networkId
-  if (network.allocationError !== '') return `network ${name} cannot be used: ${network.allocationError}`
-  return isAllocated(network) && !awaitsPlugin(network)
-    ? `no free address in network ${name}`
-    : `network ${name} is not allocated yet`
+  if (network.allocationError !== '') return `network ${nameOf(network)} cannot be used: ${network.allocationError}`
+  return `network ${nameOf(network)} is not allocated yet`
 }

@@ -9,7 +9,7 @@ import {
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations, Holding } from './allocations.ts'
 import { awaitsPlugin, isAllocated } from './networks.ts'
-import { isServiceAllocated, networksOf, whyNoAddress } from './services.ts'
+import { isServiceAllocated, networksOf, whyNotReady } from './services.ts'
 
 export type TaskOutcome =
   | { readonly kind: 'allocated'; readonly task: Task; readonly holdings: readonly Holding[] }
@@ -92,17 +92,7 @@ function attach(
   const base = { networkId: config.target, aliases: config.aliases, driverOptions: config.driverOptions }
   if (network?.nodeLocal === true) return { ...base, addresses: [] }
   if (network === undefined || !isAllocated(network) || awaitsPlugin(network))
-    return { reason: whyNoAddress(network, config.target), networkId: config.target }
-  const [asked] = config.addresses
-  if (asked !== undefined) {
-    const { result, address } = allocations.take(network.id, asked)
-    if (result === 'taken') return { ...base, addresses: [address] }
-    const name = network.spec?.annotations?.name ?? network.id
-    const why = result === 'in-use' ? 'is already in use' : 'is outside its subnets'
-    return { reason: `address ${asked} ${why} in network ${name}`, networkId: network.id }
-  }
-  const address = allocations.allocate(network.id)
-  return address === undefined
-    ? { reason: whyNoAddress(network, network.id), networkId: network.id }
-    : { ...base, addresses: [address] }
+    return { reason: whyNotReady(network, config.target), networkId: config.target }
+  const assigned = allocations.assign(network, config.addresses[0])
+  return 'reason' in assigned ? { ...assigned, networkId: network.id } : { ...base, addresses: [assigned.address] }
 }
