@@ -190,6 +190,7 @@ function imagesOf(parts: Parts): ImageParts {
     logger: logger.child({ part: 'images' }),
     usersOf: (imageId) => [...parts.engine.imageUsers(imageId), ...parts.builder.usersOf(imageId)],
     registry: registryOptions(parts),
+    trustedRoot: parts.configuration.sigstoreTrustedRoot,
     ...(remapping && { place: (path: string) => remapping.mapped(path) }),
   })
 }

@@ -73,10 +73,48 @@ export interface ImageInspect {
   readonly Identity?: ImageIdentity | undefined
 }
 
-/** Where this node pulled or built an image. Loading an archive or adding a tag does not change it. */
+/** Who signed an image, and where this node pulled or built it. Loading an archive or adding a tag proves nothing. */
 export interface ImageIdentity {
+  readonly Signature?: readonly SignatureIdentity[]
   readonly Pull?: readonly { readonly Repository: string }[]
   readonly Build?: readonly { readonly CreatedAt: string | undefined }[]
+}
+
+/** A verified signature. If the check has failed, only `Error` is set. */
+export interface SignatureIdentity {
+  readonly Name?: string
+  readonly Timestamps?: readonly SignatureTimestamp[]
+  readonly Signer?: SignerIdentity
+  readonly SignatureType?: 'bundle-v0.3'
+  readonly Error?: string
+  readonly Warnings?: readonly string[]
+}
+
+export interface SignatureTimestamp {
+  readonly Type: 'Tlog' | 'TimestampAuthority'
+  readonly URI: string
+  readonly Timestamp: string
+}
+
+/** What the signer's certificate says. `Issuer` is the OpenID Connect provider that has identified the signer. */
+export interface SignerIdentity {
+  readonly CertificateIssuer: string
+  readonly SubjectAlternativeName: string
+  readonly Issuer?: string
+  readonly BuildSignerURI?: string
+  readonly BuildSignerDigest?: string
+  readonly RunnerEnvironment?: string
+  readonly SourceRepositoryURI?: string
+  readonly SourceRepositoryDigest?: string
+  readonly SourceRepositoryRef?: string
+  readonly SourceRepositoryIdentifier?: string
+  readonly SourceRepositoryOwnerURI?: string
+  readonly SourceRepositoryOwnerIdentifier?: string
+  readonly BuildConfigURI?: string
+  readonly BuildConfigDigest?: string
+  readonly BuildTrigger?: string
+  readonly RunInvocationURI?: string
+  readonly SourceRepositoryVisibilityAtSigning?: string
 }
 
 /** An entry of an image's index, or its only manifest. Sizes are in bytes, and count what is on this node. */

@@ -12,6 +12,7 @@ export type ImageRouteService = Pick<
   ImageService,
   | 'list'
   | 'inspect'
+  | 'identity'
   | 'history'
   | 'variant'
   | 'manifests'
@@ -177,7 +178,12 @@ async function inspect(ctx: RouteContext, images: ImageRouteService): Promise<vo
   const withManifests = ctx.version >= 48 && ctx.query.flag('manifests')
   if (withManifests && ctx.version >= 49 && optionalText(ctx, 'platform') !== undefined)
     throw invalidArgument('bad-parameter', 'conflicting options: manifests and platform options cannot both be set')
-  const image = images.inspect(variantOf(ctx, images, 49))
+  const reference = variantOf(ctx, images, 49)
+  // Nothing is awaited between these calls, so they find the same image. Older clients need not wait for a signature.
+  const image = {
+    ...images.inspect(reference),
+    Identity: ctx.version >= 53 ? await images.identity(reference) : undefined,
+  }
   const version = readsContainerConfig(ctx) ? Math.min(ctx.version, LAST_WITH_CONTAINER_CONFIG) : ctx.version
   const Manifests = withManifests ? await images.manifests(nameOf(ctx), { identity: false }) : undefined
   ctx.json(200, { ...imageFor(version, image), Manifests })

@@ -87,6 +87,8 @@ export interface Configuration {
   readonly initPath: string
   readonly noNewPrivileges: boolean
   readonly seccompProfile: string
+  /** Path of a file; undefined for Sigstore's public trust root. */
+  readonly sigstoreTrustedRoot: string | undefined
   /** Total time for all containers to end when the machine shuts down. */
   readonly shutdownTimeoutSeconds: number
   /** A user, or `default`. '' disables remapping. */
@@ -274,6 +276,7 @@ export function configurationOf(settings: Settings): Configuration {
     initPath: text('init-path'),
     noNewPrivileges: flag('no-new-privileges'),
     seccompProfile: text('seccomp-profile') || 'builtin',
+    sigstoreTrustedRoot: text('sigstore-trusted-root') || undefined,
     shutdownTimeoutSeconds: checkedRange('shutdown-timeout', number('shutdown-timeout', 15), 0, 3_600),
     usernsRemap: text('userns-remap'),
     proxies: { http: text('http-proxy'), https: text('https-proxy'), exceptions: text('no-proxy') },

@@ -491,6 +491,13 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: refused('SELinux labels are not supported', 'false'),
   },
   {
+    name: 'sigstore-trusted-root',
+    kind: 'text',
+    value: 'file',
+    help: "A trusted_root.json for checking the signatures of images (default: download Sigstore's public one)",
+    disposition: implemented,
+  },
+  {
     name: 'shutdown-timeout',
     kind: 'number',
     value: 'seconds',

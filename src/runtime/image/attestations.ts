@@ -12,7 +12,7 @@ import type { AttestationQuery } from './contract.ts'
 import { readIndex, readManifest } from './manifest.ts'
 import type { Attestation, ImageForm } from './records.ts'
 
-const PREDICATE_TYPE = 'in-toto.io/predicate-type'
+export const PREDICATE_TYPE = 'in-toto.io/predicate-type'
 
 /** Limits for one image. Further manifests and statements are not kept. BuildKit writes one manifest. */
 const MOST_MANIFESTS = 4

@@ -15,6 +15,7 @@ import type {
   ImageConfig,
   ImageDeleteItem,
   ImageHistoryItem,
+  ImageIdentity,
   ImageInspect,
   ImageSearchResult,
   ImagesPruneReport,
@@ -221,6 +222,13 @@ export interface ImageService {
   manifests(reference: string, options: { readonly identity: boolean }): Promise<readonly ManifestSummary[]>
   /** Returns the in-toto statements of an image. @throws not-found `no-such-image` */
   attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]>
+
+  /**
+   * Returns where an image comes from, and checks its signature. This can wait some seconds for the trust root.
+   *
+   * @throws not-found `no-such-image`
+   */
+  identity(reference: string): Promise<ImageIdentity | undefined>
 
   inspect(reference: string): ImageInspect
   list(options: ImageListOptions): readonly ImageSummary[]

@@ -6,6 +6,7 @@ import type {
   DistributionInspect,
   ImageDeleteItem,
   ImageHistoryItem,
+  ImageIdentity,
   ImageInspect,
   ImageSearchResult,
   ImagesPruneReport,
@@ -57,14 +58,16 @@ import {
 } from './reference.ts'
 import { layerBytes, pruneImages, removeImage } from './remove.ts'
 import { saveImages } from './save.ts'
+import type { Signatures } from './signatures.ts'
 import type { ImageTransfers, TransferContext } from './transfers.ts'
 import { manifestSummaries, variantFor } from './variants.ts'
-import { imageHistory, inspectImage, listImages, resolved } from './views.ts'
+import { identityOf, imageHistory, inspectImage, listImages, resolved } from './views.ts'
 
 export interface ImageServiceParts {
   readonly store: ImageStore
   readonly snapshots: Snapshots
   readonly transfers: ImageTransfers
+  readonly signatures: Signatures
   readonly hostPlatform: OciPlatform
   readonly logger: Logger
   /** Returns the containers, running or stopped, that were created from the image. */
@@ -83,6 +86,7 @@ export class Images implements ImageService {
   readonly #store: ImageStore
   readonly #snapshots: Snapshots
   readonly #transfers: ImageTransfers
+  readonly #signatures: Signatures
   readonly #hostPlatform: OciPlatform
   readonly #logger: Logger
   readonly #usersOf: (imageId: string) => readonly ImageUser[]
@@ -102,6 +106,7 @@ export class Images implements ImageService {
     this.#store = parts.store
     this.#snapshots = parts.snapshots
     this.#transfers = parts.transfers
+    this.#signatures = parts.signatures
     this.#hostPlatform = parts.hostPlatform
     this.#logger = parts.logger
     this.#usersOf = parts.usersOf
@@ -365,7 +370,13 @@ export class Images implements ImageService {
   }
 
   manifests(reference: string, { identity }: { readonly identity: boolean }): Promise<readonly ManifestSummary[]> {
-    return manifestSummaries(this.#store, reference, { identity, usersOf: this.#usersOf })
+    return manifestSummaries(this.#store, reference, { identity, signatures: this.#signatures, usersOf: this.#usersOf })
+  }
+
+  async identity(reference: string): Promise<ImageIdentity | undefined> {
+    const image = this.#store.need(reference)
+    const form = this.#store.formOf(reference, image)
+    return identityOf(image, form && (await this.#signatures.check(form)))
   }
 
   async attestations(reference: string, query: AttestationQuery): Promise<readonly AttestationStatement[]> {

@@ -256,6 +256,8 @@ export class ImageStore {
       for (const form of image.forms) for (const digest of digestsOf(form)) blobs.add(digest)
       for (const attestation of image.forms.flatMap((form) => form.attestations ?? []))
         for (const { digest } of blobsOfAttestation(attestation)) blobs.add(digest)
+      for (const { attestation, manifest, bundle } of image.forms.flatMap((form) => form.signature ?? []))
+        for (const digest of [attestation, manifest, bundle ?? manifest]) blobs.add(digest)
     }
     const gone: string[] = []
     for (const layer of [...this.layers.all()]) {

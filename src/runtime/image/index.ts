@@ -9,6 +9,7 @@
  * Callers: call `images.start()` first; it also starts the snapshots. Create one store for each data root. `usersOf`
  * must answer from memory. Snapshots, images and layers must be on the data root's filesystem.
  */
+import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import { RegistryConnections } from '../registry/connections.ts'
@@ -24,6 +25,7 @@ import { Images } from './image-service.ts'
 import { ImageStore } from './image-store.ts'
 import { machinePlatform } from './platform.ts'
 import { ImageRecords } from './records.ts'
+import { Signatures } from './signatures.ts'
 
 export type { ImageService, ImageUser, ResolvedImage, ImageEvent, ProgressSink } from './contract.ts'
 export type { BuildImages, BuildStep } from './build-steps.ts'
@@ -40,6 +42,8 @@ export interface ImageOptions {
   readonly place?: MapFolder
   /** Read again for each use: the insecure registries and mirrors may change. */
   readonly registry?: RegistryOptions
+  /** `--sigstore-trusted-root`. Without it, signatures are checked with Sigstore's public trust root. */
+  readonly trustedRoot?: string | undefined
 }
 
 /**
@@ -66,10 +70,12 @@ export function createImages(options: ImageOptions): {
     registry,
     logger,
   })
+  const source = { file: options.trustedRoot, cache: join(dataRoot, 'image', 'sigstore') }
   const images = new Images({
     store,
     snapshots,
     transfers,
+    signatures: new Signatures({ content, clock, source }),
     hostPlatform: machinePlatform(process.arch),
     logger,
     usersOf: options.usersOf,

@@ -27,6 +27,7 @@ export interface ImageForm {
   readonly manifest: OciDescriptor
   readonly layers: readonly OciDescriptor[]
   readonly attestations?: readonly Attestation[]
+  readonly signature?: StoredSignature
   /** The repositories from which this node has pulled this form, such as `docker.io/library/nginx`. */
   readonly pulledFrom?: readonly string[]
 }
@@ -36,6 +37,14 @@ export interface Attestation {
   readonly statements: readonly OciDescriptor[]
   /** Only set if this node has all blobs of the manifest. Otherwise the attestation cannot be passed on. */
   readonly config?: OciDescriptor
+}
+
+/** The digests of the blobs that `signatures.ts` checks. */
+export interface StoredSignature {
+  readonly attestation: string
+  readonly manifest: string
+  /** Only set if the manifest contains a bundle that this node has downloaded. */
+  readonly bundle?: string
 }
 
 export interface ImageRecord {
@@ -237,7 +246,9 @@ function mergedForms(known: ImageRecord, added: ImageRecord): Omit<ImageRecord, 
     const pulledFrom = [...new Set([...(before?.pulledFrom ?? []), ...(form.pulledFrom ?? [])])].slice(
       -MOST_REPOSITORIES,
     )
-    forms.set(key, { ...form, ...before, ...(form.attestations && { attestations: form.attestations }), pulledFrom })
+    const { attestations, signature } = form
+    const newer = { ...(attestations && { attestations }), ...(signature && { signature }) }
+    forms.set(key, { ...form, ...before, ...newer, pulledFrom })
   }
   const [first, ...others] = forms.values()
   return {

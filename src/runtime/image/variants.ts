@@ -3,22 +3,25 @@
  * points to one of them. Images that came from the same index are variants of each other.
  */
 import { notFound } from '../../base/errors.ts'
-import type { ManifestSummary, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { attestedBy, blobsOfAttestation, entriesOf, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA, platformOf } from './manifest.ts'
 import { formatPlatform, platformFit } from './platform.ts'
 import type { ImageForm, StoredImage } from './records.ts'
+import type { Signatures } from './signatures.ts'
 import { identityOf } from './views.ts'
 
 interface Variant {
   readonly image: StoredImage
   readonly form: ImageForm
+  readonly identity?: ImageIdentity | undefined
 }
 
 interface SummaryOptions {
   readonly identity: boolean
+  readonly signatures: Signatures
   readonly usersOf: (imageId: string) => readonly ImageUser[]
 }
 
@@ -74,7 +77,13 @@ export async function manifestSummaries(
   const image = store.find(reference)
   const form = image && store.formOf(reference, image)
   if (form === undefined) return []
-  const variants = variantsOf(store, form.target)
+  const variants = await Promise.all(
+    variantsOf(store, form.target).map(async (each) =>
+      options.identity
+        ? { ...each, identity: identityOf(each.image, await options.signatures.check(each.form)) }
+        : each,
+    ),
+  )
   // One index that is damaged or being removed must not break the list of all images.
   const entries = await entriesOf(store.content, form).catch(() => [form.manifest])
   return entries.map((entry) => {
@@ -97,7 +106,7 @@ function imageSummary(
   store: ImageStore,
   entry: OciDescriptor,
   variant: Variant | undefined,
-  { identity, usersOf }: SummaryOptions,
+  { usersOf }: SummaryOptions,
 ): ManifestSummary {
   const image = variant?.image
   const Platform = entry.platform ?? (image && platformOf(image.document))
@@ -106,7 +115,7 @@ function imageSummary(
   const common = commonFields(entry, blobs, Unpacked)
   if (Platform === undefined) return { ...common, Kind: 'unknown' }
   const Containers = image === undefined ? [] : usersOf(image.id).map(({ containerId }) => containerId)
-  const Identity = identity ? image && identityOf(image) : undefined
+  const Identity = variant?.identity
   return { ...common, Kind: 'image', ImageData: { Platform, Identity, Size: { Unpacked }, Containers } }
 }
 

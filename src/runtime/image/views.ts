@@ -8,6 +8,7 @@ import type {
   ImageInspect,
   ImageSummary,
   OciDescriptor,
+  SignatureIdentity,
 } from '../../engine-api/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ImageListOptions, ResolvedImage } from './contract.ts'
@@ -82,16 +83,22 @@ export function inspectImage(store: ImageStore, image: StoredImage): ImageInspec
     RootFS: { Type: 'layers', ...(document.rootfs.diff_ids.length === 0 ? {} : { Layers: document.rootfs.diff_ids }) },
     Metadata: { LastTagTime: image.lastTagMs === 0 ? ZERO_TIME : new Date(image.lastTagMs).toISOString() },
     ...(target === undefined ? {} : { Descriptor: target }),
-    Identity: identityOf(image),
   }
 }
 
-/** Returns undefined for an image that this node has neither pulled from a registry nor built. */
-export function identityOf({ forms, stepKey = '', document }: StoredImage): ImageIdentity | undefined {
+/** Returns undefined for an image without a signature that this node has neither pulled from a registry nor built. */
+export function identityOf(
+  { forms, stepKey = '', document }: StoredImage,
+  signature: SignatureIdentity | undefined,
+): ImageIdentity | undefined {
   const isBuildStep = stepKey !== ''
   const Pull = [...new Set(forms.flatMap((form) => form.pulledFrom ?? []))].map((Repository) => ({ Repository }))
-  if (Pull.length === 0 && !isBuildStep) return undefined
-  return { ...(Pull.length > 0 && { Pull }), ...(isBuildStep && { Build: [{ CreatedAt: document.created }] }) }
+  if (Pull.length === 0 && !isBuildStep && signature === undefined) return undefined
+  return {
+    ...(signature && { Signature: [signature] }),
+    ...(Pull.length > 0 && { Pull }),
+    ...(isBuildStep && { Build: [{ CreatedAt: document.created }] }),
+  }
 }
 
 function graphDriver(store: ImageStore, image: StoredImage): GraphDriverData {

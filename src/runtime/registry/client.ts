@@ -4,10 +4,11 @@
  */
 import type { Readable } from 'node:stream'
 import type { Dispatcher } from 'undici'
+import type { OciDescriptor } from '../../engine-api/images.ts'
 import { dataLoss, EssaimError, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import { sha256Digest } from '../snapshot/chain.ts'
-import { ACCEPTED_MANIFESTS } from '../image/manifest.ts'
+import { ACCEPTED_MANIFESTS, MEDIA, readIndex } from '../image/manifest.ts'
 import { isTag } from '../image/reference.ts'
 import { Credentials, readText } from './credentials.ts'
 import type { RegistryEndpoint } from './endpoints.ts'
@@ -24,6 +25,8 @@ export interface RegistryRequest {
   readonly signal?: AbortSignal | undefined
   /** Statuses besides 2xx that are returned instead of thrown. */
   readonly accept?: readonly number[]
+  /** If set, a 401 answer is an error, and does not change how other requests are authorised. */
+  readonly ignoresChallenge?: true
 }
 
 export interface FetchedManifest {
@@ -69,6 +72,7 @@ export class RegistryClient {
       if (
         answer.statusCode === 401 &&
         attempt < MOST_TRIES &&
+        request.ignoresChallenge !== true &&
         this.#credentials.learn(headerText(answer.headers['www-authenticate']))
       ) {
         await answer.body.dump()
@@ -175,6 +179,26 @@ export class RegistryClient {
       })
     }
     return { content, digest, mediaType: headerText(answer.headers['content-type']).split(';', 1)[0]?.trim() ?? '' }
+  }
+
+  /**
+   * Returns the first page of the manifests whose subject is `digest`. Registries without the referrers API keep the
+   * list under a tag. The client must already be authorised for the repository.
+   */
+  async referrers(path: string, digest: string, signal: AbortSignal): Promise<readonly OciDescriptor[]> {
+    const get = (route: string, accept: readonly number[]): Promise<Dispatcher.ResponseData> =>
+      this.request({
+        method: 'GET',
+        url: `/v2/${path}/${route}`,
+        scopes: [pullScope(path)],
+        headers: { accept: MEDIA.ociIndex },
+        accept,
+        ignoresChallenge: true,
+        signal,
+      })
+    const answer = await get(`referrers/${digest}`, []).catch(() => get(`manifests/${digest.replace(':', '-')}`, [404]))
+    const content = await readLimited(answer, LONGEST_MANIFEST, signal)
+    return answer.statusCode === 404 ? [] : readIndex(JSON.parse(content.toString('utf8'))).manifests
   }
 
   /** Returns a small blob and verifies its digest. */

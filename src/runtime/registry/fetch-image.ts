@@ -10,7 +10,7 @@ import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import { allOrNone, KeyedQueue } from '../../base/lifecycle.ts'
 import { chainOf, chainsOf } from '../snapshot/chain.ts'
-import { withAttestations } from '../image/attestations.ts'
+import { attestedBy, entriesOf, withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
 import { checkLayerBlob, checkSize, describeLayers } from '../image/layer-blobs.ts'
@@ -24,12 +24,13 @@ import {
 } from '../image/manifest.ts'
 import { formatPlatform, selectManifest } from '../image/platform.ts'
 import { ProgressMeter, shortDigest } from '../image/progress.ts'
-import type { ImageForm, StoredImage } from '../image/records.ts'
+import type { ImageForm, StoredImage, StoredSignature } from '../image/records.ts'
 import type { ImageReference } from '../image/reference.ts'
 import type { TransferContext } from '../image/transfers.ts'
 import type { FetchedManifest } from './client.ts'
 import { downloadBlob, type BlobOpener } from './download.ts'
 import type { RegistryOptions } from './endpoints.ts'
+import type { FetchedSignature } from './fetch-signature.ts'
 
 /** Source of manifests, configs and layers. */
 export interface ImageSource {
@@ -47,6 +48,8 @@ export interface FetchRequest {
   readonly names: readonly ImageReference[]
   /** The repository, if the source is a registry. */
   readonly repository?: string
+  /** Downloads the signature of an attestation manifest. Never rejects, and resolves as soon as the signal aborts. */
+  readonly findSignature?: (attestation: string, signal: AbortSignal) => Promise<FetchedSignature | undefined>
 }
 
 /** One layer of a running fetch. */
@@ -61,6 +64,8 @@ interface LayerFetch {
 
 /** Number of layers of one image that are unpacked at once. Each keeps a thread of libuv's pool and a tar busy. */
 const UNPACKS_AT_ONCE = 3
+/** How long a pull that has everything else waits for the signature. After that, the image is stored without it. */
+const SIGNATURE_WAIT_MS = 3_000
 
 export class ImageFetcher {
   readonly #store: ImageStore
@@ -77,18 +82,22 @@ export class ImageFetcher {
 
   async fetch(request: FetchRequest): Promise<StoredImage> {
     const lease = this.#store.lease()
+    const search = new AbortController()
     try {
       const { target, manifest } = await this.#manifests(request, lease)
       const { config, layers } = readManifest(JSON.parse(manifest.content.toString('utf8')), manifest.mediaType)
+      const located = { target, manifest: descriptorOf(manifest), layers }
+      const found = this.#findSignature(request, located, search.signal)
       const document = await this.#config(request, config, lease)
       if (layers.length !== document.rootfs.diff_ids.length)
         throw invalidArgument('bad-manifest', "layers from manifest don't match image configuration")
       await this.#layers(request, layers, document, lease)
-      const plain = { target, manifest: descriptorOf(manifest), layers: await describeLayers(this.#store, layers) }
+      const plain = { ...located, layers: await describeLayers(this.#store, layers) }
       const form = await this.#withOrigin(request, plain, lease)
+      const signature = await this.#storeSignature(found, search, lease)
       return await this.#store.add({
         id: config.digest,
-        form,
+        form: { ...form, ...(signature && { signature }) },
         names: request.names,
         ofTasks: request.context.ofTask === true,
       })
@@ -100,7 +109,38 @@ export class ImageFetcher {
       }
       throw error
     } finally {
+      search.abort(new Error('the pull has ended'))
       lease.release()
+    }
+  }
+
+  /** Runs while the layers are downloaded, so that it does not slow the pull. Never rejects. */
+  async #findSignature(
+    { findSignature, context }: FetchRequest,
+    form: ImageForm,
+    signal: AbortSignal,
+  ): Promise<FetchedSignature | undefined> {
+    if (findSignature === undefined || context.ofTask === true) return undefined
+    const entries = await entriesOf(this.#store.content, form).catch(() => [])
+    const attestation = entries.find((entry) => attestedBy(entry) === form.manifest.digest)
+    return attestation && (await findSignature(attestation.digest, signal))
+  }
+
+  async #storeSignature(
+    found: Promise<FetchedSignature | undefined>,
+    search: AbortController,
+    lease: Lease,
+  ): Promise<StoredSignature | undefined> {
+    const { content, clock } = this.#store
+    const timer = clock.after(SIGNATURE_WAIT_MS, () => search.abort(new Error('the registry does not answer in time')))
+    const signature = await found
+    timer.clear()
+    if (signature === undefined) return undefined
+    const { attestation, manifest, bundle } = signature
+    return {
+      attestation,
+      manifest: await content.put(manifest, lease.blob),
+      ...(bundle && { bundle: await content.put(bundle, lease.blob) }),
     }
   }
 

@@ -9,6 +9,7 @@ import {
   unauthenticated,
   unavailable,
 } from '../../base/errors.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { booleanFilter, type FilterValues } from '../image/filters.ts'
 import type { ImageStore } from '../image/image-store.ts'
@@ -29,6 +30,7 @@ import { readText } from './credentials.ts'
 import { registryBlob } from './download.ts'
 import { endpointsOf, type RegistryOptions } from './endpoints.ts'
 import { ImageFetcher, type ImageSource } from './fetch-image.ts'
+import { fetchSignature, type FetchedSignature } from './fetch-signature.ts'
 import type { BlobSource } from './peer-contract.ts'
 import { damageAt, peerManifest, peerSource } from './peer-source.ts'
 import { pushHeadline, pushTag } from './push.ts'
@@ -85,11 +87,28 @@ export class RegistryTransfers implements ImageTransfers {
       context,
       names: namesFor(reference, target.digest),
       repository: canonicalName(reference),
+      findSignature: (attestation, signal) => this.#findSignature(client, reference, attestation, signal),
     })
     context.progress({ status: `Digest: ${target.digest}` })
     const status = before === image.id ? 'Image is up to date for' : 'Downloaded newer image for'
     context.progress({ status: `Status: ${status} ${familiarString(reference)}` })
     return image
+  }
+
+  /** Only logs errors, because the image works without its signature. */
+  async #findSignature(
+    client: RegistryClient,
+    reference: ImageReference,
+    attestation: string,
+    signal: AbortSignal,
+  ): Promise<FetchedSignature | undefined> {
+    try {
+      return await untilAborted(fetchSignature(client, reference.path, attestation, signal), signal)
+    } catch (error) {
+      const facts = { image: familiarString(reference), reason: messageOf(error) }
+      this.#logger.info(facts, 'cannot find out whether an image has a signature')
+      return undefined
+    }
   }
 
   async tags(reference: ImageReference, context: TransferContext): Promise<readonly string[]> {

@@ -56,6 +56,7 @@ export async function openStore(
   name: string,
   registry: Partial<RegistryOptions> = {},
   clock = systemClock({ keepAlive: false }),
+  trustedRoot?: string,
 ): Promise<Store> {
   const users = new Map<string, ImageUser[]>()
   const dataRoot = join(place.folder, name)
@@ -65,6 +66,7 @@ export async function openStore(
     logger: silentLogger,
     usersOf: (imageId) => users.get(imageId) ?? [],
     registry: { ...DEFAULT_REGISTRY_OPTIONS, certsFolder: join(place.folder, 'certs.d'), ...registry },
+    trustedRoot,
   })
   await images.start()
   place.onLeave(() => images.stop())

@@ -26,7 +26,7 @@ test('several platforms are loaded and saved, and the name stays with the platfo
   assert.deepEqual(first.images.list({ filters: new Map() }), [])
   await first.images.load(createReadStream(archive), { platforms })
   assert.equal(first.images.inspect('multi:1').Architecture, OWN_PLATFORM.architecture)
-  assert.equal(first.images.inspect('multi:1').Identity, undefined)
+  assert.equal(await first.images.identity('multi:1'), undefined)
   await second.images.load(await first.images.save(['multi:1'], { platforms }), {})
   const { Architecture, RepoTags } = second.images.inspect(first.images.variant('multi:1', 'linux/s390x'))
   assert.deepEqual([Architecture, RepoTags], ['s390x', []])
@@ -49,7 +49,7 @@ test('a pull records the repository and keeps the attestations, which the pull o
   await images.pull(repository, {})
   await images.tag(repository, 'trusted/name:1')
   await images.prune(new Map())
-  assert.deepEqual(images.inspect('trusted/name:1').Identity, { Pull: [{ Repository: repository }] })
+  assert.deepEqual(await images.identity('trusted/name:1'), { Pull: [{ Repository: repository }] })
   assert.deepEqual(
     (await images.attestations(repository, ALL)).map(({ Statement }) => Statement),
     PREDICATES.map((predicateType) => ({ predicateType })),
