@@ -152,6 +152,7 @@ export interface TagQuery {
 
 export interface TagAnswer {
   readonly id: number;
+  /** Managers of earlier builds compare it with the query. */
   readonly tag: string;
   /** Empty after an error. */
   readonly digest: string;
@@ -181,6 +182,49 @@ export interface NetworkDriverReport {
 export interface NetworkDriverReport_OptionsEntry {
   readonly key: string;
   readonly value: string;
+}
+
+/** One call of an IPAM plugin. Addresses have no prefix length. */
+export interface IpamQuery {
+  readonly id: number;
+  readonly plugin: string;
+  readonly method: IpamQuery_Method;
+  readonly poolId: string;
+  /** An empty subnet or address lets the plugin choose. */
+  readonly subnet: string;
+  readonly range: string;
+  readonly address: string;
+  readonly options: { [key: string]: string };
+}
+
+export const IpamQuery_Method = { REQUEST_POOL: 0, RELEASE_POOL: 1, REQUEST_ADDRESS: 2, RELEASE_ADDRESS: 3 } as const;
+
+export type IpamQuery_Method = typeof IpamQuery_Method[keyof typeof IpamQuery_Method];
+
+export namespace IpamQuery_Method {
+  export type REQUEST_POOL = typeof IpamQuery_Method.REQUEST_POOL;
+  export type RELEASE_POOL = typeof IpamQuery_Method.RELEASE_POOL;
+  export type REQUEST_ADDRESS = typeof IpamQuery_Method.REQUEST_ADDRESS;
+  export type RELEASE_ADDRESS = typeof IpamQuery_Method.RELEASE_ADDRESS;
+}
+
+export interface IpamQuery_OptionsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface IpamAnswer {
+  readonly id: number;
+  /** Empty after a success. */
+  readonly error: string;
+  /** True if the error is the plugin's reply, and false if there was no reply. */
+  readonly refused: boolean;
+  readonly poolId: string;
+  readonly subnet: string;
+  /** For a pool: the gateway, if the plugin offers one. */
+  readonly address: string;
+  /** For a pool: true if the plugin forgets everything when it starts again (`RequiresRequestReplay`). */
+  readonly needsReplay: boolean;
 }
 
 /** The addresses in use on a network, in CIDR notation. */
@@ -1713,6 +1757,303 @@ export const NetworkDriverReport_OptionsEntry = {
     const message = createBaseNetworkDriverReport_OptionsEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseIpamQuery(): IpamQuery {
+  return { id: 0, plugin: "", method: 0, poolId: "", subnet: "", range: "", address: "", options: {} };
+}
+
+export const IpamQuery = {
+  encode(message: IpamQuery, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== 0) {
+      writer.uint32(8).int64(message.id);
+    }
+    if (message.plugin !== "") {
+      writer.uint32(18).string(message.plugin);
+    }
+    if (message.method !== 0) {
+      writer.uint32(24).int32(message.method);
+    }
+    if (message.poolId !== "") {
+      writer.uint32(34).string(message.poolId);
+    }
+    if (message.subnet !== "") {
+      writer.uint32(42).string(message.subnet);
+    }
+    if (message.range !== "") {
+      writer.uint32(50).string(message.range);
+    }
+    if (message.address !== "") {
+      writer.uint32(58).string(message.address);
+    }
+    Object.entries(message.options).forEach(([key, value]) => {
+      IpamQuery_OptionsEntry.encode({ key: key as any, value }, writer.uint32(66).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): IpamQuery {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseIpamQuery() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.id = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.plugin = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.method = reader.int32() as any;
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.poolId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.subnet = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.range = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          const entry8 = IpamQuery_OptionsEntry.decode(reader, reader.uint32());
+          if (entry8.value !== undefined) {
+            message.options[entry8.key] = entry8.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<IpamQuery>): IpamQuery {
+    return IpamQuery.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<IpamQuery>): IpamQuery {
+    const message = createBaseIpamQuery() as any;
+    message.id = object.id ?? 0;
+    message.plugin = object.plugin ?? "";
+    message.method = object.method ?? 0;
+    message.poolId = object.poolId ?? "";
+    message.subnet = object.subnet ?? "";
+    message.range = object.range ?? "";
+    message.address = object.address ?? "";
+    message.options = Object.entries(object.options ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    return message;
+  },
+};
+
+function createBaseIpamQuery_OptionsEntry(): IpamQuery_OptionsEntry {
+  return { key: "", value: "" };
+}
+
+export const IpamQuery_OptionsEntry = {
+  encode(message: IpamQuery_OptionsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): IpamQuery_OptionsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseIpamQuery_OptionsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<IpamQuery_OptionsEntry>): IpamQuery_OptionsEntry {
+    return IpamQuery_OptionsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<IpamQuery_OptionsEntry>): IpamQuery_OptionsEntry {
+    const message = createBaseIpamQuery_OptionsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseIpamAnswer(): IpamAnswer {
+  return { id: 0, error: "", refused: false, poolId: "", subnet: "", address: "", needsReplay: false };
+}
+
+export const IpamAnswer = {
+  encode(message: IpamAnswer, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== 0) {
+      writer.uint32(8).int64(message.id);
+    }
+    if (message.error !== "") {
+      writer.uint32(18).string(message.error);
+    }
+    if (message.refused !== false) {
+      writer.uint32(24).bool(message.refused);
+    }
+    if (message.poolId !== "") {
+      writer.uint32(34).string(message.poolId);
+    }
+    if (message.subnet !== "") {
+      writer.uint32(42).string(message.subnet);
+    }
+    if (message.address !== "") {
+      writer.uint32(50).string(message.address);
+    }
+    if (message.needsReplay !== false) {
+      writer.uint32(56).bool(message.needsReplay);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): IpamAnswer {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseIpamAnswer() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.id = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.refused = reader.bool();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.poolId = reader.string();
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.subnet = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.address = reader.string();
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.needsReplay = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<IpamAnswer>): IpamAnswer {
+    return IpamAnswer.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<IpamAnswer>): IpamAnswer {
+    const message = createBaseIpamAnswer() as any;
+    message.id = object.id ?? 0;
+    message.error = object.error ?? "";
+    message.refused = object.refused ?? false;
+    message.poolId = object.poolId ?? "";
+    message.subnet = object.subnet ?? "";
+    message.address = object.address ?? "";
+    message.needsReplay = object.needsReplay ?? false;
     return message;
   },
 };
@@ -3267,6 +3608,25 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
+  /** Only for the essaimd of this manager's machine. */
+  watchIpamQueries: {
+    path: "/essaim.v1.Control/WatchIpamQueries",
+    requestStream: false,
+    responseStream: true,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: IpamQuery) => Buffer.from(IpamQuery.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => IpamQuery.decode(value),
+  },
+  answerIpamQuery: {
+    path: "/essaim.v1.Control/AnswerIpamQuery",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: IpamAnswer) => Buffer.from(IpamAnswer.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => IpamAnswer.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   createSecret: {
     path: "/essaim.v1.Control/CreateSecret",
     requestStream: false,
@@ -3420,6 +3780,9 @@ export interface ControlServer extends UntypedServiceImplementation {
   removeNetwork: handleUnaryCall<RemoveRequest, Empty>;
   /** Stores the answer of a network's plugin. Only the first successful answer counts. */
   reportNetworkDriver: handleUnaryCall<NetworkDriverReport, Empty>;
+  /** Only for the essaimd of this manager's machine. */
+  watchIpamQueries: handleServerStreamingCall<Empty, IpamQuery>;
+  answerIpamQuery: handleUnaryCall<IpamAnswer, Empty>;
   createSecret: handleUnaryCall<CreateSecretRequest, Secret>;
   listSecrets: handleUnaryCall<ListRequest, SecretList>;
   getSecret: handleUnaryCall<GetRequest, Secret>;
@@ -3725,6 +4088,28 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   reportNetworkDriver(
     request: NetworkDriverReport,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** Only for the essaimd of this manager's machine. */
+  watchIpamQueries(request: Empty, options?: Partial<CallOptions>): ClientReadableStream<IpamQuery>;
+  watchIpamQueries(
+    request: Empty,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<IpamQuery>;
+  answerIpamQuery(
+    request: IpamAnswer,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  answerIpamQuery(
+    request: IpamAnswer,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  answerIpamQuery(
+    request: IpamAnswer,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,

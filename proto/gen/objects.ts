@@ -826,6 +826,8 @@ export interface IpamConfig {
   readonly range: string;
   readonly gateway: string;
   readonly reserved: { [key: string]: string };
+  /** Only in the allocated IPv4 subnets of a network with an IPAM plugin: the plugin's name for the pool. */
+  readonly poolId?: string | undefined;
 }
 
 export interface IpamConfig_ReservedEntry {
@@ -7193,7 +7195,7 @@ export const Node = {
 };
 
 function createBaseIpamConfig(): IpamConfig {
-  return { subnet: "", range: "", gateway: "", reserved: {} };
+  return { subnet: "", range: "", gateway: "", reserved: {}, poolId: undefined };
 }
 
 export const IpamConfig = {
@@ -7210,6 +7212,9 @@ export const IpamConfig = {
     Object.entries(message.reserved).forEach(([key, value]) => {
       IpamConfig_ReservedEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).ldelim();
     });
+    if (message.poolId !== undefined) {
+      writer.uint32(42).string(message.poolId);
+    }
     return writer;
   },
 
@@ -7251,6 +7256,13 @@ export const IpamConfig = {
             message.reserved[entry4.key] = entry4.value;
           }
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.poolId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7274,6 +7286,7 @@ export const IpamConfig = {
       }
       return acc;
     }, {});
+    message.poolId = object.poolId ?? undefined;
     return message;
   },
 };

@@ -42,6 +42,9 @@ export const OLD_CERTIFICATES_LEVEL = 4
 /** Needed for `NetworkSpec.global_plugin` and `Network.driver_state`, which an earlier build drops. */
 export const GLOBAL_PLUGINS_LEVEL = 5
 
+/** Needed for networks with an IPAM plugin. An earlier build would assign their addresses itself. */
+export const IPAM_PLUGINS_LEVEL = 5
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

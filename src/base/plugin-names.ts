@@ -6,6 +6,9 @@ const NETWORK_DRIVERS: readonly string[] = ['', 'bridge', 'host', 'ipvlan', 'mac
 export const networkPluginOf = (driver = ''): string | undefined =>
   NETWORK_DRIVERS.includes(driver) ? undefined : driver
 
+/** Returns the name of an IPAM driver if it is not the built-in one. */
+export const ipamPluginOf = (driver = ''): string | undefined => (['', 'default'].includes(driver) ? undefined : driver)
+
 /** Returns whether the plugins of a node's description include a driver. Users may leave out the tag `latest`. */
 export function hasPlugin(
   plugins: readonly { readonly type: string; readonly name: string }[] | undefined,

@@ -92,6 +92,7 @@ async function startParts(parts: Parts): Promise<void> {
   parts.devices.watch(parts.clock, () => parts.agent.describe())
   parts.clusterEvents.start()
   parts.tagAnswers.kick()
+  parts.ipamAnswers.kick()
   await parts.metrics.start()
 }
 
@@ -102,6 +103,7 @@ async function stopParts(parts: Parts, listeners: ApiListeners | undefined, with
   parts.devices.stop()
   await parts.clusterEvents.stop()
   await parts.tagAnswers.stop()
+  await parts.ipamAnswers.stop()
   await parts.globalNetworks.stop()
   await Promise.all([
     listeners?.close(),

@@ -24,7 +24,7 @@ import { detachMount } from '../runtime/container/index.ts'
 import { nodeHttpRoutes } from '../api/routes/http.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
-import { volumePlugins, withNetworkPlugins } from '../plugins/index.ts'
+import { answerIpamQuery, volumePlugins, withNetworkPlugins } from '../plugins/index.ts'
 import { createImages } from '../runtime/image/index.ts'
 import { LOG_DRIVERS } from '../runtime/log/index.ts'
 import type { Remapping } from '../runtime/userns/index.ts'
@@ -57,6 +57,7 @@ import {
 } from './config/part-settings.ts'
 import { programFile, PRODUCT_ROOT } from './paths.ts'
 import { MetricsServer } from './metrics.ts'
+import { answerLoop } from './answer-loop.ts'
 import { concernsPlugins, globalNetworks } from './global-networks.ts'
 import { NodePlugins } from './plugins.ts'
 import { tagAnswers } from './tag-answers.ts'
@@ -99,6 +100,7 @@ export class Parts {
   readonly control: ControlClient
   readonly clusterEvents: ClusterEvents
   readonly tagAnswers: ReconcileLoop
+  readonly ipamAnswers: ReconcileLoop
   readonly globalNetworks: ReconcileLoop
 
   constructor(configuration: Configuration, clock: Clock, logger: Logger) {
@@ -133,6 +135,7 @@ export class Parts {
     this.control = controlOf(this)
     this.clusterEvents = clusterEventsOf(this)
     this.tagAnswers = tagAnswersOf(this)
+    this.ipamAnswers = ipamAnswersOf(this)
     this.globalNetworks = globalNetworksOf(this)
   }
 }
@@ -444,6 +447,17 @@ function globalNetworksOf({ clock, logger, control, plugins, swarm }: Parts): Re
 
 function tagAnswersOf({ clock, logger, control, images, swarm }: Parts): ReconcileLoop {
   return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
+}
+
+function ipamAnswersOf({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
+  return answerLoop(
+    { clock, logger, isManager: () => swarm.status().manager },
+    {
+      name: 'IPAM queries',
+      watch: (signal) => control.watchIpamQueries({}, signal),
+      answer: async (query, signal) => control.answerIpamQuery(await answerIpamQuery(plugins.directory, query), signal),
+    },
+  )
 }
 
 function clusterEventsOf(parts: Parts): ClusterEvents {

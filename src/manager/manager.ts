@@ -21,7 +21,7 @@ import {
   type DispatcherOptions,
   type RelayConnector,
 } from './dispatcher/index.ts'
-import { createAllocator } from './allocator/index.ts'
+import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
 import { attachmentsService, createControlHandlers, createWebhookHandlers } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
@@ -120,6 +120,7 @@ class ComposedManager implements Manager {
   readonly #loops: LeaderLoops
   readonly #logBroker: LogBroker
   readonly #tagQueries: TagQueries
+  readonly #ipamQueries: IpamQueries
   /** Cleared after the first demotion. Managers that join the recovered cluster later must keep their role. */
   #mustDemoteOthers: boolean
   #unsubscribe: () => void = () => undefined
@@ -150,10 +151,12 @@ class ComposedManager implements Manager {
       options,
     )
     this.#tagQueries = new TagQueries(clock)
+    this.#ipamQueries = new IpamQueries(clock)
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = mount(ControlService, {
       ...createControlHandlers({ store, systemClock: clock, clock: store.clock, random, logBroker: this.#logBroker }),
       ...this.#tagQueries.handlers,
+      ...this.#ipamQueries.handlers,
       ...createClusterHandlers({ store, random, clock, credentials }),
       ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
     })
@@ -268,7 +271,7 @@ class ComposedManager implements Manager {
       createRoleManager({ store, raft, clock, logger }),
       createRootRotation({ store, clock, random, logger }),
       ...createOrchestration({ store, clock: store.clock, random, logger, programmed: this.dispatcher.programmed }),
-      createAllocator({ store, clock: store.clock, logger, random }),
+      createAllocator({ store, clock: store.clock, logger, random, ipam: this.#ipamQueries }),
       createScheduler({ store, clock: store.clock, logger }),
       createAcmeLoop({ store, clock, logger, programmed: this.dispatcher.programmed }),
       new Autoscaler({ store, clock, logger, usage: this.dispatcher.usage }),

@@ -12,6 +12,7 @@
 export { PluginAuthorization } from './authorization.ts'
 export { PluginDirectory } from './directory.ts'
 export { ManagedPlugins, type ManagedPluginOptions } from './managed/plugins.ts'
+export { answerIpamQuery } from './networks/cluster-ipam.ts'
 export { GlobalDrivers, type GlobalNetwork } from './networks/global.ts'
 export { withNetworkPlugins } from './networks/index.ts'
 export { volumePlugins } from './volumes.ts'

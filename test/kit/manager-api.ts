@@ -15,6 +15,7 @@ import { taskRoutes } from '../../src/api/routes/tasks.ts'
 import type { ApiRoute } from '../../src/api/route.ts'
 import { createApiServer } from '../../src/api/server.ts'
 import { systemClock } from '../../src/base/clock.ts'
+import { IpamQueries } from '../../src/manager/allocator/index.ts'
 import { TagQueries } from '../../src/manager/automation/index.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
@@ -59,6 +60,7 @@ export class ManagerApi implements AsyncDisposable {
       ...cluster.control,
       ...createClusterHandlers({ store, clock: systemClock(), random: systemRandom }),
       ...createNodeHandlers({ store, clock: systemClock(), raft }),
+      ...new IpamQueries(systemClock()).handlers,
     }
     local.add(
       [mount(ControlService, { ...handlers, ...new TagQueries(systemClock()).handlers })],

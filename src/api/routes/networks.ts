@@ -1,8 +1,16 @@
 /**
  * The routes `/networks`, for the node's own networks and, on managers, the cluster's. Source: Engine API 1.24 to 1.55.
  */
-import { conflict, EssaimError, failedPrecondition, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
-import { networkPluginOf } from '../../base/plugin-names.ts'
+import {
+  conflict,
+  EssaimError,
+  failedPrecondition,
+  hasCode,
+  invalidArgument,
+  messageOf,
+  notFound,
+} from '../../base/errors.ts'
+import { ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
 import type { EngineEvent } from '../../engine-api/events.ts'
 import type {
   NetworkConnectRequest,
@@ -35,6 +43,8 @@ export interface NetworkRouteDeps {
   readonly defaults?: NetworkDefaults
   /** Returns whether a plugin has the scope `global`. Its networks belong to the cluster. */
   readonly isGlobalPlugin?: (plugin: string) => Promise<boolean>
+  /** Rejects if this node has no such IPAM plugin. */
+  readonly findIpamPlugin?: (plugin: string) => Promise<unknown>
   /** Returns undefined when this node is not a manager. */
   readonly cluster: () => SwarmNetworks | undefined
   /**
@@ -177,11 +187,17 @@ async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> 
   ctx.json(201, { Id: id, Warning: '' })
 }
 
-function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: SwarmNetworkRequest): Promise<string> {
+async function createShared(ctx: RouteContext, deps: NetworkRouteDeps, request: SwarmNetworkRequest): Promise<string> {
   const cluster = deps.requireCluster()
   if (deps.plane.networks().some((network) => network.scope === 'local' && network.name === request.Name))
     throw nameTaken(request)
-  return cluster.create(request, ctx.signal)
+  const plugin = ipamPluginOf(request.IPAM?.Driver ?? '')
+  // The managers refuse the driver `null` with a better message.
+  if (plugin !== undefined && plugin !== 'null')
+    await deps.findIpamPlugin?.(plugin).catch((error: unknown) => {
+      throw invalidArgument('ipam-driver', `IPAM.Driver: error during lookup of plugin ${plugin}: ${messageOf(error)}`)
+    })
+  return await cluster.create(request, ctx.signal)
 }
 
 /**

@@ -116,6 +116,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
       engine,
       defaults: parts.configuration().networkDefaults,
       isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
+      findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
       cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
       requireCluster: () => {
         // Throws unless this node has a running manager.

@@ -25,8 +25,18 @@ export interface Holding {
   readonly address: string
 }
 
-/** An address (CIDR), or the reason why there is none, as a text for a task's status. */
+/**
+ * An address (CIDR), or the reason why there is none, as a text for a task's status. The reason is '' while an IPAM
+ * plugin has not answered.
+ */
 export type Assignment = { readonly address: string } | { readonly reason: string }
+
+/** The source of addresses for networks with an IPAM plugin. */
+export interface ExternalAddresses {
+  /** Returns undefined for other networks. */
+  assign(networkId: string, owner: AllocationOwner, asked: string | undefined): Assignment | undefined
+  hold(owner: AllocationOwner, holdings: readonly Holding[]): void
+}
 
 /** The range of automatically chosen ports, as in swarm. */
 const FIRST_DYNAMIC_PORT = 30_000
@@ -38,6 +48,7 @@ export const LAST_VNI = 2 ** 24 - 1
 const NOTHING: readonly Holding[] = []
 
 export class Allocations {
+  readonly #external: ExternalAddresses
   /** The address spaces of a network, one per subnet. */
   readonly #spaces = new Map<string, readonly AddressSpace[]>()
   readonly #holdings = new Map<AllocationOwner, readonly Holding[]>()
@@ -48,6 +59,10 @@ export class Allocations {
   /** `protocol/port` → service id. */
   readonly #ports = new Map<string, string>()
   #nextPort = FIRST_DYNAMIC_PORT
+
+  constructor(external: ExternalAddresses) {
+    this.#external = external
+  }
 
   // Networks.
 
@@ -86,7 +101,9 @@ export class Allocations {
   // Addresses.
 
   /** Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`. */
-  assign(network: Network, asked?: string): Assignment {
+  assign(network: Network, owner: AllocationOwner, asked?: string): Assignment {
+    const external = this.#external.assign(network.id, owner, asked)
+    if (external !== undefined) return external
     if (asked === undefined) {
       const address = this.#allocate(network.id)
       return address === undefined ? { reason: `no free address in network ${nameOf(network)}` } : { address }
@@ -113,7 +130,7 @@ export class Allocations {
     return { result: 'outside', address }
   }
 
-  /** Frees an address that was assigned but never passed to `hold`. */
+  /** Frees an address that was assigned but never passed to `hold`. One from a plugin is kept for its owner. */
   release({ networkId, address }: Holding): void {
     for (const space of this.#spaces.get(networkId) ?? []) {
       if (prefixLengthPart(address, space.subnet.prefixLength) === space.subnet.prefixLength)
@@ -127,6 +144,7 @@ export class Allocations {
 
   /** Sets the addresses of an owner and frees its others. Returns the networks in which an address became free. */
   hold(owner: AllocationOwner, holdings: readonly Holding[]): readonly string[] {
+    this.#external.hold(owner, holdings)
     const freed = this.held(owner).filter((old) => !holdings.some((kept) => sameHolding(old, kept)))
     for (const holding of freed) this.release(holding)
     for (const { networkId, address } of holdings) this.#take(networkId, address)

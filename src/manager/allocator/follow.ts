@@ -10,13 +10,15 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { Change, ReadView } from '../store/contract.ts'
-import { Allocations, type Holding } from './allocations.ts'
+import { Allocations, type AllocationOwner, type Holding } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
 import { isAllocated } from './networks.ts'
+import type { PluginNetworks } from './plugin-networks.ts'
 import { isEnded } from './tasks.ts'
 
 export class Follower {
-  readonly allocations = new Allocations()
+  readonly plugins: PluginNetworks
+  readonly allocations: Allocations
   readonly ordinals = new Ordinals()
   /** Ids of the objects to check in the next round. */
   readonly networks = new Set<string>()
@@ -35,6 +37,11 @@ export class Follower {
   readonly #serviceIds = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
+
+  constructor(plugins: PluginNetworks) {
+    this.plugins = plugins
+    this.allocations = new Allocations(plugins)
+  }
 
   load(view: ReadView): void {
     for (const network of view.list('network')) this.#setNetwork(network)
@@ -82,6 +89,23 @@ export class Follower {
     this.#blockedOn.set(taskId, key)
   }
 
+  /** Records why a service has no addresses. Its tasks then show the new reason. */
+  failService(serviceId: string, reason: string): void {
+    if (this.serviceErrors.get(serviceId) !== reason) this.#unblock(serviceId, Number.POSITIVE_INFINITY)
+    this.serviceErrors.set(serviceId, reason)
+  }
+
+  /** Checks a task, service or node again in the next round. */
+  retry(owner: AllocationOwner): void {
+    const id = owner.slice(owner.indexOf(':') + 1)
+    if (owner.startsWith('service:')) this.services.add(id)
+    else if (owner.startsWith('node:')) this.nodes.add(id)
+    else {
+      this.#forgetBlocked(id)
+      this.tasks.add(id)
+    }
+  }
+
   #forgetBlocked(taskId: string): void {
     const key = this.#blockedOn.get(taskId)
     if (key === undefined) return
@@ -90,8 +114,11 @@ export class Follower {
   }
 
   #setNetwork(network: Network): void {
+    const hasPlugin = this.plugins.follow(network)
     if (!isAllocated(network)) {
-      if (network.allocationError === '') this.networks.add(network.id)
+      // A network with an IPAM plugin is allocated by its own loop, which may have stored a new error.
+      if (hasPlugin) this.#retryServices()
+      else if (network.allocationError === '') this.networks.add(network.id)
       else this.#failedNetworks.add(network.id)
       this.#unblock(network.id, Number.POSITIVE_INFINITY)
       return
@@ -109,6 +136,7 @@ export class Follower {
   /** Removes a network. Another network may be waiting for its subnet. */
   #removeNetwork({ id, spec }: Network): void {
     this.allocations.closeNetwork(id)
+    this.plugins.remove(id)
     this.networks.delete(id)
     this.#failedNetworks.delete(id)
     this.#retryNetworks()
@@ -126,6 +154,7 @@ export class Follower {
     this.#nodeIds.delete(nodeId)
     this.nodes.delete(nodeId)
     this.ordinals.release(nodeId)
+    this.plugins.cancel(`node:${nodeId}`)
     this.#freed(this.allocations.hold(`node:${nodeId}`, []))
     for (const taskId of this.#orphans.get(nodeId) ?? []) this.#freed(this.allocations.hold(`task:${taskId}`, []))
     this.#orphans.delete(nodeId)
@@ -148,6 +177,7 @@ export class Follower {
     this.services.delete(service.id)
     this.#serviceIds.delete(service.id)
     this.serviceErrors.delete(service.id)
+    this.plugins.cancel(`service:${service.id}`)
     this.allocations.holdPorts(service.id, ingressPorts(service.endpoint), [])
     this.#freed(this.allocations.hold(`service:${service.id}`, []))
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
@@ -161,9 +191,11 @@ export class Follower {
     }
     this.tasks.delete(task.id)
     this.#forgetBlocked(task.id)
-    if (task.networks.length === 0) return
-    this.#freed(this.allocations.hold(`task:${task.id}`, this.#isOver(task) ? [] : holdingsOf(task.networks)))
-    if (!isOrphaned(task) || !this.#nodeIds.has(task.nodeId)) return
+    const owner = `task:${task.id}` as const
+    if (task.networks.length > 0)
+      this.#freed(this.allocations.hold(owner, this.#isOver(task) ? [] : holdingsOf(task.networks)))
+    this.plugins.cancel(owner)
+    if (task.networks.length === 0 || !isOrphaned(task) || !this.#nodeIds.has(task.nodeId)) return
     const orphans = this.#orphans.get(task.nodeId) ?? new Set()
     this.#orphans.set(task.nodeId, orphans.add(task.id))
   }
@@ -171,6 +203,7 @@ export class Follower {
   #removeTask(task: Task): void {
     this.tasks.delete(task.id)
     this.#forgetBlocked(task.id)
+    this.plugins.cancel(`task:${task.id}`)
     if (task.networks.length === 0) return
     this.#orphans.get(task.nodeId)?.delete(task.id)
     this.#freed(this.allocations.hold(`task:${task.id}`, []))

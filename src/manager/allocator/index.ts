@@ -7,9 +7,13 @@
  * tasks in the store until then. If an allocation fails, the task's status says why, and it is retried when something
  * becomes free. The allocator's record (allocations.ts) depends only on the replicated objects.
  *
+ * A network with an IPAM plugin gets its subnets and addresses from the plugin (plugin-network.ts). No transaction
+ * waits for a plugin.
+ *
  * Start it only on the leader. When a new cluster object exists, it creates the networks `ingress`, `bridge` and
  * `host`. The control API checks specs and port conflicts beforehand.
  */
+export { IpamQueries } from './ipam-queries.ts'
 export { createAllocator, type AllocatorComponents } from './loop.ts'
 export { PREDEFINED_LABEL, VNI_OPTION, findIngress, isAllocated } from './networks.ts'
 export { needsIngress } from './services.ts'

@@ -8,7 +8,9 @@ import { isIpv6Text } from '../../overlay/ipam/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { MAX_TRANSACTION_CHANGES, type LeaderLoop, type Store, type WriteView } from '../store/index.ts'
 import { Follower } from './follow.ts'
+import { IpamQueries } from './ipam-queries.ts'
 import { isAllocated, predefinedNetworks } from './networks.ts'
+import { PluginNetworks } from './plugin-networks.ts'
 import { knowsLocalSubnets, writeNetworks, writeNodes, writeServices, writeTasks, type Taken } from './round.ts'
 
 export interface AllocatorComponents {
@@ -17,6 +19,8 @@ export interface AllocatorComponents {
   readonly logger: Logger
   /** Creates the ids of a new cluster's networks. */
   readonly random?: Random
+  /** Without it, networks with an IPAM plugin get no addresses. */
+  readonly ipam?: IpamQueries
 }
 
 /** Limit of tasks per round. They are written in several transactions. */
@@ -36,18 +40,23 @@ class AllocatorLoop extends RoundLoop {
   readonly #store: Store
   readonly #clock: Clock
   readonly #random: Random
-  #follower = new Follower()
+  readonly #logger: Logger
+  readonly #ipam: IpamQueries
+  #follower: Follower
   #subnetsDue = false
 
-  constructor({ store, clock, logger, random }: AllocatorComponents) {
+  constructor({ store, clock, logger, random, ipam }: AllocatorComponents) {
     super({ clock, logger }, { name: 'allocator', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
     this.#random = random ?? systemRandom
+    this.#logger = logger
+    this.#ipam = ipam ?? new IpamQueries(clock)
+    this.#follower = this.#newFollower()
   }
 
   protected follow(): readonly Cleanup[] {
-    this.#follower = new Follower()
+    this.#follower = this.#newFollower()
     this.#subnetsDue = false
     const unsubscribe = this.#store.onCommit(({ changes }) => {
       for (const change of changes) this.#follower.take(change)
@@ -58,7 +67,20 @@ class AllocatorLoop extends RoundLoop {
       this.#subnetsDue = true
       this.wake()
     })
-    return [unsubscribe, () => subnetsTimer.clear()]
+    return [unsubscribe, () => subnetsTimer.clear(), () => this.#follower.plugins.stop()]
+  }
+
+  #newFollower(): Follower {
+    const plugins = new PluginNetworks({
+      ...{ store: this.#store, clock: this.#clock, logger: this.#logger, ipam: this.#ipam },
+      lingering: () => follower.allocations.lingeringSubnets(),
+      onAnswer: (owner) => {
+        follower.retry(owner)
+        this.wake()
+      },
+    })
+    const follower: Follower = new Follower(plugins)
+    return follower
   }
 
   /** Allocates networks first, and then the objects that depend on them. */

@@ -65,10 +65,16 @@ export function predefinedNetworks(random: Random): readonly Network[] {
 /**
  * Returns the network with subnet, gateway and VNI, or with the reason why the allocation failed.
  * @param lingering subnets of removed networks on which tasks still have addresses
+ * @param pools the IPv4 subnets from an IPAM plugin, which replace those of the spec
  */
-export function allocateNetwork(view: ReadView, network: Network, lingering: readonly Cidr[]): Network {
+export function allocateNetwork(
+  view: ReadView,
+  network: Network,
+  lingering: readonly Cidr[],
+  pools?: readonly IpamConfig[],
+): Network {
   const others = [...view.list('network')].filter((other) => other.id !== network.id && isAllocated(other))
-  const configs = subnetsFor(view, network, others, lingering)
+  const configs = subnetsFor(view, network, others, lingering, pools)
   const vni = network.spec?.globalPlugin === true ? 0 : chooseVni(network, others)
   if (typeof configs === 'string' || vni === undefined) {
     const reason = typeof configs === 'string' ? configs : 'no free VXLAN network identifier'
@@ -87,11 +93,12 @@ function subnetsFor(
   network: Network,
   others: readonly Network[],
   lingering: readonly Cidr[],
+  pools: readonly IpamConfig[] | undefined,
 ): readonly IpamConfig[] | string {
   const taken = others.flatMap((other) => prefixesOf(other))
   const configs: IpamConfig[] = []
   const all = network.spec?.ipam?.configs ?? []
-  const wanted = all.filter((config) => !isIpv6Text(config.subnet))
+  const wanted = pools ?? all.filter((config) => !isIpv6Text(config.subnet))
   for (const config of wanted.length === 0 ? [{ subnet: '', range: '', gateway: '', reserved: {} }] : wanted) {
     const subnet = config.subnet === '' ? freeSubnet(view, network, [...taken, ...lingering]) : parseCidr(config.subnet)
     if (subnet === undefined)
@@ -99,9 +106,11 @@ function subnetsFor(
     // A node could not distinguish the addresses of the two networks.
     if (lingering.some((other) => overlaps(subnet, other)))
       return `subnet ${config.subnet} is in use until the tasks of a removed network have stopped`
+    if (taken.some((other) => overlaps(subnet, other)))
+      return `subnet ${config.subnet} overlaps with one that is in use`
     taken.push(subnet)
     const gateway = config.gateway === '' ? firstHostAddress(subnet) : config.gateway
-    configs.push({ subnet: formatCidr(subnet), range: config.range, gateway, reserved: config.reserved })
+    configs.push({ ...config, subnet: formatCidr(subnet), gateway })
   }
   if (network.spec?.ipv6 !== true) return configs
   const subnet6 = subnet6For(

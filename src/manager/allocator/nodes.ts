@@ -55,7 +55,7 @@ function attachmentsFor(node: Node, view: ReadView, allocations: Allocations): r
   if (ingress === undefined || !isAllocated(ingress)) return []
   const known = node.attachments.find((attachment) => attachment.networkId === ingress.id)
   if (known !== undefined && known.addresses.length > 0) return [known]
-  const assigned = allocations.assign(ingress)
+  const assigned = allocations.assign(ingress, `node:${node.id}`)
   if ('reason' in assigned) return []
   return [{ networkId: ingress.id, addresses: [assigned.address], aliases: [], driverOptions: {} }]
 }

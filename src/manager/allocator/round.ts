@@ -51,11 +51,14 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
     if (service === undefined) continue
     const outcome = allocateService(service, view, follower.allocations)
     if (outcome.kind === 'failed') {
-      follower.serviceErrors.set(id, outcome.reason)
+      follower.failService(id, outcome.reason)
       continue
     }
     follower.serviceErrors.delete(id)
-    if (outcome.kind === 'unchanged') continue
+    if (outcome.kind === 'unchanged') {
+      follower.plugins.cancel(`service:${id}`)
+      continue
+    }
     const known = service.endpoint?.virtualIps ?? []
     taken.push(
       ...outcome.endpoint.virtualIps.filter(

@@ -8,6 +8,7 @@ import {
   type PortConfig,
   type Service,
 } from '../../../proto/gen/objects.ts'
+import { ipamPluginOf } from '../../base/plugin-names.ts'
 import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { nameOf, type Allocations } from './allocations.ts'
@@ -99,7 +100,7 @@ function chooseVirtualIps(
     const assigned =
       known ??
       (network !== undefined && isAllocated(network)
-        ? allocations.assign(network)
+        ? allocations.assign(network, `service:${service.id}`)
         : { reason: whyNotReady(network, networkId) })
     if ('reason' in assigned) {
       for (const holding of fresh) allocations.release(holding)
@@ -116,5 +117,7 @@ function chooseVirtualIps(
 export function whyNotReady(network: Network | undefined, networkId: string): string {
   if (network === undefined) return `network ${networkId} not found`
   if (network.allocationError !== '') return `network ${nameOf(network)} cannot be used: ${network.allocationError}`
+  // Waiting for the IPAM plugin is no error. An error would end the start of a container that attaches to the network.
+  if (ipamPluginOf(network.spec?.ipam?.driver?.name) !== undefined) return ''
   return `network ${nameOf(network)} is not allocated yet`
 }

@@ -36,7 +36,7 @@ export function allocateTask(
   const attachments: NetworkAttachment[] = []
   const holdings: Holding[] = []
   for (const config of networkConfigs(task, service, view)) {
-    const outcome = attach(config, view, allocations)
+    const outcome = attach(task, config, view, allocations)
     if ('reason' in outcome) {
       for (const holding of holdings) allocations.release(holding)
       return { kind: 'failed', ...outcome }
@@ -84,6 +84,7 @@ function networkConfigs(task: Task, service: Service | undefined, view: ReadView
 }
 
 function attach(
+  task: Task,
   config: NetworkAttachmentConfig,
   view: ReadView,
   allocations: Allocations,
@@ -93,6 +94,6 @@ function attach(
   if (network?.nodeLocal === true) return { ...base, addresses: [] }
   if (network === undefined || !isAllocated(network) || awaitsPlugin(network))
     return { reason: whyNotReady(network, config.target), networkId: config.target }
-  const assigned = allocations.assign(network, config.addresses[0])
+  const assigned = allocations.assign(network, `task:${task.id}`, config.addresses[0])
   return 'reason' in assigned ? { ...assigned, networkId: network.id } : { ...base, addresses: [assigned.address] }
 }

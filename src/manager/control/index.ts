@@ -11,6 +11,7 @@
  */
 import type { ControlService } from '../../../proto/gen/control.ts'
 import { systemRandom } from '../../base/ids.ts'
+import type { IpamQueries } from '../allocator/index.ts'
 import type { TagQueries } from '../automation/index.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { httpHandlers } from './http.ts'
@@ -30,7 +31,10 @@ export { taskName } from './tasks.ts'
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 
 /** The handlers of `ControlService` that this folder implements. */
-export type ControlHandlers = Omit<Handlers<typeof ControlService>, ClusterHandlers | keyof TagQueries['handlers']>
+export type ControlHandlers = Omit<
+  Handlers<typeof ControlService>,
+  ClusterHandlers | keyof TagQueries['handlers'] | keyof IpamQueries['handlers']
+>
 
 export function createControlHandlers(
   components: Omit<ControlParts, 'random'> & Partial<Pick<ControlParts, 'random'>>,

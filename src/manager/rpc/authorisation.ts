@@ -47,6 +47,8 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     GetNetworkUsage: CONTROL,
     RemoveNetwork: CONTROL,
     ReportNetworkDriver: CONTROL,
+    WatchIpamQueries: LOCAL,
+    AnswerIpamQuery: LOCAL,
     CreateSecret: CONTROL,
     ListSecrets: CONTROL,
     GetSecret: CONTROL,

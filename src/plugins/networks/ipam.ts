@@ -14,9 +14,9 @@ import { flag, nothing, object, text, type Shape } from '../shape.ts'
 import { addressIn, cidrIn, everyAddress, required, subnet, type HostAddress } from './addresses.ts'
 import type { Defer, Release } from './claims.ts'
 
-const GATEWAY = 'com.docker.network.gateway'
+export const GATEWAY = 'com.docker.network.gateway'
 const MAC_ADDRESS = 'com.docker.network.endpoint.macaddress'
-const CAPABILITIES = object({ RequiresMACAddress: flag, RequiresRequestReplay: flag })
+export const CAPABILITIES = object({ RequiresMACAddress: flag, RequiresRequestReplay: flag })
 
 type Network = Pick<NetworkDefinition, 'subnets' | 'ipv4' | 'ipv6'>
 type Pool = ExternalIpam['pools'][number]
@@ -132,17 +132,19 @@ export class IpamPlugin {
     return Address
   }
 
-  /** Plugins need not implement this call. */
   #capabilities(): Promise<ReturnType<typeof CAPABILITIES>> {
-    return this.#call('GetCapabilities', {}, CAPABILITIES).catch((error: unknown) => {
-      if (!hasCode(error, 'plugin-method-unknown')) throw error
-      return CAPABILITIES({}, '')
-    })
+    return this.#call('GetCapabilities', {}, CAPABILITIES).catch(noCapabilities)
   }
 
   #call<T>(method: string, body: object, reply: Shape<T>): Promise<T> {
     return this.#directory.call('ipamdriver', this.#ipam.driver, { method: `IpamDriver.${method}`, body, reply })
   }
+}
+
+/** Handles an error of `GetCapabilities`, which plugins need not implement. */
+export function noCapabilities(error: unknown): ReturnType<typeof CAPABILITIES> {
+  if (!hasCode(error, 'plugin-method-unknown')) throw error
+  return CAPABILITIES({}, '')
 }
 
 function familiesOf({ ipv4 = true, ipv6 }: Network): readonly Family[] {

@@ -1,6 +1,7 @@
 /** Validates a network spec. */
 import type { IpamConfig, NetworkSpec } from '../../../../proto/gen/objects.ts'
 import { permissionDenied } from '../../../base/errors.ts'
+import { ipamPluginOf } from '../../../base/plugin-names.ts'
 import {
   addressPart,
   containsAddress,
@@ -26,9 +27,7 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
     )
   }
   validateDriver(spec)
-  const ipamDriver = spec.ipam?.driver?.name ?? ''
-  if (ipamDriver !== '' && ipamDriver !== 'default')
-    throw badField('IPAM.Driver', `could not find address manager '${ipamDriver}'`)
+  validateIpamDriver(spec)
   if (spec.ipv6 && spec.ingress)
     throw badField('EnableIPv6', 'the ingress network has no IPv6: ports of services are published over IPv4')
   // Each node checks the subnets when it creates its instance.
@@ -60,6 +59,17 @@ function validateDriver(spec: NetworkSpec): void {
     throw badField(
       'ConfigFrom',
       `a ${driver} network of the cluster needs --config-from, with another --ip-range on each node`,
+    )
+}
+
+function validateIpamDriver(spec: NetworkSpec): void {
+  const plugin = ipamPluginOf(spec.ipam?.driver?.name)
+  if (plugin === 'null')
+    throw badField('IPAM.Driver', "a network of the cluster needs addresses: use the IPAM driver 'default' or a plugin")
+  if (plugin !== undefined && isNodeLocal(spec))
+    throw badField(
+      'IPAM.Driver',
+      `each node assigns the addresses of a ${spec.driver?.name ?? ''} network itself: use the IPAM driver 'default'`,
     )
 }
 
