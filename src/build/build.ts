@@ -171,7 +171,9 @@ class Build {
           value === undefined ? undefined : expandWord(value, escape, (other) => this.#arguments.global(other), work),
         )
     }
-    const needed = neededStages(this.#dockerfile, target, (name) => this.#arguments.global(name))
+    const needed = this.#parts.request.allStages
+      ? Array.from({ length: target + 1 }, (_, index) => index)
+      : neededStages(this.#dockerfile, target, (name) => this.#arguments.global(name))
     reporter.expect(globals, '')
     for (const index of needed) this.#expect(index)
     for (const step of globals) await reporter.begin(step)

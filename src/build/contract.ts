@@ -17,6 +17,8 @@ export interface BuildRequest {
   readonly tags: readonly string[]
   /** Name of the stage to build. '' for the last one. */
   readonly target: string
+  /** Runs every stage up to the target, as the classic builder does. BuildKit runs only those that the target needs. */
+  readonly allStages?: boolean
   /** Build arguments. null if the client's environment does not have the variable. */
   readonly arguments: Readonly<Record<string, string | null>>
   readonly labels: Readonly<Record<string, string>>

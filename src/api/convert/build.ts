@@ -51,6 +51,7 @@ export function buildRequestOf(
     dockerfile: textIn(parameters, 'dockerfile') || 'Dockerfile',
     tags: listIn(parameters, 't').filter((tag) => tag !== ''),
     target: textIn(parameters, 'target'),
+    ...(parameters['version'] !== '2' && { allStages: true }),
     arguments: argumentsOf(parameters['buildargs']),
     labels: (parameters['labels'] as Record<string, string> | undefined) ?? {},
     cacheFrom: listIn(parameters, 'cachefrom'),

@@ -203,15 +203,22 @@ test('a step is cached until one of its inputs changes', async () => {
   assert.deepEqual(await built({}), [])
 })
 
-test('only the stages that the target needs are built, and triggers run in children', async () => {
+test('all stages up to the target are built, and triggers run in children', async () => {
   const base = contextOf({ Dockerfile: 'FROM box:1\nONBUILD RUN echo child >/2' })
   await docker('build', '-t', 'parent', base)
   const context = contextOf({
-    Dockerfile:
-      'FROM box:1 AS one\nRUN echo 1 >/1\nFROM box:1 AS broken\nRUN false-command\nFROM parent\nCOPY --from=0 /1 /3\n',
+    Dockerfile: `FROM box:1 AS one
+RUN echo 1 >/1
+FROM box:1 AS tests
+RUN echo tested
+FROM parent AS result
+COPY --from=0 /1 /3
+FROM box:1 AS broken
+RUN false-command`,
   })
-  const output = await docker('build', '--network', 'none', '-t', 'child', context)
-  assert.match(output, /^Step 4\/4 : COPY/m)
+  const output = await docker('build', '--network', 'none', '--target', 'result', '-t', 'child', context)
+  assert.match(output, /^tested$/m)
+  assert.match(output, /^Step 6\/6 : COPY/m)
   assert.match(output, /^# Executing 1 build trigger$/m)
   assert.equal(await run('child', 'cat /2 /3'), 'child\n1')
   assert.equal(await docker('image', 'inspect', '-f', '{{.Config.OnBuild}}', 'child'), '[]')

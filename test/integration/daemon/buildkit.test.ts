@@ -80,7 +80,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
       'left-out': 'x',
       '.dockerignore': 'left*\n',
       Dockerfile:
-        '# syntax=docker/dockerfile:1\nFROM box:1 AS base\nARG WHO\nRUN echo hello $WHO >/said\nFROM box:1\nCOPY . /c\nWORKDIR /c\nCOPY --from=base /said .\nRUN ls; echo odd >&2\nCMD ["cat", "said"]\n',
+        '# syntax=docker/dockerfile:1\nFROM box:1 AS base\nARG WHO\nRUN echo hello $WHO >/said\nFROM box:1 AS skipped\nRUN exit 1\nFROM box:1\nCOPY . /c\nWORKDIR /c\nCOPY --from=base /said .\nRUN ls; echo odd >&2\nCMD ["cat", "said"]\n',
     })
     const id = join(machine.folder, 'id')
     const first = await build(
@@ -99,7 +99,7 @@ describe('buildx', { skip: existsSync(join(PLUGINS, 'docker-buildx')) ? false : 
     assert.match(first, /^#\d+ \[base 2\/2\] RUN echo hello \$WHO >\/said\n#\d+ DONE/m)
     assert.match(
       first,
-      /^#\d+ \[stage-1 5\/5\] RUN ls; echo odd >&2\n(?:#\d+ [\d.]+ (?:Dockerfile|a\.txt|d|said|odd)\n){5}#\d+ DONE/m,
+      /^#\d+ \[stage-2 5\/5\] RUN ls; echo odd >&2\n(?:#\d+ [\d.]+ (?:Dockerfile|a\.txt|d|said|odd)\n){5}#\d+ DONE/m,
     )
     assert.match(first, /naming to web:2 done/)
     assert.equal(await docker('run', '--rm', '--network', 'none', 'web:2'), 'hello you')
