@@ -26,7 +26,7 @@ import {
 import { hostInterfaceName, macOfAddress } from './kernel/names.ts'
 import { returnSteps, withoutGateways } from './plan/plugin-link.ts'
 import { planBinding } from './plan/publishing.ts'
-import { defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
+import { announcementSteps, defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { Programmer } from './programmer.ts'
@@ -244,6 +244,7 @@ export class Sandboxes {
       ...host.rules,
       ...container.steps,
       ...host.retractions,
+      ...record.endpoints.flatMap((endpoint) => announcementSteps(record.netnsPath, endpoint)),
       ...resolverSteps(record),
     ]
     const undo: KernelStep[] = [
@@ -389,6 +390,7 @@ export class Sandboxes {
       ...host.rules,
       ...container.steps,
       ...host.retractions,
+      ...fresh.flatMap((endpoint) => announcementSteps(after.netnsPath, endpoint)),
     ]
     await this.#o.kernel.run(steps, { undo })
     host.commit()

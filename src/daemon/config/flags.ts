@@ -65,7 +65,7 @@ export const FLAGS: readonly DaemonFlag[] = [
     short: 'b',
     kind: 'text',
     value: 'name',
-    help: 'Name of the default bridge, which may exist already; "none" for no default bridge',
+    help: 'Existing bridge for the default network, or a new one with --bip; "none" for no default network',
     disposition: implemented,
   },
   {

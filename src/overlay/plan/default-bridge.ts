@@ -64,6 +64,7 @@ export function planDefaultBridge(settings: BridgeSettings, context: BridgeConte
   const name = settings.name || freeName(context.host)
   // If the name has changed, Docker may use the previous subnet now.
   const known = context.known?.options[OPTION_BRIDGE_NAME] === name ? context.known : undefined
+  if (known === undefined && !settings.ipv4?.address) requireBridge(name, context.host)
   const external = externalBridge(name, known, context.host)
   const subnets = familiesOf({ ipv6: settings.ipv6 !== undefined }).map((family) => {
     const asked = settings[`ipv${family}`] ?? {}
@@ -104,6 +105,17 @@ function freeName({ links, addresses }: LocalContext['host']): string {
   return isForeign ? SECOND_BRIDGE : DEFAULT_BRIDGE
 }
 
+/**
+ * Refuses a `--bridge` that does not exist, as dockerd does. The name may be misspelled, or the program that creates
+ * the bridge may not have run yet.
+ */
+function requireBridge(name: string, { links }: LocalContext['host']): void {
+  if (name === DEFAULT_BRIDGE || name === SECOND_BRIDGE || links.some((link) => link.name === name)) return
+  throw failedPrecondition('bridge-missing', `bridge ${name} does not exist`, {
+    hint: 'Create it before essaimd starts, or add --bip to let essaimd create it.',
+  })
+}
+
 /** Returns the link of this name if the user has created it. */
 function externalBridge(
   name: string,
@@ -121,7 +133,7 @@ function externalBridge(
     if (isUnused) return undefined
     throw conflict('bridge-contested', `bridge ${name} belongs to another program`, {
       facts: { bridge: name },
-      hint: 'Stop that program, or start essaimd with another --bridge or in its own network namespace.',
+      hint: 'Stop that program, or start essaimd with another --bridge and --bip, or in its own network namespace.',
     })
   }
   // The plane first stores the network, then creates the bridge, then sets its alias, then its address. So a bridge of

@@ -4,8 +4,8 @@ import type { RouteOptions } from '../kernel/links.ts'
 import type { KernelStep } from '../kernel/steps.ts'
 import { parentName } from './driver-options.ts'
 import { endpointOptions } from './endpoint-options.ts'
-import { aliasOf } from '../kernel/names.ts'
-import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
+import { aliasOf, macOfAddress } from '../kernel/names.ts'
+import { endpointAddresses, gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 import { borrowSteps, pluginRouteSteps } from './plugin-link.ts'
 
 /** Metric of the default route through the ingress network. It is used by tasks that have no other default route. */
@@ -79,6 +79,25 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
   if (endpoint.hostInterface === '') steps.push({ do: 'link.change', ns: path, change: { name, alias } })
   else steps.push({ do: 'link.change', ns: '', change: { name: endpoint.hostInterface, alias } })
   return steps
+}
+
+/**
+ * Returns the steps that announce an endpoint's addresses, with a gratuitous ARP request and an unsolicited neighbour
+ * advertisement (RFC 5227, 2.3; RFC 4861, 7.2.6). They must follow the rules that let the endpoint's frames pass.
+ *
+ * Neighbours may still have the MAC address of an address's previous owner. On a bridge, this matters only if the user
+ * has chosen the MAC address: otherwise it follows from the IP address.
+ */
+export function announcementSteps(path: string, endpoint: EndpointRecord): KernelStep[] {
+  const { driver, interfaceName: name, macAddress } = endpoint
+  const isChosen = driver === 'bridge' && macAddress !== macOfAddress(endpointAddresses(endpoint)[0] ?? '')
+  if (!isChosen && driver !== 'macvlan') return []
+  const keys = [`net/ipv4/conf/${name}/arp_notify`, ...(endpoint.ipv6 ? [`net/ipv6/conf/${name}/ndisc_notify`] : [])]
+  return [
+    ...keys.map((key): KernelStep => ({ do: 'sysctl', ns: path, key, value: '1' })),
+    // The kernel now announces the addresses when the MAC address is set, even to the same value.
+    { do: 'link.change', ns: path, change: { name, macAddress } },
+  ]
 }
 
 function ipv6Steps(path: string, { driver, interfaceName: name, ipv6 }: EndpointRecord): KernelStep[] {

@@ -168,6 +168,25 @@ test('the host has no address on an isolated network', async () => {
   assert.equal(sh('ip -o address show apart0'), '')
 })
 
+test('neighbours learn the MAC address of a new container that has the address of an old one', async () => {
+  await docker(`network create --ipv6 --subnet 10.76.0.0/24 --subnet fd00:76::/64 -o ${BRIDGE}.name=near0 near`)
+  await docker('network create -d macvlan --ipv6 --subnet 10.77.0.0/24 --subnet fd00:77::/64 -o parent=wan far')
+  const neighbours = [
+    ['near', 76, 'near0', machine],
+    ['far', 77, 'wan', outside],
+  ] as const
+  for (const [network, subnet, link, host] of neighbours) {
+    const addresses = [`10.${subnet}.0.9`, `fd00:${subnet}::9`]
+    for (const address of addresses) sh(`ip neigh add ${address} dev ${link} lladdr 02:00:00:00:00:01 nud stale`, host)
+    const options = `--network ${network} --ip ${addresses.join(' --ip6 ')} --mac-address 02:00:00:00:00:02`
+    await docker(`run -d --name successor ${options} box:1 nc -l -p 80`)
+    for (const address of addresses)
+      await eventually(`the entry of ${address}`, async () => sh(`ip neigh show ${address}`, host).includes('00:02'))
+    await docker('rm -f successor')
+    await docker(`network rm ${network}`)
+  }
+})
+
 const usersBridge = (): string =>
   sh('ip -br -4 address show br0 | cut -c 30-; ip link show br0 | grep -Eo "mtu [0-9]+|ether \\S+|alias.*"')
 const USERS_BRIDGE = '10.74.0.5/24 \nmtu 1400\nether 02:00:00:00:00:74'

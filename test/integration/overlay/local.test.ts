@@ -633,6 +633,15 @@ describe('the daemon beside others', () => {
     }
   })
 
+  it('refuses a --bridge that does not exist, without --bip', async () => {
+    const lab = new Lab(1, { bridge: { name: 'missing0' } })
+    try {
+      await assert.rejects(lab.hosts[0]!.start(), { code: 'bridge-missing' })
+    } finally {
+      await lab.close()
+    }
+  })
+
   it('gives its default bridge the name and the address that --bridge and --bip say', async () => {
     const lab = new Lab(1, { bridge: { name: 'other0', ipv4: { address: '10.99.0.5/24' } } })
     try {
