@@ -11,7 +11,7 @@ import { systemClock, type Clock } from '../base/clock.ts'
 import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import { routesOf } from './api/api-routes.ts'
-import type { Configuration } from './config/configuration.ts'
+import { withoutCredentials, type Configuration } from './config/configuration.ts'
 import { checkListeners, openListeners, type ApiListeners } from './api/listeners.ts'
 import { checkDefaultRuntime } from './config/part-settings.ts'
 import { raiseEpollLimit } from './epoll-limit.ts'
@@ -127,7 +127,10 @@ function reload(parts: Parts, next: Configuration): void {
   for (const name of changedForRestart(parts.configuration, next))
     logger.warn({ setting: name }, 'changed setting takes effect after a restart')
   parts.configuration = { ...parts.configuration, ...pickReloadable(next) }
-  logger.info({ ...pickReloadable(next) }, 'configuration reloaded')
+  const { http, https, exceptions } = parts.configuration.proxies
+  const proxies = { http: withoutCredentials(http), https: withoutCredentials(https), exceptions }
+  // These are dockerd's words, so that searches in the log keep working.
+  logger.info({ ...pickReloadable(next), proxies }, 'Reloaded configuration')
   bus.emit('daemon', 'reload', id, reloadAttributes(parts.configuration, hostInfo.hostname))
 }
 

@@ -2,7 +2,7 @@
 import { writeSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { EssaimError, messageOf, failedPrecondition } from '../base/errors.ts'
 import { systemClock } from '../base/clock.ts'
-import { createLogger } from '../base/logger.ts'
+import { createLogger, type Logger } from '../base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
 import type { Configuration } from './config/configuration.ts'
 import { createEssaimd } from './essaimd.ts'
@@ -29,7 +29,7 @@ async function main(): Promise<void> {
   if (process.getuid?.() !== 0) throw new Error('essaimd needs root: it creates namespaces, mounts and network devices')
   const logger = createLogger({ level: configuration.logLevel })
   for (const warning of configuration.warnings) logger.warn({}, warning)
-  applyProxies(configuration.proxies)
+  applyProxies(configuration.proxies, logger)
   const pidFile = claimPidFile(configuration.pidFile)
   // Remove the pid file at every exit. It stays after SIGKILL, and the next start recognises it as stale.
   process.on('exit', () => pidFile.release())
@@ -79,10 +79,17 @@ async function main(): Promise<void> {
 }
 
 /** Sets environment variables: registries, downloads and child processes read the proxies from there. */
-function applyProxies({ http, https, exceptions }: Configuration['proxies']): void {
-  // Programs differ in which spelling they prefer.
-  for (const [name, value] of Object.entries({ http_proxy: http, https_proxy: https, no_proxy: exceptions }))
-    if (value !== '') process.env[name] = process.env[name.toUpperCase()] = value
+function applyProxies({ http, https, exceptions }: Configuration['proxies'], logger: Logger): void {
+  for (const [variable, value] of Object.entries({ http_proxy: http, https_proxy: https, no_proxy: exceptions })) {
+    if (value === '') continue
+    // Programs differ in which spelling they prefer.
+    for (const name of [variable, variable.toUpperCase()]) {
+      // The values are not logged, because they may have passwords.
+      if (process.env[name] && process.env[name] !== value)
+        logger.warn({ name }, 'overriding existing proxy variable with value from configuration')
+      process.env[name] = value
+    }
+  }
 }
 
 function fail(error: unknown): never {

@@ -1,7 +1,7 @@
 /**
  * Merges the command line and `daemon.json`, and checks the result.
  *
- * As in dockerd, a setting with different values in both places is an error.
+ * As in dockerd, a setting in both places is an error.
  */
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
@@ -15,6 +15,7 @@ import {
   parseMetricsAddress,
   bridgeSettings,
   checkedAddress,
+  checkedSearchDomain,
   parseAddressPool,
   parseNetworkDefaults,
 } from './network-configuration.ts'
@@ -169,13 +170,13 @@ function pairsOf(entry: unknown): readonly string[] {
 /** Hides the user and password of a URL, in Docker's form. */
 export const withoutCredentials = (url: string): string => url.replace(/\/\/[^/]*@/, '//xxxxx:xxxxx@')
 
-/** Merges both sources. A setting that differs between them is an error. */
+/** Merges both sources. A setting that both have is an error. */
 export function mergeSettings(flags: Settings, file: Settings): Settings {
   const conflicts: string[] = []
   const merged = new Map(file)
   for (const [name, value] of flags) {
     const other = file.get(name)
-    if (other !== undefined && String(other) !== String(value)) {
+    if (other !== undefined) {
       conflicts.push(
         `${name}: (from flag: ${withoutCredentials(String(value))}, from file: ${withoutCredentials(String(other))})`,
       )
@@ -266,7 +267,7 @@ export function configurationOf(settings: Settings): Configuration {
     collectAt: checkedRange('collect-at', number('collect-at', 85), 0, 99),
     logDriver: text('log-driver', 'json-file'),
     logOptions: Object.fromEntries(list('log-opt').map((entry) => parsePair('log-opt', entry))),
-    dns: { servers: list('dns'), options: list('dns-opt'), search: list('dns-search') },
+    dns: { servers: list('dns'), options: list('dns-opt'), search: list('dns-search').map(checkedSearchDomain) },
     tls: tlsOf(settings),
     cgroupParent: text('cgroup-parent'),
     cgroupNamespace,

@@ -67,6 +67,15 @@ export function checkedAddress(flag: string, value: string): string {
   return value
 }
 
+/** Returns a domain without spaces and without a dot at its end. `.` stands for no domain. Source: moby, opts/opts.go. */
+export function checkedSearchDomain(value: string): string {
+  if (value.trim() === '.') return '.'
+  const domain = value.trim().replace(/\.$/, '')
+  const isLabel = (label: string): boolean => /^(?!-)[a-z0-9-]+(?<!-)$/i.test(label)
+  if (domain.length < 255 && /[a-z]/i.test(domain) && domain.split('.').every(isLabel)) return domain
+  throw wrong('dns-search', value, 'a valid domain such as example.com, or "." for none')
+}
+
 /** Parses `--metrics-addr`: `127.0.0.1:9323`, `[::1]:9323` and `:9323`. @throws `configuration` */
 export function parseMetricsAddress(address: string): { readonly host: string; readonly port: number } {
   const found = /^(\[[0-9a-fA-F:]+\]|[^:[\]]*):(\d{1,5})$/.exec(address)

@@ -178,7 +178,7 @@ test('SIGHUP applies valid reloadable settings, ignores the others, and stops no
       'insecure-registries': ['two.test:5000'],
       init: true,
     }),
-    /"setting":"init"[^]*configuration reloaded/,
+    /"setting":"init"[^]*Reloaded configuration/,
   )
   const after = await info<Shown>()
   assert.deepEqual([after.Labels, after.Debug], [['stage=two', 'more=1'], true])

@@ -36,7 +36,7 @@ async function refuses(line: string, expected: RegExp): Promise<void> {
 }
 
 async function authorizeWith(...names: readonly string[]): Promise<void> {
-  const reloads = (): number => daemon.stderr.split('configuration reloaded').length
+  const reloads = (): number => daemon.stderr.split('Reloaded configuration').length
   const known = reloads()
   writeFileSync(settingsFile, JSON.stringify({ 'authorization-plugins': names }))
   process.kill(daemon.pid, 'SIGHUP')

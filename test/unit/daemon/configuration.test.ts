@@ -151,6 +151,20 @@ describe('daemon.json', () => {
       /specified both as a flag and in the configuration file: mtu: \(from flag: 1300, from file: 1400\)/,
     )
   })
+  test('the same value in a flag and in the file is a conflict too', () => {
+    assert.throws(
+      () => withConfigFile('{"mtu":1400}', (file) => read('--config-file', file, '--mtu=1400')),
+      /mtu: \(from flag: 1400, from file: 1400\)/,
+    )
+  })
+  test('search domains are checked and normalised', () => {
+    const search = (...domains: string[]): readonly string[] =>
+      withConfigFile(JSON.stringify({ 'dns-search': domains }), (file) => read('--config-file', file)).configuration.dns
+        .search
+    assert.deepEqual(search(' a-1.example.com. ', '.'), ['a-1.example.com', '.'])
+    for (const bad of ['', '1.2.3', '-a.b', 'a-.b', 'a..b', 'a b', 'a\nnameserver', 'a'.repeat(255)])
+      assert.throws(() => search(bad), /--dns-search: .* is not a valid domain/s, bad)
+  })
   test('a file that was named and is missing is an error', () => {
     assert.throws(() => read('--config-file', '/nonexistent/daemon.json'), { code: 'ENOENT' })
   })
