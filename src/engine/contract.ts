@@ -19,6 +19,7 @@ import type {
 } from '../engine-api/containers.ts'
 import type { EngineEvent } from '../engine-api/events.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
+import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'
 import type { PathStat } from '../runtime/file-jobs/index.ts'
 
@@ -210,7 +211,7 @@ export interface ContainerEngine {
   /** Reports all events of this node's containers, images, networks and volumes. */
   events(listener: (event: EngineEvent) => void): () => void
   /** Returns the running and stopped containers that were created from the image. */
-  imageUsers(imageId: string): readonly { readonly containerId: string; readonly running: boolean }[]
+  imageUsers(imageId: string): readonly ImageUser[]
   /** Returns whether a container holds the attachment with this `taskId`, or is waiting for any attachment. */
   holdsAttachment(containerId: string, taskId: string): boolean
   /** Number of health probes since the start. */

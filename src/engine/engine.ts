@@ -26,6 +26,7 @@ import {
   resizeTerminal,
   sample,
 } from '../runtime/container/index.ts'
+import type { ImageUser } from '../runtime/image/index.ts'
 import { formatTimestampNs, planLog } from '../runtime/log/index.ts'
 import * as archives from './files/archive.ts'
 import {
@@ -59,6 +60,7 @@ import { EndWatch } from './lifecycle/end-watch.ts'
 import { Ending, type ContainerRemoveOptions, type StopOptions } from './lifecycle/ending.ts'
 import { EventHub } from './event-hub.ts'
 import { FormerFolders } from './files/former-folders.ts'
+import { imageReferences } from './files/image-mounts.ts'
 import { ExecTable, type ExecStartOptions } from './io/exec.ts'
 import { HealthMonitor } from './lifecycle/health-monitor.ts'
 import { briefInspect, inspectContainer, statusOf } from './queries/inspect.ts'
@@ -453,10 +455,11 @@ export class Engine implements ContainerEngine {
     return this.#context.events.subscribe(listener)
   }
 
-  imageUsers(imageId: string): readonly { readonly containerId: string; readonly running: boolean }[] {
+  imageUsers(imageId: string): readonly ImageUser[] {
     return this.#context.directory.usersOf(imageId).map(({ id, container }) => ({
       containerId: id,
       running: container !== undefined && ['running', 'restarting', 'paused'].includes(statusOf(container)),
+      references: container === undefined ? [] : imageReferences(container.facts),
     }))
   }
 

@@ -105,9 +105,9 @@ test('a container that swaps folders of a volume has no folder of the host mount
   const attacker = await host.launch(`perl -e '${swap}'`, { HostConfig: { Binds: ['shared:/v', ...HOST_PROGRAMS] } })
   for (let start = 0; start < 8; start += 1) {
     const id = await host.create('cat /m/file', part)
-    // The folder is not found while the link is in its place.
+    // The start is refused while the link is in its place.
     const { status } = await host.daemon.call('POST', `/containers/${id}/start`)
-    assert.ok([204, 404].includes(status), `${status}`)
+    assert.ok([204, 400].includes(status), `${status}`)
     await host.call('POST', `/containers/${id}/wait`)
     assert.doesNotMatch(await host.logs(id), /of the host/)
     await host.call('DELETE', `/containers/${id}?force=1`)
@@ -126,10 +126,10 @@ test('docker cp reads and writes no folder of the host that a container has link
   const id = await host.create('true', { HostConfig: { Mounts: [part] } })
   await host.run(`rmdir /v/part; ln -s ${host.path('private')} /v/part`, binds)
   const read = await host.daemon.call('GET', `/containers/${id}/archive?path=/m/file`)
-  assert.equal(read.status, 404, read.text)
+  assert.equal(read.status, 400, read.text)
   const archive = execFileSync('tar', ['-C', host.path('private'), '-c', 'file', '--transform=s/file/written/'])
   const written = await host.daemon.call('PUT', `/containers/${id}/archive?path=/m`, archive.toString('latin1'))
-  assert.equal(written.status, 404, written.text)
+  assert.equal(written.status, 400, written.text)
   assert.deepEqual(readdirSync(host.path('private')), ['file'])
   await host.call('DELETE', `/containers/${id}?force=1`)
 })

@@ -4,7 +4,13 @@ import type { ContainerStats } from '../../engine-api/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { bodyOf } from '../fields/index.ts'
 import { follows, type ApiRoute, type RouteContext } from '../route.ts'
-import { containerFor, containerSummaryFor, createRequestFrom, createWarnings } from '../versions/containers.ts'
+import {
+  containerFor,
+  containerSummaryFor,
+  createRequestFrom,
+  createWarnings,
+  updateRequestFrom,
+} from '../versions/containers.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { logs } from './container-logs.ts'
 import { pump, streamType, terminalSize } from './stdio-stream.ts'
@@ -100,10 +106,10 @@ function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
     {
       method: 'POST',
       path: '/containers/{id}/update',
-      handle: async (ctx) =>
-        ctx.json(200, {
-          Warnings: (await engine.update(id(ctx), await bodyOf(ctx, 'POST /containers/{id}/update'))).warnings,
-        }),
+      handle: async (ctx) => {
+        const request = updateRequestFrom(ctx.version, await bodyOf(ctx, 'POST /containers/{id}/update'))
+        ctx.json(200, { Warnings: (await engine.update(id(ctx), request)).warnings })
+      },
     },
     {
       method: 'POST',

@@ -1,6 +1,12 @@
 /** Converts requests and responses for containers between API versions. */
 import { invalidArgument } from '../../base/errors.ts'
-import type { ContainerCreateRequest, ContainerInspect, ContainerSummary, Mount } from '../../engine-api/containers.ts'
+import type {
+  ContainerCreateRequest,
+  ContainerInspect,
+  ContainerSummary,
+  ContainerUpdateRequest,
+  Mount,
+} from '../../engine-api/containers.ts'
 import type { ApiVersion } from '../route.ts'
 import { fieldsIn, type FieldVersions } from './fields.ts'
 
@@ -9,11 +15,14 @@ type NetworkSettings = ContainerInspect['NetworkSettings']
 /**
  * Fills in the defaults of the client's version.
  *
- * @throws invalid-argument `api-version` for features of later versions, `bad-mount`
+ * @throws invalid-argument `api-version` for features of later versions, `bad-mount`, `bad-variable`
  */
 export function createRequestFrom(version: ApiVersion, sent: ContainerCreateRequest): ContainerCreateRequest {
   const hostConfig = sent.HostConfig ?? {}
   for (const mount of hostConfig.Mounts ?? []) checkMount(version, mount)
+  // The engine would drop such an entry. It must accept it, because the specs of stored services may have one.
+  if (sent.Env?.includes(''))
+    throw invalidArgument('bad-variable', 'invalid environment variable: an entry of Env is empty; use NAME=VALUE')
   const networks = Object.keys(sent.NetworkingConfig?.EndpointsConfig ?? {})
   if (version < 44 && networks.length > 1)
     throw invalidArgument(
@@ -28,6 +37,11 @@ export function createRequestFrom(version: ApiVersion, sent: ContainerCreateRequ
       ...(version < 41 && !hostConfig.CgroupnsMode ? { CgroupnsMode: 'host' } : {}),
     },
   }
+}
+
+/** Before API 1.40, Go clients send `PidsLimit: 0` with every update, which would remove the limit. */
+export function updateRequestFrom(version: ApiVersion, sent: ContainerUpdateRequest): ContainerUpdateRequest {
+  return fieldsIn(version, sent, { PidsLimit: { since: 40 } })
 }
 
 const MOUNT_FEATURES: readonly (readonly [name: string, since: ApiVersion, isUsed: (mount: Mount) => unknown])[] = [

@@ -41,6 +41,12 @@ export function resolveAddresses(request: AddressFlags, interfaces: readonly Int
   return { listen, advertise, dataPath }
 }
 
+/** Refuses a request to create or join a cluster without a listen address, as dockerd does. */
+export function requireListenAddress({ listenAddr }: AskedAddresses): void {
+  if (listenAddr === '')
+    throw invalidArgument('bad-listen-address', 'invalid ListenAddr "": invalid empty address (usual: 0.0.0.0:2377)')
+}
+
 /** The addresses that the user set when the node joined. '' if not set. */
 export type AskedAddresses = Pick<AddressFlags, 'listenAddr' | 'advertiseAddr' | 'dataPathAddr'>
 

@@ -55,6 +55,7 @@ import {
   isUnspecified,
   joinHostPort,
   remoteAddresses,
+  requireListenAddress,
   type AskedAddresses,
   type NodeAddresses,
 } from './addresses.ts'
@@ -290,6 +291,7 @@ export class SwarmNode {
   async join(request: JoinParameters): Promise<void> {
     await this.#queue.run(async () => {
       if (this.#membership.record) throw alreadyInSwarm()
+      requireListenAddress(request)
       const remotes = remoteAddresses(request.remoteAddrs)
       const addresses = await addressesTowards(request, remotes, this.#options)
       const attempt = {
@@ -368,6 +370,7 @@ export class SwarmNode {
 
   async #initNew(request: InitParameters): Promise<string> {
     if (this.#membership.record) throw alreadyInSwarm()
+    requireListenAddress(request)
     const addresses = ownAddresses(request, this.#options)
     await this.#state.prepare()
     return this.#createCluster(addresses, askedOf(request), bootstrapOf(request))

@@ -214,7 +214,8 @@ async function build(
   let mounts: readonly MountRecord[] = []
   await mkdir(records.folder(id), { recursive: true, mode: 0o700 })
   try {
-    mounts = await adoptVolumes(services, id, mountRequests(complete.config, complete.hostConfig, inherited))
+    const dataRoot = options.temporary === true ? undefined : services.dataRoot
+    mounts = await adoptVolumes(services, id, mountRequests(complete.config, complete.hostConfig, inherited, dataRoot))
     mounts = withImageIds(services, mounts)
     if (options.readOnlyNonRecursive === true)
       mounts = mounts.map((mount) => (mount.kind === 'bind' ? { ...mount, readOnlyNonRecursive: true } : mount))

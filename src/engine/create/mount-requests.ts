@@ -15,11 +15,14 @@ const PROPAGATIONS = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rsla
 /**
  * Returns all mounts. For the same destination, a later source takes precedence: image, volumes-from, then `-v`,
  * `--mount` and `--tmpfs`.
+ *
+ * @param dataRoot the daemon's data root, for `withPropagation`; undefined for mounts that the daemon has chosen itself
  */
 export function mountRequests(
   config: ContainerConfig,
   hostConfig: HostConfig,
   inherited: readonly MountRecord[],
+  dataRoot?: string,
 ): readonly MountRequest[] {
   const explicit = [
     ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
@@ -47,8 +50,44 @@ export function mountRequests(
     })
   }
   for (const mount of inherited) requested.set(mount.destination, { ...mount, anonymous: false })
-  for (const request of explicit) requested.set(request.destination, request)
+  for (const request of explicit) requested.set(request.destination, withPropagation(request, dataRoot))
   return [...requested.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
+}
+
+/**
+ * Sets the propagation of a bind. As in Docker, a bind that contains the data root or lies in it follows the host's
+ * mounts. A private copy would keep the file systems of other containers and of volumes mounted after their use.
+ *
+ * Unlike in Docker, read-only and non-recursive binds stay private, because later mounts would appear there as writable.
+ *
+ * @throws invalid-argument `bad-mount`
+ */
+function withPropagation(request: MountRequest, dataRoot: string | undefined): MountRequest {
+  const { kind, source, propagation, rw, nonRecursive } = request
+  if (kind !== 'bind') return request
+  const follows = rw && !nonRecursive && dataRoot !== undefined && overlap(source, dataRoot)
+  if (follows && !['', 'rslave', 'rshared'].includes(propagation))
+    throw invalidArgument(
+      'bad-mount',
+      'invalid mount config: must use either propagation mode "rslave" or "rshared" when mount source is within the ' +
+        `daemon root, daemon root: "${dataRoot}", bind mount source: "${source}", propagation: "${propagation}"`,
+    )
+  return { ...request, propagation: propagation || (follows ? 'rslave' : 'rprivate') }
+}
+
+/** Returns whether one of two absolute paths contains the other. */
+function overlap(left: string, right: string): boolean {
+  const others = partsOf(right)
+  return partsOf(left).every((part, index) => part === (others[index] ?? part))
+}
+
+function partsOf(path: string): readonly string[] {
+  const parts: string[] = []
+  for (const part of path.split('/')) {
+    if (part === '..') parts.pop()
+    else if (part !== '' && part !== '.') parts.push(part)
+  }
+  return parts
 }
 
 /**
@@ -65,11 +104,7 @@ export function requiresSource({ Mounts }: HostConfig, { destination }: MountRec
 export function cleanDestination(path: string): string {
   if (!path.startsWith('/'))
     throw invalidArgument('bad-mount', `invalid mount path: '${path}' mount path must be absolute`)
-  const parts: string[] = []
-  for (const part of path.split('/')) {
-    if (part === '..') parts.pop()
-    else if (part !== '' && part !== '.') parts.push(part)
-  }
+  const parts = partsOf(path)
   if (parts.length === 0) throw invalidArgument('bad-mount', `invalid volume specification: destination can't be '/'`)
   return `/${parts.join('/')}`
 }
@@ -101,7 +136,7 @@ function parseBind(text: string, driver: string): MountRequest {
       destination,
       mode,
       rw: flags.rw,
-      propagation: flags.propagation || 'rprivate',
+      propagation: flags.propagation,
       createSource: true,
     }
   }
@@ -163,7 +198,7 @@ function parseMount(mount: Mount): MountRequest {
     case 'volume': {
       const options = mount.VolumeOptions
       const volumeDriver = options?.DriverConfig?.Name
-      if (leavesRoot(options?.Subpath ?? '')) refuseMount(mount, 'must be a relative path within the volume')
+      checkSubpath(mount, options?.Subpath ?? '')
       return {
         ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },
         ...(mount.Source ? { name: mount.Source } : { anonymous: true }),
@@ -177,7 +212,7 @@ function parseMount(mount: Mount): MountRequest {
     case 'image': {
       const source = mount.Source || refuseMount(mount, 'field Source must not be empty')
       const subpath = mount.ImageOptions?.Subpath ?? ''
-      if (leavesRoot(subpath)) refuseMount(mount, 'subpath must be a relative path within the image')
+      checkSubpath(mount, subpath)
       return {
         kind: 'image',
         source,
@@ -207,13 +242,14 @@ function parseBindMount(mount: Mount, destination: string, rw: boolean): MountRe
   const source = mount.Source ?? ''
   if (source === '') refuseMount(mount, 'field Source must not be empty')
   if (!source.startsWith('/')) refuseMount(mount, `invalid mount path: '${source}' mount path must be absolute`)
-  const propagation = mount.BindOptions?.Propagation || 'rprivate'
-  if (!PROPAGATIONS.includes(propagation)) refuseMount(mount, `invalid propagation mode: ${propagation}`)
+  const propagation = mount.BindOptions?.Propagation ?? ''
+  if (!['', ...PROPAGATIONS].includes(propagation)) refuseMount(mount, `invalid propagation mode: ${propagation}`)
   if (mount.BindOptions?.ReadOnlyForceRecursive) {
     if (rw) refuseMount(mount, 'ReadOnlyForceRecursive requires ReadOnly')
     if (mount.BindOptions.NonRecursive || mount.BindOptions.ReadOnlyNonRecursive)
       refuseMount(mount, 'ReadOnlyForceRecursive conflicts with NonRecursive and ReadOnlyNonRecursive')
-    if (propagation !== 'rprivate') refuseMount(mount, 'ReadOnlyForceRecursive requires Propagation "rprivate"')
+    if (!['', 'rprivate'].includes(propagation))
+      refuseMount(mount, 'ReadOnlyForceRecursive requires Propagation "rprivate"')
   }
   return {
     kind: 'bind',
@@ -232,8 +268,9 @@ function refuseMount(mount: Mount, reason: string): never {
   throw invalidArgument('bad-mount', `invalid mount config for type "${mount.Type ?? ''}": ${reason}`)
 }
 
-function leavesRoot(subpath: string): boolean {
-  return subpath.startsWith('/') || subpath.split('/').includes('..')
+function checkSubpath(mount: Mount, subpath: string): void {
+  if (subpath.startsWith('/') || subpath.split('/').includes('..'))
+    refuseMount(mount, 'subpath must be a relative path within the volume or image')
 }
 
 function tmpfsRequest(target: string, options: string): MountRequest {

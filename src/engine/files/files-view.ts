@@ -4,7 +4,7 @@ import { posix } from 'node:path'
 import { conflict, messageOf } from '../../base/errors.ts'
 import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
-import { OPEN_FOLDER, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
+import { OPEN_FOLDER, RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS, sharedPathOf } from '../../runtime/tree/index.ts'
 import type { Container } from '../container.ts'
 import { hostPathMapper, type EngineContext } from '../context.ts'
 import { findHostSource } from './host-sources.ts'
@@ -76,7 +76,7 @@ async function stoppedView(
   if (mount === undefined || mount.kind === 'tmpfs')
     return { view: { root: keep(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
   const { imageId, subpath, destination: base } = mount
-  const part = { subpath, base, path: posix.join('/', path.slice(base.length)) }
+  const part = { subpath, resolve: RESOLVE_BENEATH, base, path: posix.join('/', path.slice(base.length)) }
   if (imageId !== undefined) {
     const image = { containerId: container.id, imageId, place: hostPathMapper(context, container) }
     return { view: { ...part, root: await withMountedImage(context.options.snapshots, image, keep) }, mayHang: false }

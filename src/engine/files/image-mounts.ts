@@ -4,7 +4,7 @@
  */
 import type { MapFolder, SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { EngineOptions } from '../components.ts'
-import type { MountRecord } from '../record.ts'
+import type { ContainerRecord, MountRecord } from '../record.ts'
 
 function snapshotId(containerId: string, imageId: string): string {
   return `${containerId}.${imageId.replace('sha256:', '')}`
@@ -19,6 +19,11 @@ export function containerOfSnapshot(id: string): string {
 export function snapshotIdsOf(containerId: string, mounts: readonly MountRecord[]): readonly string[] {
   const images = new Set(mounts.flatMap(({ imageId }) => imageId ?? []))
   return [containerId, ...[...images].map((imageId) => snapshotId(containerId, imageId))]
+}
+
+/** Returns the names or ids by which a container was given its image and its mounted images. */
+export function imageReferences({ config, mounts }: ContainerRecord['facts']): readonly string[] {
+  return [config.Image, ...mounts.flatMap(({ kind, source }) => (kind === 'image' ? source : []))].filter(Boolean)
 }
 
 /**

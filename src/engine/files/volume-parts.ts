@@ -25,7 +25,7 @@ export class VolumeParts implements Disposable {
     this.#clock = clock
   }
 
-  /** Mounts a folder or file of a volume. @returns the path of the mount. @throws not-found `no-such-subpath` */
+  /** Mounts a folder or file of a volume. @returns the path of the mount. @throws the errors of `openPart` */
   async mount(root: string, path: string, { propagates = false, resolve = 0 } = {}): Promise<string> {
     const target = join(this.#folder, String(this.#count))
     this.#count += 1

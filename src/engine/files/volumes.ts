@@ -7,7 +7,7 @@ import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/snapshot/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
-import { RESOLVE_NO_SYMLINKS } from '../../runtime/tree/index.ts'
+import { RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS } from '../../runtime/tree/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
 import type { VolumeService } from '../../runtime/volume/contract.ts'
 import type { Container } from '../container.ts'
@@ -147,7 +147,7 @@ async function sourceOf(
   const { name, imageId, subpath, destination } = mount
   const place = (path: string): string => remapping?.mapped(path) ?? path
   const partOf = async (root: string, path: string): ReturnType<typeof sourceOf> => {
-    const source = await parts.mount(root, path)
+    const source = await parts.mount(root, path, { resolve: RESOLVE_BENEATH })
     return { source, isFolder: (await kindOf(source, clock)) === 'folder' }
   }
   if (mount.kind === 'tmpfs') return { source: '', isFolder: false }

@@ -58,6 +58,8 @@ export interface ResolvedImage {
 export interface ImageUser {
   readonly containerId: string
   readonly running: boolean
+  /** The names or ids of images that the container was created with. */
+  readonly references?: readonly string[]
 }
 
 export interface ImageEvent {

@@ -1,10 +1,12 @@
 /** Creates images for `docker import` and `docker commit`. */
-import type { Readable } from 'node:stream'
+import { Readable } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
 import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
 import { chainOf, chainsOf } from '../snapshot/chain.ts'
+import { peek } from '../snapshot/compression.ts'
 import type { ChangedFolder } from '../snapshot/contract.ts'
+import { TAR_END } from '../snapshot/tar/writer.ts'
 import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
@@ -30,7 +32,7 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
   const config = applyChanges({}, request.changes)
   const lease = store.lease()
   try {
-    const { diffId, blob } = await storeLayer(store, lease, '', request.rootfs, request.signal)
+    const { diffId, blob } = await storeLayer(store, lease, '', await asArchive(request.rootfs), request.signal)
     const created = nowText(store)
     const document: ImageDocument = {
       architecture: request.platform.architecture,
@@ -47,6 +49,12 @@ export async function importImage(store: ImageStore, request: ImportRequest): Pr
     lease.release()
     await store.collect()
   }
+}
+
+/** Replaces zero bytes with an archive without files. Docker accepts them: `docker import - empty </dev/null`. */
+async function asArchive(source: Readable): Promise<Readable> {
+  const { head, stream } = await peek(source, 1)
+  return head.length === 0 && source.readableEnded ? Readable.from([TAR_END]) : stream
 }
 
 export interface CommitRequest extends CommitOptions {

@@ -177,7 +177,8 @@ function shortHex(imageId: string): string {
 const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']
 
 /**
- * Deletes untagged images that have no containers. With `dangling=false`, deletes all images that have no containers.
+ * Deletes untagged images that have no containers. With `dangling=false`, deletes all images that have no containers,
+ * and removes the spare tags of the others.
  */
 export async function pruneImages(
   store: ImageStore,
@@ -192,18 +193,43 @@ export async function pruneImages(
   const before = layerBytes(store)
   for (const image of [...store.records.images()]) {
     if (store.records.image(image.id) === undefined) continue
-    if (options.usersOf(image.id).length > 0 || !labelsMatch(filters, image.document.config?.Labels)) continue
+    if (!labelsMatch(filters, image.document.config?.Labels)) continue
     if (until !== undefined && createdMs(image) >= until) continue
     const names = store.records.namesOf(image.id)
     if (danglingOnly && repoTags(names).length > 0) continue
     if ([...store.records.images()].some((other) => other.parent === image.id)) continue
-    const targets = danglingOnly || names.length === 0 ? [image.id] : names.map(familiarString)
+    const users = options.usersOf(image.id)
+    const unused = danglingOnly || names.length === 0 ? [image.id] : names.map(familiarString)
+    const targets = users.length === 0 ? unused : spareTags(names, users)
     for (const target of targets) {
       if (store.find(target) !== undefined)
         items.push(...(await removeImage(store, target, { ...options, force: false, prune: true })))
     }
   }
   return { ImagesDeleted: items.length === 0 ? null : items, SpaceReclaimed: before - layerBytes(store) }
+}
+
+/**
+ * Returns the tags that an image in use can lose. A tag stays if a container names it, or names a digest of its
+ * repository. If no tag stays for that reason, the last one in alphabetical order does, as in Docker.
+ */
+function spareTags(names: readonly ImageReference[], users: readonly ImageUser[]): readonly string[] {
+  const used = users.flatMap(({ references = [] }) => references.flatMap(asName))
+  const isUsed = (tag: ImageReference): boolean =>
+    used.some(
+      (name) => canonicalName(name) === canonicalName(tag) && (name.digest !== undefined || name.tag === tag.tag),
+    )
+  const tags = names.filter(({ digest }) => digest === undefined)
+  const spare = tags
+    .filter((tag) => !isUsed(tag))
+    .map(familiarString)
+    .sort()
+  return spare.length < tags.length ? spare : spare.slice(0, -1)
+}
+
+/** Parses the name of an image. Returns nothing for an id. */
+function asName(text: string): readonly ImageReference[] {
+  return isImageId(text) ? [] : [withDefaultTag(parseReference(text))]
 }
 
 /** Returns the size of all layers in bytes. Shared layers count once. */

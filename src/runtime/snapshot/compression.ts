@@ -138,7 +138,7 @@ function throughTool(source: Readable, tool: 'bzip2' | 'xz', limit: ExpansionLim
 }
 
 /** Returns the first bytes of a stream, and a stream that still contains them. */
-async function peek(source: Readable, count: number): Promise<{ head: Buffer; stream: Readable }> {
+export async function peek(source: Readable, count: number): Promise<{ head: Buffer; stream: Readable }> {
   const parts: Buffer[] = []
   let length = 0
   while (length < count) {

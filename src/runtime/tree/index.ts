@@ -26,6 +26,7 @@ export {
   openInRoot,
   PATH_MAX,
   readLink,
+  RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
   setAttribute,
   startWriteback,

@@ -35,6 +35,8 @@ const RESOLVE_NO_MAGICLINKS = 0x02
 export const RESOLVE_NO_SYMLINKS = 0x04
 /** Fails with EXDEV instead of entering another mount. */
 export const RESOLVE_NO_XDEV = 0x01
+/** Fails with EXDEV at an absolute link, and at a `..` that would leave the root. */
+export const RESOLVE_BENEATH = 0x08
 const O_CLOEXEC = 0o2000000
 const O_PATH = 0o10000000
 const AT_FDCWD = -100
@@ -72,7 +74,9 @@ const terminated = (path: Buffer): Buffer => Buffer.concat([path, Buffer.alloc(1
 export function openInRoot(rootFd: number, path: string | Buffer, flags: number, resolve = 0): number {
   const how = Buffer.alloc(24)
   how.writeBigUInt64LE(BigInt(flags | O_CLOEXEC), 0)
-  how.writeBigUInt64LE(BigInt(RESOLVE_IN_ROOT | RESOLVE_NO_MAGICLINKS | resolve), 16)
+  // Both flags keep the path inside the root. The kernel accepts only one of them.
+  const confinement = (resolve & RESOLVE_BENEATH) === 0 ? RESOLVE_IN_ROOT : RESOLVE_BENEATH
+  how.writeBigUInt64LE(BigInt(confinement | RESOLVE_NO_MAGICLINKS | resolve), 16)
   const name = terminated(Buffer.from(path.length === 0 ? '.' : path))
   // The kernel returns EAGAIN when a file is renamed at the same time. A few retries are enough, except against an
   // attacker.

@@ -1,7 +1,15 @@
 /** Fills an empty volume on its first use with the image's files from the mount path. */
 import { closeSync, fstatSync } from 'node:fs'
 import { internalError, messageOf, systemErrorCode } from '../../base/errors.ts'
-import { copyAttributes, copyTree, isEmptyFolder, OPEN_FOLDER, openInRoot, withRoot } from '../tree/index.ts'
+import {
+  copyAttributes,
+  copyTree,
+  isEmptyFolder,
+  OPEN_FOLDER,
+  openInRoot,
+  RESOLVE_BENEATH,
+  withRoot,
+} from '../tree/index.ts'
 
 /**
  * Copies the files with owners, modes, times and capabilities. The volume's folder gets the attributes of the image's
@@ -19,7 +27,7 @@ export async function copyUp(options: {
   const source = openFolder(options.rootfs, options.destination)
   if (source === undefined) return
   try {
-    const volume = openFolder(options.target, options.subpath ?? '/')
+    const volume = openFolder(options.target, options.subpath ?? '.', RESOLVE_BENEATH)
     if (volume === undefined) return
     try {
       if (!isEmptyFolder(volume)) return
@@ -40,11 +48,11 @@ export async function copyUp(options: {
 }
 
 /** Returns undefined when there is no folder at this path. */
-function openFolder(root: string, path: string): number | undefined {
+function openFolder(root: string, path: string, resolve = 0): number | undefined {
   try {
-    return withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER))
+    return withRoot(root, (rootFd) => openInRoot(rootFd, path, OPEN_FOLDER, resolve))
   } catch (error) {
-    if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(systemErrorCode(error) ?? '')) return undefined
+    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'].includes(systemErrorCode(error) ?? '')) return undefined
     throw error
   }
 }

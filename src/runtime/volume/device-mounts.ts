@@ -2,7 +2,7 @@
 import { lookup } from 'node:dns/promises'
 import { closeSync, existsSync, fstatSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
-import { failedPrecondition, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import {
   MNT_DETACH,
   MS_BIND,
@@ -88,7 +88,7 @@ export interface PartMount {
   readonly resolve?: number | undefined
 }
 
-/** Mounts a folder or file below a root. @throws not-found `no-such-subpath`; the system's error */
+/** Mounts a folder or file below a root. @throws the errors of `openPart`; the system's error */
 export function bindPart({ root, path, target, propagation, resolve }: PartMount): void {
   const fd = openPart(root, path, OPEN_PATH, resolve)
   try {
@@ -105,13 +105,18 @@ export function bindPart({ root, path, target, propagation, resolve }: PartMount
  * Opens a subpath of a volume. Links cannot lead out of the volume.
  *
  * @returns a descriptor that the caller closes
- * @throws not-found `no-such-subpath`
+ * @throws not-found `no-such-subpath`; with RESOLVE_BENEATH, invalid-argument `subpath-escapes`
  */
 export function openPart(volume: string, subpath: string, flags: number, resolve = 0): number {
   return withRoot(volume, (rootFd) => {
     try {
       return openInRoot(rootFd, subpath, flags, resolve)
     } catch (cause) {
+      if (systemErrorCode(cause) === 'EXDEV')
+        throw invalidArgument('subpath-escapes', `path concatenation escapes the base directory, subpath: ${subpath}`, {
+          cause,
+          hint: 'a link in a subpath must be relative, and stay in the volume or image',
+        })
       throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: no such file or directory`, {
         cause,
       })

@@ -245,7 +245,7 @@ test(
     )
     const image = '--mount type=image,src=data:1'
     await assert.rejects(docker(`run --rm ${image},dst=/m box:1 touch /m/new`), /Read-only/)
-    await assert.rejects(docker(`run --rm ${image},dst=/m,image-subpath=out box:1 ls /m`), /cannot access path/)
+    await assert.rejects(docker(`run --rm ${image},dst=/m,image-subpath=out box:1 ls /m`), /escapes the base directory/)
     await docker(
       `create --name reader ${image},dst=/m ${image},dst=/file,image-subpath=answer box:1 sh -c`,
       'echo $(ls -A /m; cat /file)',

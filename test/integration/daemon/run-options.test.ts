@@ -14,7 +14,7 @@ const printed = (options: string, script: string): Promise<string> => docker(`ru
 
 before(async () => {
   await daemon.start()
-  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep'])
+  await daemon.importBox(['sh', 'cat', 'ls', 'sleep', 'mkdir', 'stty', 'grep', 'ln'])
   await docker(
     `run -d --rm --name idle --cidfile ${machine.folder}/id --pids-limit 50 --tmpfs /scratch -w /srv/ box:1 sleep 1000`,
   )
@@ -43,6 +43,24 @@ test('a bind that is not recursive leaves out the mounts below it', async () => 
   assert.equal(await docker('start -a binds'), '/all/inner/file')
 })
 
+test("a writable bind of the data root follows the host's mounts, and a read-only one does not", async () => {
+  const root = await docker('info -f {{.DockerRootDir}}')
+  const folder = join(root, 'spreading')
+  mkdirSync(folder)
+  machine.run('sh', '-ec', `cd ${root}; mount -t tmpfs --make-shared outer spreading; cd spreading; mkdir early late`)
+  machine.run('mount', '-t', 'tmpfs', 'early', join(folder, 'early'))
+  await docker(`run -d --name follower -v ${folder}:/rw -v ${folder}:/ro:ro box:1 sleep 1000`)
+  machine.run('sh', '-ec', `cd ${folder}; umount early; mount -t tmpfs late late`)
+  const mounts = await docker('exec follower grep -Eo /r[ow]/(early|late) /proc/mounts')
+  assert.deepEqual(mounts.split('\n').sort(), ['/ro/early', '/rw/late'])
+  await docker('rm -f follower')
+  machine.run('umount', '--recursive', folder)
+  await assert.rejects(
+    docker(`create -v ${root}:/m:rprivate box:1 sh`),
+    /either propagation mode "rslave" or "rshared"/,
+  )
+})
+
 test("an empty subpath of a volume gets the image's files", async () => {
   await printed('-v parts:/parts', 'mkdir /parts/programs')
   const Mounts = [{ Type: 'volume', Source: 'parts', Target: '/bin', VolumeOptions: { Subpath: 'programs' } }]
@@ -52,6 +70,17 @@ test("an empty subpath of a volume gets the image's files", async () => {
     HostConfig: { Mounts },
   })
   assert.equal(await docker('start -a part'), '/bin/sh')
+})
+
+test('a subpath follows links inside its volume, and refuses those that leave it', async () => {
+  await printed('-v links:/v', 'cd /v; mkdir a b; ln -s ../b a/near; ln -s /b absolute; ln -s ../b above; echo >b/file')
+  const start = async (Subpath: string): Promise<string> => {
+    const Mounts = [{ Type: 'volume', Source: 'links', Target: '/m', VolumeOptions: { Subpath } }]
+    const request = { Image: 'box:1', Cmd: ['ls', '/m'], HostConfig: { Mounts } }
+    return docker('start -a', (await daemon.call('POST', '/containers/create', request)).json<{ Id: string }>().Id)
+  }
+  assert.equal(await start('a/near'), 'file')
+  for (const link of ['absolute', 'above']) await assert.rejects(start(link), /escapes the base directory/)
 })
 
 test('--ipc none mounts no /dev/shm, and cgroups are writable only on request', async () => {
@@ -73,9 +102,12 @@ test("a container on the host's network has the host's /etc/hosts", async () => 
   assert.ok((await printed('--network host', 'cat /etc/hosts')).startsWith(readFileSync('/etc/hosts', 'utf8').trim()))
 })
 
-test('a PIDs limit of 0 removes the limit', async () => {
+test('a PIDs limit of 0 removes the limit, except from clients that always send it', async () => {
+  const limit = (): Promise<string> => docker('exec idle sh -c', 'cd /sys/fs/cgroup; cat pids/pids.max || cat pids.max')
+  assert.equal((await daemon.call('POST', '/v1.39/containers/idle/update', { PidsLimit: 0 })).status, 200)
+  assert.equal(await limit(), '50')
   await daemon.call('POST', '/containers/idle/update', { PidsLimit: 0 })
-  assert.equal(await docker('exec idle sh -c', 'cd /sys/fs/cgroup; cat pids/pids.max || cat pids.max'), 'max')
+  assert.equal(await limit(), 'max')
 })
 
 test('an exec has its terminal size, and the start request decides on the framing', async () => {
@@ -111,6 +143,27 @@ test('an image without layers can be loaded', async () => {
   assert.equal(await docker(`load -i ${machine.folder}/empty.tar`), 'Loaded image: empty:1')
 })
 
+test('an import of zero bytes gives an image that can be saved and loaded', async () => {
+  await docker('import /dev/null nothing:1')
+  await docker(`save -o ${machine.folder}/nothing.tar nothing:1`)
+  await docker('rmi nothing:1')
+  assert.equal(await docker(`load -i ${machine.folder}/nothing.tar`), 'Loaded image: nothing:1')
+})
+
+test('image prune removes the tags that no container names, and leaves at least one', async () => {
+  const tags = (): Promise<string> => docker('image ls tags --format {{.Tag}}')
+  const prune = (): Promise<string> => docker('image prune -af --filter label=tags')
+  const id = await docker('import --change', 'LABEL tags=yes', '/dev/null', 'tags:b')
+  for (const tag of ['z', 'a']) await docker(`tag ${id} tags:${tag}`)
+  await docker(`create ${id} sh`)
+  await prune()
+  assert.equal(await tags(), 'z')
+  await docker(`tag ${id} tags:a`)
+  await docker('create tags:a sh')
+  await prune()
+  assert.equal(await tags(), 'a')
+})
+
 for (const [path, body, status, message] of [
   ['/containers/idle/exec', { Cmd: ['sh'], User: 'nobody-here' }, 400, /unable to find user nobody-here/],
   ['/containers/idle/resize?h=-1&w=1', undefined, 400, /invalid resize height .* out of range/],
@@ -118,6 +171,9 @@ for (const [path, body, status, message] of [
   ['/containers/idle/update', { RestartPolicy: { Name: 'always' } }, 409, /AutoRemove is enabled/],
   ['/containers/create', { Image: 'box:1', Cmd: ['sh'], Healthcheck: { Retries: -1 } }, 400, /Retries/],
   ['/containers/create', { Image: 'box:1', Cmd: ['sh'], HostConfig: { Annotations: { '': 'a' } } }, 400, /Annotations/],
+  ['/containers/create', { Image: 'box:1', Cmd: ['sh'], Env: [''] }, 400, /invalid environment variable:/],
+  ['/swarm/init', { AdvertiseAddr: '127.0.0.1' }, 400, /invalid ListenAddr/],
+  ['/swarm/join', { RemoteAddrs: ['127.0.0.1'] }, 400, /invalid ListenAddr/],
   ['/images/create?fromImage=box&tag=1&platform=amd46', undefined, 400, /unknown operating system or architecture/],
 ] as const) {
   test(`POST ${path} is refused: ${message.source}`, async () => {

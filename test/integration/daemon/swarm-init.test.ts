@@ -177,7 +177,11 @@ test('a worker is ready when its join returns', LIMIT, async (t) => {
   const docker = dockerOf(daemon)
   await docker('swarm init --advertise-addr wire')
   const JoinToken = await docker('swarm join-token -q worker')
-  const reply = await worker.call('POST', '/swarm/join', { RemoteAddrs: ['198.51.100.1'], JoinToken })
+  const reply = await worker.call('POST', '/swarm/join', {
+    ListenAddr: '0.0.0.0',
+    RemoteAddrs: ['198.51.100.1'],
+    JoinToken,
+  })
   assert.equal(reply.status, 200, reply.text)
   const nodes = (await daemon.call('GET', '/nodes')).json<{ readonly Status: { readonly State: string } }[]>()
   assert.deepEqual(

@@ -7,7 +7,7 @@ import { whole } from './whole-request.ts'
 
 function mountsOf(request: ContainerCreateRequest): readonly MountRequest[] {
   const { config, hostConfig } = whole(request)
-  return mountRequests(config, hostConfig, [])
+  return mountRequests(config, hostConfig, [], '/var/lib/essaim')
 }
 
 const TABLE: readonly (readonly [string, ContainerCreateRequest, Partial<MountRequest>])[] = [
@@ -154,3 +154,17 @@ test('other mount types are not supported', () => {
     (error) => hasCode(error, 'mount-type'),
   )
 })
+
+for (const [bind, propagation] of [
+  ['/:/m', 'rslave'],
+  ['/var/lib/essaim:/m:rshared', 'rshared'],
+  ['/var/x/../lib/essaim/containers/:/m', 'rslave'],
+  ['/var/lib/essaim-other:/m', 'rprivate'],
+  ['/var/li:/m', 'rprivate'],
+  ['/:/m:ro', 'rprivate'],
+  ['/:/m:ro,rslave', 'rslave'],
+] as const) {
+  test(`with the data root /var/lib/essaim, the bind ${bind} is ${propagation}`, () => {
+    assert.equal(mountsOf({ HostConfig: { Binds: [bind] } })[0]?.propagation, propagation)
+  })
+}
