@@ -183,7 +183,7 @@ async function everyTaskHasSome(all: readonly Flows[]): Promise<void> {
           const servers = flows.servers(transport)
           const tasks = new Set(servers.values())
           if (servers.size < FLOWS || tasks.size < REPLICAS)
-            throw new Error(`${servers.size} flows, tasks ${[...tasks].join(' ')}`)
+            throw new Error(`${servers.size} flows, tasks ${[...tasks].join(' ')}, ended ${JSON.stringify(flows.ends)}`)
           return Promise.resolve(true)
         },
       )
