@@ -86,9 +86,10 @@ function resolveAliases(document: Document, file: string, lines: LineCounter): T
     Alias(_key, alias, ancestors) {
       const target = anchors.get(alias.source)
       targets.set(alias, target)
-      if (target === undefined || !ancestors.includes(target)) return
+      if (target !== undefined && !ancestors.includes(target)) return
       const { line } = lines.linePos(alias.range?.[0] ?? 0)
-      throw invalidArgument('compose-file', `${file}:${line}: the alias *${alias.source} is inside its own anchor`)
+      const problem = target ? 'is inside its own anchor' : `needs an anchor &${alias.source} earlier in the same file`
+      throw invalidArgument('compose-file', `${file}:${line}: the alias *${alias.source} ${problem}`)
     },
   })
   return targets

@@ -694,6 +694,19 @@ describe('extends and include', () => {
     assert.throws(() => loaded(place, 'stack.yml'), /stack\.yml:2: the alias \*web is inside its own anchor/)
   })
 
+  for (const web of ['*base', '{ <<: *base }']) {
+    test(`an alias to the anchor of another file is refused with its line: ${web}`, () => {
+      const place = beside({
+        'stack.yml': 'services:\n  web: &base { image: x }\n',
+        'over.yml': `services:\n  web: ${web}\n`,
+      })
+      assert.throws(
+        () => publishedPorts(place),
+        /over\.yml:2: the alias \*base needs an anchor &base earlier in the same/,
+      )
+    })
+  }
+
   function publishedPorts(place: ReturnType<typeof beside>): readonly (number | undefined)[] | undefined {
     const [web] = loaded(place, 'stack.yml', 'over.yml').services
     const found = at(web, 'EndpointSpec.Ports') as readonly { PublishedPort?: number }[] | undefined
