@@ -117,9 +117,9 @@ export function openPart(volume: string, subpath: string, flags: number, resolve
           cause,
           hint: 'a link in a subpath must be relative, and stay in the volume or image',
         })
-      throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: no such file or directory`, {
-        cause,
-      })
+      const reason =
+        systemErrorCode(cause) === 'ELOOP' ? 'too many levels of symbolic links' : 'no such file or directory'
+      throw notFound('no-such-subpath', `cannot access path ${join(volume, subpath)}: ${reason}`, { cause })
     }
   })
 }

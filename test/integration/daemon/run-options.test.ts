@@ -81,6 +81,8 @@ test('a subpath follows links inside its volume, and refuses those that leave it
   }
   assert.equal(await start('a/near'), 'file')
   for (const link of ['absolute', 'above']) await assert.rejects(start(link), /escapes the base directory/)
+  await printed('-v links:/v', 'ln -s loop /v/loop')
+  await assert.rejects(start('loop'), /loop: too many levels of symbolic links/)
 })
 
 test('--ipc none mounts no /dev/shm, and cgroups are writable only on request', async () => {
