@@ -41,6 +41,8 @@ export interface CommitSource {
 
 export interface ImageRouteDeps {
   readonly images: ImageRouteService
+  /** Returns the references of the images that a prune must keep. */
+  readonly imagesOfServices: () => Promise<readonly string[]>
   /**
    * Runs `action` on a container. If `pause` is set, a running container is paused meanwhile.
    * @throws not-found for an unknown container
@@ -60,7 +62,7 @@ export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
     { method: 'POST', path: '/images/load', long: true, handle: (ctx) => load(ctx, images) },
     { method: 'GET', path: '/images/search', handle: (ctx) => search(ctx, images) },
     { method: 'GET', path: '/images/get', long: true, handle: (ctx) => save(ctx, images, ctx.query.all('names')) },
-    { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, images) },
+    { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, deps) },
     { method: 'GET', path: '/images/{name...}/get', long: true, handle: (ctx) => save(ctx, images, [nameOf(ctx)]) },
     { method: 'GET', path: '/images/{name...}/json', handle: (ctx) => inspect(ctx, images) },
     {
@@ -320,10 +322,10 @@ async function remove(ctx: RouteContext, images: ImageRouteService): Promise<voi
 
 const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']
 
-async function prune(ctx: RouteContext, images: ImageRouteService): Promise<void> {
+async function prune(ctx: RouteContext, { images, imagesOfServices }: ImageRouteDeps): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, PRUNE_FILTERS)
-  ctx.json(200, await images.prune(filters))
+  ctx.json(200, await images.prune(filters, await imagesOfServices()))
 }
 
 async function search(ctx: RouteContext, images: ImageRouteService): Promise<void> {

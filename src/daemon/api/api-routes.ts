@@ -46,6 +46,7 @@ import type { ImageConfig } from '../../engine-api/images.ts'
 import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
 import { createImageResolver, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
+import { imagesOfServices } from './service-images.ts'
 import { toolVersions } from './tool-versions.ts'
 
 export interface RouteParts {
@@ -85,6 +86,7 @@ export function routesOf(parts: RouteParts): readonly ApiRoute[] {
     ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
     ...imageRoutes({
       images,
+      imagesOfServices: () => imagesOfServices(swarm, control),
       withCommitSource: (container, pause, action) =>
         timedCommit(parts, () => withCommitSource(engine, container, pause, action)),
     }),

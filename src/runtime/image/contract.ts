@@ -191,8 +191,12 @@ export interface ImageService {
     reference: string,
     options: { readonly force: boolean; readonly prune: boolean },
   ): Promise<readonly ImageDeleteItem[]>
-  /** Removes unused images. Supported filters: dangling, until, label, label!. */
-  prune(filters: ImageFilters): Promise<ImagesPruneReport>
+  /**
+   * Removes unused images. Supported filters: dangling, until, label, label!.
+   *
+   * @param kept references of images that stay with all their tags
+   */
+  prune(filters: ImageFilters, kept?: readonly string[]): Promise<ImagesPruneReport>
   /**
    * Removes one image that was fetched for tasks: the least recently used. Skips images that have a container, that a
    * user has used, or that were requested after `beforeMs` (monotonic clock).

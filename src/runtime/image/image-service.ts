@@ -276,8 +276,8 @@ export class Images implements ImageService {
     return await removeImage(this.#store, reference, { ...options, ...this.#removal() })
   }
 
-  async prune(filters: ImageFilters): Promise<ImagesPruneReport> {
-    const report = await pruneImages(this.#store, filters, this.#removal())
+  async prune(filters: ImageFilters, kept: readonly string[] = []): Promise<ImagesPruneReport> {
+    const report = await pruneImages(this.#store, filters, kept, this.#removal())
     this.#emit('prune', '', undefined, undefined, { reclaimed: String(report.SpaceReclaimed) })
     return report
   }

@@ -20,6 +20,8 @@ export interface ImageRemoveOptions {
   readonly force: boolean
   /** Whether untagged parent images are deleted, too. */
   readonly prune: boolean
+  /** Ids of parent images that stay all the same. */
+  readonly keptIds?: ReadonlySet<string>
   readonly usersOf: (imageId: string) => readonly ImageUser[]
   readonly onEvent: (action: 'untag' | 'delete', imageId: string) => void
 }
@@ -135,7 +137,8 @@ class Removal {
     this.#options.onEvent('delete', image.id)
     const { chains } = await this.#store.collect()
     for (const chainId of chains) this.items.push({ Deleted: chainId })
-    const parentImage = this.#options.prune ? this.#store.records.image(parent) : undefined
+    const { prune, keptIds } = this.#options
+    const parentImage = prune && keptIds?.has(parent) !== true ? this.#store.records.image(parent) : undefined
     if (parentImage !== undefined && this.#store.records.namesOf(parentImage.id).length === 0)
       await this.#delete(parentImage, false, true)
   }
@@ -178,11 +181,12 @@ const PRUNE_FILTERS = ['dangling', 'label', 'label!', 'until']
 
 /**
  * Deletes untagged images that have no containers. With `dangling=false`, deletes all images that have no containers,
- * and removes the spare tags of the others.
+ * and removes the spare tags of the others. Leaves the images with the references in `kept` as they are.
  */
 export async function pruneImages(
   store: ImageStore,
   filters: FilterValues,
+  kept: readonly string[],
   options: Omit<ImageRemoveOptions, 'force' | 'prune'>,
 ): Promise<ImagesPruneReport> {
   for (const key of filters.keys())
@@ -191,8 +195,9 @@ export async function pruneImages(
   const until = untilMs(filters, store.clock.wallMs())
   const items: ImageDeleteItem[] = []
   const before = layerBytes(store)
+  const keptIds = new Set(kept.flatMap((reference) => store.find(reference)?.id ?? []))
   for (const image of [...store.records.images()]) {
-    if (store.records.image(image.id) === undefined) continue
+    if (store.records.image(image.id) === undefined || keptIds.has(image.id)) continue
     if (!labelsMatch(filters, image.document.config?.Labels)) continue
     if (until !== undefined && createdMs(image) >= until) continue
     const names = store.records.namesOf(image.id)
@@ -203,7 +208,7 @@ export async function pruneImages(
     const targets = users.length === 0 ? unused : spareTags(names, users)
     for (const target of targets) {
       if (store.find(target) !== undefined)
-        items.push(...(await removeImage(store, target, { ...options, force: false, prune: true })))
+        items.push(...(await removeImage(store, target, { ...options, keptIds, force: false, prune: true })))
     }
   }
   return { ImagesDeleted: items.length === 0 ? null : items, SpaceReclaimed: before - layerBytes(store) }

@@ -55,6 +55,28 @@ test("essaimd stops without waiting for a task's grace period, and the next one 
   await eventually('the end of the task', async () => (await docker('ps -q')) === '')
 })
 
+test('image prune keeps what a service without tasks needs, also for a rollback', LIMIT, async () => {
+  const docker = dockerOf(daemon)
+  const make = (name: string): Promise<string> =>
+    docker('import --change', 'LABEL pruned=yes', '-m', name, '/dev/null', name)
+  const left = async (): Promise<string[]> =>
+    (await docker('image ls -aq --no-trunc --filter label=pruned')).split('\n').filter(Boolean).sort()
+  const needed = [await make('idle:1'), await make('mounted:1')]
+  await docker('service create -d --name idle --replicas 0 --mount type=image,source=mounted:1,target=/m idle:1 sh')
+  const container = await docker('create idle:1 sh')
+  await docker(`commit ${container} child:1`)
+  await docker(`rm ${container}`)
+  // The first image loses its tag. It must not be removed together with its child.
+  needed.push(await make('idle:1'))
+  await docker('service update -d --image idle:1 idle')
+  await make('unused:1')
+  await docker('image prune -af --filter label=pruned')
+  assert.deepEqual(await left(), needed.sort())
+  await docker('service rm idle')
+  await docker('image prune -af --filter label=pruned')
+  assert.deepEqual(await left(), [])
+})
+
 for (const [command, expected] of [
   ['node ls', /Leader/],
   ['network ls', /ingress/],

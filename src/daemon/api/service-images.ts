@@ -1,0 +1,36 @@
+/**
+ * Finds the images that a prune must keep on a manager. In a cluster without a registry, the manager may have the only
+ * copy, and no container that uses it: the tasks run elsewhere, or the service is scaled to zero.
+ */
+import { MountType, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { untilAborted } from '../../base/lifecycle.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+
+/** Long enough for an election. */
+const TIMEOUT_MS = 5_000
+
+/**
+ * Returns the images that services need for new tasks and for a rollback. Returns none on a worker, or if the managers
+ * do not answer in time: a prune must work when a full disk has stopped them.
+ */
+export async function imagesOfServices(
+  swarm: Pick<SwarmNode, 'resumed'>,
+  control: Pick<ControlClient, 'listServices'>,
+): Promise<readonly string[]> {
+  const signal = AbortSignal.timeout(TIMEOUT_MS)
+  try {
+    await untilAborted(swarm.resumed(), signal)
+    const { services } = await control.listServices({ filters: {} }, signal)
+    return services.flatMap(({ spec, previousSpec }) => [...imagesOf(spec), ...imagesOf(previousSpec)])
+  } catch {
+    return []
+  }
+}
+
+function imagesOf(spec: ServiceSpec | undefined): readonly string[] {
+  const runtime = spec?.task?.runtime
+  if (runtime?.$case !== 'container') return []
+  const { image, mounts } = runtime.value
+  return [image, ...mounts.filter(({ type }) => type === MountType.IMAGE).map(({ source }) => source)]
+}
