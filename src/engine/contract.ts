@@ -110,7 +110,7 @@ export interface CreateOptions {
   readonly memoryFiles?: readonly MemoryFile[]
   /**
    * The caller removes the container. If the daemon ends before that, it removes the container at its next start.
-   * `keep` turns a temporary container into a normal one.
+   * Its files are not synced until `keep` turns it into a normal container.
    */
   readonly temporary?: boolean
 }

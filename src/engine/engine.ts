@@ -299,6 +299,7 @@ export class Engine implements ContainerEngine {
   async keep(reference: string): Promise<void> {
     const container = this.#get(reference)
     await container.queue.run(async () => {
+      await this.#options.snapshots.sync()
       delete container.facts.temporary
       this.#context.records.save(container.record)
       await this.#context.records.sync(container.id)

@@ -137,7 +137,7 @@ export class Lifecycle {
     remapping?.openWay(rootfs.merged)
     if (remapping) progress.remapped = { uids: remapping.uids, gids: remapping.gids }
     else delete progress.remapped
-    await options.snapshots.mountRootfsLater(rootfs, hostPathMapper(this.#context, container))
+    await options.snapshots.mountRootfsLater(rootfs, hostPathMapper(this.#context, container), facts.temporary)
     if (facts.config.WorkingDir !== '' && facts.config.WorkingDir !== '/')
       this.#makeWorkingFolder(rootfs.merged, facts.config.WorkingDir, remapping?.owner(ROOT))
     using parts = new VolumeParts(options, container.id)

@@ -2,7 +2,7 @@
  * Mounts the files of images without a container, to read them or to create another layer.
  *
  * The mounts are in the layer store's folder for unfinished work. After a crash, the next start unmounts and deletes
- * them.
+ * them. They are not synced: a layer that is made from one is protected by its blob (layer-store.ts).
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -84,7 +84,7 @@ export async function openTree(
     mountOverlay({
       lower: all,
       base: place(layers.root),
-      ...(writable ? { writable: { upper: place(upper), work: place(work) } } : {}),
+      ...(writable ? { writable: { upper: place(upper), work: place(work), isVolatile: true } } : {}),
       target: folder,
     })
   } catch (error) {

@@ -58,9 +58,10 @@ export interface SnapshotService {
   /**
    * Mounts like `mountRootfs`, but off the main thread. Until it resolves, `mountRootfs` fails.
    *
+   * @param isVolatile neither the container nor the unmount syncs the files; call `sync` if they must last
    * @throws conflict `rootfs-busy`
    */
-  mountRootfsLater(rootfs: Rootfs, place?: MapFolder): Promise<void>
+  mountRootfsLater(rootfs: Rootfs, place?: MapFolder, isVolatile?: boolean): Promise<void>
 
   /** Mounts only the image's layers at `merged`, read-only. For snapshots that are never mounted in another way. */
   mountLayers(rootfs: Rootfs, place: MapFolder): void
@@ -70,6 +71,9 @@ export interface SnapshotService {
    * The mount disappears at once. The promise resolves when the kernel has written the files to the disk.
    */
   unmountRootfs(containerId: string): Promise<void>
+
+  /** Writes the files of all root filesystems to the disk. */
+  sync(): Promise<void>
 
   isMounted(containerId: string): boolean
   /**

@@ -5,7 +5,19 @@
  * Because of this layer, the files appear neither in `docker diff` nor in a commit. The layer depends only on the
  * image, so all containers of an image share it.
  */
-import { chmodSync, lstatSync, mkdirSync, statSync, symlinkSync, unlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  closeSync,
+  fsyncSync,
+  lstatSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  statSync,
+  symlinkSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { systemErrorCode } from '../../base/errors.ts'
 
@@ -39,6 +51,27 @@ export function fillInitLayer(root: string): void {
       writeFileSync(path, '', { flag: 'wx', mode: 0o755 })
       chmodSync(path, 0o755)
     }
+  }
+}
+
+/**
+ * Writes a filled upper folder to the disk. A sync of the whole filesystem would also wait for the files of the image,
+ * which has usually just been pulled or built.
+ */
+export function syncInitLayer(folder: string): void {
+  for (const entry of readdirSync(folder, { withFileTypes: true })) {
+    if (entry.isDirectory()) syncInitLayer(join(folder, entry.name))
+    else if (entry.isFile()) syncEntry(join(folder, entry.name))
+  }
+  syncEntry(folder)
+}
+
+function syncEntry(path: string): void {
+  const fd = openSync(path, 'r')
+  try {
+    fsyncSync(fd)
+  } finally {
+    closeSync(fd)
   }
 }
 

@@ -1,5 +1,5 @@
 /** Mounts overlayfs with any number of lower folders that the kernel accepts. */
-import { closeSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import { failedPrecondition, messageOf, systemErrorCode } from '../../base/errors.ts'
 import { MNT_DETACH, mount, mountLater, unmount } from './linux/syscalls.ts'
@@ -9,8 +9,18 @@ export interface OverlayPaths {
   readonly lower: readonly string[]
   readonly base: string
   /** Writable folders. Absent for a read-only mount. */
-  readonly writable?: { readonly upper: string; readonly work: string }
+  readonly writable?: WritableFolders
   readonly target: string
+}
+
+interface WritableFolders {
+  readonly upper: string
+  readonly work: string
+  /**
+   * Never syncs, so a power failure may damage the upper folder. Otherwise the unmount waits until the whole filesystem
+   * of that folder is on the disk. Call `allowMountAgain` before another mount with the same work folder.
+   */
+  readonly isVolatile?: boolean
 }
 
 /** mount(2) copies one page of options, including the final zero byte. It drops the rest without an error. */
@@ -35,7 +45,17 @@ function escaped(path: string): string {
 export function overlayOptions(paths: OverlayPaths, base: string = paths.base): string {
   const lower = paths.lower.map((path) => escaped(path.startsWith('/') ? path : `${base}/${path}`)).join(':')
   if (paths.writable === undefined) return `lowerdir=${lower},${FIXED_OPTIONS}`
-  return `lowerdir=${lower},upperdir=${escaped(paths.writable.upper)},workdir=${escaped(paths.writable.work)},${FIXED_OPTIONS}`
+  const { upper, work, isVolatile } = paths.writable
+  const options = `lowerdir=${lower},upperdir=${escaped(upper)},workdir=${escaped(work)},${FIXED_OPTIONS}`
+  return isVolatile ? `${options},volatile` : options
+}
+
+/**
+ * Removes the mark that a volatile mount leaves in its work folder. The kernel refuses to mount a marked folder.
+ * Source: Linux, Documentation/filesystems/overlayfs.rst, "Volatile mount".
+ */
+export function allowMountAgain(work: string): void {
+  rmSync(`${work}/work/incompat`, { recursive: true, force: true })
 }
 
 /**

@@ -11,10 +11,18 @@ import { folderTar } from './archive.ts'
 import { digestHex } from './chain.ts'
 import { readChanges, treeSize } from './changes.ts'
 import type { ChangedFolder, MapFolder, Rootfs, SnapshotService } from './contract.ts'
-import { fillInitLayer } from './init-layer.ts'
+import { fillInitLayer, syncInitLayer } from './init-layer.ts'
 import type { LayerStore } from './layer-store.ts'
 import { spreadSubfolders } from './linux/spreading.ts'
-import { isMountPoint, mountOverlay, mountOverlayLater, unmountOverlay, type OverlayPaths } from './overlay-mount.ts'
+import { syncFilesystem } from './linux/syscalls.ts'
+import {
+  allowMountAgain,
+  isMountPoint,
+  mountOverlay,
+  mountOverlayLater,
+  unmountOverlay,
+  type OverlayPaths,
+} from './overlay-mount.ts'
 
 export interface SnapshotOptions {
   readonly layers: LayerStore
@@ -124,8 +132,8 @@ export class Snapshots implements SnapshotService {
     if (paths !== undefined) mountOverlay(paths)
   }
 
-  async mountRootfsLater(rootfs: Rootfs, place?: MapFolder): Promise<void> {
-    const paths = this.#pathsToMount(rootfs, place)
+  async mountRootfsLater(rootfs: Rootfs, place?: MapFolder, isVolatile = false): Promise<void> {
+    const paths = this.#pathsToMount(rootfs, place, isVolatile)
     if (paths === undefined) return
     const mounting = mountOverlayLater(paths)
     this.#mounting.set(rootfs.containerId, mounting)
@@ -140,7 +148,7 @@ export class Snapshots implements SnapshotService {
    * Returns undefined when the root filesystem is mounted already. Mounting the same folders twice would give two
    * inconsistent views.
    */
-  #pathsToMount(rootfs: Rootfs, place: MapFolder = (path) => path): OverlayPaths | undefined {
+  #pathsToMount(rootfs: Rootfs, place: MapFolder = (path) => path, isVolatile = false): OverlayPaths | undefined {
     const { chainIds } = this.#need(rootfs.containerId)
     if (this.#mounting.has(rootfs.containerId))
       throw conflict('rootfs-busy', `the root filesystem of container ${rootfs.containerId} is being mounted`, {
@@ -148,10 +156,11 @@ export class Snapshots implements SnapshotService {
       })
     if (isMountPoint(rootfs.merged)) return undefined
     this.#ensureInitLayer(chainIds)
+    allowMountAgain(rootfs.workDir)
     return {
       lower: [`init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)],
       base: place(this.#layers.root),
-      writable: { upper: place(rootfs.upperDir), work: place(rootfs.workDir) },
+      writable: { upper: place(rootfs.upperDir), work: place(rootfs.workDir), isVolatile },
       target: rootfs.merged,
     }
   }
@@ -166,6 +175,10 @@ export class Snapshots implements SnapshotService {
   async unmountRootfs(containerId: string): Promise<void> {
     const merged = this.find(containerId)?.merged
     if (merged !== undefined && isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
+  }
+
+  async sync(): Promise<void> {
+    await syncFilesystem(this.#folder)
   }
 
   isMounted(containerId: string): boolean {
@@ -279,7 +292,7 @@ export class Snapshots implements SnapshotService {
     mountOverlay({
       lower,
       base: this.#layers.root,
-      writable: { upper: paths.upperDir, work: paths.workDir },
+      writable: { upper: paths.upperDir, work: paths.workDir, isVolatile: true },
       target: paths.merged,
     })
     try {
@@ -287,6 +300,7 @@ export class Snapshots implements SnapshotService {
     } finally {
       unmountOverlay(paths.merged)
     }
+    syncInitLayer(paths.upperDir)
     renameSync(scratch, join(this.#initFolder, name))
     this.#initLayers.add(name)
   }

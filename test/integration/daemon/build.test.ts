@@ -288,6 +288,17 @@ test('a failed command ends the build with its exit code, and its container is k
   assert.match(quiet.stderr, /out[^]*returned a non-zero code: 3/)
 })
 
+test('a command of a build does not wait for the disk, but its kept container is a normal one', async () => {
+  const context = contextOf({
+    Dockerfile: 'FROM box:1\nRUN grep "^overlay / " /proc/mounts; ls /ran || touch /ran; exit 3',
+  })
+  assert.match((await tryDocker('build', '--network', 'none', context)).stdout, /^overlay \/ .*volatile/m)
+  const again = await tryDocker('start', '--attach', await docker('ps', '-aq'))
+  await docker('container', 'prune', '-f')
+  assert.match(again.stdout, /^overlay \/ .*\n\/ran$/m, again.stderr)
+  assert.doesNotMatch(again.stdout, /volatile/)
+})
+
 test('symbolic links in an image resolve inside the image', async () => {
   const outside = join(machine.folder, 'outside')
   mkdirSync(join(outside, 'sub'), { recursive: true })
