@@ -92,36 +92,41 @@ function attributesOf({ owner, mode, signal }: CopyInstructionOptions): TreeCopy
   }
 }
 
-/** Opens the source folder and the destination folder. Creates the destination and its parents if they are missing. */
+/** Opens the source folder and the destination folder. */
 async function withFolders(
   source: string,
   tree: string,
   destination: string,
-  { instruction, owner }: CopyInstructionOptions,
+  options: CopyInstructionOptions,
   copy: (from: number, to: number) => Promise<void>,
 ): Promise<void> {
-  const failed = (why: string, cause: unknown): Error =>
-    systemErrorCode(cause) === 'ENOSPC'
-      ? resourceExhausted('no-space', `${instruction} failed: no space left on device`, { cause })
-      : invalidArgument('copy-failed', `${instruction} failed: ${why}`, { cause })
-  const from = openSync(source, OPEN_FOLDER)
+  using opened = new DisposableStack()
+  const from = opened.adopt(openSync(source, OPEN_FOLDER), closeSync)
+  const to = opened.adopt(openDestination(tree, destination, options), closeSync)
   try {
-    let to: number
-    try {
-      to = withRoot(tree, (root) => openNewFolder(root, destination, owner))
-    } catch (cause) {
-      throw failed(`${destination} is not a directory`, cause)
-    }
-    try {
-      await copy(from, to)
-    } catch (cause) {
-      throw cause instanceof Error && 'syscall' in cause ? failed(cause.message, cause) : cause
-    } finally {
-      closeSync(to)
-    }
-  } finally {
-    closeSync(from)
+    await copy(from, to)
+  } catch (cause) {
+    throw cause instanceof Error && 'syscall' in cause ? failed(options, cause.message, cause) : cause
   }
+}
+
+/**
+ * Opens a folder of the tree. Creates it and its parents if they are missing.
+ * @returns a descriptor that the caller closes
+ * @throws invalid-argument `copy-failed`; resource-exhausted `no-space`
+ */
+export function openDestination(tree: string, destination: string, options: CopyInstructionOptions): number {
+  try {
+    return withRoot(tree, (root) => openNewFolder(root, destination, options.owner))
+  } catch (cause) {
+    throw failed(options, `${destination} is not a directory`, cause)
+  }
+}
+
+function failed({ instruction }: CopyInstructionOptions, why: string, cause: unknown): Error {
+  return systemErrorCode(cause) === 'ENOSPC'
+    ? resourceExhausted('no-space', `${instruction} failed: no space left on device`, { cause })
+    : invalidArgument('copy-failed', `${instruction} failed: ${why}`, { cause })
 }
 
 /** Returns whether ADD unpacks a file: whether it is a tar archive, compressed or not. */

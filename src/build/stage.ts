@@ -1,6 +1,7 @@
 /** Executes the instructions of one stage. Each changes the current image. */
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument, permissionDenied } from '../base/errors.ts'
@@ -28,7 +29,8 @@ import type { ChangedFolder } from '../runtime/snapshot/contract.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { BuildRequest } from './contract.ts'
 import type { BuildParts } from './parts.ts'
-import { copyInto, isArchive, ownerOf, unpackInto } from './copy.ts'
+import { copyAsLayer } from './copy-as-layer.ts'
+import { copyInto, isArchive, ownerOf, unpackInto, type CopyInstructionOptions } from './copy.ts'
 import { digestOfSources, findSource, type CopySource } from './files.ts'
 import { gatherSources, type Gathered } from './gather.ts'
 import { prepareMounts, removeMountPoints } from './run-mounts.ts'
@@ -152,6 +154,7 @@ export class StageRun {
     if (instruction.is === 'WORKDIR') {
       await this.#withTree(step, async (tree) => {
         makeFolderInRoot(tree, config.WorkingDir ?? '/')
+        return undefined
       })
     } else await this.#addImage(step)
   }
@@ -165,21 +168,26 @@ export class StageRun {
       known.declare(name, value === undefined ? undefined : expandWord(value, escape, lookup, work))
   }
 
-  async #addImage(step: BuildStep, layer?: ChangedFolder): Promise<void> {
+  async #addImage(step: BuildStep, layer?: Readable | ChangedFolder): Promise<void> {
     const { images, configs, signal } = this.#context
     this.#setImage(await images.addStep(step, layer, signal), step)
     configs.spend(images.configBytes(this.#imageId))
   }
 
-  /** Changes the image's files, and makes the next image from the result. */
-  async #withTree(step: BuildStep, change: (tree: string) => Promise<void>): Promise<void> {
+  /**
+   * Changes the image's files, and makes the next image from the result.
+   * @param change may return the archive of the new layer instead
+   */
+  async #withTree(step: BuildStep, change: (tree: string) => Promise<Readable | undefined>): Promise<void> {
     const { images, signal } = this.#context
     const tree = await images.openImage(this.#imageId, true)
+    let archive: Readable | undefined
     try {
-      await change(tree.folder)
+      archive = await change(tree.folder)
       signal.throwIfAborted()
-      await this.#addImage(step, tree.changes())
+      await this.#addImage(step, archive ?? tree.changes())
     } finally {
+      archive?.destroy()
       tree.close()
     }
   }
@@ -227,13 +235,26 @@ export class StageRun {
     if (await this.#isCached(step)) return
     await this.#withTree(step, async (tree) => {
       const copying = { instruction: name, owner: options.owners ? undefined : ownerOf(tree, owner), mode, signal }
-      for (const each of gathered) {
-        // Yield to the event loop. Small files are copied synchronously, and one instruction can name very many.
-        await setImmediate()
-        if (await unpacks(instruction, each)) await unpackInto(tree, fileOf(each.source), target, scratch, copying)
-        else await copyInto(tree, each.source, target, copying)
-      }
+      const archive = copyAsLayer(tree, gathered, target, copying)
+      if (archive === undefined) await this.#copyEach(instruction, gathered, tree, target, copying)
+      return archive
     })
+  }
+
+  async #copyEach(
+    instruction: Copy,
+    gathered: readonly Gathered[],
+    tree: string,
+    target: string,
+    options: CopyInstructionOptions,
+  ): Promise<void> {
+    for (const each of gathered) {
+      // Yield to the event loop. Small files are copied synchronously, and one instruction can name very many.
+      await setImmediate()
+      if (await unpacks(instruction, each))
+        await unpackInto(tree, fileOf(each.source), target, this.#context.scratch, options)
+      else await copyInto(tree, each.source, target, options)
+    }
   }
 
   async #run(instruction: Run): Promise<void> {

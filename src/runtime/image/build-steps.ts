@@ -12,11 +12,12 @@ import { memoryOf } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'
 import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
+import type { LayerSource } from './new-layer.ts'
 import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
 import { sha256Digest } from '../snapshot/chain.ts'
-import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
+import type { MapFolder } from '../snapshot/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 
@@ -41,7 +42,7 @@ export interface BuildImages {
    *
    * @throws resource-exhausted `no-space`; not-found `no-such-image`
    */
-  addStep(step: BuildStep, layer: ChangedFolder | undefined, signal: AbortSignal): Promise<string>
+  addStep(step: BuildStep, layer: LayerSource | undefined, signal: AbortSignal): Promise<string>
   /**
    * Finds the newest image that this step would create again. Searches the steps built on this node from the same
    * parent, then the layers of the images in `sources`.
@@ -92,7 +93,7 @@ export class BuildSteps implements BuildImages {
     return pruneSteps(this.#store, wanted, this.#usersOf)
   }
 
-  addStep(step: BuildStep, layer: ChangedFolder | undefined, signal: AbortSignal): Promise<string> {
+  addStep(step: BuildStep, layer: LayerSource | undefined, signal: AbortSignal): Promise<string> {
     return commitLayer(this.#store, {
       ...step,
       layer,

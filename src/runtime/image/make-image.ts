@@ -11,7 +11,7 @@ import { LONGEST_DOCUMENT } from './content-store.ts'
 import type { CommitOptions } from './contract.ts'
 import { configDescriptor, encodeDocument, type ImageStore, type Lease, type NewImage } from './image-store.ts'
 import type { HistoryEntry, ImageDocument } from './manifest.ts'
-import { storeLayer } from './new-layer.ts'
+import { storeLayer, type LayerSource } from './new-layer.ts'
 import { parseReference, withDefaultTag, type ImageReference } from './reference.ts'
 
 export interface ImportRequest {
@@ -83,7 +83,7 @@ export interface LayerRequest {
   readonly containerId?: string
   readonly names?: readonly ImageReference[]
   /** New layer. Without `layer` and `present`, only the config changes. */
-  readonly layer?: ChangedFolder | undefined
+  readonly layer?: LayerSource | undefined
   /** A layer that this node already has, used instead of `layer`. */
   readonly present?: { readonly diffId: string; readonly blob: OciDescriptor | undefined } | undefined
   /** Creation time; now by default. */

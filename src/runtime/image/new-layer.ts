@@ -13,6 +13,9 @@ import type { Ingest } from './content-store.ts'
 import type { ImageStore, Lease } from './image-store.ts'
 import { MEDIA } from './manifest.ts'
 
+/** A layer's archive, or its files. */
+export type LayerSource = Readable | ChangedFolder
+
 export interface NewLayer {
   readonly diffId: string
   readonly blob: OciDescriptor
@@ -28,7 +31,7 @@ export async function storeLayer(
   { content, layers }: ImageStore,
   lease: Lease,
   parent: string,
-  source: Readable | ChangedFolder,
+  source: LayerSource,
   signal: AbortSignal | undefined,
 ): Promise<NewLayer> {
   const ingest = await content.ingest()

@@ -77,6 +77,15 @@ export function entryTar(fd: number, name: string, options: PackOptions): Readab
   return pack(fd, entries, options)
 }
 
+/**
+ * Packs the given entries, in their order.
+ *
+ * @param fd a descriptor that is passed to `entries`, and that the stream closes
+ */
+export function entriesTar(fd: number, entries: (fd: number) => AsyncIterable<TreeEntry>): Readable {
+  return pack(fd, entries, {})
+}
+
 function pack(fd: number, entries: (fd: number) => AsyncIterable<TreeEntry>, options: LayerOptions): Readable {
   const chunks = new Packer(options).pack(entries(fd))
   // The stream closes only after the generator has ended.

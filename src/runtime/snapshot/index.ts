@@ -9,7 +9,7 @@
  * overlayfs accepts. Remove a layer only when neither an image nor `usedChains()` refers to it.
  */
 export type { Rootfs, SnapshotService } from './contract.ts'
-export { entryTar, folderTar } from './archive.ts'
+export { entriesTar, entryTar, folderTar } from './archive.ts'
 export { treeSize } from './changes.ts'
 export { decompress, detectCompression } from './compression.ts'
 export { extract } from './extract.ts'

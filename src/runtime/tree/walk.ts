@@ -45,7 +45,7 @@ interface OpenFolder {
 export async function* entriesBelow(
   root: number,
   prefix = '',
-  enters: (folder: Stats) => boolean = () => true,
+  enters: (folder: Stats, path: string) => boolean = () => true,
 ): AsyncGenerator<TreeEntry> {
   const folders: OpenFolder[] = [enter(root, prefix)]
   try {
@@ -63,7 +63,7 @@ export async function* entriesBelow(
       try {
         const [path, stats] = [folder.prefix + name, fstatSync(fd)]
         yield { path, fd, stats }
-        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats)) folders.push(enter(fd, `${path}/`))
+        if (stats.isDirectory() && path.length <= PATH_MAX && enters(stats, path)) folders.push(enter(fd, `${path}/`))
       } finally {
         if (folders.at(-1)?.fd !== fd) closeSync(fd)
       }

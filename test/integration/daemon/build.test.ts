@@ -379,6 +379,36 @@ test('a built image has the same files as after it was saved and loaded', async 
   assert.equal(await files(), built)
 })
 
+test('COPY of one large folder gives the same files as a copy with a second source', async () => {
+  const source = `FROM box:1 AS source
+    RUN mkdir -p /none /s/many /s/link /s/file /s/merged /s/é /s/skip/sub; cd /s; \\
+      i=0; while [ $i -lt 200 ]; do echo $i >many/$i; i=$((i + 1)); done; \\
+      touch link/a file/b merged/new folder skip/x skip/sub/y; echo 1 >é/$(echo -e '\\xff')${'n'.repeat(120)}; \\
+      ln many/1 hard; ln -s /etc/passwd out; ln -s ../../.. up; /bin/busybox chown 7:8 many many/2; \\
+      /bin/busybox chmod 4750 many/2; /bin/busybox mkfifo pipe
+    FROM box:1 AS base
+    RUN mkdir -p /t/a/merged /t/a/folder /t/real /t/c/skip; cd /t; touch a/merged/old a/folder/old a/file; \\
+      ln -s /t/real a/link; ln -s real way; /bin/busybox chown 3:4 . a c/skip; /bin/busybox chmod 2711 . a c/skip`
+  const copies = [
+    ['', '/t/a/'],
+    ['--chown=5:6 --chmod=4711 --exclude=skip', '/t/néw/b/'],
+    ['--exclude=skip --exclude=!skip/sub', '/t/c/'],
+    ['', '/t/way/d/'],
+  ]
+  const filesAfter = async (sources: string): Promise<string> => {
+    const steps = copies.map(([flags, to]) => `COPY --from=source ${flags} ${sources} ${to}`)
+    const Dockerfile = [source, ...steps].join('\n')
+    await docker('build', '--network', 'none', '-t', 'copied', contextOf({ Dockerfile }))
+    const list =
+      "find /t -type d -exec stat -c '%n %a %u:%g' {} +; find /t ! -type d -exec stat -c '%N %a %u:%g %s %h %Y' {} +"
+    return (await run('copied', `${list}; cat /t/a/é/* /t/a/many/*`)).split('\n').sort().join('\n')
+  }
+  const direct = await filesAfter('/s')
+  assert.match(direct, /^\/t\/a\/many\/2 4750 7:8 2 1 /m)
+  assert.match(direct, /^\/t\/néw\/b\/hard 4711 5:6 2 2 /m)
+  assert.equal(direct, await filesAfter('/s /none'))
+})
+
 test('COPY keeps names that are not ASCII, or not even UTF-8', async () => {
   const Dockerfile = `FROM box:1\nRUN mkdir /é; echo 1 >/é/ä; echo 2 >/é/$(echo -e '\\xff')\nFROM box:1\nCOPY --from=0 /é /t`
   await docker('build', '--network', 'none', '-t', 'names', contextOf({ Dockerfile }))
