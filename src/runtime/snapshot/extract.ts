@@ -3,10 +3,13 @@
  * soon as the disk is full.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
+import { closeSync } from 'node:fs'
+import { Socket } from 'node:net'
 import type { Readable, Writable } from 'node:stream'
 import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } from '../../base/errors.ts'
 import { drained } from '../../base/streams.ts'
 import { decompress } from './compression.ts'
+import { openSocketPair } from './linux/syscalls.ts'
 import { TarParser, type TarHeader } from './tar/parser.ts'
 import { TAR_END } from './tar/writer.ts'
 
@@ -25,7 +28,7 @@ export interface ExtractRequest {
   readonly signal?: AbortSignal | undefined
 }
 
-type TarProcess = ChildProcessByStdio<Writable, null, Readable>
+type TarProcess = ChildProcessByStdio<null, null, Readable>
 
 /**
  * tar's messages for a full disk or quota. tar would otherwise continue with the next file until the end of the
@@ -34,7 +37,10 @@ type TarProcess = ChildProcessByStdio<Writable, null, Readable>
 const FULL = /No space left on device|Disk quota exceeded|Wrote only \d+ of \d+ bytes/
 /** By default, tar reads and writes only 10 KiB at a time. */
 const RECORDS = ['--record-size=256K', '--read-full-records']
-/** This much may wait for tar, so that it works while the next bytes are received and hashed. */
+/**
+ * This much may wait for tar, so that it works while the next bytes are received and hashed. It must wait in the
+ * kernel: Node passes on its own queue only between two turns of the event loop.
+ */
 const QUEUED_BYTES = 2 << 20
 /** tar prints this warning and continues. It never explains a failure. */
 const HARMLESS_WARNING = /: Removing leading `/
@@ -50,7 +56,7 @@ const MAX_ERROR_LENGTH = 2_000
  */
 export async function extract(request: ExtractRequest): Promise<void> {
   const { stream } = await decompress(request.archive)
-  const tar = startTar(request)
+  const { tar, input } = startTar(request)
   const outcome = tarOutcome(tar, request.errorPrefix)
   const parser = new TarParser()
   try {
@@ -60,16 +66,16 @@ export async function extract(request: ExtractRequest): Promise<void> {
       await request.tap?.(chunk)
       // tar stops reading at the end mark, but the remaining bytes are still passed to `tap`. If tar has failed,
       // `outcome` throws here.
-      if (!tar.stdin.writable) await outcome
-      else if (!tar.stdin.write(chunk) && tar.stdin.writableLength > QUEUED_BYTES) await drained(tar.stdin)
+      if (!input.writable) await outcome
+      else if (!input.write(chunk) && input.writableLength > 0) await drained(input)
     }
     if (parser.missingPadding > 0) {
       const end = Buffer.concat([Buffer.alloc(parser.missingPadding), TAR_END])
       parser.feed(end)
-      tar.stdin.write(end)
+      input.write(end)
     }
     if (!parser.complete) throw invalidArgument('bad-archive', 'unexpected EOF: the archive ends within a file')
-    tar.stdin.end()
+    input.end()
     await outcome
   } catch (error) {
     tar.kill('SIGKILL')
@@ -82,24 +88,25 @@ export async function extract(request: ExtractRequest): Promise<void> {
   }
 }
 
-function startTar({ folder, options }: ExtractRequest): TarProcess {
-  return spawn(
-    'tar',
-    [
-      '--extract',
-      '--file=-',
-      `--directory=${folder}`,
-      '--numeric-owner',
-      '--preserve-permissions',
-      ...RECORDS,
-      ...options,
-    ],
-    {
-      stdio: ['pipe', 'ignore', 'pipe'],
+/** @returns the process, and its standard input, which is destroyed when the process has ended */
+function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProcess; readonly input: Writable } {
+  const { reader, writer } = openSocketPair(QUEUED_BYTES)
+  const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
+  const fixed = ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions']
+  try {
+    const tar = spawn('tar', [...fixed, ...RECORDS, ...options], {
+      stdio: [reader, 'ignore', 'pipe'],
       // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
-    },
-  )
+    }) as TarProcess
+    const close = (): void => void input.destroy()
+    return { tar: tar.once('exit', close).once('error', close), input }
+  } catch (error) {
+    input.destroy()
+    throw error
+  } finally {
+    closeSync(reader)
+  }
 }
 
 /** Rejects with tar's error message when tar fails. */
@@ -109,7 +116,6 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
     if (errorText.length < MAX_ERROR_LENGTH) errorText += chunk.toString()
     if (FULL.test(errorText)) tar.kill('SIGKILL')
   })
-  tar.stdin.on('error', () => undefined)
   const outcome = new Promise<void>((resolve, reject) => {
     tar.once('error', (cause) =>
       reject(

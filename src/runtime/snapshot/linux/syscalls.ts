@@ -20,6 +20,11 @@ export const MS_PROPAGATION = 7 << 18
 export const MNT_DETACH = 2
 
 const S_IFCHR = 0o020000
+const AF_UNIX = 1
+const SOCK_STREAM = 1
+const SOCK_CLOEXEC = 0o2000000
+const SOL_SOCKET = 1
+const SO_SNDBUFFORCE = 32
 
 const libc = koffi.load(null)
 const cMount = libc.func(
@@ -31,6 +36,8 @@ const cLsetxattr = libc.func(
   'int lsetxattr(const char *path, const char *name, const char *value, size_t size, int flags)',
 )
 const cSyncfs = libc.func('int syncfs(int fd)')
+const cSocketpair = libc.func('int socketpair(int domain, int type, int protocol, int *fds)')
+const cSetsockopt = libc.func('int setsockopt(int fd, int level, int name, const int *value, unsigned int size)')
 
 function systemError(syscall: string, path: string): NodeJS.ErrnoException {
   const errno = koffi.errno()
@@ -81,6 +88,21 @@ export const OPAQUE = 'trusted.overlay.opaque'
 /** Hides everything that lower layers have in this folder. */
 export function makeOpaque(path: string): void {
   if (cLsetxattr(path, OPAQUE, 'y', 1, 0) !== 0) throw systemError('lsetxattr', path)
+}
+
+/**
+ * Creates two connected sockets. The writer can be about `bytes` ahead of the reader. Without CAP_NET_ADMIN, the
+ * kernel's default applies instead.
+ *
+ * @returns descriptors that the caller closes
+ */
+export function openSocketPair(bytes: number): { readonly reader: number; readonly writer: number } {
+  const fds = new Int32Array(2)
+  if (cSocketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, fds) !== 0) throw systemError('socketpair', 'AF_UNIX')
+  const [reader = -1, writer = -1] = fds
+  // The kernel doubles the value.
+  cSetsockopt(writer, SOL_SOCKET, SO_SNDBUFFORCE, Int32Array.of(bytes / 2), 4)
+  return { reader, writer }
 }
 
 /** Calls syncfs(2) off the main thread for the filesystem that contains `folder`. */
