@@ -20,6 +20,18 @@ const file = (name: string, content: Buffer): string => {
 const blobFile = (digest: string): string => `layout/blobs/${digest.replace(':', '/')}`
 const sigstore = await createSigstore()
 
+/**
+ * Returns 40 octet strings. Each contains only the header of a sequence, whose length covers all later ones. A parser
+ * that follows this length, and then goes back, needs 2^40 steps.
+ */
+function endlessCertificate(): Buffer {
+  let rest = Buffer.alloc(0)
+  const sequence = (): Buffer => Buffer.of(0x30, ...(rest.length < 0x80 ? [] : [0x81]), rest.length)
+  for (let count = 0; count < 40; count += 1)
+    rest = Buffer.concat([Buffer.of(0x04, sequence().length), sequence(), rest])
+  return Buffer.concat([sequence(), rest])
+}
+
 before(async () => {
   const storage = { filesystem: { rootdirectory: join(machine.folder, 'registry') } }
   const settings = file('registry.yml', json({ version: '0.1', storage, http: { addr: HOST } }))
@@ -28,8 +40,16 @@ before(async () => {
   const image = made.image('signed')
   const attestation = made.attestation(image)
   const signature = made.signature(attestation, await sigstore.sign(attestation.digest))
-  const tags = { latest: made.attested(image, attestation), signature }
-  const referrers = made.index([signature])
+  const hostile = made.image('hostile')
+  const claim = made.attestation(hostile)
+  const bundle = await sigstore.sign(claim.digest)
+  bundle.verificationMaterial.certificate.rawBytes = endlessCertificate().toString('base64')
+  const forgery = made.signature(claim, bundle)
+  const tags = { latest: made.attested(image, attestation), signature, hostile: made.attested(hostile, claim), forgery }
+  const lists = [
+    [attestation, made.index([signature])],
+    [claim, made.index([forgery])],
+  ] as const
   mkdirSync(join(machine.folder, 'layout/blobs/sha256'), { recursive: true })
   for (const [digest, content] of made.blobs) file(blobFile(digest), content)
   await eventually('the registry listens', () => Promise.resolve(machine.run('ss', '-ltn').includes(HOST)))
@@ -39,8 +59,10 @@ before(async () => {
     machine.run('skopeo', 'copy', ...options, `oci:${machine.folder}/layout`, `docker://${REPOSITORY}:${tag}`)
   }
   // Debian's skopeo cannot copy a list of referrers.
-  const upload = ['-H', `content-type: ${referrers.mediaType}`, '-T', join(machine.folder, blobFile(referrers.digest))]
-  machine.run('curl', '-fsS', ...upload, `http://${HOST}/v2/app/manifests/${attestation.digest.replace(':', '-')}`)
+  for (const [subject, list] of lists) {
+    const upload = ['-H', `content-type: ${list.mediaType}`, '-T', join(machine.folder, blobFile(list.digest))]
+    machine.run('curl', '-fsS', ...upload, `http://${HOST}/v2/app/manifests/${subject.digest.replace(':', '-')}`)
+  }
 })
 after(() => machine.remove())
 
@@ -61,4 +83,10 @@ test('without the internet a signature is not checked, and after a restart with 
     { Manifests: ManifestSummary[] }[]
   >()
   assert.deepEqual(listed?.Manifests[0]?.ImageData?.Identity?.Signature, signatures)
+})
+
+test('a certificate that takes forever to parse does not hang the daemon', async () => {
+  await dockerOf(daemon)(`pull ${REPOSITORY}:hostile`)
+  const { Identity } = (await daemon.call('GET', `/v1.53/images/${REPOSITORY}:hostile/json`)).json<ImageInspect>()
+  assert.match(Identity?.Signature?.[0]?.Error ?? '', /^not checked: the bundle takes more than/)
 })

@@ -3,6 +3,7 @@
  * a transparency log, and a signed time at which the certificate was valid. Any signer is accepted and described.
  */
 import { X509Certificate } from 'node:crypto'
+import { runInNewContext } from 'node:vm'
 import { bundleFromJSON, type Bundle } from '@sigstore/bundle'
 import { toSignedEntity, Verifier, type SignedEntity, type TrustMaterial } from '@sigstore/verify'
 import { invalidArgument, messageOf } from '../../../base/errors.ts'
@@ -34,8 +35,25 @@ const EXTENSIONS = {
   SourceRepositoryVisibilityAtSigning: 22,
 } as const satisfies Partial<Record<keyof SignerIdentity, number>>
 
+/**
+ * A check blocks the main thread, usually for some 50 ms. It is interrupted after this time, because the library's
+ * ASN.1 parser needs exponential time for some certificates of less than 200 bytes.
+ */
+const CHECK_LIMIT_MS = 2_000
+
 /** @throws invalid-argument `bad-signature` unless the bundle is a valid signature of exactly these bytes */
 export function verifyBundle(content: Buffer, signed: Buffer, trust: TrustMaterial): SignatureIdentity {
+  const check = (): SignatureIdentity => checkBundle(content, signed, trust)
+  try {
+    return runInNewContext('check()', { check }, { timeout: CHECK_LIMIT_MS }) as SignatureIdentity
+  } catch (cause) {
+    // The error of the time limit belongs to the new context, so it is no instance of our `Error`.
+    if ((cause as NodeJS.ErrnoException).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw cause
+    throw invalidArgument('bad-signature', `not checked: the bundle takes more than ${CHECK_LIMIT_MS} ms`, { cause })
+  }
+}
+
+function checkBundle(content: Buffer, signed: Buffer, trust: TrustMaterial): SignatureIdentity {
   try {
     const bundle = bundleFromJSON(JSON.parse(content.toString('utf8')))
     const entity = toSignedEntity(bundle, signed)
