@@ -244,7 +244,7 @@ export class Sandboxes {
       ...host.rules,
       ...container.steps,
       ...host.retractions,
-      ...record.endpoints.flatMap((endpoint) => announcementSteps(record.netnsPath, endpoint)),
+      ...record.endpoints.flatMap((endpoint) => this.#announcementSteps(record, endpoint)),
       ...resolverSteps(record),
     ]
     const undo: KernelStep[] = [
@@ -278,6 +278,10 @@ export class Sandboxes {
       hairpin: record.ports.length > 0,
     }
     return endpointSteps(site, endpoint)
+  }
+
+  #announcementSteps(record: SandboxRecord, endpoint: EndpointRecord): readonly KernelStep[] {
+    return announcementSteps(record.netnsPath, endpoint, this.#o.state.find(endpoint.networkId))
   }
 
   async #serveDns(record: SandboxRecord, results: readonly StepResult[]): Promise<void> {
@@ -390,7 +394,7 @@ export class Sandboxes {
       ...host.rules,
       ...container.steps,
       ...host.retractions,
-      ...fresh.flatMap((endpoint) => announcementSteps(after.netnsPath, endpoint)),
+      ...fresh.flatMap((endpoint) => this.#announcementSteps(after, endpoint)),
     ]
     await this.#o.kernel.run(steps, { undo })
     host.commit()

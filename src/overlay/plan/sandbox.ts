@@ -88,7 +88,13 @@ export function endpointSteps(site: EndpointSite, endpoint: EndpointRecord): Ker
  * Neighbours may still have the MAC address of an address's previous owner. On a bridge, this matters only if the user
  * has chosen the MAC address: otherwise it follows from the IP address.
  */
-export function announcementSteps(path: string, endpoint: EndpointRecord): KernelStep[] {
+export function announcementSteps(
+  path: string,
+  endpoint: EndpointRecord,
+  network: NetworkDefinition | undefined,
+): KernelStep[] {
+  // In this mode, the interface has the MAC address of its parent. Setting it would change the parent's too.
+  if (network?.options['macvlan_mode'] === 'passthru') return []
   const { driver, interfaceName: name, macAddress } = endpoint
   const isChosen = driver === 'bridge' && macAddress !== macOfAddress(endpointAddresses(endpoint)[0] ?? '')
   if (!isChosen && driver !== 'macvlan') return []

@@ -187,6 +187,17 @@ test('neighbours learn the MAC address of a new container that has the address o
   }
 })
 
+test('a container on a macvlan in passthru mode leaves the MAC address of the parent alone', async () => {
+  sh('ip link add lent0 address 02:00:00:00:00:78 up type veth peer name lent1')
+  await docker('network create -d macvlan --subnet 10.78.0.0/24 -o parent=lent0 -o macvlan_mode=passthru lent')
+  await docker('run -d --name borrower --network lent box:1 nc -l -p 80')
+  const parent = sh('ip link show lent0')
+  await docker('rm -f borrower')
+  await docker('network rm lent')
+  sh('ip link del lent0')
+  assert.match(parent, /ether 02:00:00:00:00:78/)
+})
+
 const usersBridge = (): string =>
   sh('ip -br -4 address show br0 | cut -c 30-; ip link show br0 | grep -Eo "mtu [0-9]+|ether \\S+|alias.*"')
 const USERS_BRIDGE = '10.74.0.5/24 \nmtu 1400\nether 02:00:00:00:00:74'
