@@ -24,7 +24,7 @@ import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/de
 import type { ContainerDirectory } from '../directory.ts'
 import { prepareImages, snapshotIdsOf, withImageIds } from '../files/image-mounts.ts'
 import { checkLinks } from '../network/links.ts'
-import { mountRequests } from './mount-requests.ts'
+import { asReadOnly, mountRequests } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
@@ -310,6 +310,6 @@ function inheritedMounts(context: EngineContext, references: readonly string[]):
       throw invalidArgument('bad-mount', `invalid mode: ${mode} in volumes-from '${text}'`)
     return otherContainer(context.directory, reference)
       .mounts.filter((mount) => mount.kind !== 'tmpfs')
-      .map((mount) => ({ ...mount, rw: mode === 'ro' ? false : mount.rw }))
+      .map((mount) => (mode === 'ro' ? asReadOnly(mount, context.options.dataRoot) : mount))
   })
 }

@@ -75,6 +75,15 @@ function withPropagation(request: MountRequest, dataRoot: string | undefined): M
   return { ...request, propagation: propagation || (follows ? 'rslave' : 'rprivate') }
 }
 
+/**
+ * Returns the read-only copy of another container's mount. A bind of the data root stops following the host's mounts,
+ * for the reason given at `withPropagation`.
+ */
+export function asReadOnly(mount: MountRecord, dataRoot: string): MountRecord {
+  const follows = mount.rw && mount.propagation === 'rslave' && overlap(mount.source, dataRoot)
+  return { ...mount, rw: false, ...(follows && { propagation: 'rprivate' }) }
+}
+
 /** Returns whether one of two absolute paths contains the other. */
 function overlap(left: string, right: string): boolean {
   const others = partsOf(right)

@@ -50,10 +50,12 @@ test("a writable bind of the data root follows the host's mounts, and a read-onl
   machine.run('sh', '-ec', `cd ${root}; mount -t tmpfs --make-shared outer spreading; cd spreading; mkdir early late`)
   machine.run('mount', '-t', 'tmpfs', 'early', join(folder, 'early'))
   await docker(`run -d --name follower -v ${folder}:/rw -v ${folder}:/ro:ro box:1 sleep 1000`)
+  await docker('run -d --name reader --volumes-from follower:ro box:1 sleep 1000')
   machine.run('sh', '-ec', `cd ${folder}; umount early; mount -t tmpfs late late`)
   const mounts = await docker('exec follower grep -Eo /r[ow]/(early|late) /proc/mounts')
   assert.deepEqual(mounts.split('\n').sort(), ['/ro/early', '/rw/late'])
-  await docker('rm -f follower')
+  assert.doesNotMatch(await docker('exec reader cat /proc/mounts'), /\/late /)
+  await docker('rm -f follower reader')
   machine.run('umount', '--recursive', folder)
   await assert.rejects(
     docker(`create -v ${root}:/m:rprivate box:1 sh`),
