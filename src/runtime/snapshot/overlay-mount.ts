@@ -69,7 +69,7 @@ export function mountOverlay(paths: OverlayPaths): void {
     if (arePlain(options)) mount('overlay', paths.target, 'overlay', 0, options)
     else mountByDescriptors(paths)
   } catch (error) {
-    throw refused(paths, error)
+    mountOverlay(withoutVolatile(paths, error))
   }
 }
 
@@ -84,8 +84,19 @@ export async function mountOverlayLater(paths: OverlayPaths): Promise<void> {
     if (arePlain(options)) await mountLater('overlay', paths.target, 'overlay', 0, options)
     else mountByDescriptors(paths)
   } catch (error) {
-    throw refused(paths, error)
+    await mountOverlayLater(withoutVolatile(paths, error))
   }
+}
+
+/**
+ * Returns the paths for a second attempt. After a write error anywhere on the filesystem, the kernel refuses volatile
+ * mounts until syncfs(2) has reported that error. A sync here would hide the error from those who need it.
+ *
+ * @throws failed-precondition `overlay-mount-failed` if the first attempt has failed for another reason
+ */
+function withoutVolatile(paths: OverlayPaths, error: unknown): OverlayPaths {
+  if (paths.writable?.isVolatile !== true || systemErrorCode(error) !== 'EIO') throw refused(paths, error)
+  return { ...paths, writable: { ...paths.writable, isVolatile: false } }
 }
 
 function refused(paths: OverlayPaths, error: unknown): Error {
