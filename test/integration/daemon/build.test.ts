@@ -409,6 +409,16 @@ test('COPY of one large folder gives the same files as a copy with a second sour
   assert.equal(direct, await filesAfter('/s /none'))
 })
 
+test('a layer whose first name starts like a bzip2 stream can be built, saved and loaded', async () => {
+  const files = Object.fromEntries(Array.from({ length: 200 }, (_, at) => [`many/${at}`, '']))
+  const context = contextOf({ ...files, Dockerfile: 'FROM box:1\nCOPY many /BZh9/' })
+  await docker('build', '-t', 'magic', context)
+  await docker('save', '-o', `${context}.tar`, 'magic')
+  await docker('rmi', 'magic')
+  await docker('load', '-i', `${context}.tar`)
+  assert.equal(await run('magic', 'ls /BZh9/199'), '/BZh9/199')
+})
+
 test('COPY keeps names that are not ASCII, or not even UTF-8', async () => {
   const Dockerfile = `FROM box:1\nRUN mkdir /é; echo 1 >/é/ä; echo 2 >/é/$(echo -e '\\xff')\nFROM box:1\nCOPY --from=0 /é /t`
   await docker('build', '--network', 'none', '-t', 'names', contextOf({ Dockerfile }))

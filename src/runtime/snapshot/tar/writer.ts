@@ -1,9 +1,10 @@
 /**
  * Creates tar headers. As in Docker, times are whole seconds, and an entry has a pax header only when ustar cannot
- * describe it.
+ * describe it. So does an entry whose name, such as `BZh`, would make the archive look compressed.
  *
  * Source: POSIX.1-2017 "pax".
  */
+import { detectCompression } from '../compression.ts'
 import { ATTRIBUTE_PREFIX } from './parser.ts'
 
 const TYPE_FLAGS = {
@@ -72,7 +73,8 @@ class Header {
 
   text(key: string, start: number, value: string): void {
     this.#block.write(value, start, NAME_BYTES, 'latin1')
-    if (value.length > NAME_BYTES) this.record(key, value)
+    const looksCompressed = start === 0 && detectCompression(this.#block) !== 'none'
+    if (value.length > NAME_BYTES || looksCompressed) this.record(key, value)
   }
 
   number(key: string, start: number, length: number, value: number): void {
