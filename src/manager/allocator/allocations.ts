@@ -29,12 +29,12 @@ export interface Holding {
  * An address (CIDR), or the reason why there is none, as a text for a task's status. The reason is '' while an IPAM
  * plugin has not answered.
  */
-export type Assignment = { readonly address: string } | { readonly reason: string }
+export type AddressOutcome = { readonly address: string } | { readonly reason: string }
 
 /** The source of addresses for networks with an IPAM plugin. */
 export interface ExternalAddresses {
   /** Returns undefined for other networks. */
-  assign(networkId: string, owner: AllocationOwner, asked: string | undefined): Assignment | undefined
+  assign(networkId: string, owner: AllocationOwner, asked: string | undefined): AddressOutcome | undefined
   hold(owner: AllocationOwner, holdings: readonly Holding[]): void
 }
 
@@ -101,7 +101,7 @@ export class Allocations {
   // Addresses.
 
   /** Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`. */
-  assign(network: Network, owner: AllocationOwner, asked?: string): Assignment {
+  assign(network: Network, owner: AllocationOwner, asked?: string): AddressOutcome {
     const external = this.#external.assign(network.id, owner, asked)
     if (external !== undefined) return external
     if (asked === undefined) {

@@ -11,7 +11,7 @@ import { failedPrecondition, hasCode, messageOf } from '../../base/errors.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { cidrTextsOverlap, type Cidr } from '../../overlay/ipam/index.ts'
 import type { Store, WriteView } from '../store/contract.ts'
-import { nameOf, type AllocationOwner, type Assignment } from './allocations.ts'
+import { nameOf, type AllocationOwner, type AddressOutcome } from './allocations.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
 import { PluginPools, type PluginPoolsComponents } from './plugin-pools.ts'
 
@@ -67,7 +67,7 @@ export class PluginNetwork {
   }
 
   /** Returns the address that is kept for the owner. If there is none, requests one. */
-  assign(owner: AllocationOwner, asked: string | undefined): Assignment {
+  assign(owner: AllocationOwner, asked: string | undefined): AddressOutcome {
     const known = this.#leases.get(owner) ?? this.#requests.get(owner)
     if (known !== undefined) return 'address' in known ? { address: known.address } : { reason: known.reason }
     this.#requests.set(owner, { asked, reason: '' })

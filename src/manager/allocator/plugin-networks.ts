@@ -1,7 +1,7 @@
 /** The networks with an IPAM plugin, during one term of a leader. Each has its own loop, so none waits for another. */
 import type { Network } from '../../../proto/gen/objects.ts'
 import { ipamPluginOf } from '../../base/plugin-names.ts'
-import type { AllocationOwner, Assignment, ExternalAddresses, Holding } from './allocations.ts'
+import type { AllocationOwner, AddressOutcome, ExternalAddresses, Holding } from './allocations.ts'
 import type { IpamQueries } from './ipam-queries.ts'
 import { PluginNetwork, type PluginNetworkComponents } from './plugin-network.ts'
 
@@ -46,7 +46,7 @@ export class PluginNetworks implements ExternalAddresses {
     this.#networks.get(networkId)?.network.remove()
   }
 
-  assign(networkId: string, owner: AllocationOwner, asked: string | undefined): Assignment | undefined {
+  assign(networkId: string, owner: AllocationOwner, asked: string | undefined): AddressOutcome | undefined {
     return this.#networks.get(networkId)?.network.assign(owner, asked)
   }
 
