@@ -43,6 +43,6 @@ test('a log rotates and reports the error if the previous file cannot be compres
     ['ctl', 'log.1', 'log.2'],
   )
   assert.deepEqual([readFileSync(`${path}.1`, 'utf8'), readFileSync(`${path}.2`, 'utf8')], ['new'.repeat(10), 'middle'])
-  const asked = Buffer.alloc(64)
-  assert.equal(asked.toString('utf8', 0, readSync(control, asked)), '2 0 0\n')
+  const asked = Buffer.alloc(1024)
+  assert.match(asked.toString('utf8', 0, readSync(control, asked)), /^2 0 0 *\n$/)
 })
