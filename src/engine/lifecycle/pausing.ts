@@ -1,6 +1,7 @@
 /** Pauses and unpauses containers. All processes of a paused container are frozen. */
 import { sleep } from '../../base/clock.ts'
 import { conflict, internalError } from '../../base/errors.ts'
+import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 
@@ -15,7 +16,11 @@ export function pause(context: EngineContext, container: Container): Promise<voi
     if (container.progress.paused) throw conflict('container-paused', `container ${container.id} is already paused`)
     const cgroup = cgroupOf(context, container)
     context.cgroups.freeze(cgroup, true)
-    if (!(await untilFrozen(context, cgroup))) {
+    const state = await awaitFreeze(context, cgroup)
+    // Signals do not wait in the container's queue, and each one resumes the container.
+    if (state === 'none')
+      throw conflict('pause-interrupted', `cannot pause container ${container.id}: it has ended or received a signal`)
+    if (state === 'partly') {
       context.cgroups.freeze(cgroup, false)
       throw internalError(
         'still-running',
@@ -28,15 +33,14 @@ export function pause(context: EngineContext, container: Container): Promise<voi
   })
 }
 
-/** Waits until all processes are frozen. It polls, because the kernel sends no notification. */
-async function untilFrozen(context: EngineContext, cgroup: string): Promise<boolean> {
+/** Returns the outcome of a freeze; `partly` after the time limit. It polls, because the kernel does not notify. */
+async function awaitFreeze(context: EngineContext, cgroup: string): Promise<FreezerState> {
   for (let waitedMs = 0; waitedMs <= FREEZE_TIMEOUT_MS; waitedMs += FREEZE_POLL_MS) {
     const state = context.cgroups.freezing(cgroup)
-    // No process is frozen: the container has ended, or a signal has resumed it.
-    if (state !== 'partly') return state === 'whole'
+    if (state !== 'partly') return state
     await sleep(context.options.clock, FREEZE_POLL_MS)
   }
-  return false
+  return 'partly'
 }
 
 /** @throws conflict `container-not-paused` */
