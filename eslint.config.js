@@ -5,29 +5,30 @@ import tseslint from 'typescript-eslint'
 /** What each folder may import, in addition to itself, proto/ and base. */
 const ALLOWED = {
   base: [],
-  'engine-api': [],
-  'service-spec': ['engine-api'],
-  manager: ['overlay/ipam', 'http/routes', 'service-spec'],
+  'api-types': [],
+  'service-spec': ['api-types'],
+  manager: ['overlay/ipam', 'ingress/routes', 'service-spec'],
   overlay: [],
-  http: ['engine-api', 'engine/contract.ts'],
-  runtime: ['engine-api'],
-  engine: ['runtime', 'overlay', 'engine-api'],
-  worker: ['engine', 'engine-api', 'http/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
-  build: ['engine', 'engine-api', 'runtime'],
-  plugins: ['engine', 'engine-api', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
+  ingress: ['api-types', 'engine/contract.ts'],
+  runtime: ['api-types'],
+  engine: ['runtime', 'overlay', 'api-types'],
+  worker: ['engine', 'api-types', 'ingress/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
+  build: ['engine', 'api-types', 'runtime'],
+  plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
     'plugins',
     'build',
     'engine',
-    'engine-api',
-    'http',
+    'api-types',
+    'ingress',
     'overlay/contract.ts',
     'overlay/ipam',
     'overlay/plan',
     'runtime',
     'service-spec',
   ],
-  cli: ['engine-api', 'preflight'],
+  compose: ['api-types', 'cli'],
+  cli: ['api-types', 'compose', 'preflight'],
   preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
@@ -50,20 +51,20 @@ const MANAGER_ALLOWED = {
 /** The layers of src/overlay, with the layers that each may import. */
 const OVERLAY_ALLOWED = {
   ipam: [],
-  kernel: ['ipam'],
-  rules: ['ipam', 'kernel'],
-  plan: ['ipam', 'kernel', 'rules'],
-  linux: ['ipam', 'kernel'],
+  model: ['ipam'],
+  rules: ['ipam', 'model'],
+  plan: ['ipam', 'model', 'rules'],
+  linux: ['ipam', 'model'],
 }
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/http/routes/**/*.ts',
+  'src/ingress/routes/**/*.ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
   'src/service-spec/*.ts',
   'src/worker/tasks/transitions.ts',
-  'src/overlay/{ipam,kernel,plan,rules}/**/*.ts',
+  'src/overlay/{ipam,model,plan,rules}/**/*.ts',
   'src/runtime/{spec,dockerfile}/**/*.ts',
 ]
 
@@ -75,14 +76,14 @@ for (const pattern of PURE)
 const HOSTILE_TREES = {
   files: ['src/{engine,build,runtime}/**/*.ts'],
   // These implement the safe access, or extract into folders that no other process can write.
-  ignores: ['src/runtime/{snapshot,tree}/**', 'src/engine/files/running-root.ts'],
+  ignores: ['src/runtime/{layers,tree}/**', 'src/engine/files/running-root.ts'],
   rules: {
     'no-restricted-syntax': [
       'error',
       {
         selector: 'CallExpression > Literal[value=/^(tar|cp|mv|rsync)$/]:first-child',
         message:
-          'This follows symbolic links. Copy with copyTree (src/runtime/tree), read archives with extract (src/runtime/snapshot).',
+          'This follows symbolic links. Copy with copyTree (src/runtime/tree), read archives with extract (src/runtime/layers).',
       },
       {
         selector: 'ImportSpecifier[imported.name=/^cp(Sync)?$/]',
@@ -137,7 +138,7 @@ function restrictOverlay(layer) {
   const group = Object.keys(OVERLAY_ALLOWED)
     .filter((other) => other !== layer && !allowed.includes(other))
     .map((other) => `**/../${other}/**`)
-  const message = `src/overlay/${layer} may import these layers: ${allowed.join(', ') || 'none'}. Shared types go in kernel/.`
+  const message = `src/overlay/${layer} may import these layers: ${allowed.join(', ') || 'none'}. Shared types go in model/.`
   // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
   const [level, { patterns }] = restrictImports('overlay').rules['no-restricted-imports']
   return {

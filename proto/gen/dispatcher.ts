@@ -228,7 +228,7 @@ export interface NodePeer {
   /** CIDR of its gateway on the ingress network. */
   readonly ingressAddress: string;
   readonly hostname: string;
-  readonly blobAddress: string;
+  readonly peerAddress: string;
   readonly tunnelKey: string;
 }
 
@@ -2177,7 +2177,7 @@ export const ImageTicket = {
 };
 
 function createBaseNodePeer(): NodePeer {
-  return { nodeId: "", vtepAddress: "", ordinal: 0, ingressAddress: "", hostname: "", blobAddress: "", tunnelKey: "" };
+  return { nodeId: "", vtepAddress: "", ordinal: 0, ingressAddress: "", hostname: "", peerAddress: "", tunnelKey: "" };
 }
 
 export const NodePeer = {
@@ -2197,8 +2197,8 @@ export const NodePeer = {
     if (message.hostname !== "") {
       writer.uint32(42).string(message.hostname);
     }
-    if (message.blobAddress !== "") {
-      writer.uint32(50).string(message.blobAddress);
+    if (message.peerAddress !== "") {
+      writer.uint32(50).string(message.peerAddress);
     }
     if (message.tunnelKey !== "") {
       writer.uint32(58).string(message.tunnelKey);
@@ -2253,7 +2253,7 @@ export const NodePeer = {
             break;
           }
 
-          message.blobAddress = reader.string();
+          message.peerAddress = reader.string();
           continue;
         case 7:
           if (tag !== 58) {
@@ -2281,7 +2281,7 @@ export const NodePeer = {
     message.ordinal = object.ordinal ?? 0;
     message.ingressAddress = object.ingressAddress ?? "";
     message.hostname = object.hostname ?? "";
-    message.blobAddress = object.blobAddress ?? "";
+    message.peerAddress = object.peerAddress ?? "";
     message.tunnelKey = object.tunnelKey ?? "";
     return message;
   },

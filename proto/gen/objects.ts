@@ -755,8 +755,8 @@ export interface NodeDescription {
     | undefined;
   /** Address of the VXLAN tunnel end point. */
   readonly dataPathAddress: string;
-  /** host:port at which other nodes fetch image blobs over mutual TLS; "" when not served. */
-  readonly blobAddress: string;
+  /** host:port at which other nodes call this one over mutual TLS; "" when not served. */
+  readonly peerAddress: string;
   /** CIDRs that the node routes or holds, so that no automatic subnet overlaps them. */
   readonly localSubnets: readonly string[];
   readonly featureLevel: number;
@@ -6586,7 +6586,7 @@ function createBaseNodeDescription(): NodeDescription {
     engine: undefined,
     tls: undefined,
     dataPathAddress: "",
-    blobAddress: "",
+    peerAddress: "",
     localSubnets: [],
     featureLevel: 0,
     tunnelKey: "",
@@ -6616,8 +6616,8 @@ export const NodeDescription = {
     if (message.dataPathAddress !== "") {
       writer.uint32(50).string(message.dataPathAddress);
     }
-    if (message.blobAddress !== "") {
-      writer.uint32(58).string(message.blobAddress);
+    if (message.peerAddress !== "") {
+      writer.uint32(58).string(message.peerAddress);
     }
     for (const v of message.localSubnets) {
       writer.uint32(66).string(v!);
@@ -6694,7 +6694,7 @@ export const NodeDescription = {
             break;
           }
 
-          message.blobAddress = reader.string();
+          message.peerAddress = reader.string();
           continue;
         case 8:
           if (tag !== 66) {
@@ -6764,7 +6764,7 @@ export const NodeDescription = {
       : undefined;
     message.tls = (object.tls !== undefined && object.tls !== null) ? NodeTlsInfo.fromPartial(object.tls) : undefined;
     message.dataPathAddress = object.dataPathAddress ?? "";
-    message.blobAddress = object.blobAddress ?? "";
+    message.peerAddress = object.peerAddress ?? "";
     message.localSubnets = object.localSubnets?.map((e) => e) || [];
     message.featureLevel = object.featureLevel ?? 0;
     message.tunnelKey = object.tunnelKey ?? "";

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { Allowance } from '../base/allowance.ts'
 import { EssaimError, invalidArgument, messageOf } from '../base/errors.ts'
 import { allOrNone } from '../base/lifecycle.ts'
-import type { AuthConfig, ImageConfig, OciPlatform } from '../engine-api/images.ts'
+import type { AuthConfig, ImageConfig, OciPlatform } from '../api-types/images.ts'
 import {
   BuildArguments,
   contextPaths,

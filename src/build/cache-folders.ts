@@ -10,8 +10,8 @@ import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, renameSync,
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
-import type { BuildCacheRecord } from '../engine-api/system.ts'
-import { treeSize } from '../runtime/snapshot/index.ts'
+import type { BuildCacheRecord } from '../api-types/system.ts'
+import { treeSize } from '../runtime/layers/index.ts'
 import type { BuildCachePrune, BuildCachePruneReport } from './contract.ts'
 import { deleteTree } from '../runtime/tree/index.ts'
 

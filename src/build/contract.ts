@@ -1,8 +1,8 @@
 /** Types of a build request, and the builder's interface. */
 import type { Duplex, Readable } from 'node:stream'
-import type { HostConfig } from '../engine-api/containers.ts'
-import type { AuthConfig } from '../engine-api/images.ts'
-import type { BuildCacheRecord } from '../engine-api/system.ts'
+import type { HostConfig } from '../api-types/containers.ts'
+import type { AuthConfig } from '../api-types/images.ts'
+import type { BuildCacheRecord } from '../api-types/system.ts'
 import type { ImageTree, ImageUser } from '../runtime/image/index.ts'
 import type { BuildReporter } from './reporter.ts'
 

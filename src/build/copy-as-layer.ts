@@ -7,7 +7,7 @@
 import { closeSync, fstatSync, openSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { Readable } from 'node:stream'
-import { entriesTar } from '../runtime/snapshot/index.ts'
+import { entriesTar } from '../runtime/layers/index.ts'
 import {
   entriesBelow,
   OPEN_FOLDER,

@@ -6,7 +6,7 @@ import { closeSync, createReadStream, openSync } from 'node:fs'
 import { mkdtemp } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { hasCode, invalidArgument, messageOf, resourceExhausted, systemErrorCode } from '../base/errors.ts'
-import { decompress, extract, TarParser } from '../runtime/snapshot/index.ts'
+import { decompress, extract, TarParser } from '../runtime/layers/index.ts'
 import {
   copyEntry,
   copyTree,

@@ -7,8 +7,8 @@ import { setImmediate } from 'node:timers/promises'
 import { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
-import { IgnoreRules } from '../engine-api/dockerignore.ts'
-import { resolveWithin } from '../runtime/snapshot/index.ts'
+import { IgnoreRules } from '../api-types/dockerignore.ts'
+import { resolveWithin } from '../runtime/layers/index.ts'
 import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, readAt, toBytes, walk } from '../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../base/errors.ts'
 import { DOWNLOAD_HEADER, type LoopbackAccess } from '../runtime/registry/index.ts'
-import { resolveWithin } from '../runtime/snapshot/index.ts'
+import { resolveWithin } from '../runtime/layers/index.ts'
 import { GitProxy, TUNNEL_SCRIPT } from './git-proxy.ts'
 
 const run = promisify(execFile)

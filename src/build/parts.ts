@@ -2,7 +2,7 @@
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { BuildImages } from '../runtime/image/build-steps.ts'
 import type { ImageService } from '../runtime/image/contract.ts'
-import type { SnapshotService } from '../runtime/snapshot/contract.ts'
+import type { SnapshotService } from '../runtime/layers/contract.ts'
 import type { CacheFolders } from './cache-folders.ts'
 import type { BuildReporter } from './reporter.ts'
 import type { BuildRequest } from './contract.ts'

@@ -3,7 +3,7 @@
  */
 import { StringDecoder } from 'node:string_decoder'
 import { shortId } from '../base/ids.ts'
-import type { ProgressMessage } from '../engine-api/images.ts'
+import type { ProgressMessage } from '../api-types/images.ts'
 import type { Instruction } from '../runtime/dockerfile/index.ts'
 import type { BuildReporter } from './reporter.ts'
 

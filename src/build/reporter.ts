@@ -2,7 +2,7 @@
  * Receives the events of a running build. `Printer` formats them for the classic client, and `buildkit/trace.ts` for
  * buildx.
  */
-import type { ProgressMessage } from '../engine-api/images.ts'
+import type { ProgressMessage } from '../api-types/images.ts'
 import type { Instruction } from '../runtime/dockerfile/index.ts'
 
 /** Methods that return a promise resolve when the client can take more. */

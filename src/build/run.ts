@@ -1,6 +1,6 @@
 /** Executes one RUN instruction in a container of the current image. The container's changes become the next layer. */
 import { EssaimError, messageOf } from '../base/errors.ts'
-import type { HostConfig, Mount } from '../engine-api/containers.ts'
+import type { HostConfig, Mount } from '../api-types/containers.ts'
 import type { ContainerEngine, MemoryFile } from '../engine/contract.ts'
 import type { BuildReporter } from './reporter.ts'
 

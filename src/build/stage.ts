@@ -5,8 +5,8 @@ import type { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument, permissionDenied } from '../base/errors.ts'
-import type { HostConfig, Mount } from '../engine-api/containers.ts'
-import type { ImageConfig, OciPlatform } from '../engine-api/images.ts'
+import type { HostConfig, Mount } from '../api-types/containers.ts'
+import type { ImageConfig, OciPlatform } from '../api-types/images.ts'
 import { signalNumber } from '../runtime/container/index.ts'
 import {
   commandWords,
@@ -25,7 +25,7 @@ import {
   type RunMount,
 } from '../runtime/dockerfile/index.ts'
 import type { BuildStep } from '../runtime/image/index.ts'
-import type { ChangedFolder } from '../runtime/snapshot/contract.ts'
+import type { ChangedFolder } from '../runtime/layers/contract.ts'
 import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { BuildRequest } from './contract.ts'
 import type { BuildParts } from './parts.ts'

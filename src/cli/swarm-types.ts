@@ -1,5 +1,5 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
-import type { ServiceAutomation } from '../engine-api/swarm.ts'
+import type { ServiceAutomation } from '../api-types/swarm.ts'
 
 export interface Versioned {
   readonly ID: string

@@ -6,10 +6,10 @@ import { createLogger, type Logger } from '../base/logger.ts'
 import { readCommandLine } from './config/command-line.ts'
 import type { Configuration } from './config/configuration.ts'
 import { createEssaimd } from './essaimd.ts'
-import { keepSmallOnceStarted } from './heap-growth.ts'
-import { productVersion } from './api/info.ts'
+import { keepSmallOnceStarted } from './process/heap-growth.ts'
+import { productVersion } from './serve-api/info.ts'
 import { PRODUCT_ROOT } from './paths.ts'
-import { isMachineShuttingDown, notifySystemd } from './systemd.ts'
+import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
 
 /**
  * Time limit for stopping. SIGTERM must end the daemon within 5 seconds. If the machine shuts down,

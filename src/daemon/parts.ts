@@ -19,7 +19,7 @@ import { Buildkit } from '../build/buildkit/index.ts'
 import { createBuilder, type Builder } from '../build/index.ts'
 import { createContainerEngine, type ContainerEngine } from '../engine/index.ts'
 import { mountMemory } from '../engine/files/volumes.ts'
-import { HttpProxy } from '../http/index.ts'
+import { HttpProxy } from '../ingress/index.ts'
 import { detachMount } from '../runtime/container/index.ts'
 import { nodeHttpRoutes } from '../api/routes/http.ts'
 import { createNetworkPlane, type NetworkPlane } from '../overlay/index.ts'
@@ -33,8 +33,8 @@ import { fromServiceError } from '../manager/rpc/index.ts'
 import { containerExecutor, describeNode } from '../worker/index.ts'
 import { servedToManagers } from '../api/routes/remote-containers.ts'
 import type { ReconcileLoop } from '../base/reconcile-loop.ts'
-import { ownContainerRoutes } from './api/api-routes.ts'
-import { ownImageRoute } from './api/image-resolver.ts'
+import { ownContainerRoutes } from './serve-api/api-routes.ts'
+import { ownImageRoute } from './serve-api/image-resolver.ts'
 import { BlobExchange, memberCheck } from './node/exchange.ts'
 import { callManager } from './node/call-manager.ts'
 import { ClusterWorker } from './node/agent.ts'
@@ -42,12 +42,12 @@ import { nodeTlsInfo } from './node/tls-info.ts'
 import { untilSettled } from './node/settling.ts'
 import { ClusterEvents } from './events/cluster-events.ts'
 import type { Configuration } from './config/configuration.ts'
-import { DiskCollection, percentInUse } from './disk-collection.ts'
-import { DiskWatch, diskSpace } from './disk-watch.ts'
-import { engineId, findRuntimes, productVersion } from './api/info.ts'
+import { DiskCollection, percentInUse } from './disk/collection.ts'
+import { DiskWatch, diskSpace } from './disk/watch.ts'
+import { engineId, findRuntimes, productVersion } from './serve-api/info.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { NetworkAttachments } from './node/network-attachments.ts'
-import { readHostInfo, type HostInfo } from './api/host-info.ts'
+import { readHostInfo, type HostInfo } from './serve-api/host-info.ts'
 import {
   checkDefaultRuntime,
   engineSettings,
@@ -56,11 +56,11 @@ import {
   remappingOf,
 } from './config/part-settings.ts'
 import { programFile, PRODUCT_ROOT } from './paths.ts'
-import { MetricsServer } from './metrics.ts'
-import { answerLoop } from './answer-loop.ts'
-import { concernsPlugins, globalNetworks } from './global-networks.ts'
-import { NodePlugins } from './plugins.ts'
-import { tagAnswers } from './tag-answers.ts'
+import { MetricsServer } from './metrics/server.ts'
+import { answerLoop } from './queries/answer-loop.ts'
+import { concernsPlugins, globalNetworks } from './plugins/global-networks.ts'
+import { NodePlugins } from './plugins/node-plugins.ts'
+import { tagAnswers } from './queries/tag-answers.ts'
 import { SwarmNode } from './node/swarm.ts'
 
 type ImageParts = ReturnType<typeof createImages>
@@ -379,7 +379,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
   return describeNode(
     {
       dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
-      blobAddress: () => blobs.address,
+      peerAddress: () => blobs.address,
       localSubnets: () => plane.localSubnets(),
       tunnelKey: () => plane.tunnelKey(),
       tls: () => nodeTlsInfo(swarm.identity()?.credentials),

@@ -16,8 +16,8 @@ import type {
   ExecCreateRequest,
   ExecInspect,
   FilesystemChange,
-} from '../engine-api/containers.ts'
-import type { EngineEvent } from '../engine-api/events.ts'
+} from '../api-types/containers.ts'
+import type { EngineEvent } from '../api-types/events.ts'
 import type { OciRuntime } from '../runtime/container/index.ts'
 import type { ImageUser } from '../runtime/image/index.ts'
 import type { KernelFeatures } from '../runtime/spec/index.ts'

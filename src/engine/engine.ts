@@ -14,8 +14,8 @@ import type {
   ExecCreateRequest,
   ExecInspect,
   FilesystemChange,
-} from '../engine-api/containers.ts'
-import type { EngineEvent } from '../engine-api/events.ts'
+} from '../api-types/containers.ts'
+import type { EngineEvent } from '../api-types/events.ts'
 import {
   adoptLeftControllers,
   CgroupLeaving,

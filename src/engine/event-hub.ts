@@ -1,6 +1,6 @@
 /** Sends this node's events to all listeners, in Docker's format. */
 import type { Clock } from '../base/clock.ts'
-import type { EngineEvent } from '../engine-api/events.ts'
+import type { EngineEvent } from '../api-types/events.ts'
 import type { Container } from './container.ts'
 
 export class EventHub {

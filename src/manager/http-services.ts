@@ -1,7 +1,7 @@
 /** Reads from the store what the HTTP ingress serves. The allocator, the dispatcher and the control API share this. */
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { parseUser, routeLabels, wantsRoutes, type Labels } from '../http/routes/index.ts'
+import { parseUser, routeLabels, wantsRoutes, type Labels } from '../ingress/routes/index.ts'
 import type { ReadView } from './store/contract.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}

@@ -12,7 +12,7 @@
  *
  * Structure: `plan/` and `rules/` compute what the kernel should have, and the steps to get there. `linux/` runs the
  * steps on a separate thread (`thread.ts`), because a thread that has entered a namespace can do nothing else.
- * `kernel/` describes steps, links and rule sets as plain data, and is all that the two sides share.
+ * `model/` describes steps, links and rule sets as plain data, and is all that the two sides share.
  * `plane.ts` and its parts keep the model and run one change after the other. `dns/` answers containers.
  */
 import type { NetworkPlane } from './contract.ts'
@@ -30,4 +30,4 @@ export type { BridgeAddressing, BridgeSettings } from './plan/default-bridge.ts'
 export type { LocalPool } from './plan/subnets.ts'
 export { endpointAddresses } from './plan/model.ts'
 export { endpointOptions } from './plan/endpoint-options.ts'
-export { WIREGUARD_LINK } from './kernel/names.ts'
+export { WIREGUARD_LINK } from './model/names.ts'

@@ -7,7 +7,7 @@ import type { AddressBook } from './address-book.ts'
 import type { NetworkDefinition } from './contract.ts'
 import { cidrTextsOverlap, formatCidr, parseCidr } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { Observation } from './kernel/steps.ts'
+import type { Observation } from './model/steps.ts'
 import { planDefaultBridge, type BridgeSettings } from './plan/default-bridge.ts'
 import {
   planLocalNetwork,
@@ -17,7 +17,7 @@ import {
   type NetworkRequest,
 } from './plan/local-network.ts'
 import { OPTION_BRIDGE_NAME, type SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX } from './kernel/names.ts'
+import { ALIAS_PREFIX } from './model/names.ts'
 import type { LocalPool } from './plan/subnets.ts'
 import type { PlaneState } from './plane-state.ts'
 

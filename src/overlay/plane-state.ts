@@ -5,7 +5,7 @@ import { NameTable } from './dns/names.ts'
 import { addressPart } from './ipam/index.ts'
 import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
-import { DEFAULT_BRIDGE } from './kernel/names.ts'
+import { DEFAULT_BRIDGE } from './model/names.ts'
 import type { PlaneStore } from './store.ts'
 import { RecordSet } from './plan/record-set.ts'
 

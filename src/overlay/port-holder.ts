@@ -3,7 +3,7 @@
  * an error, and no other program can take the plane's ports. No data arrives at these sockets, because the rules
  * redirect the packets before. Only the sockets for IPv6 clients receive data (ipv6-relay.ts).
  */
-import type { OpenedSocket } from './kernel/steps.ts'
+import type { OpenedSocket } from './model/steps.ts'
 import { conflict, EssaimError, invalidArgument } from '../base/errors.ts'
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'

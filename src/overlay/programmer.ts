@@ -1,8 +1,8 @@
 /** Remembers what was last programmed into the kernel, and plans the difference to a model. */
 import type { EssaimError } from '../base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { ObservedLink } from './kernel/links.ts'
-import type { KernelStep } from './kernel/steps.ts'
+import type { ObservedLink } from './model/links.ts'
+import type { KernelStep } from './model/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -15,15 +15,15 @@ import { linksOf } from './plan/observed-links.ts'
 import { bridgeRulesInput } from './plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import { neighbourLimitOf, type Model, type SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX, isOfTunnel } from './kernel/names.ts'
+import { ALIAS_PREFIX, isOfTunnel } from './model/names.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import { VipTable } from './plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from './rules/container.ts'
 import { bridgeRuleset } from './rules/bridge.ts'
 import { hostRuleset, PROBE_MARK } from './rules/host.ts'
 import { planTableRepair } from './rules/repair.ts'
-import { planChange, planFresh, planRemoval, planWhole, type Ruleset, type TableChange } from './kernel/ruleset.ts'
-import { changeText } from './kernel/ruleset-text.ts'
+import { planChange, planFresh, planRemoval, planWhole, type Ruleset, type TableChange } from './model/ruleset.ts'
+import { changeText } from './model/ruleset-text.ts'
 import { IPV6 } from './rules/words.ts'
 import type { FlowsToEnd } from './store.ts'
 

@@ -4,7 +4,7 @@ import { conflict, EssaimError, failedPrecondition, hasCode } from '../base/erro
 import { systemRandom } from '../base/ids.ts'
 import type { EndpointRequest, Ipv6State, NetworkDefinition } from './contract.ts'
 import { addressPart, isIpv6Text, pairedAddress, pairOf } from './ipam/index.ts'
-import type { KernelStep } from './kernel/steps.ts'
+import type { KernelStep } from './model/steps.ts'
 import { selfPeer } from './plan/desired.ts'
 import { endpointOptions } from './plan/endpoint-options.ts'
 import { isDefaultBridge, type EndpointRecord, type Model, type SandboxRecord } from './plan/model.ts'

@@ -4,7 +4,7 @@
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { HeldSockets } from './kernel/steps.ts'
+import type { HeldSockets } from './model/steps.ts'
 import { messageOf } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { AddressBook } from './address-book.ts'

@@ -1,9 +1,9 @@
 /** Checks the namespaces of containers and restores what is missing. Runs in the plane's queue. */
 import type { Logger } from '../base/logger.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { Observation, KernelStep } from './kernel/steps.ts'
+import type { Observation, KernelStep } from './model/steps.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './plan/model.ts'
-import { ALIAS_PREFIX } from './kernel/names.ts'
+import { ALIAS_PREFIX } from './model/names.ts'
 import { planSandboxRepair, type SandboxRepairPlan } from './plan/repair.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'

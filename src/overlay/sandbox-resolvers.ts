@@ -6,7 +6,7 @@ import type { Logger } from '../base/logger.ts'
 import type { SocketHolder } from './dns/holder.ts'
 import type { DnsServer } from './dns/server.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { KernelStep, HeldSockets, OpenedSocket } from './kernel/steps.ts'
+import type { KernelStep, HeldSockets, OpenedSocket } from './model/steps.ts'
 import type { SandboxRecord } from './plan/model.ts'
 import { DNS_ADDRESS } from './rules/container.ts'
 

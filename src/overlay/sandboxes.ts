@@ -9,7 +9,7 @@ import { namesOf } from './dns/names.ts'
 import { checkEncryption } from './host-settings.ts'
 import { addressPart, prefixLengthPart } from './ipam/index.ts'
 import type { Kernel } from './linux/kernel.ts'
-import type { KernelStep, StepResult, OpenedSocket } from './kernel/steps.ts'
+import type { KernelStep, StepResult, OpenedSocket } from './model/steps.ts'
 import { bridgeNameOf } from './plan/desired.ts'
 import { interfacePrefix } from './plan/driver-options.ts'
 import {
@@ -23,7 +23,7 @@ import {
   type Model,
   type SandboxRecord,
 } from './plan/model.ts'
-import { hostInterfaceName, macOfAddress } from './kernel/names.ts'
+import { hostInterfaceName, macOfAddress } from './model/names.ts'
 import { returnSteps, withoutGateways } from './plan/plugin-link.ts'
 import { planBinding } from './plan/publishing.ts'
 import { announcementSteps, defaultRouteSteps, endpointSteps, namespaceSteps } from './plan/sandbox.ts'

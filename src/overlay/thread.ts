@@ -3,7 +3,7 @@ import { parentPort } from 'node:worker_threads'
 import { runBatch } from './linux/executors.ts'
 import { blockSignals } from './linux/libc.ts'
 import { Namespaces } from './linux/namespaces.ts'
-import type { Batch } from './kernel/steps.ts'
+import type { Batch } from './model/steps.ts'
 
 /** After this time without work, the thread closes sockets whose closing takes long. */
 const IDLE_MS = 50

@@ -1,7 +1,7 @@
 /** The building blocks of the table: rows, and the types of their values. `index.ts` explains the table. */
 import { invalidArgument } from '../base/errors.ts'
-import type { ContainerConfig, ContainerCreateRequest, HostConfig, Sent } from '../engine-api/containers.ts'
-import { isEmpty, type Field, type FieldKind } from '../engine-api/field.ts'
+import type { ContainerConfig, ContainerCreateRequest, HostConfig, Sent } from '../api-types/containers.ts'
+import { isEmpty, type Field, type FieldKind } from '../api-types/field.ts'
 
 /** The type of a field: converts one JSON value to a stored value of type `V` and back. */
 export interface Codec<V> {

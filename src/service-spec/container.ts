@@ -1,6 +1,6 @@
 /** The fields of a service's container spec. `index.ts` explains the rows. */
 import * as stored from '../../proto/gen/objects.ts'
-import type { DeviceMapping, HealthConfig, Ulimit } from '../engine-api/containers.ts'
+import type { DeviceMapping, HealthConfig, Ulimit } from '../api-types/containers.ts'
 import {
   always,
   checked,

@@ -14,8 +14,8 @@
  */
 import type { ServiceSpec, TaskSpec } from '../../proto/gen/objects.ts'
 import { requireLevel } from '../base/feature-level.ts'
-import type { ContainerCreateRequest } from '../engine-api/containers.ts'
-import { isEmpty } from '../engine-api/field.ts'
+import type { ContainerCreateRequest } from '../api-types/containers.ts'
+import { isEmpty } from '../api-types/field.ts'
 import { fieldError, type Expand } from './codec.ts'
 import { SERVICE } from './service.ts'
 import { TASK } from './task.ts'

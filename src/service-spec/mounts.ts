@@ -2,7 +2,7 @@
 import * as stored from '../../proto/gen/objects.ts'
 import { notImplemented } from '../base/errors.ts'
 import { DEVICES_AND_IMAGE_MOUNTS_LEVEL } from '../base/feature-level.ts'
-import type { Mount } from '../engine-api/containers.ts'
+import type { Mount } from '../api-types/containers.ts'
 import {
   checked,
   choice,

@@ -1,6 +1,6 @@
 /** The fields of a service's spec. `index.ts` explains the rows. */
 import * as stored from '../../proto/gen/objects.ts'
-import type { EndpointSpec as EndpointSpecJson, PortConfig as PortJson } from '../engine-api/swarm.ts'
+import type { EndpointSpec as EndpointSpecJson, PortConfig as PortJson } from '../api-types/swarm.ts'
 import {
   always,
   checked,

@@ -2,8 +2,8 @@
 import * as stored from '../../proto/gen/objects.ts'
 import { problemOf } from '../base/device-requests.ts'
 import { DEVICES_AND_IMAGE_MOUNTS_LEVEL } from '../base/feature-level.ts'
-import type { ContainerCreateRequest } from '../engine-api/containers.ts'
-import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../engine-api/swarm.ts'
+import type { ContainerCreateRequest } from '../api-types/containers.ts'
+import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../api-types/swarm.ts'
 import {
   always,
   checked,

@@ -12,7 +12,7 @@ export interface NodeFactsSource {
   /** Source address of this node's VXLAN packets, such as `10.0.0.5`. */
   dataPathAddress(): string
   /** `host:port`. '' if this node serves no image blobs. */
-  blobAddress(): string
+  peerAddress(): string
   localSubnets(): Promise<readonly string[]>
   /** Public key for encrypted networks. */
   tunnelKey(): string
@@ -59,7 +59,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     engine: { version: options.engineVersion, labels: { ...options.engineLabels }, plugins: options.plugins },
     tls: source.tls(),
     dataPathAddress: source.dataPathAddress(),
-    blobAddress: source.blobAddress(),
+    peerAddress: source.peerAddress(),
     localSubnets: await source.localSubnets(),
     featureLevel: FEATURE_LEVEL,
     tunnelKey: source.tunnelKey(),

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { seededRandom, type Random } from '../../src/base/random.ts'
-import type { DistributionInspect } from '../../src/engine-api/images.ts'
+import type { DistributionInspect } from '../../src/api-types/images.ts'
 import { recovered, soon } from './checks.ts'
 import { PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'

@@ -10,8 +10,8 @@ import { HttpService, type HttpCertificate } from '../../proto/gen/dispatcher.ts
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { mountMemory } from '../../src/engine/files/volumes.ts'
-import type { HttpAssignment } from '../../src/http/contract.ts'
-import { HttpProxy } from '../../src/http/index.ts'
+import type { HttpAssignment } from '../../src/ingress/contract.ts'
+import { HttpProxy } from '../../src/ingress/index.ts'
 import { detachMount } from '../../src/runtime/container/index.ts'
 import { eventually } from './cluster.ts'
 

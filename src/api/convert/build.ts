@@ -1,9 +1,9 @@
 /** Converts the parameters of `POST /build` to a request for the builder. */
 import { invalidArgument } from '../../base/errors.ts'
 import type { BuildRequest } from '../../build/contract.ts'
-import type { HostConfig } from '../../engine-api/containers.ts'
-import type { AuthConfig } from '../../engine-api/images.ts'
-import type { Field } from '../../engine-api/field.ts'
+import type { HostConfig } from '../../api-types/containers.ts'
+import type { AuthConfig } from '../../api-types/images.ts'
+import type { Field } from '../../api-types/field.ts'
 import type { Query } from '../route.ts'
 
 /**

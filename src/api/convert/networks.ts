@@ -5,7 +5,7 @@ import type {
   NetworkCreateRequest,
   NetworkIpamConfig,
   NetworkResource,
-} from '../../engine-api/networks.ts'
+} from '../../api-types/networks.ts'
 import type {
   NetworkDefinition,
   NetworkDriver,

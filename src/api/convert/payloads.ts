@@ -6,8 +6,8 @@ import type {
   ConfigSpec as ConfigSpecJson,
   Secret as SecretJson,
   SecretSpec as SecretSpecJson,
-} from '../../engine-api/swarm.ts'
-import type { Field } from '../../engine-api/field.ts'
+} from '../../api-types/swarm.ts'
+import type { Field } from '../../api-types/field.ts'
 import { annotationsToJson, driverFromJson, driverToJson, metaToJson, omitUndefined } from './json.ts'
 import { FieldTree } from './read.ts'
 

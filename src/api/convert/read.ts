@@ -3,7 +3,7 @@
  * strictly.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import type { Field, FieldKind } from '../../engine-api/field.ts'
+import type { Field, FieldKind } from '../../api-types/field.ts'
 
 interface Node {
   readonly field: Field | undefined

@@ -15,7 +15,7 @@ import {
   type UpdateConfig,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
-import type { Service as ServiceJson, ServiceAutomation, ServiceSpec as SpecJson } from '../../engine-api/swarm.ts'
+import type { Service as ServiceJson, ServiceAutomation, ServiceSpec as SpecJson } from '../../api-types/swarm.ts'
 import { fieldError } from '../../service-spec/codec.ts'
 import { metaToJson, omitEmpty, omitUndefined, timeToJson } from './json.ts'
 import { FieldTree } from './read.ts'

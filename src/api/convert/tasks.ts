@@ -5,7 +5,7 @@ import type {
   Task as TaskJson,
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
-} from '../../engine-api/swarm.ts'
+} from '../../api-types/swarm.ts'
 import { portToJson } from '../../service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from '../../service-spec/task.ts'

@@ -4,7 +4,7 @@
  */
 import { CONFIG_FIELDS, HOST_CONFIG_FIELDS, type FieldRule } from '../../engine/create/fields.ts'
 import { DEVICE_LIMITS, CHANGEABLE_LIMITS } from '../../engine/create/update.ts'
-import { fieldsUnder, type Field, type FieldKind } from '../../engine-api/field.ts'
+import { fieldsUnder, type Field, type FieldKind } from '../../api-types/field.ts'
 import { DEVICE_REQUEST } from '../../service-spec/task.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'

@@ -6,7 +6,7 @@
  * checks them.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import { fieldsUnder, type Field } from '../../engine-api/field.ts'
+import { fieldsUnder, type Field } from '../../api-types/field.ts'
 import { SERVICE_FIELDS } from '../../service-spec/service.ts'
 import { CONFIG_FIELDS, SECRET_FIELDS } from '../convert/payloads.ts'
 import { FieldTree } from '../convert/read.ts'

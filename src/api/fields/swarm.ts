@@ -1,5 +1,5 @@
 /** The fields of `/swarm` and `/nodes` requests. */
-import { fieldsUnder, type Field } from '../../engine-api/field.ts'
+import { fieldsUnder, type Field } from '../../api-types/field.ts'
 
 const SPEC = fieldsUnder('', [
   ['Name', 'text', 'name of the cluster'],

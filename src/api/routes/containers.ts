@@ -1,6 +1,6 @@
 /** The routes `/containers/*`. */
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerStats } from '../../engine-api/containers.ts'
+import type { ContainerStats } from '../../api-types/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
 import { bodyOf } from '../fields/index.ts'
 import { follows, type ApiRoute, type RouteContext } from '../route.ts'

@@ -1,5 +1,5 @@
 /** Filters for `GET /events`. */
-import type { EngineEvent } from '../../engine-api/events.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 
 /** Source: Engine API, SystemEvents, `filters`. */
 export const EVENT_FILTERS: readonly string[] = [

@@ -1,6 +1,6 @@
 /** The routes `/containers/{id}/exec` and `/exec/*`. */
 import { messageOf } from '../../base/errors.ts'
-import type { ExecCreateRequest, ExecStartRequest } from '../../engine-api/containers.ts'
+import type { ExecCreateRequest, ExecStartRequest } from '../../api-types/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { bodyOf, readFields } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'

@@ -1,7 +1,7 @@
 /** Checks what other nodes say about their proxies, because a worker may be hostile. Loaded on demand. */
 import * as z from 'zod/mini'
 import { unavailable } from '../../base/errors.ts'
-import type { AccessLogEntry, NodeHttpReport } from '../../engine-api/http.ts'
+import type { AccessLogEntry, NodeHttpReport } from '../../api-types/http.ts'
 
 /** Texts end up on a terminal, where control characters are commands. */
 const text = z.string().check(z.overwrite((value) => value.replaceAll(/\p{Cc}/gu, '?')))

@@ -14,8 +14,8 @@ import type {
   HttpRoute,
   HttpStatus,
   NodeRoute,
-} from '../../engine-api/http.ts'
-import { percentile, type HttpProxy } from '../../http/index.ts'
+} from '../../api-types/http.ts'
+import { percentile, type HttpProxy } from '../../ingress/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { bodyOf } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'

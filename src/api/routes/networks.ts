@@ -11,13 +11,13 @@ import {
   notFound,
 } from '../../base/errors.ts'
 import { ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
-import type { EngineEvent } from '../../engine-api/events.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 import type {
   NetworkConnectRequest,
   NetworkCreateRequest,
   NetworkDisconnectRequest,
   NetworkResource,
-} from '../../engine-api/networks.ts'
+} from '../../api-types/networks.ts'
 import type { ContainerEngine, Filters, NetworkName } from '../../engine/contract.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import {

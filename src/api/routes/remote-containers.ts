@@ -11,7 +11,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { EssaimError, hasCode, notFound, unavailable } from '../../base/errors.ts'
-import type { ContainerSummary } from '../../engine-api/containers.ts'
+import type { ContainerSummary } from '../../api-types/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-answer.ts'

@@ -4,7 +4,7 @@ import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
-import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../engine-api/swarm.ts'
+import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
 import type { ControlClient } from '../control-client.ts'
 import { serviceSpecFromJson, serviceToJson, withDefaults } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'

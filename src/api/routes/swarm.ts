@@ -2,7 +2,7 @@
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument } from '../../base/errors.ts'
-import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../engine-api/cluster.ts'
+import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../api-types/cluster.ts'
 import type { UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import { ClusterSpec, type Cluster, type NodeAvailability } from '../../../proto/gen/objects.ts'
 import { availabilityOf } from '../convert/nodes.ts'

@@ -1,9 +1,9 @@
 /** The routes `/_ping`, `/version`, `/info`, `/events`, `/system/df` and `/auth`. */
 import { invalidArgument } from '../../base/errors.ts'
-import type { EngineEvent } from '../../engine-api/events.ts'
-import type { AuthConfig } from '../../engine-api/images.ts'
-import { badAuthField } from '../../engine-api/registry-auth.ts'
-import type { DiskUsage, SystemInfo, VersionReply } from '../../engine-api/system.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
+import type { AuthConfig } from '../../api-types/images.ts'
+import { badAuthField } from '../../api-types/registry-auth.ts'
+import type { DiskUsage, SystemInfo, VersionReply } from '../../api-types/system.ts'
 import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
 import { eventMatches, EVENT_FILTERS } from './event-filters.ts'

@@ -6,7 +6,7 @@ import type {
   ContainerSummary,
   ContainerUpdateRequest,
   Mount,
-} from '../../engine-api/containers.ts'
+} from '../../api-types/containers.ts'
 import type { ApiVersion } from '../route.ts'
 import { fieldsIn, type FieldVersions } from './fields.ts'
 

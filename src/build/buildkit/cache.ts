@@ -1,7 +1,7 @@
 /** Answers `docker buildx ls`, `inspect`, `du` and `prune`. The engine appears as one BuildKit worker. */
 import type { ControlServer, PruneRequest, Timestamp, UsageRecord } from '../../../proto/gen/buildkit.ts'
 import { notImplemented } from '../../base/errors.ts'
-import type { BuildCacheRecord } from '../../engine-api/system.ts'
+import type { BuildCacheRecord } from '../../api-types/system.ts'
 import { machinePlatform } from '../../runtime/image/platform.ts'
 import type { BuildCachePrune } from '../contract.ts'
 import { streamed, unary, type BuildkitParts } from './calls.ts'

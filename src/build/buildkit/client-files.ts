@@ -12,8 +12,8 @@ import {
   GetSecretResponse,
 } from '../../../proto/gen/buildkit_session.ts'
 import { EssaimError, hasCode, notImplemented } from '../../base/errors.ts'
-import { ignorePatterns } from '../../engine-api/dockerignore.ts'
-import type { AuthConfig } from '../../engine-api/images.ts'
+import { ignorePatterns } from '../../api-types/dockerignore.ts'
+import type { AuthConfig } from '../../api-types/images.ts'
 import type { BuildRequest, ContextSource, SshAgent } from '../contract.ts'
 import { receiveFolder } from './file-sync.ts'
 import type { FrontendAttributes } from './request.ts'

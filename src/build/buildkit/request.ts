@@ -4,7 +4,7 @@
  */
 import type { CacheOptionsEntry, Exporter, SolveRequest } from '../../../proto/gen/buildkit.ts'
 import { invalidArgument, notImplemented } from '../../base/errors.ts'
-import type { HostConfig } from '../../engine-api/containers.ts'
+import type { HostConfig } from '../../api-types/containers.ts'
 import type { BuildRequest } from '../contract.ts'
 
 export type FrontendAttributes = Readonly<Record<string, string>>

@@ -17,7 +17,7 @@ import type { Clock } from '../../base/clock.ts'
 import { hasCode, messageOf } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
-import type { ProgressMessage } from '../../engine-api/images.ts'
+import type { ProgressMessage } from '../../api-types/images.ts'
 import type { Instruction } from '../../runtime/dockerfile/index.ts'
 import type { BuildReporter } from '../reporter.ts'
 

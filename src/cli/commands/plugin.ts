@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { canceled, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { Plugin, PluginPrivilege } from '../../engine-api/plugins.ts'
+import type { Plugin, PluginPrivilege } from '../../api-types/plugins.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { forEach } from '../each.ts'

@@ -3,9 +3,9 @@ import { text as readText } from 'node:stream/consumers'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
-import { loadComposeFiles } from '../compose/load.ts'
-import { stackOf, type Dependency, type Stack } from '../compose/stack.ts'
-import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL } from '../compose/names.ts'
+import { loadComposeFiles } from '../../compose/load.ts'
+import { stackOf, type Dependency, type Stack } from '../../compose/stack.ts'
+import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { withOwnFields } from '../service/spec.ts'
@@ -402,7 +402,7 @@ const config: CommandSpec = {
   help: 'Outputs the final config file, after doing merges and interpolations',
   options: [COMPOSE_FILE, { flags: '--skip-interpolation', help: 'Skip interpolation and output only merged config' }],
   async run(cli, _args, options) {
-    const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../compose/long-form.ts')])
+    const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../../compose/long-form.ts')])
     const files = (options['composeFile'] as string[] | undefined) ?? []
     const loaded = loadComposeFiles(files, {
       environment: cli.env,

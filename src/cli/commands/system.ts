@@ -1,8 +1,8 @@
 /** The commands `essaim system …`, and `info`, `version`, `events`. */
 import { once } from 'node:events'
 import { messageOf } from '../../base/errors.ts'
-import type { DiskUsageReply } from '../../engine-api/disk-usage.ts'
-import type { SystemInfo, VersionReply } from '../../engine-api/system.ts'
+import type { DiskUsageReply } from '../../api-types/disk-usage.ts'
+import type { SystemInfo, VersionReply } from '../../api-types/system.ts'
 import type { Finding, Verdict } from '../../preflight/index.ts'
 import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'

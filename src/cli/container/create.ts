@@ -1,7 +1,7 @@
 /** Creates a container, and pulls its image if it is missing. Follows docker/cli, cli/command/container/create.go. */
 import { existsSync, writeFileSync } from 'node:fs'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { ContainerCreateResponse } from '../../engine-api/containers.ts'
+import type { ContainerCreateResponse } from '../../api-types/containers.ts'
 import type { OptionValues, Cli } from '../command.ts'
 import { checkReference, splitReference } from '../image/reference.ts'
 import { pullImage } from '../image/transfer.ts'

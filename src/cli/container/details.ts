@@ -1,7 +1,7 @@
 /** The commands `inspect`, `top`, `port`, `diff`, `commit` and `export`. */
 import { pipeline } from 'node:stream/promises'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../engine-api/containers.ts'
+import type { ContainerInspect, ContainerTop, FilesystemChange } from '../../api-types/containers.ts'
 import type { CommandSpec } from '../command.ts'
 import { checkReference, splitReference } from '../image/reference.ts'
 import { writeOutput } from '../output-file.ts'

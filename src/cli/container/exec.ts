@@ -1,5 +1,5 @@
 /** The command `exec`. Follows docker/cli, cli/command/container/exec.go. */
-import type { ExecInspect } from '../../engine-api/containers.ts'
+import type { ExecInspect } from '../../api-types/containers.ts'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { envEntry, readEnvFile } from '../service/values.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'

@@ -8,7 +8,7 @@ import type {
   ContainerPruneResponse,
   ContainerUpdateResponse,
   ContainerWaitResponse,
-} from '../../engine-api/containers.ts'
+} from '../../api-types/containers.ts'
 import type { QueryValue } from '../client.ts'
 import { confirmed } from '../confirm.ts'
 import type { CommandSpec, ExitStatus, OptionSpec, OptionValues, Cli } from '../command.ts'

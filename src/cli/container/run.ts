@@ -4,7 +4,7 @@
  */
 import { json as jsonOf } from 'node:stream/consumers'
 import { EssaimError, invalidArgument, messageOf, systemErrorCode } from '../../base/errors.ts'
-import type { ContainerInspect, ContainerWaitResponse } from '../../engine-api/containers.ts'
+import type { ContainerInspect, ContainerWaitResponse } from '../../api-types/containers.ts'
 import type { EngineClient } from '../client.ts'
 import type { ExitStatus, OptionValues, Cli } from '../command.ts'
 import { readConfigFile } from '../config-file.ts'

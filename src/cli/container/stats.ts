@@ -4,8 +4,8 @@
  */
 import { setTimeout as delay } from 'node:timers/promises'
 import { EssaimError, messageOf } from '../../base/errors.ts'
-import type { ContainerStats, ContainerSummary } from '../../engine-api/containers.ts'
-import type { EngineEvent } from '../../engine-api/events.ts'
+import type { ContainerStats, ContainerSummary } from '../../api-types/containers.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 import type { CommandSpec, ExitStatus, OptionValues, Cli } from '../command.ts'
 import { cutId } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'

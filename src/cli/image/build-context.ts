@@ -19,7 +19,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path'
 import { PassThrough, Readable } from 'node:stream'
 import { randomBytes } from 'node:crypto'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { IgnoreRules } from '../../engine-api/dockerignore.ts'
+import { IgnoreRules } from '../../api-types/dockerignore.ts'
 
 export interface PackedContext {
   readonly archive: Readable

@@ -1,6 +1,6 @@
 /** Rows of `ps`. They follow docker/cli, cli/command/formatter/container.go. */
-import type { ContainerSummary, Port } from '../../engine-api/containers.ts'
-import type { OciPlatform } from '../../engine-api/images.ts'
+import type { ContainerSummary, Port } from '../../api-types/containers.ts'
+import type { OciPlatform } from '../../api-types/images.ts'
 import { Stringer } from '../template/functions.ts'
 import { labelFields } from './labels.ts'
 import { renderListing, type Fields } from './listing.ts'

@@ -7,7 +7,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { Cli } from '../command.ts'
-import type { Dependency } from '../compose/stack.ts'
+import type { Dependency } from '../../compose/stack.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
 
 /** Docker's interval for reading the state of a service. */

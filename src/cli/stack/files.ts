@@ -10,7 +10,7 @@
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
-import { NAMESPACE_LABEL, type StackFile } from '../compose/names.ts'
+import { NAMESPACE_LABEL, type StackFile } from '../../compose/names.ts'
 import type { NamedObject, ServiceObject } from '../swarm-types.ts'
 
 export const FILE_KINDS = ['secret', 'config'] as const

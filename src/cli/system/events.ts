@@ -1,5 +1,5 @@
 /** The command `events`. Follows docker/cli, cli/command/system/events.go. */
-import type { EngineEvent } from '../../engine-api/events.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 import type { CommandSpec } from '../command.ts'
 import { jsonOf } from '../template/functions.ts'
 import { compileTemplate } from '../template/index.ts'

@@ -1,5 +1,5 @@
 /** Formats the output of `info`. Follows docker/cli, cli/command/system/info.go. */
-import type { SystemInfo } from '../../engine-api/system.ts'
+import type { SystemInfo } from '../../api-types/system.ts'
 import { binarySize, humanDuration } from '../output/units.ts'
 
 type Json = Readonly<Record<string, unknown>>

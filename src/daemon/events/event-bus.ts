@@ -1,6 +1,6 @@
 /** Combines the events of all parts into one stream, which `GET /events` reads. */
 import type { Clock } from '../../base/clock.ts'
-import type { EngineEvent } from '../../engine-api/events.ts'
+import type { EngineEvent } from '../../api-types/events.ts'
 
 export type EventListener = (event: EngineEvent) => void
 

@@ -29,7 +29,7 @@ import type { ManagerSecrets } from './secrets.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey } from './raft-key-file.ts'
 import { isNoLongerManager } from './removal.ts'
-import { removeFolder } from '../remove-folder.ts'
+import { removeFolder } from '../node/remove-folder.ts'
 
 /** Time limit for one manager to add this one to the group. */
 const ADD_TIMEOUT_MS = 15_000

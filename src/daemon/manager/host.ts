@@ -29,7 +29,7 @@ import {
 import type { NodeIdentity } from '../../manager/rpc/identity.ts'
 import { backupKeyBytes, sealBackup } from '../../manager/backup/index.ts'
 import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
-import { HeapGrowth } from '../heap-growth.ts'
+import { HeapGrowth } from '../process/heap-growth.ts'
 import { listening } from './listening.ts'
 import { GroupEntry, type GroupAdmission, type EntryOptions } from './group-entry.ts'
 import { managerMetrics } from './metrics.ts'

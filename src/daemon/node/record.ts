@@ -10,7 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import { dataLoss } from '../../base/errors.ts'
 import type { AskedAddresses } from './addresses.ts'
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../base/checked-file.ts'
-import { removeFolder } from '../remove-folder.ts'
+import { removeFolder } from './remove-folder.ts'
 
 export interface SwarmRecord {
   readonly nodeId: string

@@ -93,7 +93,7 @@ export function remoteEngine(
   const target = {
     nodeId: node.id,
     hostname: node.description?.hostname ?? node.id,
-    address: node.description?.blobAddress ?? '',
+    address: node.description?.peerAddress ?? '',
   }
   if (target.address === '') throw unreachable(target, 'it does not accept connections from other nodes')
   return {

@@ -10,8 +10,8 @@ import type {
   LogConfig,
   StringSet,
   Resources,
-} from '../../engine-api/containers.ts'
-import type { ImageConfig } from '../../engine-api/images.ts'
+} from '../../api-types/containers.ts'
+import type { ImageConfig } from '../../api-types/images.ts'
 
 export interface CreateDefaults {
   /** Network of containers that request none. */

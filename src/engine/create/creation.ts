@@ -3,7 +3,7 @@ import { mkdir } from 'node:fs/promises'
 import { hostname as hostHostname } from 'node:os'
 import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { newLocalId, systemRandom } from '../../base/ids.ts'
-import type { ContainerCreateRequest } from '../../engine-api/containers.ts'
+import type { ContainerCreateRequest } from '../../api-types/containers.ts'
 import { madeUpName, signalNumber } from '../../runtime/container/index.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import {

@@ -1,6 +1,6 @@
 /** Combines a container's mounts from `-v`, `--mount`, `--tmpfs`, `--volumes-from` and the image's volumes. Pure. */
 import { invalidArgument, notImplemented } from '../../base/errors.ts'
-import type { ContainerConfig, HostConfig, Mount } from '../../engine-api/containers.ts'
+import type { ContainerConfig, HostConfig, Mount } from '../../api-types/containers.ts'
 import type { MountRecord } from '../record.ts'
 
 export interface MountRequest extends MountRecord {

@@ -2,7 +2,7 @@
  * Mounts of type `image`. Each mounted image has a snapshot of its own, which keeps the layers as long as the container
  * exists.
  */
-import type { MapFolder, SnapshotService } from '../../runtime/snapshot/contract.ts'
+import type { MapFolder, SnapshotService } from '../../runtime/layers/contract.ts'
 import type { EngineOptions } from '../components.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
 

@@ -8,7 +8,7 @@ import type { Clock } from '../../base/clock.ts'
 import { systemErrorCode } from '../../base/errors.ts'
 import { detachMount } from '../../runtime/container/index.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
-import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/snapshot/linux/syscalls.ts'
+import { mount, MS_PRIVATE, MS_REC, MS_SHARED } from '../../runtime/layers/linux/syscalls.ts'
 
 /**
  * Provides paths of folders within volumes to the OCI runtime. If the runtime got a path inside the volume, another

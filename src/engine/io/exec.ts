@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { sleep } from '../../base/clock.ts'
 import { conflict, EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
-import type { ExecCreateRequest, ExecInspect } from '../../engine-api/containers.ts'
+import type { ExecCreateRequest, ExecInspect } from '../../api-types/containers.ts'
 import {
   killQuietly,
   resizeTerminal,

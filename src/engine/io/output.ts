@@ -6,7 +6,7 @@ import { logAttributes, maybeRotate, planLog, readLog } from '../../runtime/log/
 import type { Container } from '../container.ts'
 import { bundleFolder, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream } from '../contract.ts'
-import type { ContainerConfig } from '../../engine-api/containers.ts'
+import type { ContainerConfig } from '../../api-types/containers.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */

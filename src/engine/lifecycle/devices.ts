@@ -3,7 +3,7 @@ import { readdirSync, statSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
 import { isDeviceName, problemOf, requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { DeviceMapping, HostConfig } from '../../engine-api/containers.ts'
+import type { DeviceMapping, HostConfig } from '../../api-types/containers.ts'
 import type { GrantedDevice, HostDevice } from '../../runtime/spec/index.ts'
 
 /** The runtime creates these itself, or they are folders with their own file systems. */

@@ -3,7 +3,7 @@
  * ends.
  */
 import { shortId } from '../../base/ids.ts'
-import type { EndpointSettings } from '../../engine-api/containers.ts'
+import type { EndpointSettings } from '../../api-types/containers.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { Attachment, ClusterNetworks } from '../components.ts'
 import type { Container } from '../container.ts'

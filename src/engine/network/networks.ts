@@ -1,6 +1,6 @@
 /** Converts a container's network settings to requests for the data plane, and its state to the format of `inspect`. */
 import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
-import type { EndpointSettings, NetworkSettings } from '../../engine-api/containers.ts'
+import type { EndpointSettings, NetworkSettings } from '../../api-types/containers.ts'
 import type {
   EndpointRequest,
   EndpointState,

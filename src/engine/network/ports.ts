@@ -7,7 +7,7 @@ import type {
   Port,
   PortBinding as ApiBinding,
   PortMap,
-} from '../../engine-api/containers.ts'
+} from '../../api-types/containers.ts'
 import type { HostPortBinding, PortProtocol } from '../../overlay/contract.ts'
 
 const PROTOCOLS: readonly string[] = ['tcp', 'udp', 'sctp']

@@ -5,7 +5,7 @@ import type {
   ContainerStatus,
   ContainerSummary,
   MountPoint,
-} from '../../engine-api/containers.ts'
+} from '../../api-types/containers.ts'
 import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { chooseAppArmor, DEFAULT_MASKED_PATHS, DEFAULT_READONLY_PATHS } from '../../runtime/spec/index.ts'
 import type { Container } from '../container.ts'

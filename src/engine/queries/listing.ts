@@ -1,7 +1,7 @@
 /** Lists containers, measures their size, and removes stopped ones. */
 import pLimit from 'p-limit'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
-import type { ContainerSummary } from '../../engine-api/containers.ts'
+import type { ContainerSummary } from '../../api-types/containers.ts'
 import { parseTimestampNs } from '../../runtime/log/index.ts'
 import type { Container } from '../container.ts'
 import { nowNs, type EngineContext } from '../context.ts'

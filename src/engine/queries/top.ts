@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { EssaimError, internalError, invalidArgument, messageOf } from '../../base/errors.ts'
-import type { ContainerTop } from '../../engine-api/containers.ts'
+import type { ContainerTop } from '../../api-types/containers.ts'
 
 const PS_TIMEOUT_MS = 10_000
 /** A longer list of the container's own processes is refused. */

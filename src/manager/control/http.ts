@@ -3,7 +3,7 @@ import type { HttpState, UpdateHttpRequest } from '../../../proto/gen/control.ts
 import { AcmeSettings, HttpSettings, type Service } from '../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { isAddressRange, linkRoutes, sourceOfService, wantsRoutes, warningsOf } from '../../http/routes/index.ts'
+import { isAddressRange, linkRoutes, sourceOfService, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
 import { hasRoutes, httpServices, isOnHostNetwork, publisherOf, publishes } from '../http-services.ts'

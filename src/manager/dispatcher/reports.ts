@@ -53,7 +53,7 @@ export function descriptionRefusal(description: NodeDescription | undefined): Es
   if (description === undefined) return undefined
   const refusal = (why: string): EssaimError => invalidArgument('description-too-large', `the node's ${why}`)
   // These fields are sent to all other nodes.
-  for (const field of ['hostname', 'dataPathAddress', 'blobAddress', 'tunnelKey'] as const)
+  for (const field of ['hostname', 'dataPathAddress', 'peerAddress', 'tunnelKey'] as const)
     if (description[field].length > MAX_NAME_LENGTH)
       return refusal(`${field} has more than ${MAX_NAME_LENGTH} characters`)
   // Clients print these texts, and a terminal would obey their escape sequences.

@@ -1,8 +1,8 @@
 /** Executes steps as kernel calls, with one small function for each kind of step. */
 import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSync } from 'node:fs'
 import { EssaimError, messageOf, systemErrorCode } from '../../base/errors.ts'
-import { ALIAS_PREFIX } from '../kernel/names.ts'
-import { TABLE } from '../kernel/ruleset.ts'
+import { ALIAS_PREFIX } from '../model/names.ts'
+import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
 import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
 import { familyOf } from './addresses.ts'
@@ -11,7 +11,7 @@ import { openForward } from './host-firewall.ts'
 import { HOST_NAMESPACE, type Namespaces } from './namespaces.ts'
 import { enlargeNeighbourTables, trimConnectionTable } from './shared-tables.ts'
 import { openBoundSocket } from './sockets.ts'
-import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from '../kernel/steps.ts'
+import type { Batch, BatchAnswer, FailureRecord, Observation, KernelStep, StepResult } from '../model/steps.ts'
 
 type StepOf<Kind extends KernelStep['do']> = Extract<KernelStep, { readonly do: Kind }>
 type Executors = { readonly [Kind in KernelStep['do']]: (namespaces: Namespaces, step: StepOf<Kind>) => unknown }

@@ -2,7 +2,7 @@
  * Keeps the DNS sockets of all containers in queues of descriptors. A small process that does nothing else also keeps
  * the ends of these queues open. There are several queues, because removing an entry means walking through its queue.
  */
-import type { HeldSockets } from '../kernel/steps.ts'
+import type { HeldSockets } from '../model/steps.ts'
 import { notFound } from '../../base/errors.ts'
 import { isAlive, type ProcessIdentity } from '../../base/process-identity.ts'
 import { DescriptorQueue, type Parked } from './descriptor-queue.ts'

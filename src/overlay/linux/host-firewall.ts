@@ -7,8 +7,8 @@
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { ALIAS_PREFIX } from '../kernel/names.ts'
-import type { ObservedLink } from '../kernel/links.ts'
+import { ALIAS_PREFIX } from '../model/names.ts'
+import type { ObservedLink } from '../model/links.ts'
 
 const CHAIN = 'ESSAIM-FORWARD'
 const CALL = `-A FORWARD -j ${CHAIN}`

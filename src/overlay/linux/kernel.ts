@@ -9,7 +9,7 @@ import type {
   ObservationDepth,
   KernelStep,
   StepResult,
-} from '../kernel/steps.ts'
+} from '../model/steps.ts'
 
 export interface KernelBatchOptions {
   /** Steps to run in order after a failure. Their own failures are ignored. */

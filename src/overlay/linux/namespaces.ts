@@ -12,7 +12,7 @@ import { HeldSocketQueues } from './held-sockets.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { check, CLONE_NEWNET, libc, MNT_DETACH, MS_BIND } from './libc.ts'
 import { NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG, NetlinkSocket } from './netlink.ts'
-import { planFresh, type Ruleset, type TableChange } from '../kernel/ruleset.ts'
+import { planFresh, type Ruleset, type TableChange } from '../model/ruleset.ts'
 import {
   describeTable,
   FAMILY_NUMBERS,

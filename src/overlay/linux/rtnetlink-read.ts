@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { addressText, macText, NO_BYTES } from './addresses.ts'
 import { AF_BRIDGE, AF_INET, AF_INET6 } from './libc.ts'
-import type { ObservedAddress, ObservedLink, ObservedNeighbour, ObservedRoute, ObservedRule } from '../kernel/links.ts'
+import type { ObservedAddress, ObservedLink, ObservedNeighbour, ObservedRoute, ObservedRule } from '../model/links.ts'
 import { attributeString, MessageWriter, NLM_F_DUMP, parseAttributes, type NetlinkSocket } from './netlink.ts'
 import {
   RTM_NEWLINK,
@@ -45,7 +45,7 @@ import {
   RTA_TABLE,
   RTN_UNICAST,
 } from './rtnetlink-numbers.ts'
-import type { Observation, ObservationDepth } from '../kernel/steps.ts'
+import type { Observation, ObservationDepth } from '../model/steps.ts'
 
 function links(socket: NetlinkSocket): readonly ObservedLink[] {
   const found: ObservedLink[] = []

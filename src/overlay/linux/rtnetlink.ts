@@ -80,10 +80,10 @@ import {
   MACVLAN_MODES,
   IPVLAN_MODES,
 } from './rtnetlink-numbers.ts'
-import type { LinkChange, PortFlags, RouteOptions } from '../kernel/links.ts'
+import type { LinkChange, PortFlags, RouteOptions } from '../model/links.ts'
 import { addressBytes, familyOf, macBytes } from './addresses.ts'
 import { observe } from './rtnetlink-read.ts'
-import type { Observation, ObservationDepth } from '../kernel/steps.ts'
+import type { Observation, ObservationDepth } from '../model/steps.ts'
 
 function linkMessage(type: number, flags: number, index: number, family = 0, up?: boolean): MessageWriter {
   const writer = new MessageWriter(type, flags).u8(family).u8(0).u16(0).i32(index)

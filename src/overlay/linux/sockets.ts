@@ -2,7 +2,7 @@
  * Creates sockets in a namespace and returns their descriptors. Any thread can use them with `dgram.bind({fd})` and
  * `server.listen({fd})`.
  */
-import type { OpenedSocket } from '../kernel/steps.ts'
+import type { OpenedSocket } from '../model/steps.ts'
 import { addressBytes, familyOf } from './addresses.ts'
 import {
   AF_INET6,

@@ -2,7 +2,7 @@
 import { conflict, failedPrecondition } from '../../base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
 import { familyOf, Prefix, type Family } from '../ipam/index.ts'
-import type { ObservedLink } from '../kernel/links.ts'
+import type { ObservedLink } from '../model/links.ts'
 import { checkDriverOptions } from './driver-options.ts'
 import {
   addressesOfLink,
@@ -20,7 +20,7 @@ import {
   OPTION_MTU,
   OTHER_GATEWAY,
 } from './model.ts'
-import { DEFAULT_BRIDGE, isOfPlane, SECOND_BRIDGE } from '../kernel/names.ts'
+import { DEFAULT_BRIDGE, isOfPlane, SECOND_BRIDGE } from '../model/names.ts'
 import { checkedSubnet, freeSubnet } from './subnets.ts'
 
 /** The settings for one family. An empty text counts as not set. */

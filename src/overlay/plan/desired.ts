@@ -40,7 +40,7 @@ import {
   macOfTunnel,
   tunnelName,
   WIREGUARD_LINK,
-} from '../kernel/names.ts'
+} from '../model/names.ts'
 import { directAccess, passagesOf } from './publishing.ts'
 import { RecordSet } from './record-set.ts'
 

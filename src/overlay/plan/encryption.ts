@@ -9,7 +9,7 @@
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { isIpv4Text } from '../ipam/cidr.ts'
 import { isEncrypted, WIREGUARD_OVERHEAD, type Model } from './model.ts'
-import { aliasOf } from '../kernel/names.ts'
+import { aliasOf } from '../model/names.ts'
 
 export interface WireguardPlan {
   readonly publicKey: string

@@ -1,6 +1,6 @@
 /** Plans the steps that change the links in the host's namespace from their current to their wanted state. */
-import { WIREGUARD_LINK } from '../kernel/names.ts'
-import type { KernelStep } from '../kernel/steps.ts'
+import { WIREGUARD_LINK } from '../model/names.ts'
+import type { KernelStep } from '../model/steps.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'
 import { RecordSet } from './record-set.ts'

@@ -2,11 +2,11 @@
 import { conflict, failedPrecondition, invalidArgument, notFound, permissionDenied } from '../../base/errors.ts'
 import type { NetworkDefinition, SubnetDefinition } from '../contract.ts'
 import { addressPart, familyOf, Prefix, type Family } from '../ipam/index.ts'
-import type { ObservedLink } from '../kernel/links.ts'
-import type { Observation } from '../kernel/steps.ts'
+import type { ObservedLink } from '../model/links.ts'
+import type { Observation } from '../model/steps.ts'
 import { checkDriverOptions, isHostGateway, parseVlanName } from './driver-options.ts'
 import { isTrue, OPTION_BRIDGE_NAME, OPTION_INTER_CONTAINER, OPTION_MTU } from './model.ts'
-import { isOfPlane } from '../kernel/names.ts'
+import { isOfPlane } from '../model/names.ts'
 import { checkedSubnet, freeSubnet, refuseOverlap, type SubnetContext } from './subnets.ts'
 
 export type NetworkRequest = Omit<NetworkDefinition, 'id' | 'createdAtMs' | 'scope'> & { readonly id?: string }

@@ -1,6 +1,6 @@
 /** Converts what the kernel reports about the host's links to the form in which they are planned. */
-import type { ObservedLink } from '../kernel/links.ts'
-import type { Observation } from '../kernel/steps.ts'
+import type { ObservedLink } from '../model/links.ts'
+import type { Observation } from '../model/steps.ts'
 import { isIpv6Text } from '../ipam/ipv6.ts'
 import { type WireguardPlan } from './encryption.ts'
 import { noEntries, ROUTER_ADDRESS, type BridgePlan, type Entries, type HostLinks, type TunnelPlan } from './links.ts'

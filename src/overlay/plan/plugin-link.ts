@@ -1,6 +1,6 @@
 /** Plans what happens to an interface that a network plugin has created. The plane borrows it, and never deletes it. */
 import type { PluginLink } from '../contract.ts'
-import type { KernelStep } from '../kernel/steps.ts'
+import type { KernelStep } from '../model/steps.ts'
 import type { EndpointRecord } from './model.ts'
 
 /** Returns the addresses without gateways, so that no route leads to an interface that is not there yet. */

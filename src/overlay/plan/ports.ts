@@ -5,7 +5,7 @@ import { formatAddress6, isIpv6Text, parseAddress6 } from '../ipam/ipv6.ts'
 import type { BridgeRulesInput, RulesPort } from '../rules/bridge.ts'
 import { ingressGateways, isApart, networkOf } from './desired.ts'
 import { ROUTER_ADDRESS } from './links.ts'
-import { macOfAddress } from '../kernel/names.ts'
+import { macOfAddress } from '../model/names.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
 import { passagesOf } from './publishing.ts'
 

@@ -4,8 +4,8 @@
  * Only objects of the plane are checked. A container that can change its network keeps the links, routes and rules that
  * it has added. A default route through its own link, such as a VPN, also stays.
  */
-import type { ObservedLink, ObservedRoute } from '../kernel/links.ts'
-import type { Observation, KernelStep } from '../kernel/steps.ts'
+import type { ObservedLink, ObservedRoute } from '../model/links.ts'
+import type { Observation, KernelStep } from '../model/steps.ts'
 import { gatewayEndpoint, gatewayEndpoint6, type EndpointRecord, type SandboxRecord } from './model.ts'
 import { pluginRouteSteps } from './plugin-link.ts'
 import { INGRESS_METRIC, MESH_TABLE_BASE } from './sandbox.ts'

@@ -1,10 +1,10 @@
 /** Plans the steps that create a container's namespace and its endpoints. */
 import type { NetworkDefinition } from '../contract.ts'
-import type { RouteOptions } from '../kernel/links.ts'
-import type { KernelStep } from '../kernel/steps.ts'
+import type { RouteOptions } from '../model/links.ts'
+import type { KernelStep } from '../model/steps.ts'
 import { parentName } from './driver-options.ts'
 import { endpointOptions } from './endpoint-options.ts'
-import { aliasOf, macOfAddress } from '../kernel/names.ts'
+import { aliasOf, macOfAddress } from '../model/names.ts'
 import { endpointAddresses, gatewayEndpoint, gatewayEndpoint6, type EndpointRecord } from './model.ts'
 import { borrowSteps, pluginRouteSteps } from './plugin-link.ts'
 

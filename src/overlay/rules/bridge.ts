@@ -7,7 +7,7 @@
  * network.
  */
 import { parseAddress6 } from '../ipam/ipv6.ts'
-import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
+import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { bridgePassageRules, type RulesPassage } from './passages.ts'
 import { quoted } from './words.ts'
 

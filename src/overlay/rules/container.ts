@@ -2,7 +2,7 @@
  * Creates the tables of a container's namespace: DNS, the VIPs of its networks, and the return path through the mesh.
  */
 import { limitOwnNeighbours } from './limits.ts'
-import { RulesetBuilder, type RuleChain, type Ruleset } from '../kernel/ruleset.ts'
+import { RulesetBuilder, type RuleChain, type Ruleset } from '../model/ruleset.ts'
 import { IPV4, IPV6, type FamilyWords } from './words.ts'
 
 export interface RulesVip {

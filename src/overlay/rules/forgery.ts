@@ -1,6 +1,6 @@
 /** Creates the host's rules that keep other machines, and the host's own users, from posing as containers. */
 import { isIpv4Text } from '../ipam/cidr.ts'
-import type { RulesetBuilder } from '../kernel/ruleset.ts'
+import type { RulesetBuilder } from '../model/ruleset.ts'
 import { quoted, type FamilyWords } from './words.ts'
 
 export interface GuardedBridge {

@@ -1,10 +1,10 @@
 /** Creates the tables of the host's namespace. */
-import { WIREGUARD_LINK } from '../kernel/names.ts'
+import { WIREGUARD_LINK } from '../model/names.ts'
 import { balanceRules } from './balance.ts'
 import { forgedInternalSources, forgedSources, hideTaskAddresses, vxlanOfUsers, type GuardedBridge } from './forgery.ts'
 import { limitRoutedNeighbours, throttleConnections } from './limits.ts'
 import { passageRules, type RulesPassage } from './passages.ts'
-import { RulesetBuilder, type Ruleset } from '../kernel/ruleset.ts'
+import { RulesetBuilder, type Ruleset } from '../model/ruleset.ts'
 import { IPV4, quoted, type FamilyWords } from './words.ts'
 
 export interface RulesBridge extends GuardedBridge {

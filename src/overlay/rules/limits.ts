@@ -5,7 +5,7 @@
  * - The neighbour table has an entry for each next hop, also for one that does not exist. All namespaces share it.
  * - The host's connection tracking has an entry for each connection that passes through the host.
  */
-import type { RulesetBuilder } from '../kernel/ruleset.ts'
+import type { RulesetBuilder } from '../model/ruleset.ts'
 import type { FamilyWords } from './words.ts'
 
 /** Size to which the plane enlarges the neighbour tables. The default of 1,024 is too small for 500 containers. */

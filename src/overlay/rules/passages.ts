@@ -4,7 +4,7 @@
  * As in Docker, the rules have no state: they accept IPv4 packets to an exposed port, and packets from it. The tables
  * `bridge` and `ip` both need them, because with br_netfilter a packet passes both.
  */
-import type { RulesetBuilder } from '../kernel/ruleset.ts'
+import type { RulesetBuilder } from '../model/ruleset.ts'
 
 export interface PassageEnd {
   /** Name of the interface on which the table sees the container's packets arrive. */

@@ -2,7 +2,7 @@
  * Plans how to restore a table that another program has changed. Compares descriptions of the current and the expected
  * table (linux/nftables/read.ts). Pure.
  */
-import { planWhole, type RuleCommand, type Ruleset, type TableChange } from '../kernel/ruleset.ts'
+import { planWhole, type RuleCommand, type Ruleset, type TableChange } from '../model/ruleset.ts'
 
 /**
  * Returns undefined when there is no difference. If only rules in the plane's own chains differ, these chains are

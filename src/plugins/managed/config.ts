@@ -3,7 +3,7 @@
  * Source: https://docs.docker.com/engine/extend/config/.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import type { PluginConfig, PluginPrivilege, PluginSetting, PluginSettings } from '../../engine-api/plugins.ts'
+import type { PluginConfig, PluginPrivilege, PluginSetting, PluginSettings } from '../../api-types/plugins.ts'
 import { count, flag, list, object, parseJson, text, textOrNull, type Shape } from '../shape.ts'
 
 const texts = list(text)

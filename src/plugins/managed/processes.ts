@@ -31,8 +31,8 @@ import {
   MS_NOSUID,
   MS_REC,
   MS_SHARED,
-} from '../../runtime/snapshot/linux/syscalls.ts'
-import { isInMountTable } from '../../runtime/snapshot/overlay-mount.ts'
+} from '../../runtime/layers/linux/syscalls.ts'
+import { isInMountTable } from '../../runtime/layers/overlay-mount.ts'
 import { buildSpec } from '../../runtime/spec/index.ts'
 import { statInRoot, withRoot } from '../../runtime/tree/index.ts'
 import type { ActivePlugin } from '../directory.ts'

@@ -2,7 +2,7 @@
 import { existsSync, lstatSync, mkdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { invalidArgument } from '../../base/errors.ts'
-import type { PluginConfig, PluginMount, PluginSettings } from '../../engine-api/plugins.ts'
+import type { PluginConfig, PluginMount, PluginSettings } from '../../api-types/plugins.ts'
 import { deviceNumbers, grantedDevices } from '../../engine/lifecycle/devices.ts'
 import type { OciNamespace } from '../../runtime/oci/runtime-spec.ts'
 import type { PlannedMount, SpecInput } from '../../runtime/spec/index.ts'

@@ -1,7 +1,7 @@
 /** Samples a container's resource usage from its cgroups and its network namespace. */
 import { readFileSync } from 'node:fs'
 import { cpus } from 'node:os'
-import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../engine-api/containers.ts'
+import type { BlkioStatEntry, ContainerStats, CpuStats, InterfaceStats } from '../../api-types/containers.ts'
 import type { Cgroups } from './cgroups.ts'
 
 const NEVER = '0001-01-01T00:00:00Z'

@@ -1,8 +1,8 @@
 /** Applies the instructions that only change an image's config. */
 import type { Allowance } from '../../base/allowance.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { StringSet } from '../../engine-api/containers.ts'
-import type { ImageConfig } from '../../engine-api/images.ts'
+import type { StringSet } from '../../api-types/containers.ts'
+import type { ImageConfig } from '../../api-types/images.ts'
 import { expandWord, expandWords, instructionAllowance, type VariableLookup } from './expand.ts'
 import type { CommandForm, Instruction, Pair } from './instructions.ts'
 import type { Escape } from './words.ts'

@@ -1,7 +1,7 @@
 /** Parses the instructions of a Dockerfile, one at a time. Source: Dockerfile reference. */
 import { distance } from 'fastest-levenshtein'
 import { invalidArgument } from '../../base/errors.ts'
-import type { HealthConfig } from '../../engine-api/containers.ts'
+import type { HealthConfig } from '../../api-types/containers.ts'
 import { takeFlags, type FlagRules, type InstructionFlags } from './flags.ts'
 import type { HereDocument, Line } from './lines.ts'
 import { jsonList, listOf, rawWords, type Escape } from './words.ts'

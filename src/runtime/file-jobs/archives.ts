@@ -16,8 +16,8 @@ import {
   resourceExhausted,
   systemErrorCode,
 } from '../../base/errors.ts'
-import { entryTar } from '../snapshot/archive.ts'
-import { extractInto } from '../snapshot/extract-into.ts'
+import { entryTar } from '../layers/archive.ts'
+import { extractInto } from '../layers/extract-into.ts'
 import { OPEN_FOLDER, OPEN_PATH, openTopOf, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
 import { openPart } from '../volume/device-mounts.ts'

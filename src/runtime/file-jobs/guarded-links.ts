@@ -5,7 +5,7 @@
  */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
 import { permissionDenied, systemErrorCode } from '../../base/errors.ts'
-import { replaced } from '../snapshot/target-folders.ts'
+import { replaced } from '../layers/target-folders.ts'
 import { followLinks, identityOf, openInRoot, RESOLVE_NO_SYMLINKS, toText, type Trail } from '../tree/index.ts'
 import type { IdRanges } from '../userns/subordinate-ids.ts'
 

@@ -1,7 +1,7 @@
 /** Finds remote file systems, which wait for a server or a FUSE program. Makes no system call on them. */
 import { readlinkSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { mountTable } from '../snapshot/overlay-mount.ts'
+import { mountTable } from '../layers/overlay-mount.ts'
 
 const REMOTE_TYPE =
   /^(nfs4?|cifs|smb3|ceph|9p|fuse(blk)?(\..*)?|virtiofs|vboxsf|afs|lustre|gfs2|ocfs2|beegfs|gpfs|pvfs2|autofs)$/

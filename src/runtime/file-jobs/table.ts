@@ -1,7 +1,7 @@
 /** Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. */
 import { chownSync, closeSync, mkdirSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { MNT_DETACH, unmount } from '../snapshot/linux/syscalls.ts'
+import { MNT_DETACH, unmount } from '../layers/linux/syscalls.ts'
 import { makeFolderInRoot, openTopOf, readAccounts, type Owner } from '../tree/index.ts'
 import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'

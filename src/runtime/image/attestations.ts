@@ -6,7 +6,7 @@
  */
 import { json } from 'node:stream/consumers'
 import { dataLoss, messageOf } from '../../base/errors.ts'
-import type { AttestationStatement, OciDescriptor } from '../../engine-api/images.ts'
+import type { AttestationStatement, OciDescriptor } from '../../api-types/images.ts'
 import type { ContentStore } from './content-store.ts'
 import type { AttestationQuery } from './contract.ts'
 import { readIndex, readManifest } from './manifest.ts'

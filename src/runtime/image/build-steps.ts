@@ -5,8 +5,8 @@
  * step (`stepKey`). The history in an image's config can be forged, so it is used only for the images in
  * `--cache-from`.
  */
-import type { ImageConfig, OciPlatform } from '../../engine-api/images.ts'
-import type { BuildCacheRecord } from '../../engine-api/system.ts'
+import type { ImageConfig, OciPlatform } from '../../api-types/images.ts'
+import type { BuildCacheRecord } from '../../api-types/system.ts'
 import type { ImageUser } from './contract.ts'
 import { memoryOf } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'
@@ -16,8 +16,8 @@ import type { LayerSource } from './new-layer.ts'
 import type { StoredImage } from './records.ts'
 import { squashImage } from './squash.ts'
 import { pruneSteps, stepRecords, type StepPrune } from './step-cache.ts'
-import { sha256Digest } from '../snapshot/chain.ts'
-import type { MapFolder } from '../snapshot/contract.ts'
+import { sha256Digest } from '../layers/chain.ts'
+import type { MapFolder } from '../layers/contract.ts'
 import { openImageTree, openTree, type ImageTree } from './trees.ts'
 import { createdMs } from './views.ts'
 

@@ -10,7 +10,7 @@ import { mkdir, open, readFile, readdir, rename, rm, unlink, type FileHandle } f
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { canceled, dataLoss, internalError, notFound, resourceExhausted, systemErrorCode } from '../../base/errors.ts'
-import { digestHex, sha256Digest } from '../snapshot/chain.ts'
+import { digestHex, sha256Digest } from '../layers/chain.ts'
 import { syncFolder } from '../../base/durable-file.ts'
 import { countMoved } from '../../base/streams.ts'
 import { FileWriter, startWriteback } from '../tree/index.ts'

@@ -23,7 +23,7 @@ import type {
   ManifestSummary,
   OciDescriptor,
   ProgressMessage,
-} from '../../engine-api/images.ts'
+} from '../../api-types/images.ts'
 import type { BlobSource } from '../registry/peer-contract.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
 

@@ -14,14 +14,14 @@ import type {
   ManifestSummary,
   OciPlatform,
   ProgressMessage,
-} from '../../engine-api/images.ts'
+} from '../../api-types/images.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
 import { openRemoteArchive } from '../registry/remote-archive.ts'
-import type { Snapshots } from '../snapshot/snapshots.ts'
+import type { Snapshots } from '../layers/snapshots.ts'
 import { readStatements } from './attestations.ts'
 import type {
   AttestationQuery,

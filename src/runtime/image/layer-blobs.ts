@@ -7,9 +7,9 @@
  */
 import { createHash } from 'node:crypto'
 import { dataLoss } from '../../base/errors.ts'
-import type { OciDescriptor } from '../../engine-api/images.ts'
-import { decompress, detectCompression } from '../snapshot/compression.ts'
-import { wrongDiffId } from '../snapshot/unpack.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
+import { decompress, detectCompression } from '../layers/compression.ts'
+import { wrongDiffId } from '../layers/unpack.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA } from './manifest.ts'
 

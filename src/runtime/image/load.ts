@@ -1,9 +1,9 @@
 /** Loads images (`docker load`): archives of `docker save`, with or without an OCI layout, and plain OCI layouts. */
 import type { Readable } from 'node:stream'
-import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { Allowance } from '../../base/allowance.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import { chainOf, chainsOf } from '../snapshot/chain.ts'
+import { chainOf, chainsOf } from '../layers/chain.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'
 import { withAttestations } from './attestations.ts'
 import type { ProgressSink } from './contract.ts'

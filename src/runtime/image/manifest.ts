@@ -5,7 +5,7 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 import { isText, isObject, listOf, mapOf, type TypeCheck } from '../../base/json-shape.ts'
-import type { ImageConfig, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { ImageConfig, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { malformedField, memoryOf } from './document-shape.ts'
 import { isDigest } from './reference.ts'
 

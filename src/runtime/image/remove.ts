@@ -1,5 +1,5 @@
 /** Removes images (`docker rmi`, `docker image prune`) with Docker's rules for names, children and containers. */
-import type { ImageDeleteItem, ImagesPruneReport } from '../../engine-api/images.ts'
+import type { ImageDeleteItem, ImagesPruneReport } from '../../api-types/images.ts'
 import { conflict, invalidArgument } from '../../base/errors.ts'
 import { shortId } from '../../base/ids.ts'
 import type { ImageUser } from './contract.ts'

@@ -3,8 +3,8 @@
  * versions.
  */
 import { Readable } from 'node:stream'
-import type { OciDescriptor } from '../../engine-api/images.ts'
-import { TAR_END, tarHeader, tarPadding } from '../snapshot/tar/writer.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
+import { TAR_END, tarHeader, tarPadding } from '../layers/tar/writer.ts'
 import { blobsOfAttestation, wholeAttestations } from './attestations.ts'
 import { noSuchImage, type ImageStore } from './image-store.ts'
 import type { ImageForm, StoredImage } from './records.ts'

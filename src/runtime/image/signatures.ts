@@ -10,7 +10,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
-import type { OciDescriptor, SignatureIdentity } from '../../engine-api/images.ts'
+import type { OciDescriptor, SignatureIdentity } from '../../api-types/images.ts'
 import { PREDICATE_TYPE } from './attestations.ts'
 import type { ContentStore } from './content-store.ts'
 import { readManifest } from './manifest.ts'

@@ -6,7 +6,7 @@
  */
 import { closeSync, openSync } from 'node:fs'
 import { Readable } from 'node:stream'
-import { folderTar, whiteoutOf } from '../snapshot/archive.ts'
+import { folderTar, whiteoutOf } from '../layers/archive.ts'
 import { entriesBelow, entriesOf, OPEN_FOLDER, openEntry, openFolderAt, openInRoot } from '../tree/index.ts'
 import type { ImageStore } from './image-store.ts'
 import { nowText, recordImage } from './make-image.ts'

@@ -6,8 +6,8 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { ChangedFolder, MapFolder } from '../snapshot/contract.ts'
-import { mountOverlay, unmountOverlay } from '../snapshot/overlay-mount.ts'
+import type { ChangedFolder, MapFolder } from '../layers/contract.ts'
+import { mountOverlay, unmountOverlay } from '../layers/overlay-mount.ts'
 import type { ImageStore } from './image-store.ts'
 
 export interface ImageTree {

@@ -3,7 +3,7 @@
  * points to one of them. Images that came from the same index are variants of each other.
  */
 import { notFound } from '../../base/errors.ts'
-import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { attestedBy, blobsOfAttestation, entriesOf, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'

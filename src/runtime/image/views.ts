@@ -9,7 +9,7 @@ import type {
   ImageSummary,
   OciDescriptor,
   SignatureIdentity,
-} from '../../engine-api/images.ts'
+} from '../../api-types/images.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ImageListOptions, ResolvedImage } from './contract.ts'
 import { booleanFilter, labelsMatch, referenceMatches, untilMs } from './filters.ts'

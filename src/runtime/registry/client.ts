@@ -4,10 +4,10 @@
  */
 import type { Readable } from 'node:stream'
 import type { Dispatcher } from 'undici'
-import type { OciDescriptor } from '../../engine-api/images.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
 import { dataLoss, EssaimError, unavailable } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
-import { sha256Digest } from '../snapshot/chain.ts'
+import { sha256Digest } from '../layers/chain.ts'
 import { ACCEPTED_MANIFESTS, MEDIA, readIndex } from '../image/manifest.ts'
 import { isTag } from '../image/reference.ts'
 import { Credentials, readText } from './credentials.ts'

@@ -4,7 +4,7 @@
  */
 import { rootCertificates } from 'node:tls'
 import type { Dispatcher } from 'undici'
-import type { AuthConfig } from '../../engine-api/images.ts'
+import type { AuthConfig } from '../../api-types/images.ts'
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError } from '../../base/errors.ts'
 import { RegistryClient } from './client.ts'

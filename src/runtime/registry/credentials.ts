@@ -5,7 +5,7 @@
 import type { Dispatcher } from 'undici'
 import type { Clock } from '../../base/clock.ts'
 import { EssaimError, unauthenticated } from '../../base/errors.ts'
-import type { AuthConfig } from '../../engine-api/images.ts'
+import type { AuthConfig } from '../../api-types/images.ts'
 import { DOWNLOAD_HEADER } from './destinations.ts'
 import { networkError, registryError } from './registry-error.ts'
 

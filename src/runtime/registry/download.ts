@@ -1,6 +1,6 @@
 /** Downloads one blob into the content store. Resumes after errors and verifies the digest at the end. */
 import type { Readable } from 'node:stream'
-import type { OciDescriptor } from '../../engine-api/images.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
 import { sleep, type Clock } from '../../base/clock.ts'
 import { EssaimError, dataLoss, unavailable } from '../../base/errors.ts'
 import type { ContentStore, Ingest } from '../image/content-store.ts'

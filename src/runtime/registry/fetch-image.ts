@@ -6,10 +6,10 @@
  */
 import type { Readable } from 'node:stream'
 import pLimit, { type LimitFunction } from 'p-limit'
-import type { OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import { allOrNone, KeyedQueue } from '../../base/lifecycle.ts'
-import { chainOf, chainsOf } from '../snapshot/chain.ts'
+import { chainOf, chainsOf } from '../layers/chain.ts'
 import { attestedBy, entriesOf, withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'

@@ -1,7 +1,7 @@
 /** Reads images from another node. Its content is verified like that of a registry. */
-import type { OciDescriptor } from '../../engine-api/images.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
 import { dataLoss, hasCode } from '../../base/errors.ts'
-import { sha256Digest } from '../snapshot/chain.ts'
+import { sha256Digest } from '../layers/chain.ts'
 import type { FetchedManifest } from './client.ts'
 import type { ImageSource } from './fetch-image.ts'
 import type { BlobSource } from './peer-contract.ts'

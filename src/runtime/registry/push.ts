@@ -4,7 +4,7 @@
  */
 import type { Readable } from 'node:stream'
 import pLimit from 'p-limit'
-import type { OciDescriptor } from '../../engine-api/images.ts'
+import type { OciDescriptor } from '../../api-types/images.ts'
 import { EssaimError, notFound, unavailable } from '../../base/errors.ts'
 import { sleep } from '../../base/clock.ts'
 import { configDescriptor, digestsOf, type ImageStore, type Lease } from '../image/image-store.ts'
@@ -14,7 +14,7 @@ import type { ImageForm, StoredImage } from '../image/records.ts'
 import { canonicalName, familiarString, type ImageReference } from '../image/reference.ts'
 import type { TransferContext } from '../image/transfers.ts'
 import { wholeIndex } from '../image/variants.ts'
-import { gzip } from '../snapshot/compression.ts'
+import { gzip } from '../layers/compression.ts'
 import { headerText, pullScope, pushScope, type RegistryClient } from './client.ts'
 
 export interface PushTarget {

@@ -1,5 +1,5 @@
 /** Implements the image service's `ImageTransfers`: pull, push, search and other registry requests. */
-import type { DistributionInspect, ImageSearchResult, OciDescriptor, OciPlatform } from '../../engine-api/images.ts'
+import type { DistributionInspect, ImageSearchResult, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import {
   EssaimError,
   hasCode,

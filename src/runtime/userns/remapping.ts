@@ -14,7 +14,7 @@ import { dirname, join } from 'node:path'
 import { getSystemErrorName } from 'node:util'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { mountFilesystem } from '../container/index.ts'
-import { mountPointsBelow } from '../snapshot/index.ts'
+import { mountPointsBelow } from '../layers/index.ts'
 import type { Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRange } from './subordinate-ids.ts'
 

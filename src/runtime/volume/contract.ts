@@ -5,7 +5,7 @@
  * References and mounts are kept in memory. After a start, the engine reports again what its containers use (`refer`,
  * `mount`). This is harmless when the volume is still mounted.
  */
-import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../engine-api/volumes.ts'
+import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { BindSource } from '../file-jobs/index.ts'
 
 export type VolumeFilters = ReadonlyMap<string, readonly string[]>

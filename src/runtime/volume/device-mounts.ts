@@ -12,7 +12,7 @@ import {
   MS_SLAVE,
   mount,
   unmount,
-} from '../snapshot/linux/syscalls.ts'
+} from '../layers/linux/syscalls.ts'
 import { OPEN_PATH, openInRoot, RESOLVE_NO_SYMLINKS, withRoot } from '../tree/index.ts'
 import { type VolumeMount, withServerAddress } from './mount-options.ts'
 

@@ -14,7 +14,7 @@ import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
-import { mountPointsBelow } from '../snapshot/overlay-mount.ts'
+import { mountPointsBelow } from '../layers/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
 import type { ExternalVolume } from './contract.ts'
 

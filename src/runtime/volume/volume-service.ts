@@ -1,6 +1,6 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import { join } from 'node:path'
-import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../engine-api/volumes.ts'
+import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
@@ -8,8 +8,8 @@ import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
-import { treeSize } from '../snapshot/changes.ts'
-import { isInMountTable } from '../snapshot/overlay-mount.ts'
+import { treeSize } from '../layers/changes.ts'
+import { isInMountTable } from '../layers/overlay-mount.ts'
 import type {
   FindSource,
   CopyUpRequest,

@@ -73,7 +73,7 @@ function blobPeers(context: ExecutorContext): readonly { readonly nodeId: string
   const own = context.node().id
   return [...context.assigned().peers.values()]
     .filter((peer) => peer.nodeId !== own)
-    .map((peer) => ({ nodeId: peer.nodeId, address: peer.blobAddress }))
+    .map((peer) => ({ nodeId: peer.nodeId, address: peer.peerAddress }))
 }
 
 async function taskContainers(

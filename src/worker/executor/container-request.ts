@@ -12,7 +12,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { requestsAmong } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../engine-api/containers.ts'
+import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../api-types/containers.ts'
 import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
 import { expandTemplate, type TemplateContext } from './templates.ts'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { createApiServer } from '../../../src/api/server.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { openListeners } from '../../../src/daemon/api/listeners.ts'
+import { openListeners } from '../../../src/daemon/serve-api/listeners.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { closeFd, listenOn, listenOnPort, NotifySocket } from './raw-sockets.ts'
 

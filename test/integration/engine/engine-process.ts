@@ -5,7 +5,7 @@
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { containerRoutes } from '../../../src/api/routes/containers.ts'
-import type { ContainerCreateRequest } from '../../../src/engine-api/containers.ts'
+import type { ContainerCreateRequest } from '../../../src/api-types/containers.ts'
 import { networkRoutes } from '../../../src/api/routes/networks.ts'
 import { execRoutes } from '../../../src/api/routes/exec.ts'
 import { createApiServer } from '../../../src/api/server.ts'

@@ -5,7 +5,7 @@ import { parentPort } from 'node:worker_threads'
 import { runBatch } from '../../../src/overlay/linux/executors.ts'
 import { blockSignals } from '../../../src/overlay/linux/libc.ts'
 import { Namespaces } from '../../../src/overlay/linux/namespaces.ts'
-import type { Batch, KernelStep } from '../../../src/overlay/kernel/steps.ts'
+import type { Batch, KernelStep } from '../../../src/overlay/model/steps.ts'
 
 let left = Number(process.env['DIE_AFTER'] ?? Infinity)
 const last = process.env['DIE_BEFORE']

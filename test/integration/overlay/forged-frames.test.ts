@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, it } from 'node:test'
 import type { SandboxState } from '../../../src/overlay/index.ts'
-import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
+import { macOfAddress } from '../../../src/overlay/model/names.ts'
 import { sendFrames, type Datagram } from './frames.ts'
 import { addressOf, Lab, networkRequest, sandboxRequest, sh } from './hosts.ts'
 

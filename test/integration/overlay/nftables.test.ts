@@ -21,9 +21,9 @@ import {
   TABLE,
   type Ruleset,
   type TableChange,
-} from '../../../src/overlay/kernel/ruleset.ts'
+} from '../../../src/overlay/model/ruleset.ts'
 import { IPV6 } from '../../../src/overlay/rules/words.ts'
-import { changeText } from '../../../src/overlay/kernel/ruleset-text.ts'
+import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 
 class Pair implements Disposable {
   readonly spaces = new Namespaces()

@@ -4,7 +4,7 @@
  * destination port. With `SEND_THROUGH`, the socket is bound to that link, which needs no privilege.
  */
 import { spawnSync } from 'node:child_process'
-import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
+import { macOfAddress } from '../../../src/overlay/model/names.ts'
 import { frameOf } from './frames.ts'
 
 const [node = '', port = '', vni = '', source = '', destination = '', inner = ''] = process.argv.slice(2)

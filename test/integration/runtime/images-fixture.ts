@@ -15,13 +15,13 @@ import {
 } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import type { ProgressMessage } from '../../../src/engine-api/images.ts'
+import type { ProgressMessage } from '../../../src/api-types/images.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { createImages, type ImageService, type ImageUser } from '../../../src/runtime/image/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../../src/runtime/registry/endpoints.ts'
-import type { SnapshotService } from '../../../src/runtime/snapshot/contract.ts'
-import { unmountOverlay, mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
+import type { SnapshotService } from '../../../src/runtime/layers/contract.ts'
+import { unmountOverlay, mountPointsBelow } from '../../../src/runtime/layers/overlay-mount.ts'
 
 export interface ScratchArea {
   readonly folder: string

@@ -20,7 +20,7 @@ import { Readable } from 'node:stream'
 import { after, before, describe, test } from 'node:test'
 import { checkedJson, parseCheckedJson } from '../../../src/base/checked-file.ts'
 import { hasCode } from '../../../src/base/errors.ts'
-import { mountPointsBelow } from '../../../src/runtime/snapshot/overlay-mount.ts'
+import { mountPointsBelow } from '../../../src/runtime/layers/overlay-mount.ts'
 import { eventually } from '../../kit/cluster.ts'
 import {
   busyboxArchive,

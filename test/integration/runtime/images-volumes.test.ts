@@ -20,7 +20,7 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { systemClock } from '../../../src/base/clock.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { mountPointsBelow, unmountOverlay } from '../../../src/runtime/snapshot/overlay-mount.ts'
+import { mountPointsBelow, unmountOverlay } from '../../../src/runtime/layers/overlay-mount.ts'
 import { Volumes, type VolumeEvent } from '../../../src/runtime/volume/index.ts'
 
 let folder: string

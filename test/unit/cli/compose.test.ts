@@ -4,10 +4,10 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, describe, test } from 'node:test'
-import { interpolate } from '../../../src/cli/compose/interpolate.ts'
-import { loadComposeFiles } from '../../../src/cli/compose/load.ts'
-import { mergeTrees } from '../../../src/cli/compose/merge.ts'
-import { stackOf, type Stack } from '../../../src/cli/compose/stack.ts'
+import { interpolate } from '../../../src/compose/interpolate.ts'
+import { loadComposeFiles } from '../../../src/compose/load.ts'
+import { mergeTrees } from '../../../src/compose/merge.ts'
+import { stackOf, type Stack } from '../../../src/compose/stack.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'essaim-compose-'))
 after(() => rmSync(folder, { recursive: true }))

@@ -1,7 +1,7 @@
 /** The start order of a stack's services, the readiness of dependencies, and the versions of files. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { Dependency } from '../../../src/cli/compose/stack.ts'
+import type { Dependency } from '../../../src/compose/stack.ts'
 import { startOrder, stateOf } from '../../../src/cli/stack/dependencies.ts'
 import { FILE_LABEL, versionsOf } from '../../../src/cli/stack/files.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../../../src/cli/swarm-types.ts'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { conflict, resourceExhausted } from '../../../src/base/errors.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { DiskCollection } from '../../../src/daemon/disk-collection.ts'
+import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 interface Disk {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { DiskWatch } from '../../../src/daemon/disk-watch.ts'
+import { DiskWatch } from '../../../src/daemon/disk/watch.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 const MIB = 2 ** 20

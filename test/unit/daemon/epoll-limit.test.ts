@@ -5,7 +5,7 @@ import { tmpdir, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { raiseEpollLimit } from '../../../src/daemon/epoll-limit.ts'
+import { raiseEpollLimit } from '../../../src/daemon/process/epoll-limit.ts'
 
 const LIMIT = 'fs/epoll/max_user_watches'
 const FIRST_NAMESPACE = { 'net/ipv4/neigh/default/gc_thresh3': 1024 }

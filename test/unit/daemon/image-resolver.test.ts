@@ -3,9 +3,9 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { NodeList } from '../../../proto/gen/control.ts'
 import { notFound } from '../../../src/base/errors.ts'
-import { createImageResolver, type OtherManagers } from '../../../src/daemon/api/image-resolver.ts'
+import { createImageResolver, type OtherManagers } from '../../../src/daemon/serve-api/image-resolver.ts'
 import { untilAborted } from '../../../src/base/lifecycle.ts'
-import type { DistributionInspect } from '../../../src/engine-api/images.ts'
+import type { DistributionInspect } from '../../../src/api-types/images.ts'
 import type { ResolvedImage } from '../../../src/runtime/image/contract.ts'
 
 const LOCAL: ResolvedImage = {

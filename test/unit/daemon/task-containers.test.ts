@@ -110,7 +110,7 @@ describe('containers of tasks on another node', () => {
       listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }),
       getNode: () =>
         Promise.resolve(
-          Node.fromPartial({ id: nodeId, description: { hostname: 'host', blobAddress: exchange.address } }),
+          Node.fromPartial({ id: nodeId, description: { hostname: 'host', peerAddress: exchange.address } }),
         ),
     }
     const found = await taskContainers({

@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { it } from 'node:test'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/contract.ts'
-import type { KernelStep } from '../../../src/overlay/kernel/steps.ts'
+import type { KernelStep } from '../../../src/overlay/model/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -19,7 +19,7 @@ import {
 import { bridgeRulesInput } from '../../../src/overlay/plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks } from '../../../src/overlay/plan/links.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
-import { macOfAddress } from '../../../src/overlay/kernel/names.ts'
+import { macOfAddress } from '../../../src/overlay/model/names.ts'
 import { meshRouteSteps } from '../../../src/overlay/plan/sandbox.ts'
 import { VipTable } from '../../../src/overlay/plan/vips.ts'
 import { containerRuleset, containerRuleset6 } from '../../../src/overlay/rules/container.ts'
@@ -27,8 +27,8 @@ import { bridgeRuleset } from '../../../src/overlay/rules/bridge.ts'
 import { hostRuleset } from '../../../src/overlay/rules/host.ts'
 import { IPV6 } from '../../../src/overlay/rules/words.ts'
 import { overlayIpv6 } from '../../../src/overlay/sandbox-parts.ts'
-import { planChange, type Ruleset } from '../../../src/overlay/kernel/ruleset.ts'
-import { changeText } from '../../../src/overlay/kernel/ruleset-text.ts'
+import { planChange, type Ruleset } from '../../../src/overlay/model/ruleset.ts'
+import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 import { RecordSet } from '../../../src/overlay/plan/record-set.ts'
 
 const FOLDER = join(import.meta.dirname, '../../scenarios/overlay')

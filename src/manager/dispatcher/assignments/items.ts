@@ -151,7 +151,7 @@ export function peerOf(node: Node, ingressNetworkId: string | undefined): NodePe
     ordinal: node.ordinal,
     ingressAddress: ingress?.addresses[0] ?? '',
     hostname: node.description?.hostname ?? '',
-    blobAddress: node.description?.blobAddress ?? '',
+    peerAddress: node.description?.peerAddress ?? '',
     tunnelKey: node.description?.tunnelKey ?? '',
   }
 }
@@ -189,7 +189,7 @@ export function samePeer(a: NodePeer | undefined, b: NodePeer): boolean {
     a.ordinal === b.ordinal &&
     a.ingressAddress === b.ingressAddress &&
     a.hostname === b.hostname &&
-    a.blobAddress === b.blobAddress &&
+    a.peerAddress === b.peerAddress &&
     a.tunnelKey === b.tunnelKey
   )
 }
@@ -226,7 +226,7 @@ export const removedNetwork = (id: string): AssignmentChange =>
 export const removedPeer = (nodeId: string): AssignmentChange =>
   removal({
     $case: 'peer',
-    value: { nodeId, vtepAddress: '', ordinal: 0, ingressAddress: '', hostname: '', blobAddress: '', tunnelKey: '' },
+    value: { nodeId, vtepAddress: '', ordinal: 0, ingressAddress: '', hostname: '', peerAddress: '', tunnelKey: '' },
   })
 export const removedService = (serviceId: string, networkId: string): AssignmentChange =>
   removal({

@@ -10,7 +10,7 @@
 import assert from 'node:assert/strict'
 import * as x from './expressions.ts'
 import { AttributeWriter } from '../netlink.ts'
-import type { RulesFamily } from '../../kernel/ruleset.ts'
+import type { RulesFamily } from '../../model/ruleset.ts'
 import { slotsOf, TYPES, type DataType } from './types.ts'
 
 /** An anonymous set or map in a rule: `{ tcp, udp }`, `map { 0 : 10.0.0.1 }`. */

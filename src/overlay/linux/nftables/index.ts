@@ -5,7 +5,7 @@
  * nine tenths of the 2 ms that it needs to change one rule. This code computes the messages from the change alone.
  */
 import { EssaimError } from '../../../base/errors.ts'
-import type { TableChange } from '../../kernel/ruleset.ts'
+import type { TableChange } from '../../model/ruleset.ts'
 import { errorName } from '../libc.ts'
 import type { NetlinkSocket } from '../netlink.ts'
 import { encodeTransaction, expectGeneration, WHOLE_BATCH, type Transaction } from './transaction.ts'

@@ -2,8 +2,8 @@
  * Encodes changes of tables as one batch of netlink messages, which the kernel applies completely or not at all
  * (linux/netfilter/nf_tables.h).
  */
-import type { RuleChain, RuleCommand, RuleSetObject, SetElement, TableChange } from '../../kernel/ruleset.ts'
-import { commandText } from '../../kernel/ruleset-text.ts'
+import type { RuleChain, RuleCommand, RuleSetObject, SetElement, TableChange } from '../../model/ruleset.ts'
+import { commandText } from '../../model/ruleset-text.ts'
 import { AttributeWriter, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST } from '../netlink.ts'
 import { compileRule, type AnonymousSet } from './compile.ts'
 import { ANONYMOUS, big64, writeValue, writeVerdict, type VerdictName } from './expressions.ts'

@@ -16,7 +16,7 @@ import type { Clock } from '../../../base/clock.ts'
 import { messageOf, notFound, unavailable } from '../../../base/errors.ts'
 import { untilAborted } from '../../../base/lifecycle.ts'
 import { EnvHttpProxyAgent, request } from '../../registry/undici.ts'
-import { sha256Digest } from '../../snapshot/chain.ts'
+import { sha256Digest } from '../../layers/chain.ts'
 
 export interface TrustSource {
   /** Path of a `trusted_root.json`. If it is set, TUF is not used. */

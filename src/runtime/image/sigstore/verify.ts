@@ -7,8 +7,8 @@ import { runInNewContext } from 'node:vm'
 import { bundleFromJSON, type Bundle } from '@sigstore/bundle'
 import { toSignedEntity, Verifier, type SignedEntity, type TrustMaterial } from '@sigstore/verify'
 import { invalidArgument, messageOf } from '../../../base/errors.ts'
-import type { SignatureIdentity, SignatureTimestamp, SignerIdentity } from '../../../engine-api/images.ts'
-import { digestHex, sha256Digest } from '../../snapshot/chain.ts'
+import type { SignatureIdentity, SignatureTimestamp, SignerIdentity } from '../../../api-types/images.ts'
+import { digestHex, sha256Digest } from '../../layers/chain.ts'
 import { signatureName } from './signature-name.ts'
 
 type Certificate = Extract<SignedEntity['key'], { $case: 'certificate' }>['certificate']

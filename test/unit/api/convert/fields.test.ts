@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ServiceSpec } from '../../../../proto/gen/objects.ts'
-import type { Field } from '../../../../src/engine-api/field.ts'
+import type { Field } from '../../../../src/api-types/field.ts'
 import { containerSettings, requireFieldLevels, validateFields } from '../../../../src/service-spec/index.ts'
 import { SERVICE_FIELDS } from '../../../../src/service-spec/service.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'

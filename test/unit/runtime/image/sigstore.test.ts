@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TrustedRoot } from '@sigstore/protobuf-specs'
 import { toTrustMaterial } from '@sigstore/verify'
-import type { SignatureIdentity, SignerIdentity } from '../../../../src/engine-api/images.ts'
+import type { SignatureIdentity, SignerIdentity } from '../../../../src/api-types/images.ts'
 import { signatureName } from '../../../../src/runtime/image/sigstore/signature-name.ts'
 import { verifyBundle } from '../../../../src/runtime/image/sigstore/verify.ts'
-import { sha256Digest } from '../../../../src/runtime/snapshot/chain.ts'
+import { sha256Digest } from '../../../../src/runtime/layers/chain.ts'
 import { createSigstore, json, LOG_URL, SIGNER, TIMESTAMP_URL } from '../../../kit/sigstore.ts'
 
 const SIGNED = Buffer.from('an attestation manifest')

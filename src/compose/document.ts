@@ -1,0 +1,159 @@
+/**
+ * Reads one compose file: parses the YAML with its anchors, interpolates variables and checks the structure. Errors
+ * name the file and line.
+ */
+import { readFileSync } from 'node:fs'
+import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit } from 'yaml'
+import type { Document, Node, ScalarTag } from 'yaml'
+import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import { interpolateTree, type Environment, type Path } from './interpolate.ts'
+import { withoutPath, type Tree } from './merge.ts'
+import { checkShape, isRecord } from './schema.ts'
+
+export interface ComposeDocument {
+  readonly tree: Tree
+  /** Paths with the tag `!reset`. Their values are removed, also those of earlier files. */
+  readonly reset: readonly Path[]
+  /** Paths with the tag `!override`. Their values replace those of earlier files, instead of being merged. */
+  readonly override: readonly Path[]
+}
+
+export interface DocumentOptions {
+  readonly environment: Environment
+  /** Content of standard input, which is read when the file is `-`. */
+  readonly stdin?: string
+  readonly skipInterpolation?: boolean
+}
+
+/** The node that each alias stands for. */
+type Targets = ReadonlyMap<unknown, Node | undefined>
+
+/** Limits the size to which aliases can expand a file. */
+const MAX_ALIASES = 10_000
+
+/** Reads `0440` as an octal number, because users write file modes like this. YAML 1.2 reads it as decimal 440. */
+const LEGACY_OCTAL: ScalarTag = {
+  tag: 'tag:yaml.org,2002:int',
+  default: true,
+  identify: () => false,
+  test: /^[-+]?0[0-7]+$/,
+  resolve: (text) => parseInt(text, 8),
+}
+
+export function readDocument(file: string, options: DocumentOptions): ComposeDocument {
+  const lines = new LineCounter()
+  const document = parseDocument(file === '-' ? (options.stdin ?? '') : read(file), {
+    merge: true,
+    prettyErrors: true,
+    // Do not warn about unknown tags. `!reset` and `!override` are read below.
+    logLevel: 'error',
+    lineCounter: lines,
+    customTags: (tags) => [LEGACY_OCTAL, ...tags],
+  })
+  const [error] = document.errors
+  if (error !== undefined) throw invalidArgument('compose-file', `yaml: ${file}: ${error.message}`)
+  const targets = resolveAliases(document, file, lines)
+  dropResetInLists(document)
+  const parsed: unknown = document.toJS({ maxAliasCount: MAX_ALIASES })
+  if (!isRecord(parsed)) throw invalidArgument('compose-file', `${file}: top-level object must be a mapping`)
+  const where = (path: Path): string => `${file}:${String(lineOf(document, lines, path))}`
+  const marks = { reset: tagged(document, targets, '!reset'), override: tagged(document, targets, '!override') }
+  const tree = withoutExtensions(
+    options.skipInterpolation === true ? parsed : (interpolateTree(parsed, options.environment, where) as Tree),
+  )
+  checkShape(withoutMarked(tree, marks.reset), where)
+  return { tree, ...marks }
+}
+
+function read(file: string): string {
+  try {
+    return readFileSync(file, 'utf8')
+  } catch (error) {
+    if (systemErrorCode(error) === 'ENOENT')
+      throw invalidArgument('compose-file', `open ${file}: no such file or directory`)
+    throw error
+  }
+}
+
+/** Finds the node of each alias in one pass. The library would search the whole file for each. */
+function resolveAliases(document: Document, file: string, lines: LineCounter): Targets {
+  const anchors = new Map<string, Node>()
+  const targets = new Map<unknown, Node | undefined>()
+  visit(document, {
+    Value(_key, node) {
+      if (node.anchor !== undefined) anchors.set(node.anchor, node)
+    },
+    Alias(_key, alias, ancestors) {
+      const target = anchors.get(alias.source)
+      targets.set(alias, target)
+      if (target !== undefined && !ancestors.includes(target)) return
+      const { line } = lines.linePos(alias.range?.[0] ?? 0)
+      const problem = target ? 'is inside its own anchor' : `needs an anchor &${alias.source} earlier in the same file`
+      throw invalidArgument('compose-file', `${file}:${line}: the alias *${alias.source} ${problem}`)
+    },
+  })
+  return targets
+}
+
+/** Removes the top-level `x-` fields, which only hold content for anchors. */
+function withoutExtensions(tree: Tree): Tree {
+  return Object.fromEntries(Object.entries(tree).filter(([key]) => !key.startsWith('x-')))
+}
+
+/** Removes the marked paths, because values with `!reset` are not checked. */
+function withoutMarked(tree: Tree, paths: readonly Path[]): Tree {
+  return paths.reduce(withoutPath, tree)
+}
+
+/**
+ * Returns the line of a key. If the key was merged with `<<`, returns the line of the nearest parent that is written in
+ * the file.
+ */
+function lineOf(document: Document, lines: LineCounter, path: Path): number {
+  for (let length = path.length; length > 0; length -= 1) {
+    const parent = length === 1 ? document.contents : document.getIn(path.slice(0, length - 1), true)
+    const key = path[length - 1]
+    const items: readonly unknown[] = isNode(parent) && 'items' in parent ? (parent.items as readonly unknown[]) : []
+    const found =
+      typeof key === 'number'
+        ? items[key]
+        : items.find((item) => isPair(item) && isScalar(item.key) && item.key.value === key)
+    const node = isPair(found) ? found.key : found
+    if (isNode(node) && node.range) return lines.linePos(node.range[0]).line
+  }
+  return 1
+}
+
+/**
+ * Removes list items with `!reset`, and keys with `!reset` inside list items. As in Docker Compose, this does not remove
+ * the items of earlier files.
+ */
+function dropResetInLists(document: Document): void {
+  visit(document, (_key, node, ancestors) => {
+    const value = isPair(node) ? node.value : node
+    return isNode(value) && value.tag === '!reset' && ancestors.some(isSeq) ? visit.REMOVE : undefined
+  })
+}
+
+/** Returns the paths of the values with the tag. Lists are not searched: a position means nothing in another file. */
+function tagged(document: Document, targets: Targets, tag: string): readonly Path[] {
+  const search = (node: unknown, path: Path): readonly Path[] =>
+    isNode(node) && node.tag === tag
+      ? [path]
+      : [...entriesOf(targets, node)].flatMap(([key, value]) => search(value, [...path, key]))
+  return search(document.contents, [])
+}
+
+/**
+ * Returns the entries of a mapping, with aliases resolved and `<<` applied: its own keys win, then those of earlier
+ * sources. Source: https://yaml.org/type/merge.html
+ */
+function entriesOf(targets: Targets, mapping: unknown): ReadonlyMap<string, unknown> {
+  if (!isMap(mapping)) return new Map()
+  const resolved = (node: unknown): unknown => targets.get(node) ?? node
+  const own = new Map(mapping.items.map(({ key, value }) => [(isScalar(key) && key.source) || '', resolved(value)]))
+  const merged = own.get('<<')
+  own.delete('<<')
+  const sources = isSeq(merged) ? merged.items.map(resolved) : [merged]
+  return new Map([...sources.toReversed().flatMap((source) => [...entriesOf(targets, source)]), ...own])
+}

@@ -1,0 +1,209 @@
+/**
+ * Converts a compose file to its long form, as `docker stack config` prints it. Short forms are expanded, keys are in
+ * Docker's order, and empty values are omitted. Follows docker/cli, cli/compose/types.
+ */
+import { resolve } from 'node:path'
+import { splitWords } from '../cli/parse/words.ts'
+import { formatDuration } from '../cli/values.ts'
+import type { Environment } from './interpolate.ts'
+import type { ComposeFile } from './load.ts'
+import { hostsOf, pairsOf } from './merge.ts'
+import { hostPath, shortVolume } from './mounts.ts'
+import { isRecord } from './schema.ts'
+import { shortPort } from './service.ts'
+import { boolOf, bytesOf, durationOf, given, labelsOf, listOf, tree, type Tree } from './values.ts'
+import { variablesOf } from './variables.ts'
+
+type Change = (value: unknown, place: string) => unknown
+
+/**
+ * Returns the long form of a compose file.
+ *
+ * @param environment the client's variables, for variables that a service names without a value
+ */
+export function longForm({ tree: whole, workingDir }: ComposeFile, environment: Environment): Tree {
+  const file: Change = (value) => resolve(workingDir, String(value))
+  const services = Object.fromEntries(
+    sortedEntries(tree(whole['services'])).map(([name, service]) => [
+      name,
+      serviceForm(withVariables(tree(service), workingDir, environment), `services.${name}`, workingDir),
+    ]),
+  )
+  const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
+    whole[kind] === undefined
+      ? undefined
+      : Object.fromEntries(
+          sortedEntries(tree(whole[kind])).map(([name, value]) => [
+            name,
+            part(keys, { external: () => true, labels, driver_opts: labels, ...changes })(
+              withExternal(name, tree(value)),
+              `${kind}.${name}`,
+            ),
+          ]),
+        )
+  return given({
+    version: whole['version'],
+    services,
+    networks: resources(
+      'networks',
+      ['name', 'driver', 'driver_opts', 'ipam', 'external', 'internal', 'attachable', 'labels'],
+      {},
+    ),
+    volumes: resources('volumes', ['name', 'driver', 'driver_opts', 'external', 'labels'], {}),
+    secrets: resources('secrets', PAYLOAD, { file }),
+    configs: resources('configs', PAYLOAD, { file }),
+  })
+}
+
+const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
+
+/**
+ * Converts the old form `external: { name: x }` to `name: x`. An external object without a name gets its key as the
+ * name.
+ */
+function withExternal(name: string, value: Tree): Tree {
+  const { external, ...rest } = value
+  if (!isRecord(external) && boolOf(external) !== true) return rest
+  return { ...rest, external: true, name: value['name'] ?? tree(external)['name'] ?? name }
+}
+
+/** Merges all variables of a service into its `environment`, including those of `env_file`. */
+function withVariables(service: Tree, workingDir: string, client: Environment): Tree {
+  if (service['environment'] === undefined && service['env_file'] === undefined) return service
+  return { ...service, environment: Object.fromEntries(variablesOf(service, workingDir, client)) }
+}
+
+const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
+  Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
+const labels: Change = (value) => Object.fromEntries(sortedEntries(labelsOf(value)))
+const pairs: Change = (value) => Object.fromEntries(sortedEntries(pairsOf(value)))
+const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitWords(String(value), 'command'))
+const list: Change = (value) => listOf(value)
+const bytes: Change = (value, place) => String(bytesOf(place, value))
+const duration: Change = (value, place) => formatDuration(durationOf(place, value) ?? 0)
+const text: Change = (value) => String(value)
+const each =
+  (change: Change): Change =>
+  (value, place) =>
+    Array.isArray(value) ? value.map((item: unknown, index) => change(item, `${place}[${index}]`)) : value
+
+/** Keys for which 0 or false differs from an omitted value. */
+const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init']
+
+/** Converts a map. The known keys come first, in the given order. Empty values and defaults are omitted. */
+function part(keys: readonly string[], changes: Readonly<Record<string, Change>> = {}): Change {
+  return (value, place) => {
+    const source = tree(value)
+    const names = [
+      ...keys.filter((key) => key in source),
+      ...Object.keys(source)
+        .filter((key) => !keys.includes(key))
+        .sort(),
+    ]
+    return Object.fromEntries(
+      names.flatMap((name) => {
+        const item = source[name]
+        if (
+          item === undefined ||
+          item === null ||
+          item === '' ||
+          (Array.isArray(item) && item.length === 0) ||
+          ((item === false || item === 0) && !KEPT_WHEN_ZERO.includes(name))
+        )
+          return []
+        return [[name, changes[name]?.(item, `${place}.${name}`) ?? item] as const]
+      }),
+    )
+  }
+}
+
+const UPDATE = part(['parallelism', 'delay', 'failure_action', 'monitor', 'max_failure_ratio', 'order'], {
+  delay: duration,
+  monitor: duration,
+})
+const AMOUNTS = part(['cpus', 'memory', 'pids', 'generic_resources', 'devices'], { cpus: text, memory: bytes })
+const REFERENCE = part(['source', 'target', 'uid', 'gid', 'mode'], { uid: text, gid: text })
+const DEPLOY = part(
+  [
+    'mode',
+    'replicas',
+    'labels',
+    'update_config',
+    'rollback_config',
+    'resources',
+    'restart_policy',
+    'placement',
+    'endpoint_mode',
+  ],
+  {
+    labels,
+    update_config: UPDATE,
+    rollback_config: UPDATE,
+    resources: part(['limits', 'reservations'], { limits: AMOUNTS, reservations: AMOUNTS }),
+    restart_policy: part(['condition', 'delay', 'max_attempts', 'window'], { delay: duration, window: duration }),
+    placement: part(['constraints', 'preferences', 'max_replicas_per_node']),
+  },
+)
+const PORT = ['mode', 'target', 'published', 'protocol']
+
+function ports(value: unknown, place: string): unknown {
+  if (!Array.isArray(value)) return value
+  return value.flatMap((entry: unknown) => {
+    if (isRecord(entry)) return [part(PORT)(entry, place)]
+    return shortPort(place, String(entry), () => undefined).map((port) =>
+      part(PORT)(
+        { mode: port.PublishMode, target: port.TargetPort, published: port.PublishedPort, protocol: port.Protocol },
+        place,
+      ),
+    )
+  })
+}
+
+function serviceForm(service: Tree, place: string, workingDir: string): unknown {
+  const volume: Change = (entry, at) =>
+    part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
+      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry), workingDir), at, workingDir),
+      at,
+    )
+  return part([], {
+    build: (value) => (isRecord(value) ? value : { context: value }),
+    command: words,
+    entrypoint: words,
+    environment: pairs,
+    labels,
+    sysctls: labels,
+    deploy: DEPLOY,
+    dns: list,
+    dns_search: list,
+    tmpfs: list,
+    env_file: list,
+    extra_hosts: hostsOf,
+    healthcheck: part(['test', 'timeout', 'interval', 'retries', 'start_period', 'start_interval', 'disable'], {
+      test: (value) => (Array.isArray(value) ? (value as unknown[]) : ['CMD-SHELL', String(value)]),
+      timeout: duration,
+      interval: duration,
+      start_period: duration,
+      start_interval: duration,
+    }),
+    logging: part(['driver', 'options'], { options: labels }),
+    networks: (value) =>
+      Array.isArray(value)
+        ? Object.fromEntries(value.map((name: unknown) => [String(name), null]))
+        : Object.fromEntries(sortedEntries(tree(value)).map(([name, settings]) => [name, settings ?? null])),
+    ports,
+    secrets: each((entry, at) => REFERENCE(isRecord(entry) ? entry : { source: entry }, at)),
+    configs: each((entry, at) => REFERENCE(isRecord(entry) ? entry : { source: entry }, at)),
+    stop_grace_period: duration,
+    volumes: each(volume),
+  })(service, place)
+}
+
+function volumeForm(entry: Tree, place: string, workingDir: string): Tree {
+  const { source, tmpfs } = entry
+  const size = tree(tmpfs)['size']
+  return {
+    ...entry,
+    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, workingDir) } : {}),
+    ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: bytesOf(`${place}.tmpfs.size`, size) } }),
+  }
+}

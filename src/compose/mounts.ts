@@ -1,0 +1,147 @@
+/**
+ * Converts `volumes` and `tmpfs` of a service to mounts of the Engine API. Follows docker/cli,
+ * cli/compose/convert/volume.go.
+ */
+import { resolve } from 'node:path'
+import { invalidArgument } from '../base/errors.ts'
+import { isRecord } from './schema.ts'
+import { nameOf, NAMESPACE_LABEL } from './names.ts'
+import { boolOf, bytesOf, filled, given, labelsOf, listOf, modeOf, textOf, tree, type Tree } from './values.ts'
+
+export interface MountContext {
+  readonly namespace: string
+  readonly workingDir: string
+  /** The volumes that the file declares. */
+  readonly volumes: Tree
+}
+
+/** Types of mounts. The options of each type are in a field with the type's name. */
+const TYPES: readonly string[] = ['volume', 'bind', 'tmpfs', 'image']
+
+export function mounts(
+  place: string,
+  service: Tree,
+  context: MountContext,
+): readonly Record<string, unknown>[] | undefined {
+  const volumes = Array.isArray(service['volumes']) ? (service['volumes'] as unknown[]) : []
+  const tmpfs = listOf(service['tmpfs']) ?? []
+  if (volumes.length === 0 && tmpfs.length === 0) return undefined
+  return [
+    ...volumes.map((entry) =>
+      mount(`${place}.volumes`, isRecord(entry) ? entry : shortVolume(String(entry), context.workingDir), context),
+    ),
+    ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
+  ]
+}
+
+/** Parses the short form: `name:/path[:ro]`, `./folder:/path` or `/path`. */
+export function shortVolume(text: string, workingDir: string): Tree {
+  const parts = text.split(':')
+  if (parts.length === 1) return { type: 'volume', target: text }
+  const [source = '', target, options = ''] = parts
+  const flags = options.split(',').filter(Boolean)
+  const propagation = flags.find((flag) => /^r?(shared|slave|private)$/.test(flag))
+  const local = /^[./~]/.test(source)
+  return given({
+    type: local ? 'bind' : 'volume',
+    source: local ? hostPath(source, workingDir) : source,
+    target,
+    read_only: flags.includes('ro') ? true : undefined,
+    bind: propagation === undefined ? undefined : { propagation },
+    volume: flags.includes('nocopy') ? { nocopy: true } : undefined,
+  })
+}
+
+export function hostPath(source: string, workingDir: string): string {
+  return resolve(workingDir, source.replace(/^~/, process.env['HOME'] ?? '~'))
+}
+
+/** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */
+function shortTmpfs(place: string, text: string): Record<string, unknown> {
+  const [target, options = ''] = text.split(/:(.*)/s)
+  const pairs = options
+    .split(',')
+    .filter(Boolean)
+    .map((option) => option.split(/=(.*)/s, 2))
+  const value = (name: string): string | undefined => pairs.find(([key]) => key === name)?.[1]
+  const others = pairs.filter(([key = '']) => !['size', 'mode'].includes(key))
+  return given({
+    Type: 'tmpfs',
+    Target: target,
+    TmpfsOptions: filled({
+      SizeBytes: bytesOf(place, value('size')),
+      Mode: modeOf(place, value('mode')),
+      Options: others.length === 0 ? undefined : others,
+    }),
+  })
+}
+
+function mount(place: string, entry: Tree, context: MountContext): Record<string, unknown> {
+  const type = textOf(entry['type']) ?? 'volume'
+  const source = textOf(entry['source'])
+  if (!TYPES.includes(type))
+    throw invalidArgument('compose-file', `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
+  const otherType = TYPES.find((each) => each !== type && entry[each] !== undefined && entry[each] !== null)
+  if (otherType !== undefined)
+    throw invalidArgument('compose-file', `${place}: ${otherType} options are incompatible with type ${type}`)
+  if (type === 'tmpfs' && source !== undefined)
+    throw invalidArgument('compose-file', `${place}: invalid tmpfs source, source must be empty`)
+  if ((type === 'bind' || type === 'image') && source === undefined)
+    throw invalidArgument('compose-file', `${place}: invalid ${type} source, source cannot be empty`)
+  const options = tree(entry[type])
+  const common = given({
+    Type: type,
+    Target: textOf(entry['target']),
+    ReadOnly: boolOf(entry['read_only']),
+    Consistency: textOf(entry['consistency']),
+  })
+  switch (type) {
+    case 'bind':
+      return {
+        ...common,
+        Source: hostPath(source ?? '', context.workingDir),
+        ...given({ BindOptions: filled({ Propagation: textOf(options['propagation']) }) }),
+      }
+    case 'tmpfs':
+      return {
+        ...common,
+        ...given({
+          TmpfsOptions: filled({
+            SizeBytes: bytesOf(`${place}.tmpfs.size`, options['size']),
+            Mode: modeOf(`${place}.tmpfs`, options['mode']),
+          }),
+        }),
+      }
+    case 'image':
+      return { ...common, Source: source, ...given({ ImageOptions: filled({ Subpath: textOf(options['subpath']) }) }) }
+    default:
+      return { ...common, ...volumeMount(place, source, options, context) }
+  }
+}
+
+function volumeMount(
+  place: string,
+  key: string | undefined,
+  options: Tree,
+  { namespace, volumes }: MountContext,
+): Record<string, unknown> {
+  const nocopy = boolOf(options['nocopy'])
+  if (key === undefined) return given({ VolumeOptions: filled({ NoCopy: nocopy }) })
+  if (!(key in volumes))
+    throw invalidArgument('compose-file', `${place}: undefined volume "${key}": declare it under volumes`)
+  const declared = tree(volumes[key])
+  const { name, external } = nameOf('volumes', key, declared, namespace)
+  const driver = filled({
+    Name: textOf(declared['driver']),
+    Options: declared['driver_opts'] === undefined ? undefined : labelsOf(declared['driver_opts']),
+  })
+  return {
+    Source: name,
+    VolumeOptions: given({
+      NoCopy: nocopy,
+      Subpath: textOf(options['subpath']),
+      Labels: external ? undefined : { ...labelsOf(declared['labels']), [NAMESPACE_LABEL]: namespace },
+      DriverConfig: external ? undefined : driver,
+    }),
+  }
+}

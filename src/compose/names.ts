@@ -1,0 +1,42 @@
+/** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
+import { invalidArgument } from '../base/errors.ts'
+import { isRecord } from './schema.ts'
+import { boolOf, textOf, type Tree } from './values.ts'
+
+export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
+export const IMAGE_LABEL = 'com.docker.stack.image'
+
+/** Networks that exist on every node. Services have no DNS names in them. */
+export const NODE_NETWORKS: readonly string[] = ['host', 'bridge', 'none']
+export interface StackNetwork {
+  readonly name: string
+  readonly external: boolean
+  readonly request: Record<string, unknown>
+}
+
+export interface StackFile {
+  readonly name: string
+  readonly external: boolean
+  readonly labels: Record<string, string>
+  /** In base64. Undefined for external secrets and configs. */
+  readonly data?: string
+  readonly templating?: Record<string, unknown>
+  /** The external driver that stores the data, instead of the cluster. */
+  readonly driver?: Record<string, unknown>
+}
+
+/** Returns an object's name in the swarm. Understands `external: true`, `external: {name: x}` and `name: x`. */
+export function nameOf(
+  kind: string,
+  key: string,
+  value: Tree,
+  namespace: string,
+): { readonly name: string; readonly external: boolean } {
+  const { external } = value
+  const named = textOf(value['name'])
+  if (isRecord(external)) return { name: textOf(external['name']) ?? named ?? key, external: true }
+  if (boolOf(external) === true) return { name: named ?? key, external: true }
+  if (named !== undefined && named === '')
+    throw invalidArgument('compose-file', `${kind}.${key}.name must not be empty`)
+  return { name: named ?? `${namespace}_${key}`, external: false }
+}

@@ -1,0 +1,468 @@
+/**
+ * Converts a service of a compose file to the Engine API's ServiceSpec. Follows docker/cli,
+ * cli/compose/convert/service.go.
+ */
+import { ALL_DEVICES, isDeviceName } from '../base/device-requests.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { taggedImage } from '../cli/image/reference.ts'
+import { capabilities } from '../cli/parse/capabilities.ts'
+import { parseServicePort } from '../cli/parse/ports.ts'
+import { splitWords } from '../cli/parse/words.ts'
+import { hostEntry } from '../cli/service/values.ts'
+import type { PortConfigObject } from '../cli/swarm-types.ts'
+import type { Environment } from './interpolate.ts'
+import { hostsOf } from './merge.ts'
+import { mounts, type MountContext } from './mounts.ts'
+import { isRecord, SERVICE_KEYS } from './schema.ts'
+import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
+import {
+  boolOf,
+  bytesOf,
+  durationOf,
+  filled,
+  given,
+  labelsOf,
+  listOf,
+  modeOf,
+  nanoCpus,
+  numberOf,
+  textOf,
+  tree,
+  type Tree,
+} from './values.ts'
+import { variablesOf } from './variables.ts'
+
+export interface ServiceContext extends MountContext {
+  readonly environment: Environment
+  readonly networks: ReadonlyMap<string, StackNetwork>
+  readonly secrets: ReadonlyMap<string, StackFile>
+  readonly configs: ReadonlyMap<string, StackFile>
+  warn(text: string): void
+}
+
+/** The keys of `SERVICE_KEYS` that have an effect in a cluster. For each service, one warning lists its other keys. */
+const WITH_EFFECT = new Set([
+  'image',
+  'command',
+  'entrypoint',
+  'environment',
+  'env_file',
+  'ports',
+  'volumes',
+  'tmpfs',
+  'networks',
+  'labels',
+  'deploy',
+  'healthcheck',
+  'secrets',
+  'configs',
+  'hostname',
+  'user',
+  'group_add',
+  'working_dir',
+  'tty',
+  'stdin_open',
+  'read_only',
+  'init',
+  'stop_signal',
+  'stop_grace_period',
+  'sysctls',
+  'ulimits',
+  'cap_add',
+  'cap_drop',
+  'dns',
+  'dns_search',
+  'dns_opt',
+  'extra_hosts',
+  'logging',
+  'isolation',
+  'oom_score_adj',
+  'depends_on',
+  'restart',
+  'profiles',
+  'extends',
+  'credential_spec',
+  'devices',
+  'gpus',
+  'privileged',
+  'shm_size',
+  'pid',
+  'ipc',
+  'security_opt',
+  'cpus',
+  'mem_limit',
+  'mem_reservation',
+  'pids_limit',
+  'scale',
+])
+const WITHOUT_EFFECT: readonly string[] = Object.keys(SERVICE_KEYS).filter((key) => !WITH_EFFECT.has(key))
+
+export function serviceSpec(name: string, service: Tree, context: ServiceContext): Record<string, unknown> {
+  const place = `services.${name}`
+  const image = textOf(service['image'])
+  if (image === undefined || image === '')
+    throw invalidArgument(
+      'compose-file',
+      `service "${name}": image is required in a stack (build is ignored; push the image, or build it on a node)`,
+    )
+  const ignored = WITHOUT_EFFECT.filter((key) => key in service)
+  if (ignored.length > 0) context.warn(`service ${name}: ignoring unsupported options: ${ignored.join(', ')}`)
+  // As in Docker, a service is restarted unless its restart policy says otherwise.
+  if (service['restart'] === 'no')
+    context.warn(`service ${name}: restart: "no" has no effect in a stack: use deploy.restart_policy.condition: none`)
+  const deploy = tree(service['deploy'])
+  const labels = { ...labelsOf(deploy['labels']), [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image }
+  return given({
+    Name: `${context.namespace}_${name}`,
+    Labels: labels,
+    TaskTemplate: given({
+      ContainerSpec: containerSpec(name, image, service, context),
+      LogDriver: logDriver(service),
+      Resources: resources(place, service, tree(deploy['resources'])),
+      RestartPolicy: restartPolicy(place, service, deploy['restart_policy']),
+      Placement: placement(tree(deploy['placement'])),
+      Networks: networks(name, service, context),
+      ForceUpdate: 0,
+    }),
+    Mode: mode(place, deploy, numberOf(deploy['replicas'] ?? service['scale'])),
+    UpdateConfig: updateConfig(`${place}.deploy.update_config`, deploy['update_config']),
+    RollbackConfig: updateConfig(`${place}.deploy.rollback_config`, deploy['rollback_config']),
+    EndpointSpec: given({ Mode: textOf(deploy['endpoint_mode']), Ports: ports(place, service['ports'], context.warn) }),
+  })
+}
+
+function words(value: unknown): readonly string[] | undefined {
+  if (value === undefined || value === null) return undefined
+  return Array.isArray(value) ? value.map(String) : splitWords(String(value), 'command')
+}
+
+function containerSpec(name: string, image: string, service: Tree, context: ServiceContext): Record<string, unknown> {
+  const place = `services.${name}`
+  const dns = filled({
+    Nameservers: listOf(service['dns']),
+    Search: listOf(service['dns_search']),
+    Options: listOf(service['dns_opt']),
+  })
+  const { CapAdd, CapDrop } = capabilities(listOf(service['cap_add']), listOf(service['cap_drop']))
+  return given({
+    Image: taggedImage(image),
+    Command: words(service['entrypoint']),
+    Args: words(service['command']),
+    Hostname: textOf(service['hostname']),
+    Hosts: service['extra_hosts'] === undefined ? undefined : hostsOf(service['extra_hosts']).map(hostEntry),
+    DNSConfig: dns,
+    Healthcheck: health(place, service['healthcheck']),
+    Env: environment(service, context),
+    Labels: { ...labelsOf(service['labels']), [NAMESPACE_LABEL]: context.namespace },
+    Dir: textOf(service['working_dir']),
+    User: textOf(service['user']),
+    Groups: listOf(service['group_add']),
+    Mounts: mounts(place, service, context),
+    StopGracePeriod: durationOf(`${place}.stop_grace_period`, service['stop_grace_period']),
+    StopSignal: textOf(service['stop_signal']),
+    TTY: boolOf(service['tty']),
+    OpenStdin: boolOf(service['stdin_open']),
+    ReadOnly: boolOf(service['read_only']),
+    Init: boolOf(service['init']),
+    Isolation: textOf(service['isolation']),
+    Sysctls: service['sysctls'] === undefined ? undefined : labelsOf(service['sysctls']),
+    CapabilityAdd: CapAdd,
+    CapabilityDrop: CapDrop,
+    // Only Windows has credential specs. The engine refuses them with an error.
+    Privileges: {
+      CredentialSpec: credentials(tree(service['credential_spec'])) ?? null,
+      SELinuxContext: null,
+      NoNewPrivileges: false,
+    },
+    Ulimits: ulimits(service['ulimits']),
+    OomScoreAdj: numberOf(service['oom_score_adj']),
+    Secrets: references(place, 'secret', service['secrets'], context.secrets),
+    Configs: references(place, 'config', service['configs'], context.configs),
+    // Fields that Docker's swarm mode does not have.
+    Privileged: boolOf(service['privileged']),
+    ShmSize: bytesOf(`${place}.shm_size`, service['shm_size']),
+    PidMode: textOf(service['pid']),
+    IpcMode: textOf(service['ipc']),
+    SecurityOpt: listOf(service['security_opt']),
+    Devices: devices(service['devices']),
+  })
+}
+
+function devices(value: unknown): readonly Record<string, unknown>[] | undefined {
+  if (!Array.isArray(value) || value.length === 0) return undefined
+  return (value as readonly (string | Partial<Record<'source' | 'target' | 'permissions', string>>)[]).map((entry) => {
+    const short = (text: string): readonly string[] => (isDeviceName(text) ? [text] : text.split(':'))
+    const [host = '', container = host, permissions = 'rwm'] =
+      typeof entry === 'string' ? short(entry) : [entry.source, entry.target, entry.permissions]
+    return { PathOnHost: host, PathInContainer: container, CgroupPermissions: permissions }
+  })
+}
+
+const credentials = (value: Tree): Record<string, unknown> | undefined =>
+  filled({ Config: value['config'], File: value['file'], Registry: value['registry'] })
+
+/** Returns the variables sorted by name. A name without a value removes the image's variable. */
+function environment(service: Tree, context: ServiceContext): readonly string[] | undefined {
+  const variables = variablesOf(service, context.workingDir, context.environment)
+  return variables.size === 0
+    ? undefined
+    : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()
+}
+
+function health(place: string, value: unknown): Record<string, unknown> | undefined {
+  if (value === undefined || value === null) return undefined
+  const check = tree(value)
+  const { test } = check
+  if (boolOf(check['disable']) === true) {
+    if (test !== undefined)
+      throw invalidArgument('compose-file', `${place}.healthcheck: test and disable can't be set at the same time`)
+    return { Test: ['NONE'] }
+  }
+  return given({
+    Test: test === undefined ? undefined : Array.isArray(test) ? test.map(String) : ['CMD-SHELL', String(test)],
+    Interval: durationOf(`${place}.healthcheck.interval`, check['interval']),
+    Timeout: durationOf(`${place}.healthcheck.timeout`, check['timeout']),
+    StartPeriod: durationOf(`${place}.healthcheck.start_period`, check['start_period']),
+    StartInterval: durationOf(`${place}.healthcheck.start_interval`, check['start_interval']),
+    Retries: numberOf(check['retries']),
+  })
+}
+
+function ulimits(value: unknown): readonly Record<string, unknown>[] | undefined {
+  if (value === undefined) return undefined
+  return Object.entries(tree(value))
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .map(([name, limit]) =>
+      isRecord(limit)
+        ? { Name: name, Soft: numberOf(limit['soft']), Hard: numberOf(limit['hard']) }
+        : { Name: name, Soft: Number(limit), Hard: Number(limit) },
+    )
+}
+
+/**
+ * Returns references to secrets or configs, sorted by name. So a different order in the file does not change the
+ * service.
+ */
+function references(
+  place: string,
+  kind: 'secret' | 'config',
+  value: unknown,
+  declared: ReadonlyMap<string, StackFile>,
+): readonly Record<string, unknown>[] | undefined {
+  if (!Array.isArray(value)) return undefined
+  const found = value.map((entry: unknown) => {
+    const long = isRecord(entry) ? entry : { source: entry }
+    const source = String(long['source'])
+    const object = declared.get(source)
+    if (object === undefined)
+      throw invalidArgument('compose-file', `${place}: undefined ${kind} "${source}": invalid compose project`)
+    const File = {
+      Name: textOf(long['target']) ?? source,
+      UID: textOf(long['uid']) ?? '0',
+      GID: textOf(long['gid']) ?? '0',
+      Mode: modeOf(`${place}.${kind}s`, long['mode']) ?? 0o444,
+    }
+    return { name: object.name, File }
+  })
+  return found
+    .toSorted((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
+    .map(({ name, File }) => ({ [kind === 'secret' ? 'SecretName' : 'ConfigName']: name, File }))
+}
+
+function logDriver(service: Tree): Record<string, unknown> | undefined {
+  const logging = tree(service['logging'])
+  return filled({
+    Name: textOf(logging['driver']),
+    Options: logging['options'] === undefined ? undefined : labelsOf(logging['options']),
+  })
+}
+
+/**
+ * Converts resource limits. Keys such as `mem_limit` and `cpus` apply unless `deploy.resources` sets the same limit.
+ */
+function resources(place: string, service: Tree, value: Tree): Record<string, unknown> {
+  const limits: Tree = {
+    memory: service['mem_limit'],
+    cpus: service['cpus'],
+    pids: service['pids_limit'],
+    ...tree(value['limits']),
+  }
+  const reservations: Tree = { memory: service['mem_reservation'], ...tree(value['reservations']) }
+  const generic = Array.isArray(reservations['generic_resources'])
+    ? reservations['generic_resources'].map((each) => {
+        const spec = tree(tree(each)['discrete_resource_spec'])
+        return { DiscreteResourceSpec: { Kind: spec['kind'], Value: numberOf(spec['value']) } }
+      })
+    : undefined
+  return given({
+    Limits: filled({
+      NanoCPUs: nanoCpus(limits['cpus']),
+      MemoryBytes: bytesOf(`${place}.deploy.resources.limits.memory`, limits['memory']),
+      Pids: numberOf(limits['pids']),
+    }),
+    Reservations: filled({
+      NanoCPUs: nanoCpus(reservations['cpus']),
+      MemoryBytes: bytesOf(`${place}.deploy.resources.reservations.memory`, reservations['memory']),
+      GenericResources: generic,
+      Devices: deviceRequests(place, reservations['devices'], service['gpus']),
+    }),
+  })
+}
+
+/** Converts `reservations.devices` and `gpus`. As in Compose, a request without a count or ids means all devices. */
+function deviceRequests(place: string, reserved: unknown, gpus: unknown): readonly object[] | undefined {
+  const entries = (value: unknown): readonly Tree[] => (Array.isArray(value) ? value.map(tree) : [])
+  const ofGpus = typeof gpus === 'string' ? [{ count: gpus }] : entries(gpus)
+  const requests = [...entries(reserved), ...ofGpus.map((each): Tree => ({ ...each, capabilities: ['gpu'] }))]
+  if (requests.length === 0) return undefined
+  return requests.map((request) => {
+    const [ids, classes] = [listOf(request['device_ids']), listOf(request['capabilities'])]
+    const count = textOf(request['count']) ?? (ids === undefined ? 'all' : '0')
+    if (!/^(all|-1|\d+)$/.test(count))
+      throw invalidArgument('compose-file', `${place}: the count of devices must be a number or "all", not "${count}"`)
+    return given({
+      Driver: textOf(request['driver']),
+      Count: count === 'all' ? ALL_DEVICES : Number(count),
+      DeviceIDs: ids,
+      Capabilities: classes && [classes],
+      Options: request['options'] === undefined ? undefined : labelsOf(request['options']),
+    })
+  })
+}
+
+/** Converts the restart policy. The key `restart` applies when there is no `deploy.restart_policy`. */
+function restartPolicy(place: string, service: Tree, policy: unknown): Record<string, unknown> | undefined {
+  if (isRecord(policy)) {
+    return given({
+      Condition: textOf(policy['condition']),
+      Delay: durationOf(`${place}.deploy.restart_policy.delay`, policy['delay']),
+      MaxAttempts: numberOf(policy['max_attempts']),
+      Window: durationOf(`${place}.deploy.restart_policy.window`, policy['window']),
+    })
+  }
+  const restart = textOf(service['restart'])
+  const [, condition, attempts] = /^(always|unless-stopped|no|on-failure(?::(\d+))?)$/.exec(restart ?? 'no') ?? []
+  if (condition === undefined)
+    throw invalidArgument(
+      'compose-file',
+      `${place}.restart must be no, always, unless-stopped, on-failure or on-failure:TIMES`,
+    )
+  if (condition === 'no') return undefined
+  return condition.startsWith('on-failure')
+    ? given({ Condition: 'on-failure', MaxAttempts: attempts === undefined ? undefined : Number(attempts) })
+    : { Condition: 'any' }
+}
+
+function placement(value: Tree): Record<string, unknown> {
+  const preferences = Array.isArray(value['preferences'])
+    ? value['preferences'].map((each) => ({ Spread: { SpreadDescriptor: textOf(tree(each)['spread']) } }))
+    : undefined
+  return given({
+    Constraints: listOf(value['constraints']),
+    Preferences: preferences,
+    MaxReplicas: numberOf(value['max_replicas_per_node']),
+  })
+}
+
+function networks(
+  name: string,
+  service: Tree,
+  { networks: known }: ServiceContext,
+): readonly Record<string, unknown>[] {
+  const { networks: value } = service
+  const entries: readonly (readonly [string, Tree])[] = Array.isArray(value)
+    ? value.map((each) => [String(each), {}])
+    : Object.entries(tree(value)).map(([key, each]) => [key, tree(each)])
+  const attachments = (entries.length === 0 ? [['default', {}] as const] : entries).map(([key, settings]) => {
+    const target = known.get(key)?.name ?? key
+    const aliases = [...(listOf(settings['aliases']) ?? []), ...(NODE_NETWORKS.includes(target) ? [] : [name])]
+    return given({
+      Target: target,
+      Aliases: aliases,
+      DriverOpts: settings['driver_opts'] === undefined ? undefined : labelsOf(settings['driver_opts']),
+    })
+  })
+  // Sorted in Docker's order.
+  return attachments.toSorted((a, b) => (String(a['Target']) < String(b['Target']) ? -1 : 1))
+}
+
+function mode(place: string, deploy: Tree, replicas: number | undefined): Record<string, unknown> {
+  const wanted = textOf(deploy['mode']) ?? 'replicated'
+  switch (wanted) {
+    case 'global':
+    case 'global-job':
+      if (replicas !== undefined)
+        throw invalidArgument(
+          'compose-file',
+          `${place}.deploy.replicas can only be used with replicated or replicated-job mode`,
+        )
+      return wanted === 'global' ? { Global: {} } : { GlobalJob: {} }
+    case 'replicated':
+      return { Replicated: { Replicas: replicas ?? 1 } }
+    case 'replicated-job':
+      return { ReplicatedJob: given({ MaxConcurrent: replicas, TotalCompletions: replicas }) }
+    default:
+      throw invalidArgument(
+        'compose-file',
+        `${place}.deploy.mode: unknown mode: ${wanted} (replicated, global, replicated-job or global-job)`,
+      )
+  }
+}
+
+function updateConfig(place: string, value: unknown): Record<string, unknown> | undefined {
+  if (value === undefined || value === null) return undefined
+  const config = tree(value)
+  return given({
+    Parallelism: numberOf(config['parallelism']) ?? 1,
+    Delay: durationOf(`${place}.delay`, config['delay']),
+    FailureAction: textOf(config['failure_action']),
+    Monitor: durationOf(`${place}.monitor`, config['monitor']),
+    MaxFailureRatio: numberOf(config['max_failure_ratio']),
+    Order: textOf(config['order']),
+  })
+}
+
+/**
+ * Parses `[address:][published:]target[/protocol]`. Calls `warn` when an address is given: as in Docker, a service is
+ * published on all addresses.
+ */
+export function shortPort(place: string, text: string, warn: (text: string) => void): readonly PortConfigObject[] {
+  const [, address, port = text] = /^(\[[^\]]*\]|[^:]+):([^:]*:[^:]+)$/.exec(text) ?? []
+  if (address !== undefined) warn(`ignoring IP-address (${text}) service will listen on '0.0.0.0'`)
+  try {
+    return parseServicePort(port)
+  } catch (cause) {
+    throw invalidArgument(
+      'compose-file',
+      `${place}: ${JSON.stringify(text)} is not valid: use a value such as 8080:80, 8000-8010:8000-8010 or 53:53/udp`,
+      { cause },
+    )
+  }
+}
+
+function ports(place: string, value: unknown, warn: (text: string) => void): readonly Record<string, unknown>[] {
+  if (!Array.isArray(value)) return []
+  const all = value.flatMap((entry: unknown): readonly Record<string, unknown>[] => {
+    if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry), warn).map((port) => ({ ...port }))
+    const target = numberOf(entry['target'])
+    if (target === undefined) throw invalidArgument('compose-file', `${place}.ports: target is required`)
+    const published = numberOf(entry['published'])
+    if (Number.isNaN(published))
+      throw invalidArgument(
+        'compose-file',
+        `${place}.ports: published must be a single port, not ${JSON.stringify(entry['published'])}`,
+      )
+    if (entry['host_ip'] !== undefined)
+      warn(`ignoring IP-address (${String(entry['host_ip'])} of port ${target}) service will listen on '0.0.0.0'`)
+    return [
+      given({
+        Name: textOf(entry['name']),
+        Protocol: textOf(entry['protocol']) ?? 'tcp',
+        TargetPort: target,
+        PublishedPort: published,
+        PublishMode: textOf(entry['mode']) ?? 'ingress',
+      }),
+    ]
+  })
+  return [...all].sort((a, b) => Number(a['PublishedPort'] ?? 0) - Number(b['PublishedPort'] ?? 0))
+}

@@ -1,0 +1,236 @@
+/** Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. */
+import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import type { Environment } from './interpolate.ts'
+import type { ComposeFile } from './load.ts'
+import { serviceSpec } from './service.ts'
+import { boolOf, filled, given, labelsOf, listOf, textOf, tree, type Tree } from './values.ts'
+import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
+
+/** An entry of `depends_on`. */
+export interface Dependency {
+  /** Name of the service in the swarm, which starts with the stack's name. */
+  readonly service: string
+  /** `in-order` stands for a `depends_on` that is a list of names. It only sets the order of deployment. */
+  readonly condition: 'in-order' | 'service_started' | 'service_healthy' | 'service_completed_successfully'
+  /** When false, the service is deployed even if the dependency is missing or fails. */
+  readonly required: boolean
+}
+
+export interface Stack {
+  readonly networks: readonly StackNetwork[]
+  readonly secrets: readonly StackFile[]
+  readonly configs: readonly StackFile[]
+  /** Service specs. They refer to secrets and configs by name. The ids are filled in once the objects exist. */
+  readonly services: readonly Record<string, unknown>[]
+  /** Dependencies by the service's name in the swarm. Services without dependencies are omitted. */
+  readonly dependencies: ReadonlyMap<string, readonly Dependency[]>
+  /** Warnings about keys that have no effect in a stack. */
+  readonly warnings: readonly string[]
+}
+
+export interface ConvertOptions {
+  readonly namespace: string
+  readonly environment: Environment
+}
+
+export function stackOf(file: ComposeFile, options: ConvertOptions): Stack {
+  const { tree: compose } = file
+  const warnings: string[] = []
+  const secrets = new Map(
+    Object.entries(tree(compose['secrets'])).map(([key, value]) => [
+      key,
+      fileObject('secrets', key, tree(value), file, options),
+    ]),
+  )
+  const configs = new Map(
+    Object.entries(tree(compose['configs'])).map(([key, value]) => [
+      key,
+      fileObject('configs', key, tree(value), file, options),
+    ]),
+  )
+  const all = tree(compose['services'])
+  const services = Object.entries(all)
+    .filter(([, service]) => isEnabled(tree(service), options.environment))
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+  const networks = stackNetworks(compose, services, options)
+  const context = {
+    namespace: options.namespace,
+    environment: options.environment,
+    workingDir: file.workingDir,
+    networks,
+    secrets,
+    configs,
+    volumes: tree(compose['volumes']),
+    warn: (text: string) => void warnings.push(text),
+  }
+  return {
+    networks: [...networks.values()],
+    secrets: [...secrets.values()],
+    configs: [...configs.values()],
+    services: services.map(([name, service]) => serviceSpec(name, tree(service), context)),
+    dependencies: new Map(
+      services.flatMap(([name, service]) => {
+        const found = dependenciesOf(name, tree(service)['depends_on'], {
+          all,
+          enabled: new Set(services.map(([each]) => each)),
+          namespace: options.namespace,
+        })
+        return found.length === 0 ? [] : [[`${options.namespace}_${name}`, found] as const]
+      }),
+    ),
+    warnings,
+  }
+}
+
+/**
+ * Returns whether a service is enabled. A service with profiles needs one of them in COMPOSE_PROFILES (`a,b` or `*`).
+ * Follows compose-spec, 15-profiles.md.
+ */
+function isEnabled(service: Tree, environment: Environment): boolean {
+  const profiles = listOf(service['profiles']) ?? []
+  const active = (environment['COMPOSE_PROFILES'] ?? '').split(',').map((each) => each.trim())
+  return profiles.length === 0 || profiles.some((profile) => active.includes(profile)) || active.includes('*')
+}
+
+const CONDITIONS: readonly string[] = ['service_started', 'service_healthy', 'service_completed_successfully']
+
+function dependenciesOf(
+  name: string,
+  value: unknown,
+  {
+    all,
+    enabled,
+    namespace,
+  }: { readonly all: Tree; readonly enabled: ReadonlySet<string>; readonly namespace: string },
+): readonly Dependency[] {
+  const entries = Array.isArray(value)
+    ? value.map((each): [string, Tree | undefined] => [String(each), undefined])
+    : Object.entries(tree(value)).map(([key, each]): [string, Tree] => [key, tree(each)])
+  return entries.flatMap(([other, settings]) => {
+    const required = boolOf(settings?.['required']) !== false
+    if (!enabled.has(other)) {
+      if (!required) return []
+      const why =
+        other in all
+          ? `depends on "${other}", which is only in the profiles ${(listOf(tree(all[other])['profiles']) ?? []).join(', ')}`
+          : `depends on undefined service "${other}"`
+      throw invalidArgument('compose-file', `service "${name}" ${why}: invalid compose project`)
+    }
+    const condition = settings === undefined ? 'in-order' : (textOf(settings['condition']) ?? 'service_started')
+    if (condition !== 'in-order' && !CONDITIONS.includes(condition))
+      throw invalidArgument(
+        'compose-file',
+        `services.${name}.depends_on.${other}.condition must be one of ${CONDITIONS.join(', ')}`,
+      )
+    return [{ service: `${namespace}_${other}`, condition: condition as Dependency['condition'], required }]
+  })
+}
+
+/** Returns the networks that the services use. A service that names no network uses `default`. */
+function stackNetworks(
+  compose: Tree,
+  services: readonly (readonly [string, unknown])[],
+  { namespace }: ConvertOptions,
+): ReadonlyMap<string, StackNetwork> {
+  const declared = tree(compose['networks'])
+  const used = new Set<string>()
+  for (const [name, service] of services) {
+    const { networks } = tree(service)
+    const names = Array.isArray(networks) ? networks.map(String) : Object.keys(tree(networks))
+    if (names.length === 0) used.add('default')
+    for (const each of names) {
+      if (each !== 'default' && !(each in declared))
+        throw invalidArgument(
+          'compose-file',
+          `service "${name}" refers to undefined network ${each}: invalid compose project`,
+        )
+      used.add(each)
+    }
+  }
+  return new Map([...used].sort().map((key) => [key, stackNetwork(key, tree(declared[key]), namespace)]))
+}
+
+function stackNetwork(key: string, value: Tree, namespace: string): StackNetwork {
+  const { name, external } = nameOf('networks', key, value, namespace)
+  const ipam = tree(value['ipam'])
+  const configs = Array.isArray(ipam['config']) ? ipam['config'].map((each) => tree(each)) : undefined
+  return {
+    name,
+    external,
+    request: given({
+      Name: name,
+      Driver: textOf(value['driver']) ?? 'overlay',
+      Options: value['driver_opts'] === undefined ? undefined : labelsOf(value['driver_opts']),
+      Internal: boolOf(value['internal']) === true ? true : undefined,
+      Attachable: boolOf(value['attachable']) === true ? true : undefined,
+      EnableIPv6: boolOf(value['enable_ipv6']) === true ? true : undefined,
+      Labels: { ...labelsOf(value['labels']), [NAMESPACE_LABEL]: namespace },
+      IPAM: filled({
+        Driver: textOf(ipam['driver']),
+        Config: configs?.map((each) =>
+          given({
+            Subnet: each['subnet'],
+            IPRange: each['ip_range'],
+            Gateway: each['gateway'],
+            AuxiliaryAddresses: each['aux_addresses'],
+          }),
+        ),
+      }),
+    }),
+  }
+}
+
+function fileObject(
+  kind: 'secrets' | 'configs',
+  key: string,
+  value: Tree,
+  file: ComposeFile,
+  options: ConvertOptions,
+): StackFile {
+  const { name, external } = nameOf(kind, key, value, options.namespace)
+  const labels = { ...labelsOf(value['labels']), [NAMESPACE_LABEL]: options.namespace }
+  if (external) return { name, external, labels }
+  const template = textOf(value['template_driver'])
+  const driver = filled({
+    Name: textOf(value['driver']),
+    Options: value['driver_opts'] === undefined ? undefined : labelsOf(value['driver_opts']),
+  })
+  const data = driver === undefined ? payload(kind, key, value, file, options).toString('base64') : ''
+  return {
+    name,
+    external,
+    labels,
+    data,
+    ...(template !== undefined && { templating: { Name: template } }),
+    ...(driver !== undefined && { driver }),
+  }
+}
+
+function payload(
+  kind: string,
+  key: string,
+  value: Tree,
+  { workingDir }: ComposeFile,
+  { environment }: ConvertOptions,
+): Buffer {
+  const { file, content, environment: variable } = value
+  if (typeof content === 'string') return Buffer.from(content)
+  if (typeof variable === 'string') {
+    const found = environment[variable]
+    if (found === undefined)
+      throw invalidArgument('compose-file', `${kind}.${key}: the environment variable ${variable} is not set`)
+    return Buffer.from(found)
+  }
+  if (typeof file !== 'string')
+    throw invalidArgument('compose-file', `${kind}.${key} needs one of file, content, environment or external`)
+  try {
+    return readFileSync(resolve(workingDir, file))
+  } catch (error) {
+    throw invalidArgument(
+      'compose-file',
+      `${kind}.${key}: open ${resolve(workingDir, file)}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
+    )
+  }
+}

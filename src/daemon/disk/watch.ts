@@ -1,0 +1,72 @@
+/** Detects when the disk of the data root is nearly full, and when it has enough space again. */
+import { statfs } from 'node:fs/promises'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+
+const PERIOD_MS = 5_000
+/**
+ * The disk is nearly full if its free space is below both limits. With the share alone, a large disk would count as
+ * full with many gigabytes free. With the bytes alone, a very small disk would always count as full.
+ */
+const MIN_FREE_SHARE = 0.05
+const MIN_FREE_BYTES = 256 * 2 ** 20
+/** The disk has enough space again at this multiple of the limit. This prevents rapid changes. */
+const RECOVERY_FACTOR = 2
+
+export interface DiskSpace {
+  readonly freeBytes: number
+  readonly totalBytes: number
+}
+
+export interface DiskWatchParts {
+  readonly space: () => Promise<DiskSpace>
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Called at each change. */
+  onChange(isNearlyFull: boolean, space: DiskSpace): void
+}
+
+export class DiskWatch {
+  readonly #parts: DiskWatchParts
+  #timer: Timer | undefined
+  #isNearlyFull = false
+
+  constructor(parts: DiskWatchParts) {
+    this.#parts = parts
+  }
+
+  get isNearlyFull(): boolean {
+    return this.#isNearlyFull
+  }
+
+  async start(): Promise<void> {
+    this.#timer ??= this.#parts.clock.every(PERIOD_MS, () => void this.check())
+    await this.check()
+  }
+
+  stop(): void {
+    this.#timer?.clear()
+    this.#timer = undefined
+  }
+
+  /** Checks the free space. Never rejects: if it cannot be read, the state does not change. */
+  async check(): Promise<void> {
+    try {
+      const space = await this.#parts.space()
+      const minFreeBytes = Math.min(space.totalBytes * MIN_FREE_SHARE, MIN_FREE_BYTES)
+      const isNearlyFull = space.freeBytes < minFreeBytes * (this.#isNearlyFull ? RECOVERY_FACTOR : 1)
+      if (isNearlyFull === this.#isNearlyFull) return
+      this.#isNearlyFull = isNearlyFull
+      this.#parts.onChange(isNearlyFull, space)
+    } catch (error) {
+      this.#parts.logger.warn({ reason: messageOf(error) }, 'cannot read the free disk space')
+    }
+  }
+}
+
+/** Returns the size of the file system that holds `path`, and its free space without the part reserved for root. */
+export async function diskSpace(path: string): Promise<DiskSpace> {
+  const { blocks, bavail, bsize } = await statfs(path)
+  return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
+}

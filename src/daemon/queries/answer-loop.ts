@@ -1,0 +1,40 @@
+/** Answers the queries of this node's manager (`src/manager/queries.ts`). */
+import type { Clock } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { ReconcileLoop } from '../../base/reconcile-loop.ts'
+
+export interface AnswerLoopComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  isManager(): boolean
+}
+
+export interface AnswerLoopOptions<Query> {
+  /** For the log, such as "tag queries". */
+  readonly name: string
+  watch(signal: AbortSignal): AsyncIterable<Query>
+  answer(query: Query, signal: AbortSignal): Promise<unknown>
+}
+
+const RECONNECT_MS = 1_000
+
+/** Returns a loop that stays connected to the manager. The manager limits the number of open queries. */
+export function answerLoop<Query>(
+  components: AnswerLoopComponents,
+  { name, watch, answer }: AnswerLoopOptions<Query>,
+): ReconcileLoop {
+  const { logger, isManager } = components
+  // The stream of queries breaks whenever the manager stops, so this is no warning. The next leader asks again.
+  const disconnected = (error: unknown): void => logger.debug({ reason: messageOf(error) }, `${name} are interrupted`)
+  const serve = async (signal: AbortSignal): Promise<void> => {
+    for await (const query of watch(signal)) answer(query, signal).catch(disconnected)
+  }
+  return new ReconcileLoop(components, {
+    failed: `${name} cannot be answered`,
+    periodMs: RECONNECT_MS,
+    async round(signal) {
+      if (isManager()) await serve(signal).catch(disconnected)
+    },
+  })
+}

@@ -1,0 +1,39 @@
+/** Asks registries for the digests of tags. This node's manager needs them for automatic image updates. */
+import type { TagQuery } from '../../../proto/gen/control.ts'
+import type { ControlClient } from '../../api/control-client.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { registryAuthOf } from '../../api-types/registry-auth.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import { answerLoop, type AnswerLoopComponents } from './answer-loop.ts'
+
+export interface TagAnswersComponents extends AnswerLoopComponents {
+  readonly control: Pick<ControlClient, 'watchTagQueries' | 'answerTagQuery'>
+  readonly images: Pick<ImageService, 'tagDigest'>
+}
+
+const REGISTRY_TIMEOUT_MS = 30_000
+
+export function tagAnswers(components: TagAnswersComponents): ReconcileLoop {
+  return answerLoop(components, {
+    name: 'tag queries',
+    watch: (signal) => components.control.watchTagQueries({}, signal),
+    answer: (query, signal) => answer(components, query, signal),
+  })
+}
+
+/** Answers one query. It never falls back to this node's own image, which may be older than the service's. */
+async function answer({ control, images }: TagAnswersComponents, query: TagQuery, stopped: AbortSignal): Promise<void> {
+  const { id, tag, registryAuth } = query
+  const timeout = AbortSignal.timeout(REGISTRY_TIMEOUT_MS)
+  const result = { id, tag, digest: '', error: '' }
+  try {
+    result.digest = await images.tagDigest(tag, {
+      auth: registryAuthOf(registryAuth),
+      signal: AbortSignal.any([stopped, timeout]),
+    })
+  } catch (error) {
+    result.error = timeout.aborted ? 'the registry does not answer' : messageOf(error)
+  }
+  await control.answerTagQuery(result, stopped)
+}

@@ -1,0 +1,265 @@
+/** Creates all routes of the Engine API from the services of this node. */
+import { join } from 'node:path'
+import type { Node } from '../../../proto/gen/objects.ts'
+import { createControlClient, type ControlClient } from '../../api/control-client.ts'
+import { clusterNetworks } from '../../api/convert/networks.ts'
+import { buildRoutes } from '../../api/routes/build.ts'
+import { configRoutes } from '../../api/routes/configs.ts'
+import { containerRoutes } from '../../api/routes/containers.ts'
+import { execRoutes } from '../../api/routes/exec.ts'
+import { withForwarding, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
+import { httpRoutes } from '../../api/routes/http.ts'
+import { distributionRoutes, imageRoutes, type CommitSource } from '../../api/routes/images.ts'
+import { networkRoutes } from '../../api/routes/networks.ts'
+import { nodeRoutes } from '../../api/routes/nodes.ts'
+import { pluginRoutes } from '../../api/routes/plugins.ts'
+import { secretRoutes } from '../../api/routes/secrets.ts'
+import { serviceRoutes } from '../../api/routes/services.ts'
+import { swarmRoutes } from '../../api/routes/swarm.ts'
+import { systemRoutes, type SystemDeps } from '../../api/routes/system.ts'
+import { taskRoutes } from '../../api/routes/tasks.ts'
+import { volumeRoutes } from '../../api/routes/volumes.ts'
+import type { ApiRoute } from '../../api/route.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { systemRandom } from '../../base/ids.ts'
+import type { Buildkit } from '../../build/buildkit/index.ts'
+import type { Builder } from '../../build/contract.ts'
+import type { DiskUsage } from '../../api-types/system.ts'
+import type { ContainerEngine } from '../../engine/contract.ts'
+import { fromServiceError } from '../../manager/rpc/index.ts'
+import type { NetworkPlane } from '../../overlay/contract.ts'
+import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
+import type { HttpProxy } from '../../ingress/index.ts'
+import { madeUpName } from '../../runtime/container/index.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import type { VolumeService } from '../../runtime/volume/contract.ts'
+import type { ClusterWorker } from '../node/agent.ts'
+import type { Configuration } from '../config/configuration.ts'
+import { diskSpace, type DiskWatch } from '../disk/watch.ts'
+import type { EventBus } from '../events/event-bus.ts'
+import { PRODUCT_ROOT } from '../paths.ts'
+import type { NodePlugins } from '../plugins/node-plugins.ts'
+import type { SwarmNode } from '../node/swarm.ts'
+import { remoteEngine } from '../node/task-containers.ts'
+import type { ContainerConfig } from '../../api-types/containers.ts'
+import type { ImageConfig } from '../../api-types/images.ts'
+import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
+import { createImageResolver, type ImageResolver } from './image-resolver.ts'
+import type { HostInfo } from './host-info.ts'
+import { imagesOfServices } from './service-images.ts'
+import { toolVersions } from './tool-versions.ts'
+
+export interface RouteParts {
+  /** Returns the current configuration. SIGHUP changes some settings. */
+  readonly configuration: () => Configuration
+  readonly hostInfo: HostInfo
+  readonly version: ProductVersion
+  readonly runtimes: ReadonlyMap<string, string>
+  readonly id: string
+  readonly clock: Clock
+  readonly bus: EventBus
+  readonly images: ImageService
+  readonly volumes: VolumeService
+  readonly plugins: NodePlugins
+  readonly disk: Pick<DiskWatch, 'isNearlyFull'>
+  readonly devices: DeviceCatalog
+  readonly builder: Builder
+  readonly buildkit: Buildkit
+  readonly engine: ContainerEngine
+  readonly plane: NetworkPlane
+  readonly proxy: HttpProxy
+  readonly swarm: SwarmNode
+  readonly agent: ClusterWorker
+  readonly remote: RemoteContainers
+  /** Called after a successful action on a container. */
+  readonly recordAction: (action: 'commit', seconds: number) => void
+}
+
+const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
+
+export function routesOf(parts: RouteParts): readonly ApiRoute[] {
+  const { engine, images, volumes, swarm, bus, clock } = parts
+  const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
+  const resolver = createImageResolver(images, { control, remoteEngine: (node) => engineOf(parts, node) })
+  return [
+    ...systemRoutes(systemDeps(parts)),
+    ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
+    ...imageRoutes({
+      images,
+      imagesOfServices: () => imagesOfServices(swarm, control),
+      withCommitSource: (container, pause, action) =>
+        timedCommit(parts, () => withCommitSource(engine, container, pause, action)),
+    }),
+    ...buildRoutes({
+      builder: parts.builder,
+      buildkit: parts.buildkit,
+      now: () => clock.wallMs(),
+      freeBytes: async () => (await diskSpace(parts.configuration().dataRoot)).freeBytes,
+      onPruned: (bytes) => bus.emit('builder', 'prune', '', { reclaimed: String(bytes) }),
+    }),
+    ...distributionRoutes({ images: resolver }),
+    ...pluginRoutes(parts.plugins.managed),
+    ...volumeRoutes({ volumes }),
+    // After a restart, the API is up before the manager is. With dockerd both are up at the same time, and scripts rely
+    // on that. So these routes wait for the manager.
+    ...clusterRoutes(parts, control, resolver).map((route): ApiRoute => ({
+      ...route,
+      handle: (ctx) => swarm.resumed().then(() => route.handle(ctx)),
+    })),
+  ]
+}
+
+/** Returns the routes whose answers depend on this node's manager. */
+function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
+  const { engine, plane, swarm, bus, clock } = parts
+  return [
+    ...networkRoutes({
+      plane,
+      engine,
+      defaults: parts.configuration().networkDefaults,
+      isGlobalPlugin: (driver) => parts.plugins.globalDrivers.isGlobal(driver),
+      findIpamPlugin: (name) => parts.plugins.directory.find('ipamdriver', name),
+      cluster: () => (swarm.status().manager ? clusterNetworks(control) : undefined),
+      requireCluster: () => {
+        // Throws unless this node has a running manager.
+        swarm.controlChannel()
+        return clusterNetworks(control)
+      },
+      now: () => clock.wallMs(),
+      emit: (event) => bus.publish(event),
+    }),
+    ...swarmRoutes({ swarm, control }),
+    ...nodeRoutes({ control }),
+    ...serviceRoutes({
+      control,
+      // As in dockerd, this variable turns off the resolution of tags to digests.
+      pinsImages: process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] !== '1',
+      resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
+      localNetworkName: (reference) => localNetwork(plane, reference),
+      generateName: () => madeUpName(systemRandom, 0),
+    }),
+    ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
+    ...secretRoutes({ control }),
+    ...configRoutes({ control }),
+    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: (node) => engineOf(parts, node) }),
+  ]
+}
+
+/** Returns undefined for this node itself. */
+function engineOf({ clock, swarm }: RouteParts, node: Node): RemoteEngine | undefined {
+  return node.id === swarm.identity()?.nodeId
+    ? undefined
+    : remoteEngine({ clock, identity: () => swarm.identity() }, node)
+}
+
+/** Returns the routes for this node's own containers. */
+export function ownContainerRoutes(engine: ContainerEngine, clock: Clock): readonly ApiRoute[] {
+  return [
+    ...containerRoutes(engine, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
+    ...execRoutes(engine),
+  ]
+}
+
+async function timedCommit<T>({ clock, recordAction }: RouteParts, work: () => Promise<T>): Promise<T> {
+  const begunMs = clock.monotonicMs()
+  const result = await work()
+  recordAction('commit', (clock.monotonicMs() - begunMs) / 1_000)
+  return result
+}
+
+function diskWarning(dataRoot: string): string {
+  return `WARNING: The disk of ${dataRoot} is nearly full, and new tasks of services start on other nodes; "docker system df" shows what uses the space`
+}
+
+function localNetwork(plane: NetworkPlane, reference: string): string | undefined {
+  const network = plane.network(reference)
+  return network?.scope === 'local' ? network.name : undefined
+}
+
+function systemDeps(parts: RouteParts): SystemDeps {
+  const { configuration, hostInfo, version, runtimes, id, clock, bus, images, engine, plane, swarm, agent } = parts
+  const build = readBuildFacts(join(PRODUCT_ROOT, 'dist/build.json'))
+  const tools = toolVersions({
+    runtime: runtimes.get(configuration().defaultRuntime) ?? configuration().defaultRuntime,
+    init: configuration().initPath,
+  })
+  return {
+    info: () =>
+      systemInfo({
+        id,
+        hostInfo,
+        configuration: configuration(),
+        version,
+        runtimes,
+        plugins: parts.plugins,
+        containers: () => engine.counts(),
+        images: () => images.list({ filters: NO_FILTERS }).length,
+        eventListeners: () => bus.listeners(),
+        swarm: () => swarmInfo(swarm, agent.failure),
+        notices: () => [
+          ...plane.notices().map(({ message }) => `WARNING: ${message}`),
+          ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),
+        ],
+        tools,
+        devices: () => parts.devices.list(),
+        nowMs: () => clock.wallMs(),
+      }),
+    version: async () => versionReply(version, hostInfo, build, await tools(), configuration().experimental),
+    diskUsage: (types) => diskUsage(parts, types),
+    login: (auth, signal) => images.login(auth, signal),
+    subscribe: (listener) => bus.subscribe(listener),
+    history: () => bus.history(),
+    swarmState: () => swarmHeader(swarm),
+    now: () => clock.wallMs(),
+  }
+}
+
+async function diskUsage(
+  { builder, engine, images, volumes }: RouteParts,
+  types: ReadonlySet<string>,
+): Promise<DiskUsage> {
+  const [containers, used, cache] = await Promise.all([
+    types.has('container') ? engine.list({ all: true, size: true, filters: NO_FILTERS }) : [],
+    types.has('volume') ? volumes.usage() : [],
+    types.has('build-cache') ? builder.cache() : [],
+  ])
+  return {
+    LayersSize: types.has('image') ? images.layersSize() : 0,
+    Images: types.has('image') ? images.list({ filters: NO_FILTERS, sharedSize: true, containerCount: true }) : [],
+    Containers: containers,
+    Volumes: used,
+    BuildCache: cache,
+    BuilderSize: cache.reduce((sum, { Shared, Size }) => sum + (Shared ? 0 : Size), 0),
+  }
+}
+
+/**
+ * Reads what `docker commit` needs from a container. A running container is paused during the action if `pause` is set.
+ */
+async function withCommitSource<T>(
+  engine: ContainerEngine,
+  reference: string,
+  pause: boolean,
+  action: (source: CommitSource) => Promise<T>,
+): Promise<T> {
+  const container = await engine.inspect(reference)
+  const source: CommitSource = {
+    containerId: container.Id,
+    parentId: container.Image,
+    config: imageConfigOf(container.Config),
+    createdBy: [container.Path, ...container.Args].join(' '),
+  }
+  const paused = pause && container.State.Running && !container.State.Paused
+  if (!paused) return action(source)
+  await engine.pause(container.Id)
+  try {
+    return await action(source)
+  } finally {
+    await engine.unpause(container.Id)
+  }
+}
+
+/** Returns the part of a container's config that an image keeps. Leaves out undefined fields. */
+function imageConfigOf(config: ContainerConfig): ImageConfig {
+  return Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined))
+}

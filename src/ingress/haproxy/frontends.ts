@@ -1,0 +1,191 @@
+/** The sections of HAProxy's configuration that accept requests and choose their backend. */
+import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
+import type { Scheme } from '../routes/index.ts'
+import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { redirect, urlWith } from './middlewares.ts'
+import { matches, word } from './syntax.ts'
+
+export interface Listeners {
+  /** 0 if the proxy must not listen for the scheme. */
+  readonly ports: Readonly<Record<Scheme, number>>
+  readonly hasIpv6: boolean
+  readonly trustedProxies: readonly string[]
+}
+
+export const CERTIFICATE_LIST = '../certificates.list'
+export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
+export const WEBHOOK_SOCKET = 'webhooks.sock'
+
+/** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
+export type ProcessRole = 'main' | 'interim'
+
+export const socketFile = (role: ProcessRole, name: string): string => `${name}.${role === 'main' ? 'sock' : role}`
+
+/** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
+const NORMALISATION = [
+  'http-request normalize-uri percent-to-uppercase strict if { path -m sub % } { path -m reg %.?[a-f] }',
+  'http-request normalize-uri percent-decode-unreserved strict if { path -m sub % } { path -m reg %(2[DE]|[3-7]) }',
+  'http-request normalize-uri path-merge-slashes if { path -m sub // }',
+  'http-request normalize-uri path-strip-dot if { path -m sub /. }',
+  'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
+]
+
+/** Prevents tunnels by CONNECT, or by an upgrade to HTTP or TLS. Requests in a tunnel would bypass the routers. */
+const NO_TUNNELS = [
+  'http-request deny deny_status 405 if METH_CONNECT',
+  'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
+  'http-request set-header connection upgrade if { req.hdr(upgrade) -m found }',
+]
+
+const HOST_WITH_PORT = String.raw`^([\w.-]*|\[[\w:.]*\])(:\d*)?$`
+
+const UNAMBIGUOUS_HEADERS = [
+  // Refuse a `Host` with anything but a port after its colon. For `private.example.org:@open.example.org`, routers
+  // would see the private host, but a login service would read it as a URL and see the open one.
+  `http-request deny deny_status 400 if { req.fhdr(host) -m sub : } !${matches('req.fhdr(host)', 'reg', HOST_WITH_PORT)}`,
+  // A client could send `Connection: X-Forwarded-For`. A task that is itself a proxy would then remove that header.
+  'http-request del-header connection',
+]
+
+const WAITS = '{ var(txn.route) -m end :waits }'
+
+/**
+ * Most requests need none of the rules for tunnels, odd paths, `/.well-known/` and idle services. Those rules would
+ * cost them a twentieth of the proxy's time.
+ */
+const IS_ORDINARY = [
+  `!${matches('path', 'reg', String.raw`[%;\x5C]|/[/.]`)}`,
+  '!METH_CONNECT !{ req.hdr(upgrade) -m found }',
+  `!${WAITS}`,
+].join(' ')
+
+const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
+const ANSWER_CHALLENGE = [
+  `http-request return content-type text/plain lf-string %[${CHALLENGE}]`,
+  `if { path -m beg ${CHALLENGE_PATH} } { ${CHALLENGE} -m found }`,
+].join(' ')
+
+const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
+
+export function frontendSections(
+  role: ProcessRole,
+  listeners: Listeners,
+  routes: readonly PlacedRoute[],
+): readonly string[] {
+  const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
+  const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
+  const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
+  return [
+    ...SCHEMES.flatMap((scheme) => [
+      `frontend ${scheme}`,
+      ...(role === 'main' ? bindPort(scheme, listeners) : []),
+      `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
+      ...frontendRules(scheme, listeners, routes),
+      // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
+      ...passingBackend(`successor-${scheme}`, socketFile('main', scheme)),
+      ...passingBackend(interimBackend(scheme), socketFile('interim', scheme)),
+      ...tracer(role, scheme, matching[scheme]),
+      `backend unrouted-${scheme}`,
+      'http-request set-log-level silent',
+      ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
+      NOT_FOUND,
+    ]),
+    'backend webhooks',
+    // The path is a secret.
+    'http-request set-log-level silent',
+    `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
+    // The script fetches error pages and asks login services here.
+    'frontend internal',
+    `bind unix@${socketFile(role, 'internal')} mode 666`,
+    `http-request set-var(txn.backend) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
+    'http-request del-header essaim-route',
+    'use_backend %[var(txn.backend)]',
+  ]
+}
+
+function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly string[] {
+  const port = ports[scheme]
+  const tls = scheme === 'https' ? ` ssl crt-list ${CERTIFICATE_LIST} alpn h2,http/1.1` : ''
+  return port === 0 ? [] : [`bind 0.0.0.0:${port}${hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]
+}
+
+/**
+ * Returns the rules that clean up a request and choose its route. A request that is passed to another HAProxy process
+ * runs through them twice. So the second run must give the same result as the first.
+ */
+function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
+  const matching = matchingRules(routes, scheme)
+  return [
+    'log ring@requests len 2048 local0',
+    `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
+    // Converting the address to text is slow, so it is done once for each connection.
+    'tcp-request session set-var(sess.peer) src,concat()',
+    // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
+    'http-request allow if { stopping }',
+    ...UNAMBIGUOUS_HEADERS,
+    ...forwardingHeaders(scheme, listeners),
+    ...matching,
+    `http-request allow if ${IS_ORDINARY}`,
+    ...NO_TUNNELS,
+    ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
+    ...NORMALISATION,
+    `acl webhook path -m beg ${WEBHOOK_PATH}`,
+    'http-request set-var(txn.route) str(webhooks) if webhook',
+    'http-request allow if webhook',
+    // Match again, because `NORMALISATION` may have changed the path.
+    ...matching,
+    ...ambiguityRules(routes, scheme),
+    `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
+    // The process may have been replaced while the request waited.
+    'http-request unset-var(txn.route) if { stopping }',
+    `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
+  ]
+}
+
+/** Returns rules that replace the client's `X-Forwarded-*` headers, unless the client is a trusted proxy. */
+function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners): readonly string[] {
+  // CGI and PHP do not tell "-" from "_".
+  const claims = ['x-forwarded -m beg', 'x_forwarded -m beg', 'x_real -m beg', 'x-real_ip', 'forwarded'].map(
+    (name) => `http-request del-header ${name}`,
+  )
+  const peer = '%[var(sess.peer)]'
+  const facts = Object.entries({ host: '%[req.fhdr(host)]', for: peer, proto: scheme, port: ports[scheme] }).map(
+    ([name, value]) => ({ name, rule: `http-request add-header x-forwarded-${name} ${value}` }),
+  )
+  if (trustedProxies.length === 0)
+    return [...claims, `http-request set-header x-real-ip ${peer}`, ...facts.map(({ rule }) => rule)]
+  return [
+    ...trustedProxies.map((range) => `acl trusted src ${word(range)}`),
+    ...claims.map((rule) => `${rule} unless trusted`),
+    'http-request set-src req.hdr_ip(x-forwarded-for,-1) if trusted',
+    ...facts.map(({ name, rule }) => `${rule} unless { req.fhdr(x-forwarded-${name}) -m found }`),
+    'http-request set-header x-real-ip %ci',
+  ]
+}
+
+/** Returns a backend that passes requests to another process, with the address of their connection (PROXY protocol). */
+function passingBackend(name: string, socket: string): readonly string[] {
+  return [
+    `backend ${name}`,
+    'http-request set-log-level silent',
+    // Undo the `set-src` of `forwardingHeaders`. The other process must see that the peer is a trusted proxy, or it
+    // would remove the `X-Forwarded-*` headers.
+    'http-request set-src var(sess.peer)',
+    'http-reuse never',
+    'use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }',
+    `server h1 unix@${socket} send-proxy-v2`,
+    // When the other process is replaced, it closes its idle connections. A stream that is on its way would be reset.
+    `server h2 unix@${socket} send-proxy-v2 proto h2 weight 0 max-reuse 0`,
+  ]
+}
+
+/** Returns a frontend that answers with the name of the request's backend, for `essaim http trace`. */
+function tracer(role: ProcessRole, scheme: Scheme, matching: readonly string[]): readonly string[] {
+  return [
+    `frontend trace-${scheme}`,
+    `bind unix@${socketFile(role, `trace-${scheme}`)} mode 600 accept-proxy`,
+    ...NORMALISATION,
+    ...matching,
+    'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',
+  ]
+}

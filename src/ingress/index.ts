@@ -1,0 +1,300 @@
+/**
+ * The HTTP ingress of a node. Requests pass through HAProxy, never through Node.js.
+ *
+ *     labels ──routes/──► routes ──haproxy/──► HAProxy ──► tasks, over the ingress network
+ *
+ * The agent assigns the cluster's services, tasks and certificates, and the engine has the node's own containers. One
+ * loop makes HAProxy match both. HAProxy keeps serving while essaimd is down. A new essaimd leaves it alone until the
+ * first assignment, because private keys are never stored on a node's disk.
+ */
+import { join } from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { ServiceTraffic } from '../../proto/gen/usage.ts'
+import type { Clock } from '../base/clock.ts'
+import { failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
+import type { Logger } from '../base/logger.ts'
+import { ReconcileLoop } from '../base/reconcile-loop.ts'
+import type { ContainerEngine } from '../engine/contract.ts'
+import type { ContainerSummary } from '../api-types/containers.ts'
+import type { NodeHttpReport, TraceStep } from '../api-types/http.ts'
+import { AccessLog } from './access-log.ts'
+import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
+import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
+import { RouteMeter, ServiceMeter } from './meters.ts'
+import {
+  certificateRequests,
+  linkRoutes,
+  parseRoutes,
+  sourceOfService,
+  wantsRoutes,
+  warningsOf,
+} from './routes/index.ts'
+import type { Labels, Route, RouteSource } from './routes/index.ts'
+import { trace, type TraceRequest } from './trace.ts'
+import { WebhookServer, type WebhookComponents } from './webhooks.ts'
+
+export { percentile } from './meters.ts'
+
+export interface HttpProxyComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly engine: Pick<ContainerEngine, 'list' | 'events'>
+  readonly memory: MemoryFolders
+  imageLabels(imageId: string): Labels
+  /** Called when `containerDomains` has changed. */
+  domainsChanged(): void
+  readonly triggerWebhook: WebhookComponents['triggerWebhook']
+}
+
+/** Pause between checks of HAProxy and the containers when no change is reported. */
+const CHECK_PERIOD_MS = 3_000
+const LOG_CLEANING_PERIOD_MS = 3_600_000
+
+export class HttpProxy implements AssignedProxy {
+  readonly accessLog: AccessLog
+  readonly #components: HttpProxyComponents
+  readonly #haproxy: Haproxy
+  readonly #webhooks: WebhookServer
+  readonly #loop: ReconcileLoop
+  readonly #logCleaning: ReconcileLoop
+  readonly #routeMeter = new RouteMeter()
+  readonly #serviceMeter = new ServiceMeter()
+  readonly #unsubscribe: () => void
+  #assignment: HttpAssignment | undefined
+  #containers: ReadonlyMap<string, RoutedContainer> = new Map()
+  /** Changes when a container gets or loses a route or an address. */
+  #containersKey = ''
+  /** Whether HAProxy may differ from the assignment and the containers. */
+  #isStale = false
+  /** Resolves after the next round. */
+  #applied: PromiseWithResolvers<void> | undefined
+  #checkDueMs = 0
+  #onWaiting: (() => void) | undefined
+
+  constructor(components: HttpProxyComponents, { dataRoot, execRoot }: { dataRoot: string; execRoot: string }) {
+    const { clock, logger, engine, memory } = components
+    this.#components = components
+    this.accessLog = new AccessLog(join(dataRoot, 'access-logs'), logger)
+    const listener = {
+      request: (route: Route, request: LoggedRequest) => this.#record(route, request),
+      waiting: () => this.#onWaiting?.(),
+      // After a failure, the loop's back-off decides when to try again.
+      lost: () => {
+        if (this.#loop.failure === '') this.#checkNow()
+      },
+    }
+    this.#haproxy = new Haproxy({ clock, logger, memory, listener }, join(execRoot, 'http'))
+    this.#webhooks = new WebhookServer(components)
+    this.#loop = new ReconcileLoop(components, {
+      failed: 'the HTTP proxy does not have its routes',
+      periodMs: CHECK_PERIOD_MS,
+      round: () => this.#round(),
+    })
+    this.#logCleaning = new ReconcileLoop(components, {
+      failed: 'old access logs cannot be deleted',
+      periodMs: LOG_CLEANING_PERIOD_MS,
+      round: () => this.accessLog.deleteOld(clock.wallMs()),
+    })
+    this.#unsubscribe = engine.events(({ Actor }) => {
+      if (mayHaveRoutes(Actor.Attributes)) this.#checkNow()
+    })
+  }
+
+  assign(assignment: HttpAssignment | undefined): Promise<void> {
+    if (this.#assignment === undefined && assignment !== undefined) this.#logCleaning.kick()
+    this.#assignment = assignment
+    this.#isStale = true
+    const { promise } = (this.#applied ??= Promise.withResolvers())
+    this.#loop.kick()
+    return promise
+  }
+
+  /** Stops following changes. HAProxy keeps running, unless the machine shuts down. */
+  async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
+    this.#unsubscribe()
+    await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
+    this.#applied?.resolve()
+    this.#webhooks.close()
+    if (withMachine) this.#haproxy.remove()
+    else this.#haproxy.disconnect()
+  }
+
+  /** Returns the names for which this node's own containers need certificates. */
+  containerDomains(): readonly string[] {
+    const names = this.#containers.values().flatMap(({ source }) => certificateRequests(source.declarations).flat())
+    return [...new Set(names)].sort()
+  }
+
+  /** Returns the traffic of the autoscaled services that have any. */
+  async sample(): Promise<readonly ServiceTraffic[]> {
+    const ids = new Set(this.#assignment?.services.filter(({ autoscaled }) => autoscaled).map(({ id }) => id))
+    const loads = await this.#haproxy.load(({ targets }) => targets.some(({ id }) => ids.has(id)))
+    return this.#serviceMeter.traffic(loads, this.#components.clock.monotonicMs())
+  }
+
+  /** Sets the function to call when a request starts to wait for a task. */
+  onWaiting(listener: () => void): void {
+    this.#onWaiting = listener
+  }
+
+  async report(): Promise<NodeHttpReport> {
+    const nowMs = this.#components.clock.monotonicMs()
+    const served = (await this.#haproxy.routes()).filter(({ route }) => route.router.terms.length > 0)
+    const broken = served.map(({ route }) => route).filter(({ problem }) => problem !== '')
+    return {
+      Problem: this.#problem(),
+      Warnings: this.#sources().flatMap((source) =>
+        warningsOf(source, broken).map((text) => `${source.name}: ${text}`),
+      ),
+      Routes: served.map(({ route: { id, router, source, targets, problem }, servers, unhealthy }) => ({
+        ...{ ID: id, Rule: router.rule, Schemes: router.schemes, Domains: router.certificates.flat() },
+        Service: (targets.length > 0 ? targets : [source]).map(({ name }) => name).join(', '),
+        ...{ Problem: problem, Tasks: servers.length, HealthyTasks: servers.length - unhealthy.length },
+        ...this.#routeMeter.figures(id, nowMs),
+      })),
+    }
+  }
+
+  /** @throws failed-precondition `http-disabled`; unavailable `proxy-lost` */
+  trace(request: TraceRequest): Promise<readonly TraceStep[]> {
+    const assignment = this.#assignment
+    if (assignment === undefined)
+      throw failedPrecondition('http-disabled', 'the HTTP ingress is off on this node: run "essaim http enable"')
+    if (!this.#haproxy.isRunning) throw unavailable('proxy-lost', this.#problem())
+    return trace({ haproxy: this.#haproxy, assignment, endpointsOf: (route) => this.#endpointsOf(route) }, request)
+  }
+
+  #problem(): string {
+    const busy = [...this.#haproxy.busyPorts].join(' and ')
+    if (this.#loop.failure !== '') return this.#loop.failure
+    if (!this.#haproxy.isRunning) return 'the proxy has not started yet'
+    return busy && `another program or a container uses port ${busy}`
+  }
+
+  #checkNow(): void {
+    this.#checkDueMs = 0
+    if (this.#assignment !== undefined) this.#loop.kick()
+  }
+
+  async #round(): Promise<void> {
+    const applied = this.#applied
+    this.#applied = undefined
+    try {
+      await this.#maybeCheck()
+      if (this.#isStale) await this.#apply()
+    } catch (error) {
+      this.#isStale = true
+      throw error
+    } finally {
+      applied?.resolve()
+    }
+    // Let the callers of `assign` continue first, because starting a standby process takes time.
+    await nextTurn()
+    this.#haproxy.prepare()
+  }
+
+  async #apply(): Promise<void> {
+    this.#isStale = false
+    if (this.#assignment === undefined) {
+      this.#webhooks.close()
+      this.#haproxy.remove()
+      return
+    }
+    const routes = linkRoutes(this.#sources()).map((route) => {
+      const servers = this.#endpointsOf(route).map(({ address }) => `${address}:${route.balancer?.port ?? 0}`)
+      return { route, servers: [...new Set(servers)] }
+    })
+    await this.#haproxy.apply({ ...this.#assignment, routes })
+    await this.#webhooks.listen(this.#haproxy.webhookSocket)
+  }
+
+  async #maybeCheck(): Promise<void> {
+    const nowMs = this.#components.clock.monotonicMs()
+    if (this.#assignment === undefined || nowMs < this.#checkDueMs) return
+    this.#checkDueMs = nowMs + CHECK_PERIOD_MS / 2
+    if (await this.#haproxy.tidy()) this.#isStale = true
+    const containers = await this.#readContainers()
+    const key = containers.map(({ source, endpoints }) => [source.id, source.name, endpoints[0]?.address]).join()
+    if (key === this.#containersKey) return
+    const domains = this.containerDomains().join()
+    this.#containers = new Map(containers.map((container) => [container.source.id, container]))
+    this.#containersKey = key
+    this.#isStale = true
+    if (this.containerDomains().join() !== domains) this.#components.domainsChanged()
+  }
+
+  async #readContainers(): Promise<readonly RoutedContainer[]> {
+    const { engine, imageLabels, logger } = this.#components
+    const running = await engine.list({ all: false, size: false, filters: new Map() })
+    return running.flatMap((container) => {
+      if (!mayHaveRoutes(container.Labels)) return []
+      try {
+        return routedContainer(container, imageLabels(container.ImageID)) ?? []
+      } catch (error) {
+        logger.warn({ container: container.Id, error: messageOf(error) }, 'the routes of a container cannot be read')
+        return []
+      }
+    })
+  }
+
+  #sources(): readonly RouteSource[] {
+    const services = this.#assignment?.services.map(sourceOfService) ?? []
+    return [...services, ...this.#containers.values().map(({ source }) => source)]
+  }
+
+  #endpointsOf({ targets }: Route): readonly HttpEndpoint[] {
+    return targets.flatMap(({ id }) => this.#assignment?.endpoints.get(id) ?? this.#containers.get(id)?.endpoints ?? [])
+  }
+
+  #record({ id, router, source }: Route, request: LoggedRequest): void {
+    const { clock } = this.#components
+    this.#routeMeter.record(id, request, clock.monotonicMs())
+    if (!router.accessLog) return
+    const { client, method, url, status, bytes, durationMs, server } = request
+    this.accessLog.append(source.name, {
+      ...{ Time: new Date(clock.wallMs()).toISOString(), Client: client, Method: method, URL: url },
+      ...{ Status: status, Bytes: bytes, DurationMs: durationMs, Router: router.name, Task: server },
+    })
+  }
+}
+
+/** A container that belongs to no service. Only the proxy of its own node serves its routes. */
+interface RoutedContainer {
+  readonly source: RouteSource
+  /** Empty while the container is paused or not healthy. */
+  readonly endpoints: readonly HttpEndpoint[]
+}
+
+const mayHaveRoutes = (labels: Labels): boolean => !('com.docker.swarm.task.id' in labels) && wantsRoutes(labels)
+
+/**
+ * Reads the routes of a container. Returns undefined if it has none. Labels that it inherits from its image do not count:
+ * otherwise the author of an image could take over any host name.
+ */
+function routedContainer(container: ContainerSummary, imageLabels: Labels): RoutedContainer | undefined {
+  const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
+  // Keep `middlewares` and `entrypoints` of a router whose rule the user has set. Otherwise an image with the same
+  // label would make it look inherited, and the router would lose its password.
+  const protectsOwn = (key: string): boolean => isOwn(key.replace(/\.(middlewares|entrypoints)$/i, '.rule'))
+  const own = Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key))
+  const labels = Object.fromEntries(own)
+  if (!wantsRoutes(labels)) return undefined
+  const name = container.Names[0]?.slice(1) ?? container.Id
+  const [service, project] = [labels['com.docker.compose.service'], labels['com.docker.compose.project']]
+  const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
+  const declarations = parseRoutes(service && project ? `${service}-${project}` : name, labels, ports)
+  const address = addressOf(container, labels['traefik.docker.network'] ?? '')
+  const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
+  return {
+    source: { kind: 'container', id: container.Id, name, declarations, userFiles: {}, scalesToZero: false },
+    endpoints: isReady && address !== undefined ? [{ name, address }] : [],
+  }
+}
+
+function addressOf(
+  { HostConfig, NetworkSettings: { Networks } }: ContainerSummary,
+  preferred: string,
+): string | undefined {
+  if (HostConfig.NetworkMode === 'host') return '127.0.0.1'
+  return [Networks[preferred], ...Object.values(Networks)].find((network) => network?.IPAddress)?.IPAddress
+}

@@ -1,0 +1,143 @@
+/** Explains step by step how this node's proxy would handle a request. No application gets the request. */
+import { connect } from 'node:net'
+import type { TraceStep } from '../api-types/http.ts'
+import type { HttpAssignment, HttpEndpoint } from './contract.ts'
+import type { Haproxy, Probe } from './haproxy/index.ts'
+import { hostsOf, type Middleware, type Route } from './routes/index.ts'
+
+export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
+  readonly url: URL
+}
+
+export interface TracedProxy {
+  readonly haproxy: Haproxy
+  readonly assignment: HttpAssignment
+  endpointsOf(route: Route): readonly HttpEndpoint[]
+}
+
+const CONNECT_TIMEOUT_MS = 2_000
+/** A trace tries at most this many tasks, and lists at most this many other routers. */
+const LISTED_LIMIT = 20
+
+const step = (Step: string, Result: TraceStep['Result'], Detail: string): TraceStep => ({ Step, Result, Detail })
+
+export async function trace(proxy: TracedProxy, { url, ...request }: TraceRequest): Promise<readonly TraceStep[]> {
+  const scheme = url.protocol === 'https:' ? 'https' : 'http'
+  const headers = { ...request.headers, host: url.host }
+  const probe: Probe = { ...request, scheme, headers, path: url.pathname + url.search }
+  const entry = [portStep(proxy, url), ...(scheme === 'https' ? [certificateStep(proxy, url.hostname)] : [])]
+  const route = await proxy.haproxy.match(probe)
+  if (route === undefined) return [...entry, ...(await unroutedSteps(proxy, probe, url.hostname))]
+  const router = step(
+    'router',
+    'ok',
+    `${route.id} matches with priority ${route.router.priority}: ${route.router.rule}`,
+  )
+  if (route.problem !== '') return [...entry, router, step('labels', 'failed', `answers 503: ${route.problem}`)]
+  const middlewares = await Promise.all(route.middlewares.map((middleware) => middlewareSteps(proxy, middleware)))
+  return [...entry, router, ...middlewares.flat(), ...(await taskSteps(proxy, route))]
+}
+
+async function middlewareSteps(proxy: TracedProxy, middleware: Middleware): Promise<readonly TraceStep[]> {
+  const described = step('middleware', 'ok', describe(middleware))
+  if (middleware.kind !== 'forwardAuth') return [described]
+  const login = (await proxy.haproxy.routes()).find(({ route }) => route.id === middleware.route)
+  const tasks = login === undefined ? [] : await taskSteps(proxy, login.route)
+  return [described, ...tasks.map((task) => ({ ...task, Step: 'login' }))]
+}
+
+function portStep({ haproxy, assignment: { listeners } }: TracedProxy, url: URL): TraceStep {
+  const [port, usual] = url.protocol === 'https:' ? [listeners.httpsPort, 443] : [listeners.httpPort, 80]
+  const asked = Number(url.port) || usual
+  if (port === 0) return step('port', 'failed', 'a service publishes the port; see "essaim http status"')
+  if (haproxy.busyPorts.has(port)) return step('port', 'failed', `another program or a container uses port ${port}`)
+  if (asked !== port) return step('port', 'warning', `the proxy listens on port ${port}, not on ${asked}`)
+  return step('port', 'ok', `the proxy listens on port ${port}`)
+}
+
+function certificateStep({ assignment }: TracedProxy, host: string): TraceStep {
+  const domains = assignment.certificates.flatMap((certificate) => certificate.domains)
+  const name = [host, host.replace(/^[^.]*/, '*')].find((each) => domains.includes(each))
+  return name === undefined
+    ? step('certificate', 'warning', 'the certificate is self-signed; "essaim http status" says why')
+    : step('certificate', 'ok', `the proxy has a certificate for ${name}`)
+}
+
+async function unroutedSteps({ haproxy }: TracedProxy, probe: Probe, host: string): Promise<readonly TraceStep[]> {
+  const secure = probe.scheme === 'http' ? await haproxy.match({ ...probe, scheme: 'https' }) : undefined
+  if (secure !== undefined) return [step('router', 'ok', `redirects to HTTPS, where ${secure.id} matches`)]
+  const near = (await haproxy.routes()).filter(({ route }) => hostsOf(route.router.terms).includes(host))
+  const hint = near.length === 0 ? `, and none names ${host}; "essaim http status" lists labels without effect` : ''
+  return [
+    step('router', 'failed', `answers 404: no router matches${hint}`),
+    ...near.slice(0, LISTED_LIMIT).map(({ route: { id, router } }) => {
+      const schemes = router.schemes.join(' and ') || 'no entry point'
+      return step('router', 'warning', `${id} takes only ${router.rule}, on ${schemes}`)
+    }),
+  ]
+}
+
+async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly TraceStep[]> {
+  const { balancer, targets } = route
+  if (balancer === undefined) return []
+  const endpoints = proxy.endpointsOf(route).slice(0, LISTED_LIMIT)
+  if (endpoints.length === 0) {
+    return targets.some(({ scalesToZero }) => scalesToZero)
+      ? [step('task', 'ok', 'the service is idle; the request starts a task and waits for it')]
+      : [step('task', 'failed', `answers 503: ${targets.map(({ name }) => name).join(', ')} has no task that is ready`)]
+  }
+  const unhealthy = (await proxy.haproxy.routes()).find((each) => each.route.id === route.id)?.unhealthy ?? []
+  return Promise.all(
+    endpoints.map(async ({ name, address }) => {
+      const server = `${address}:${balancer.port}`
+      const fault =
+        (await whyUnreachable(address, balancer.port)) ?? (unhealthy.includes(server) && 'fails its health check')
+      return step('task', fault ? 'failed' : 'ok', `${name} at ${server} ${fault || 'accepts connections'}`)
+    }),
+  )
+}
+
+function whyUnreachable(host: string, port: number): Promise<string | undefined> {
+  const socket = connect({ host, port, signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
+  const refused = 'refuses connections; check the label of the port, and that the application listens on 0.0.0.0'
+  const silent = 'does not answer; check that the firewalls allow the data path port (4789/udp) between the nodes'
+  return new Promise<string | undefined>((resolve) => {
+    socket.on('connect', () => resolve(undefined))
+    socket.on('error', (error: NodeJS.ErrnoException) => resolve(error.code === 'ECONNREFUSED' ? refused : silent))
+  }).finally(() => socket.destroy())
+}
+
+function describe(middleware: Middleware): string {
+  switch (middleware.kind) {
+    case 'headers':
+      return `changes ${middleware.request.length} request and ${middleware.response.length} response headers`
+    case 'hsts':
+      return `sets Strict-Transport-Security: ${middleware.value}`
+    case 'cors':
+      return `allows cross-origin requests from ${middleware.origins.join(', ')}`
+    case 'basicAuth':
+      return 'answers 401 without a valid user and password'
+    case 'forwardAuth':
+      return `asks the login service at ${middleware.server.host}:${middleware.server.port} about each request`
+    case 'rateLimit':
+      return `answers 429 above ${middleware.requests} requests in ${middleware.windowMs / 1_000} s per ${middleware.key.subject}`
+    case 'openLimit':
+      return `answers 429 above ${middleware.requests} open requests per ${middleware.key.subject}`
+    case 'allowClients':
+      return `answers 403 to clients outside ${middleware.ranges.join(', ')}`
+    case 'redirectScheme':
+      return `redirects other schemes to ${middleware.scheme}`
+    case 'redirect':
+      return `redirects URLs that match ${middleware.pattern} to ${middleware.replacement}`
+    case 'stripPrefix':
+      return `removes ${middleware.prefixes.join(' or ')} from the start of the path`
+    case 'addPrefix':
+      return `puts ${middleware.prefix} before the path`
+    case 'replacePath':
+      return `replaces ${middleware.pattern} in the path with ${middleware.replacement}`
+    case 'compress':
+      return 'compresses the response'
+    case 'errorPage':
+      return `replaces error responses with the page ${middleware.path}`
+  }
+}

@@ -1,0 +1,360 @@
+/** Manages the root filesystems of containers on overlayfs. contract.ts describes what they guarantee. */
+import { chmodSync, mkdirSync, readFileSync, readdirSync, renameSync } from 'node:fs'
+import { chmod, mkdir, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Readable } from 'node:stream'
+import type { FilesystemChange } from '../../api-types/containers.ts'
+import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { freeLater, type Owner } from '../tree/index.ts'
+import { folderTar } from './archive.ts'
+import { digestHex } from './chain.ts'
+import { readChanges, treeSize } from './changes.ts'
+import type { ChangedFolder, MapFolder, Rootfs, SnapshotService } from './contract.ts'
+import { fillInitLayer, syncInitLayer } from './init-layer.ts'
+import type { LayerStore } from './layer-store.ts'
+import { spreadSubfolders } from './linux/spreading.ts'
+import { syncFilesystem } from './linux/syscalls.ts'
+import {
+  allowMountAgain,
+  isMountPoint,
+  mountOverlay,
+  mountOverlayLater,
+  unmountOverlay,
+  type OverlayPaths,
+} from './overlay-mount.ts'
+
+export interface SnapshotOptions {
+  readonly layers: LayerStore
+  readonly logger: Logger
+  /**
+   * Returns the chain ids of an image, lowest layer first.
+   *
+   * @throws not-found `no-such-image`
+   */
+  readonly chainsOfImage: (imageId: string) => readonly string[]
+}
+
+interface SnapshotRecord {
+  readonly imageId: string
+  readonly chainIds: readonly string[]
+}
+
+interface Snapshot extends SnapshotRecord {
+  readonly rootfs: Rootfs
+}
+
+export class Snapshots implements SnapshotService {
+  readonly #layers: LayerStore
+  readonly #logger: Logger
+  readonly #chainsOfImage: (imageId: string) => readonly string[]
+  readonly #folder: string
+  readonly #initFolder: string
+  readonly #snapshots = new Map<string, Snapshot>()
+  readonly #preparing = new Map<string, Promise<void>>()
+  /** Running mounts off the main thread, by container id. */
+  readonly #mounting = new Map<string, Promise<void>>()
+  readonly #withLostLayers = new Set<string>()
+  readonly #initLayers = new Set<string>()
+
+  constructor(options: SnapshotOptions) {
+    this.#layers = options.layers
+    this.#logger = options.logger
+    this.#chainsOfImage = options.chainsOfImage
+    this.#folder = join(options.layers.root, 'containers')
+    this.#initFolder = join(options.layers.root, 'init')
+  }
+
+  start(): void {
+    mkdirSync(this.#folder, { recursive: true, mode: 0o710 })
+    spreadSubfolders(this.#folder)
+    mkdirSync(this.#initFolder, { recursive: true, mode: 0o710 })
+    for (const name of readdirSync(this.#initFolder)) this.#initLayers.add(name)
+    for (const name of readdirSync(this.#folder)) {
+      const record = readRecord(join(this.#folder, name, 'snapshot.json'))
+      // A folder without a record stays. Preparing it again writes a new record and keeps the content.
+      if (record !== undefined) this.#snapshots.set(name, this.#snapshot(name, record))
+      if (record?.chainIds.some((chainId) => !this.#layers.get(chainId))) this.#withLostLayers.add(name)
+    }
+  }
+
+  hasLostLayers(containerId: string): boolean {
+    return this.#withLostLayers.has(containerId)
+  }
+
+  /** Yields the chain ids of all layers that containers use. */
+  *usedChains(): IterableIterator<string> {
+    for (const snapshot of this.#snapshots.values()) yield* snapshot.chainIds
+  }
+
+  /** Deletes the init layer of a deleted topmost layer. */
+  dropInitLayer(chainId: string): void {
+    const name = digestHex(chainId)
+    if (!this.#initLayers.delete(name)) return
+    this.#layers.moveAway(join(this.#initFolder, name))
+  }
+
+  async prepareRootfs(containerId: string, imageId: string): Promise<Rootfs> {
+    const present = this.#snapshots.get(containerId)
+    if (present !== undefined) {
+      await this.#preparing.get(containerId)
+      // The caller that started the mount receives its error.
+      await this.#mounting.get(containerId)?.catch(() => undefined)
+      return present.rootfs
+    }
+    if (!/^[\w][\w.-]*$/.test(containerId))
+      throw invalidArgument('bad-container-id', `invalid container id: ${containerId}`)
+    const record: SnapshotRecord = { imageId, chainIds: this.#chainsOfImage(imageId) }
+    for (const chainId of record.chainIds) this.#layers.need(chainId)
+    this.#ensureInitLayer(record.chainIds)
+    const snapshot = this.#snapshot(containerId, record)
+    // Registered first, so that its layers are not deleted in the meantime.
+    this.#snapshots.set(containerId, snapshot)
+    const making = makeSnapshot(join(this.#folder, containerId), snapshot)
+    this.#preparing.set(containerId, making)
+    try {
+      await making
+      return snapshot.rootfs
+    } catch (error) {
+      this.#snapshots.delete(containerId)
+      throw error
+    } finally {
+      this.#preparing.delete(containerId)
+    }
+  }
+
+  find(containerId: string): Rootfs | undefined {
+    return this.#snapshots.get(containerId)?.rootfs
+  }
+
+  mountRootfs(rootfs: Rootfs, place?: MapFolder): void {
+    const paths = this.#pathsToMount(rootfs, place)
+    if (paths !== undefined) mountOverlay(paths)
+  }
+
+  async mountRootfsLater(rootfs: Rootfs, place?: MapFolder, isVolatile = false): Promise<void> {
+    const paths = this.#pathsToMount(rootfs, place, isVolatile)
+    if (paths === undefined) return
+    const mounting = mountOverlayLater(paths)
+    this.#mounting.set(rootfs.containerId, mounting)
+    try {
+      await mounting
+    } finally {
+      this.#mounting.delete(rootfs.containerId)
+    }
+  }
+
+  /**
+   * Returns undefined when the root filesystem is mounted already. Mounting the same folders twice would give two
+   * inconsistent views.
+   */
+  #pathsToMount(rootfs: Rootfs, place: MapFolder = (path) => path, isVolatile = false): OverlayPaths | undefined {
+    const { chainIds } = this.#need(rootfs.containerId)
+    if (this.#mounting.has(rootfs.containerId))
+      throw conflict('rootfs-busy', `the root filesystem of container ${rootfs.containerId} is being mounted`, {
+        retryable: true,
+      })
+    if (isMountPoint(rootfs.merged)) return undefined
+    this.#ensureInitLayer(chainIds)
+    allowMountAgain(rootfs.workDir)
+    return {
+      lower: [`init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)],
+      base: place(this.#layers.root),
+      writable: { upper: place(rootfs.upperDir), work: place(rootfs.workDir), isVolatile },
+      target: rootfs.merged,
+    }
+  }
+
+  mountLayers({ containerId, upperDir, workDir, merged }: Rootfs, place: MapFolder): void {
+    if (isMountPoint(merged)) return
+    // A read-only mount needs two lower folders, also for an image without layers. These two are empty.
+    const lower = [...this.#lowerLinks(this.#need(containerId).chainIds), place(upperDir), place(workDir)]
+    mountOverlay({ lower, base: place(this.#layers.root), target: merged })
+  }
+
+  async unmountRootfs(containerId: string): Promise<void> {
+    const merged = this.find(containerId)?.merged
+    if (merged !== undefined && isMountPoint(merged)) await freeLater(merged, () => unmountOverlay(merged))
+  }
+
+  async sync(): Promise<void> {
+    await syncFilesystem(this.#folder)
+  }
+
+  isMounted(containerId: string): boolean {
+    const snapshot = this.#snapshots.get(containerId)
+    return snapshot !== undefined && isMountPoint(snapshot.rootfs.merged)
+  }
+
+  async writableSize(containerId: string): Promise<number> {
+    const { rootfs } = this.#need(containerId)
+    return await this.#reportingRemoval(containerId, () => treeSize(rootfs.upperDir))
+  }
+
+  /** Reports `no-such-snapshot` when the container was removed during the work. */
+  async #reportingRemoval<T>(containerId: string, work: () => Promise<T>): Promise<T> {
+    try {
+      return await work()
+    } catch (error) {
+      this.#need(containerId)
+      throw error
+    }
+  }
+
+  async changes(containerId: string): Promise<readonly FilesystemChange[]> {
+    const { rootfs } = this.#need(containerId)
+    return await this.#reportingRemoval(containerId, () => readChanges(rootfs.upperDir, rootfs.lowerDirs))
+  }
+
+  async exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable> {
+    const { rootfs, chainIds } = this.#need(containerId)
+    if (isMountPoint(rootfs.merged)) return folderTar(rootfs.merged, { owner })
+    // Use a separate read-only mount. If the container starts in the meantime, it makes its own mount.
+    const view = await this.#layers.scratchFolder()
+    const lower = [rootfs.upperDir, `init/${initName(chainIds)}/diff`, ...this.#lowerLinks(chainIds)]
+    mountOverlay({ lower, base: this.#layers.root, target: view })
+    try {
+      const archive = folderTar(view)
+      archive.once('close', () => this.#endView(view))
+      return archive
+    } catch (error) {
+      this.#endView(view)
+      throw error
+    }
+  }
+
+  changedFolder(containerId: string, isLastUse = false): ChangedFolder {
+    const { upperDir, merged } = this.#need(containerId).rootfs
+    if (isLastUse) unmountOverlay(merged)
+    return { upperDir, isAbandoned: isLastUse }
+  }
+
+  remove(containerId: string): Promise<void> {
+    const folder = join(this.#folder, containerId)
+    const merged = join(folder, 'merged')
+    return Promise.resolve().then(() => {
+      if (isMountPoint(merged)) unmountOverlay(merged)
+      this.#snapshots.delete(containerId)
+      this.#layers.moveAway(folder)
+    })
+  }
+
+  list(): readonly string[] {
+    return readdirSync(this.#folder).sort()
+  }
+
+  graphDriver(containerId: string): { readonly Name: string; readonly Data: Readonly<Record<string, string>> } {
+    const rootfs = this.find(containerId)
+    if (rootfs === undefined) return { Name: 'overlay2', Data: {} }
+    return {
+      Name: 'overlay2',
+      Data: {
+        LowerDir: rootfs.lowerDirs.join(':'),
+        MergedDir: rootfs.merged,
+        UpperDir: rootfs.upperDir,
+        WorkDir: rootfs.workDir,
+      },
+    }
+  }
+
+  #need(containerId: string): Snapshot {
+    const snapshot = this.#snapshots.get(containerId)
+    if (snapshot === undefined) throw notFound('no-such-snapshot', `container ${containerId} has no root filesystem`)
+    return snapshot
+  }
+
+  #snapshot(containerId: string, record: SnapshotRecord): Snapshot {
+    const folder = join(this.#folder, containerId)
+    const layers = record.chainIds.map((chainId) => this.#layers.diffFolder(chainId)).reverse()
+    const rootfs = {
+      containerId,
+      lowerDirs: [join(this.#initFolder, initName(record.chainIds), 'diff'), ...layers],
+      upperDir: join(folder, 'diff'),
+      workDir: join(folder, 'work'),
+      merged: join(folder, 'merged'),
+    }
+    return { ...record, rootfs }
+  }
+
+  #lowerLinks(chainIds: readonly string[]): readonly string[] {
+    return chainIds.map((chainId) => `l/${this.#layers.need(chainId).link}`).reverse()
+  }
+
+  #ensureInitLayer(chainIds: readonly string[]): void {
+    const name = initName(chainIds)
+    if (this.#initLayers.has(name)) return
+    const scratch = join(this.#layers.root, 'unfinished', `init-${name}`)
+    const paths = { upperDir: join(scratch, 'diff'), workDir: join(scratch, 'work'), merged: join(scratch, 'merged') }
+    this.#layers.moveAway(scratch)
+    mkdirSync(join(scratch, 'empty'), { recursive: true })
+    makeFolders(paths)
+    const lower = [...this.#lowerLinks(chainIds), ...(chainIds.length === 0 ? [join(scratch, 'empty')] : [])]
+    mountOverlay({
+      lower,
+      base: this.#layers.root,
+      writable: { upper: paths.upperDir, work: paths.workDir, isVolatile: true },
+      target: paths.merged,
+    })
+    try {
+      fillInitLayer(paths.merged)
+    } finally {
+      unmountOverlay(paths.merged)
+    }
+    syncInitLayer(paths.upperDir)
+    renameSync(scratch, join(this.#initFolder, name))
+    this.#initLayers.add(name)
+  }
+
+  #endView(view: string): void {
+    try {
+      unmountOverlay(view)
+      this.#layers.moveAway(view)
+    } catch (error) {
+      this.#logger.warn({ view, error: messageOf(error) }, 'cannot unmount after an export; the next start tries again')
+    }
+  }
+}
+
+/** Returns the name of an image's init layer. Images without layers share one. */
+function initName(chainIds: readonly string[]): string {
+  const top = chainIds.at(-1)
+  return top === undefined ? 'scratch' : digestHex(top)
+}
+
+async function makeSnapshot(folder: string, { rootfs, imageId, chainIds }: Snapshot): Promise<void> {
+  await mkdir(folder, { recursive: true, mode: 0o710 })
+  const record: SnapshotRecord = { imageId, chainIds }
+  await Promise.all([
+    // The container sees this mode as the mode of its root folder. An existing folder keeps its mode.
+    mkdir(rootfs.upperDir, { recursive: true, mode: 0o755 }).then((made) =>
+      made === undefined ? undefined : chmod(made, 0o755),
+    ),
+    mkdir(rootfs.workDir, { recursive: true, mode: 0o755 }),
+    mkdir(rootfs.merged, { recursive: true, mode: 0o755 }),
+    // Not synced: if it is lost, it is created again from the image id in the container's own record.
+    writeFile(join(folder, 'snapshot.json'), JSON.stringify(record)),
+  ])
+}
+
+function makeFolders(paths: { readonly upperDir: string; readonly workDir: string; readonly merged: string }): void {
+  mkdirSync(join(paths.merged, '..'), { recursive: true, mode: 0o710 })
+  for (const folder of [paths.upperDir, paths.workDir, paths.merged]) {
+    try {
+      mkdirSync(folder, 0o755)
+    } catch (error) {
+      if (systemErrorCode(error) !== 'EEXIST') throw error
+      continue
+    }
+    chmodSync(folder, 0o755)
+  }
+}
+
+function readRecord(path: string): SnapshotRecord | undefined {
+  try {
+    const record = JSON.parse(readFileSync(path, 'utf8')) as Partial<SnapshotRecord>
+    const whole = typeof record.imageId === 'string' && Array.isArray(record.chainIds)
+    return whole ? (record as SnapshotRecord) : undefined
+  } catch {
+    return undefined
+  }
+}
