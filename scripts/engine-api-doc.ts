@@ -1,11 +1,11 @@
-/** Writes docs/engine-api.md from the tables of routes and fields. With `--check`, fails if the file is out of date. */
+/** Writes docs/reference/engine-api.md from the tables of routes and fields. With `--check`, fails if the file is out of date. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { REQUESTS, type RequestTable } from '../src/api/fields/index.ts'
 import { KNOWN_ROUTES } from '../src/api/known-routes.ts'
 import { NEWEST_API_VERSION, OLDEST_API_VERSION } from '../src/api/router.ts'
 
-const FILE = join(import.meta.dirname, '../docs/engine-api.md')
+const FILE = join(import.meta.dirname, '../docs/reference/engine-api.md')
 
 const VERSIONS = readFileSync(join(import.meta.dirname, 'engine-api-versions.md'), 'utf8')
 
@@ -53,7 +53,7 @@ export function engineApiDoc(): string {
 if (import.meta.main) {
   if (process.argv.includes('--check')) {
     if (readFileSync(FILE, 'utf8') !== engineApiDoc()) {
-      console.error('docs/engine-api.md is out of date: run scripts/engine-api-doc.ts')
+      console.error('docs/reference/engine-api.md is out of date: run scripts/engine-api-doc.ts')
       process.exitCode = 1
     }
   } else writeFileSync(FILE, engineApiDoc())

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `npm run test:vagrant` tests a cluster of emulated virtual machines. deploy/Vagrantfile creates them, with a separate
 # libvirt daemon. Afterwards, only the cached box remains, for the next run. Arguments are passed to Node's test runner.
-# See docs/testing.md.
+# See docs/design/testing.md.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 [ "$(id -u)" = 0 ] || { echo 'test:vagrant must run as root (debootstrap, namespaces)' >&2; exit 1; }

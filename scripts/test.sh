@@ -72,8 +72,8 @@ part() {
     escape) find_files test/escape; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
-    attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;
-    # These tests take too long to run for every change. See docs/testing.md.
+    attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/reference/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;
+    # These tests take too long to run for every change. See docs/design/testing.md.
     long) find_files test/long; run_apart ;;
     *) echo "unknown part '$1'" >&2; exit 1 ;;
   esac

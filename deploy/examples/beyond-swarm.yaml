@@ -1,4 +1,4 @@
-# Stack features that Docker's swarm mode does not have. docs/compose.md explains them.
+# Stack features that Docker's swarm mode does not have. docs/reference/compose.md explains them.
 # Deploy with `essaim stack deploy --compose-file beyond-swarm.yaml tour`.
 services:
   migrate:

@@ -1,5 +1,5 @@
 # A database with a password, a volume and a health check, and a web interface for it.
-# docs/stacks.md explains it line by line.
+# docs/guides/stacks.md explains it line by line.
 services:
   database:
     image: postgres:17

@@ -14,6 +14,7 @@ import {
   existsSync,
   mkdirSync,
   mkdtempSync,
+  globSync,
   readdirSync,
   readFileSync,
   rmSync,
@@ -91,7 +92,7 @@ function writeProduct(tree: string, target: Architecture): void {
   link(tree, 'usr/bin/essaim', '../lib/essaim/bin/essaim')
   link(tree, 'usr/sbin/essaimd', '../lib/essaim/bin/essaimd')
   writeCompletions(tree, 'essaim')
-  for (const page of ['README.md', 'ARCHITECTURE.md', ...readdirSync(join(ROOT, 'docs')).map((name) => `docs/${name}`)])
+  for (const page of globSync(['*.md', 'docs/**/*.md'], { cwd: ROOT }))
     install(tree, page, `usr/share/doc/essaim/${page}`, 0o644)
   install(tree, 'LICENSE', 'usr/share/doc/essaim/copyright', 0o644)
 }

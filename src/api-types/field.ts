@@ -1,6 +1,6 @@
 /**
  * Describes one field of a request. `api/convert/read.ts` parses requests with tables of these fields, and
- * docs/engine-api.md lists them.
+ * docs/reference/engine-api.md lists them.
  */
 
 export type FieldKind =

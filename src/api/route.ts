@@ -87,7 +87,7 @@ export interface ApiRoute {
   readonly long?: boolean | ((query: Query) => boolean)
   /** True when the route takes over the connection (`hijack`, `webSocket`). Defaults to false. */
   readonly takesOver?: boolean
-  /** Handles a request. `docs/engine-api.md` lists the fields of query and body. */
+  /** Handles a request. `docs/reference/engine-api.md` lists the fields of query and body. */
   handle(ctx: RouteContext): Promise<void>
 }
 

@@ -60,7 +60,7 @@ type Values = Record<string, unknown>
  *
  * @param name its name in JSON
  * @param stored its name in the stored object
- * @param effect what it does, for docs/engine-api.md
+ * @param effect what it does, for docs/reference/engine-api.md
  */
 export function row<K extends string | undefined, V>(
   name: string,

@@ -9,7 +9,7 @@
  *
  * The first three arguments are the name in JSON, the name in the stored spec, and the type. The API uses them to
  * convert between the two forms. The manager runs `validate` and checks `level`. The worker runs `apply`.
- * docs/engine-api.md and the tests are made from the same rows. The compiler checks each row against the stored type
+ * docs/reference/engine-api.md and the tests are made from the same rows. The compiler checks each row against the stored type
  * and the container's request. `RowRules` in `codec.ts` lists the other columns.
  */
 import type { ServiceSpec, TaskSpec } from '../../proto/gen/objects.ts'

@@ -1,5 +1,5 @@
 /**
- * `npm run chaos`: a real cluster under random faults and changes. See docs/testing.md.
+ * `npm run chaos`: a real cluster under random faults and changes. See docs/design/testing.md.
  *
  *     npm run chaos -- [--minutes 10] [--seed 1] [--managers 5] [--workers 10] [--recovery-seconds 240]
  *                      [--faults A,B] [--operations A,B] [--plant BUG]

@@ -40,11 +40,13 @@ async function sh(line = ''): Promise<string> {
 }
 
 function commands(page: string): readonly string[] {
-  return [...commandsOf(join(ROOT, 'docs', page)).values()].flat().filter((line) => /^(essaim|docker) /.test(line))
+  return [...commandsOf(join(ROOT, 'docs/guides', page)).values()]
+    .flat()
+    .filter((line) => /^(essaim|docker) /.test(line))
 }
 
 async function deploy(page: string, change: (yaml: string) => string): Promise<void> {
-  const [, yaml = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs', page), 'utf8')) ?? []
+  const [, yaml = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/guides', page), 'utf8')) ?? []
   writeFileSync(join(folder, 'stack.yml'), change(yaml))
   await m1.docker('stack', 'deploy', '-c', join(folder, 'stack.yml'), 'app')
 }

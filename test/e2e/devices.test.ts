@@ -7,7 +7,7 @@ import { eventually, NEEDS_NEW_DOCKER, ROOT, runCommand, TestCluster, type TestH
 import { commandsOf } from '../kit/page.ts'
 
 const IMAGE = 'trainer:1'
-const PAGE = join(ROOT, 'docs/devices.md')
+const PAGE = join(ROOT, 'docs/guides/devices.md')
 const folder = mkdtempSync('/tmp/essaim-devices-')
 
 let cluster: TestCluster

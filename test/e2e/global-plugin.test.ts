@@ -8,7 +8,7 @@ import { commandsOf } from '../kit/page.ts'
 import { servePlugin, writeManagedPlugin } from '../kit/test-plugin.ts'
 
 const IMAGE = 'fabric-demo:1'
-const [CREATE = ''] = commandsOf(join(ROOT, 'docs/network-plugins.md')).get('Connect nodes with a plugin') ?? []
+const [CREATE = ''] = commandsOf(join(ROOT, 'docs/guides/network-plugins.md')).get('Connect nodes with a plugin') ?? []
 
 interface Call {
   readonly NetworkID: string

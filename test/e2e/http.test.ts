@@ -1,4 +1,4 @@
-/** The HTTP ingress on a cluster: docs/http.md, and typical stacks that were written for Traefik. */
+/** The HTTP ingress on a cluster: docs/guides/http.md, and typical stacks that were written for Traefik. */
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { eventually, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { commandsOf } from '../kit/page.ts'
 
-const PAGE = join(ROOT, 'docs/http.md')
+const PAGE = join(ROOT, 'docs/guides/http.md')
 const STACKS = join(import.meta.dirname, 'stacks')
 const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 
@@ -140,7 +140,7 @@ test('stacks that were written for Traefik work unchanged', async () => {
 
 test('the stack of the guide to logins and limits', async () => {
   const file = join(rootfs.folder, 'access.yml')
-  const [, stack = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/http-access.md'), 'utf8')) ?? []
+  const [, stack = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/guides/http-access.md'), 'utf8')) ?? []
   writeFileSync(file, stack)
   // The stand-in has no page at the address of the check, so it refuses everybody until the label names another one.
   await importStandIn(manager, 'authelia/authelia:4', 9_091)

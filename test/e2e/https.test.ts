@@ -1,4 +1,4 @@
-/** docs/https.md on a cluster: Pebble validates through the proxy of a worker, and curl checks what the nodes present. */
+/** docs/guides/https.md on a cluster: Pebble validates through the proxy of a worker, and curl checks what the nodes present. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -45,7 +45,7 @@ async function shell(line: string): Promise<string> {
 
 async function follow(heading: string, files: Readonly<Record<string, string>> = {}): Promise<void> {
   for (const [name, text] of Object.entries(files)) writeFileSync(join(pebble.folder, name), text)
-  for (const line of commandsOf(join(ROOT, 'docs/https.md')).get(heading)!) {
+  for (const line of commandsOf(join(ROOT, 'docs/guides/https.md')).get(heading)!) {
     await shell(
       line
         .replace('https://ca.example.org/dir', pebble.directoryUrl)

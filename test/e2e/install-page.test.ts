@@ -1,4 +1,4 @@
-/** Runs each command of docs/install.md on five Debian machines that have the addresses of the page. */
+/** Runs each command of docs/guides/install.md on five Debian machines that have the addresses of the page. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -10,7 +10,7 @@ const PACKAGE = 'essaim_0.1.0_amd64.deb'
 
 test('five machines, from nothing to a rolling update', async () => {
   await using all = await DebianMachines.start('e2page', '192.0.2', 5)
-  const commands = [...commandsOf(join(ROOT, 'docs/install.md'))]
+  const commands = [...commandsOf(join(ROOT, 'docs/guides/install.md'))]
     .filter(([heading]) => /^\d\. /.test(heading))
     .flatMap(([, lines]) => lines)
   const [first, second, third, fourth, fifth] = all.machines as [

@@ -9,7 +9,8 @@ import { commandsOf } from '../kit/page.ts'
 import { servePlugin, writeManagedPlugin } from '../kit/test-plugin.ts'
 
 const IMAGE = 'leased-demo:1'
-const [CREATE = ''] = commandsOf(join(ROOT, 'docs/network-plugins.md')).get('Use an IPAM plugin for services') ?? []
+const [CREATE = ''] =
+  commandsOf(join(ROOT, 'docs/guides/network-plugins.md')).get('Use an IPAM plugin for services') ?? []
 const SERVER = `--stop-grace-period 0s --entrypoint busybox ${IMAGE} nc -ll -p 80 -e echo hello`
 
 let cluster: TestCluster

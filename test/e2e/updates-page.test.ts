@@ -1,4 +1,4 @@
-/** Runs the commands of docs/updates.md, and checks what the page says about them. */
+/** Runs the commands of docs/guides/updates.md, and checks what the page says about them. */
 import assert from 'node:assert/strict'
 import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -16,7 +16,7 @@ import {
 import { commandsOf } from '../kit/page.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 
-const PAGE = commandsOf(join(ROOT, 'docs/updates.md'))
+const PAGE = commandsOf(join(ROOT, 'docs/guides/updates.md'))
 
 let cluster: TestCluster
 let m1: TestHost

@@ -1,5 +1,5 @@
 /**
- * Runs each command of "From a checkout" in docs/install.md: deploy/install.sh builds, installs and removes the package
+ * Runs each command of "From a checkout" in docs/guides/install.md: deploy/install.sh builds, installs and removes the package
  * on each machine.
  */
 import assert from 'node:assert/strict'
@@ -11,7 +11,7 @@ import { commandsOf } from '../kit/page.ts'
 
 test('from a checkout, one command for each machine', async () => {
   await using all = await DebianMachines.start('longinst', '192.0.2', 2)
-  const commands = (commandsOf(join(ROOT, 'docs/install.md')).get('From a checkout') ?? []).map((command) =>
+  const commands = (commandsOf(join(ROOT, 'docs/guides/install.md')).get('From a checkout') ?? []).map((command) =>
     command.replace(/ +#.*/, ''),
   )
   const [begins = '', tokens = '', joins = '', uninstalls = '', purges = ''] = commands

@@ -1,5 +1,5 @@
 /**
- * Runs each command of docs/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2. Also
+ * Runs each command of docs/guides/vagrant.md on virtual machines with their own kernels, systemd and cgroup version 2. Also
  * tests failures of such machines.
  */
 import assert from 'node:assert/strict'
@@ -11,7 +11,7 @@ import { ROOT, eventually, runCommand } from '../kit/cluster.ts'
 import { Machines, TIMEOUT_MS } from './machines.ts'
 import { commandsOf } from '../kit/page.ts'
 
-const PAGE = commandsOf(join(ROOT, 'docs/vagrant.md'))
+const PAGE = commandsOf(join(ROOT, 'docs/guides/vagrant.md'))
 const folder = process.env['ESSAIM_TEST_FOLDER']!
 const machines = new Machines(folder, {
   VAGRANT_DEFAULT_PROVIDER: 'libvirt',

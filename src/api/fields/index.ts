@@ -2,7 +2,7 @@
  * All requests of the Engine API with a JSON body, and their fields.
  *
  * Routes read a body with `bodyOf`. It checks types, ignores the case of names, and ignores unknown fields, as dockerd
- * does. It refuses unsupported fields with an error that names them. `docs/engine-api.md` lists the tables, and a test
+ * does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the tables, and a test
  * checks them.
  */
 import { invalidArgument } from '../../base/errors.ts'

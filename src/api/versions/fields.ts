@@ -1,6 +1,6 @@
 /**
  * The rest of Essaim knows only one form of each request and response, with the fields of all API versions. This folder
- * converts between that form and the version of the client. `docs/engine-api.md` lists the differences.
+ * converts between that form and the version of the client. `docs/reference/engine-api.md` lists the differences.
  */
 import type { ApiVersion } from '../route.ts'
 

@@ -1,4 +1,4 @@
-/** Reads the labels `essaim.scale.*`. docs/scaling.md describes them. */
+/** Reads the labels `essaim.scale.*`. docs/guides/scaling.md describes them. */
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import { sizeBytes } from '../../base/units.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'

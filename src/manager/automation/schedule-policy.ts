@@ -1,4 +1,4 @@
-/** Reads the labels `essaim.schedule*` and those of swarm-cronjob. docs/schedules.md describes them. */
+/** Reads the labels `essaim.schedule*` and those of swarm-cronjob. docs/guides/schedules.md describes them. */
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { messageOf } from '../../base/errors.ts'

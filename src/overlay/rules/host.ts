@@ -399,5 +399,5 @@ function postroutingRules(
   ]
 }
 
-/** How other machines reach the containers of a bridge network. See docs/network-options.md. */
+/** How other machines reach the containers of a bridge network. See docs/reference/network-options.md. */
 export type GatewayMode = 'nat' | 'nat-unprotected' | 'routed' | 'isolated'

@@ -1,4 +1,4 @@
-/** Network and IPAM plugins, with the commands of docs/network-plugins.md. After each test, the plugin must hold nothing. */
+/** Network and IPAM plugins, with the commands of docs/guides/network-plugins.md. After each test, the plugin must hold nothing. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
@@ -12,7 +12,7 @@ const machine = new Machine('np')
 const daemon = machine.daemon()
 const docker = dockerOf(daemon)
 const plugin = new LanPlugin(machine)
-const [OFFICE = '', LEASED = '', SHOP = ''] = [...commandsOf(join(ROOT, 'docs/network-plugins.md')).values()]
+const [OFFICE = '', LEASED = '', SHOP = ''] = [...commandsOf(join(ROOT, 'docs/guides/network-plugins.md')).values()]
   .flat()
   .map((line) => line.slice('docker '.length))
 const BOTH = 'network create --driver lan --ipam-driver lan both'

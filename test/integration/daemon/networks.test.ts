@@ -1,4 +1,4 @@
-/** Links, driver options and the settings of the default bridge, as docs/network-options.md describes them. */
+/** Links, driver options and the settings of the default bridge, as docs/reference/network-options.md describes them. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

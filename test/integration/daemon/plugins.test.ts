@@ -158,7 +158,7 @@ esac`
     }
     writeManagedPlugin(folder, ['docker.volumedriver/1.0'], script, { ...config, ...more })
   }
-  const page = commandsOf(join(ROOT, 'docs/plugins.md'))
+  const page = commandsOf(join(ROOT, 'docs/guides/plugins.md'))
   const follow = async (heading: string, client = DOCKER, version = '1'): Promise<void> => {
     for (const line of page.get(heading)!) {
       await docker(

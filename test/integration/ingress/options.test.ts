@@ -1,4 +1,4 @@
-/** The less common options of docs/http-labels.md, in the real HAProxy. */
+/** The less common options of docs/reference/http-labels.md, in the real HAProxy. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'

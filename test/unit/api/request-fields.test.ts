@@ -59,9 +59,9 @@ describe('the tables', () => {
     })
   }
 
-  test('docs/engine-api.md is up to date', () => {
+  test('docs/reference/engine-api.md is up to date', () => {
     assert.equal(
-      readFileSync(new URL('docs/engine-api.md', ROOT), 'utf8'),
+      readFileSync(new URL('docs/reference/engine-api.md', ROOT), 'utf8'),
       engineApiDoc(),
       'run scripts/engine-api-doc.ts',
     )

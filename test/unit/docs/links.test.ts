@@ -1,15 +1,11 @@
 /** Links between the pages lead to existing files and headings. */
 import assert from 'node:assert/strict'
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 
 const ROOT = join(import.meta.dirname, '../../..')
-const pages = ['README.md', 'ARCHITECTURE.md', 'HACKING.md'].concat(
-  readdirSync(join(ROOT, 'docs'))
-    .filter((name) => name.endsWith('.md'))
-    .map((name) => `docs/${name}`),
-)
+const pages = globSync(['*.md', 'docs/**/*.md'], { cwd: ROOT }).sort()
 
 /** Returns the anchors that GitHub generates for the headings. */
 function anchorsOf(file: string): readonly string[] {
