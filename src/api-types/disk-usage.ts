@@ -15,7 +15,7 @@ export type DiskUsageReply = { readonly [Key in keyof DiskUsage]?: DiskUsage[Key
 export function usageTotals(
   usage: DiskUsageReply,
 ): Readonly<Record<'images' | 'containers' | 'volumes' | 'buildCache', UsageTotals>> {
-  const images = totalsOf(
+  const images = computeTotals(
     usage.Images,
     ({ Containers }) => Containers > 0,
     ({ Size, SharedSize }) => Size - SharedSize,
@@ -23,19 +23,19 @@ export function usageTotals(
   return {
     // Shared layers do not count as reclaimable, because an image in use may need them.
     images: { ...images, TotalSize: usage.LayersSize ?? 0 },
-    containers: totalsOf(
+    containers: computeTotals(
       usage.Containers,
       ({ State }) => ['running', 'paused', 'restarting'].includes(State),
       ({ SizeRw = 0 }) => SizeRw,
     ),
     // The size is -1 if the volume's driver does not know it.
-    volumes: totalsOf(
+    volumes: computeTotals(
       usage.Volumes,
       ({ UsageData }) => UsageData.RefCount > 0,
       ({ UsageData }) => Math.max(0, UsageData.Size),
     ),
     // Shared files are counted with their image.
-    buildCache: totalsOf(
+    buildCache: computeTotals(
       usage.BuildCache,
       ({ InUse }) => InUse,
       ({ Shared, Size }) => (Shared ? 0 : Size),
@@ -43,7 +43,7 @@ export function usageTotals(
   }
 }
 
-function totalsOf<T>(
+function computeTotals<T>(
   items: readonly T[] | null | undefined,
   isActive: (item: T) => boolean,
   sizeOf: (item: T) => number,

@@ -35,7 +35,7 @@ export class IgnoreRules {
 
   /** @throws invalid-argument `bad-pattern` */
   constructor(text: string) {
-    this.#rules = patternsOf(text).map(ruleOf)
+    this.#rules = parsePatterns(text).map(toRule)
   }
 
   /**
@@ -64,7 +64,7 @@ export class IgnoreRules {
 
 /** Returns the patterns of a `.dockerignore` file, for another program that applies them. */
 export function ignorePatterns(text: string): readonly string[] {
-  return patternsOf(text).map(({ keeps, pattern }) => `${keeps ? '!' : ''}${pattern}`)
+  return parsePatterns(text).map(({ keeps, pattern }) => `${keeps ? '!' : ''}${pattern}`)
 }
 
 interface Pattern {
@@ -72,19 +72,19 @@ interface Pattern {
   readonly pattern: string
 }
 
-function patternsOf(text: string): readonly Pattern[] {
+function parsePatterns(text: string): readonly Pattern[] {
   const characters = new Allowance(MAX_CHARACTERS, tooComplex)
   return text
     .replace(/^\uFEFF/, '')
     .split('\n')
     .flatMap((line) => {
-      const found = patternOf(line)
+      const found = parsePattern(line)
       for (const { pattern } of found) characters.spend(pattern.length + 1)
       return found
     })
 }
 
-function patternOf(line: string): readonly Pattern[] {
+function parsePattern(line: string): readonly Pattern[] {
   if (line.startsWith('#')) return []
   const text = line.trim()
   const keeps = text.startsWith('!')
@@ -92,7 +92,7 @@ function patternOf(line: string): readonly Pattern[] {
   return pattern === '' ? [] : [{ keeps, pattern }]
 }
 
-function ruleOf({ keeps, pattern }: Pattern): Rule {
+function toRule({ keeps, pattern }: Pattern): Rule {
   const named = pattern.split('/')
   const wild = named.findIndex((part) => /[*?[\\]/.test(part))
   return {

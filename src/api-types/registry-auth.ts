@@ -7,7 +7,7 @@ const FIELDS = ['username', 'password', 'auth', 'email', 'serveraddress', 'ident
  * Returns the credentials in the header, or {} when it is malformed. Old clients send a malformed header when they have
  * no credentials.
  */
-export function registryAuthOf(header: string): AuthConfig {
+export function parseRegistryAuth(header: string): AuthConfig {
   if (header === '') return {}
   try {
     const parsed: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))

@@ -1,9 +1,9 @@
 /** Parses the JSON body of a request. Errors have the words of dockerd, which name the character that is wrong. */
 import { invalidArgument, messageOf } from '../base/errors.ts'
 
-const mediaTypeOf = (contentType = ''): string | undefined => contentType.split(';', 1)[0]?.trim().toLowerCase()
+const parseMediaType = (contentType = ''): string | undefined => contentType.split(';', 1)[0]?.trim().toLowerCase()
 
-export const isJson = (contentType: string | undefined): boolean => mediaTypeOf(contentType) === 'application/json'
+export const isJson = (contentType: string | undefined): boolean => parseMediaType(contentType) === 'application/json'
 
 /**
  * Refuses bodies with another content type. Web pages can send other types to any server without a preflight request.
@@ -15,7 +15,7 @@ function requireJson(contentType: string): void {
   if (isJson(contentType)) return
   throw invalidArgument(
     'content-type',
-    mediaTypeOf(contentType) === ''
+    parseMediaType(contentType) === ''
       ? `malformed Content-Type header (${contentType}): mime: no media type`
       : `unsupported Content-Type header (${contentType}): must be 'application/json'`,
   )
@@ -32,7 +32,7 @@ export function parseJsonBody(text: string, contentType = ''): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    throw invalidArgument('malformed-json', `invalid JSON: ${problemOf(text, messageOf(error))}`)
+    throw invalidArgument('malformed-json', `invalid JSON: ${describeProblem(text, messageOf(error))}`)
   }
 }
 
@@ -46,7 +46,7 @@ const PLACES: readonly (readonly [v8: RegExp, go: string])[] = [
 ]
 
 /** Describes a syntax error in Go's words. Rare errors keep V8's message. */
-function problemOf(text: string, message: string): string {
+function describeProblem(text: string, message: string): string {
   const position = Number(/at position (\d+)/.exec(message)?.[1])
   const [character, place] = [text[position], PLACES.find(([start]) => start.test(message))?.[1]]
   return character && place ? `invalid character '${character}' ${place}, at position ${position}` : message

@@ -10,7 +10,7 @@ const LINE_CHARACTERS = 64
 const MAX_DEPTH = 8
 
 /** Returns the certificates of a PEM text, in their order. Skips those that cannot be parsed. */
-export function certificatesOf(pem: string): readonly X509Certificate[] {
+export function parseCertificates(pem: string): readonly X509Certificate[] {
   return (pem.match(BLOCK) ?? []).flatMap((block) => {
     try {
       return [new X509Certificate(block)]
@@ -25,7 +25,7 @@ export function certificatesOf(pem: string): readonly X509Certificate[] {
  * the text has no certificates.
  */
 export function normalPem(pem: string): string {
-  return certificatesOf(pem).map(pemOf).join('')
+  return parseCertificates(pem).map(pemOf).join('')
 }
 
 function pemOf(certificate: X509Certificate): string {
@@ -44,9 +44,9 @@ export function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate
  *
  * During a root rotation, the new root is in the chain as an intermediate, with the same name and key.
  */
-export function issuerOf(chainPem: string, rootsPem: string): X509Certificate | undefined {
-  const [leaf, ...rest] = certificatesOf(chainPem)
-  return leaf && [...rest, ...certificatesOf(rootsPem)].find((each) => isIssuedBy(leaf, each))
+export function findIssuer(chainPem: string, rootsPem: string): X509Certificate | undefined {
+  const [leaf, ...rest] = parseCertificates(chainPem)
+  return leaf && [...rest, ...parseCertificates(rootsPem)].find((each) => isIssuedBy(leaf, each))
 }
 
 /**
@@ -54,9 +54,9 @@ export function issuerOf(chainPem: string, rootsPem: string): X509Certificate | 
  * of the chain. Does not check expiry dates.
  */
 export function leadsTo(chainPem: string, rootsPem: string): boolean {
-  const [leaf, ...rest] = certificatesOf(chainPem)
+  const [leaf, ...rest] = parseCertificates(chainPem)
   if (!leaf) return false
-  const roots = certificatesOf(rootsPem)
+  const roots = parseCertificates(rootsPem)
   // Each intermediate is used once. Trying every order would take very long for certificates that sign each other.
   let unused = rest.filter((each) => each.ca)
   let reached = [leaf]

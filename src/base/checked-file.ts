@@ -33,13 +33,13 @@ interface FileVersion {
   readonly stamp: string
 }
 
-const stampOf = ({ ino, size, mtimeNs }: BigIntStats): string => [ino, size, mtimeNs].join()
+const formatStamp = ({ ino, size, mtimeNs }: BigIntStats): string => [ino, size, mtimeNs].join()
 const spareOf = (path: string): string => `${path}.spare`
 
 /** Writes a file with `writeDurably`, and keeps a copy in `<path>.spare` if the disk has room for it. */
 export async function writeWithSpare(path: string, text: string): Promise<void> {
   await writeDurably(path, text)
-  const spare = checkedJson({ text, stamp: stampOf(await stat(path, { bigint: true })) })
+  const spare = checkedJson({ text, stamp: formatStamp(await stat(path, { bigint: true })) })
   // If the new spare cannot be written, remove the old one. It may hold a key in plain text that is now encrypted.
   await writeDurably(spareOf(path), spare).catch(() => rm(spareOf(path), { force: true }))
 }
@@ -47,7 +47,7 @@ export async function writeWithSpare(path: string, text: string): Promise<void> 
 /** Does the same as `writeWithSpare`, synchronously. */
 export function writeWithSpareSync(path: string, text: string): void {
   writeDurablySync(path, text)
-  renewSpare(path, { text, stamp: stampOf(statSync(path, { bigint: true })) })
+  renewSpare(path, { text, stamp: formatStamp(statSync(path, { bigint: true })) })
 }
 
 /**
@@ -77,7 +77,7 @@ function readVersion(path: string): FileVersion | undefined {
   let descriptor: number | undefined
   try {
     descriptor = openSync(path, 'r')
-    return { text: readFileSync(descriptor, 'utf8'), stamp: stampOf(fstatSync(descriptor, { bigint: true })) }
+    return { text: readFileSync(descriptor, 'utf8'), stamp: formatStamp(fstatSync(descriptor, { bigint: true })) }
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT') return undefined
     throw error

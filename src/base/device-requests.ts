@@ -42,7 +42,7 @@ export function requestsAmong(paths: readonly string[]): readonly RequestedDevic
 }
 
 /** Returns why a request is invalid on every node, or undefined if it is valid. */
-export function problemOf({ driver, count, ids, capabilities }: RequestedDevices): string | undefined {
+export function findProblem({ driver, count, ids, capabilities }: RequestedDevices): string | undefined {
   if (count < ALL_DEVICES) return `invalid Count ${count} in device request: a number of devices, or -1 for all`
   if (count !== 0 && ids.length > 0) return 'cannot set both Count and DeviceIDs on device request'
   if (driver === '' && capabilities.length === 0) return 'a device request needs a Driver or Capabilities'

@@ -43,7 +43,7 @@ export class Glob {
   constructor(pattern: string, options: GlobOptions = {}) {
     if (pattern.length > MAX_PATTERN_LENGTH)
       throw invalidArgument('bad-pattern', `a pattern has more than ${MAX_PATTERN_LENGTH} characters`)
-    const steps = stepsOf(pattern, options)
+    const steps = parseSteps(pattern, options)
     this.#steps = options.backwards === true ? steps.reverse() : steps
     this.#reached = [...this.#steps.keys(), this.#steps.length].map((index) => this.#reachedFrom(index))
     this.#literal = /[*?[\\]/.test(pattern) || options.backwards === true ? undefined : pattern
@@ -135,7 +135,7 @@ const isNoSlash = (character: string): boolean => character !== '/'
 /** Continues with the next step, or skips the next two steps. */
 const FORK: GlobToken = { matches: () => false, repeats: false, free: [1, 3] }
 
-function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOptions): GlobToken[] {
+function parseSteps(pattern: string, { slashes = false, folders = false }: GlobOptions): GlobToken[] {
   const matchesWildcard = slashes ? isAny : isNoSlash
   // Several `**/` in a row match the same as one, but would take longer.
   const text = folders ? pattern.replaceAll(/(?:\*\*\/)+/g, '**/') : pattern
@@ -143,12 +143,12 @@ function stepsOf(pattern: string, { slashes = false, folders = false }: GlobOpti
     if (above !== undefined) return folders ? [FORK, many(isAny), one(isSlash)] : [many(matchesWildcard), one(isSlash)]
     if (token.startsWith('*')) return [many(folders && token.length > 1 ? isAny : matchesWildcard)]
     if (token === '?') return [one(matchesWildcard)]
-    if (set !== undefined) return [one(setOf(set, negation, folders))]
+    if (set !== undefined) return [one(parseSet(set, negation, folders))]
     return [one((character) => character === (escaped ?? token))]
   })
 }
 
-function setOf(set: string, negation: string, folders: boolean): GlobToken['matches'] {
+function parseSet(set: string, negation: string, folders: boolean): GlobToken['matches'] {
   const sign = negation === '!' && !folders ? '^' : negation
   try {
     const expression = new RegExp(`^[${sign}${set.replaceAll('[', '\\[')}]$`, 's')

@@ -17,7 +17,7 @@ export const mapOf =
   (check: TypeCheck): TypeCheck =>
   (value) =>
     isObject(value) && Object.values(value as object).every(check)
-export const shapeOf =
+export const createShape =
   (fields: Readonly<Record<string, TypeCheck>>): TypeCheck =>
   (value) =>
     isObject(value) && wrongField(value as Readonly<Record<string, unknown>>, fields) === undefined

@@ -14,7 +14,7 @@ import {
   parseDockerfile,
   parseTriggers,
   stageNamed,
-  targetOf,
+  findTarget,
   type Dockerfile,
   type Instruction,
   type Stage,
@@ -55,7 +55,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   const { request, signal, scratch } = run
   // Check platform and tags first, so that a bad one fails before any work is done.
   platformArguments(request.platform)
-  const tags = request.tags.map((tag) => tagOf(tag))
+  const tags = request.tags.map((tag) => parseTag(tag))
   const openUrl: BuildParts['openUrl'] = (...download) => services.library.openUrl(...download)
   const context = await receiveContext({
     source: request.context,
@@ -66,7 +66,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
     signal,
   })
   const dockerfile = readDockerfile(context.dockerfile, request.dockerfile)
-  const target = targetOf(dockerfile.stages, request.target)
+  const target = findTarget(dockerfile.stages, request.target)
   const build = new Build(services, run, labelled(dockerfile, target, request.labels), context, openUrl)
   try {
     const id = await build.make(target)
@@ -84,7 +84,7 @@ export async function runBuild(services: BuildServices, run: BuildRun): Promise<
   }
 }
 
-function tagOf(text: string): string {
+function parseTag(text: string): string {
   const reference = withDefaultTag(parseReference(text))
   if (reference.digest !== undefined) throw invalidArgument('bad-reference', 'build tag cannot contain a digest')
   return familiarString(reference)

@@ -152,19 +152,19 @@ export async function isArchive(path: string): Promise<boolean> {
  * Parses `user[:group]`: numbers, or names from the tree's own files. If the group is missing, it is the one with the
  * same name as the user, or else the same number.
  */
-export function ownerOf(tree: string, text: string): Owner {
+export function resolveOwner(tree: string, text: string): Owner {
   if (text === '') return { uid: 0, gid: 0 }
   const [user = '', group] = text.split(':')
   try {
-    const uid = idOf(tree, 'user', user)
-    if (group !== undefined) return { uid, gid: idOf(tree, 'group', group) }
+    const uid = parseId(tree, 'user', user)
+    if (group !== undefined) return { uid, gid: parseId(tree, 'group', group) }
     return { uid, gid: /^\d+$/.test(user) ? uid : (entryOf(tree, 'group', user) ?? uid) }
   } catch (error) {
     throw invalidArgument('bad-owner', `unable to convert uid/gid chown string to host mapping: ${messageOf(error)}`)
   }
 }
 
-function idOf(tree: string, kind: 'user' | 'group', name: string): number {
+function parseId(tree: string, kind: 'user' | 'group', name: string): number {
   const id = /^\d+$/.test(name) ? Number(name) : entryOf(tree, kind, name)
   if (id === undefined)
     throw new Error(`can't find ${kind === 'user' ? 'uid' : 'gid'} for ${kind} ${name}: no such ${kind}: ${name}`)

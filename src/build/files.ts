@@ -81,7 +81,7 @@ export async function findSources(
 
 /** Finds one file or folder by its name, which is not a pattern. Otherwise like `findSources`. */
 export function findSource(root: string, path: string, options: SourceOptions): Promise<CopySource> {
-  return new Search(root, options).sourceAt(partsOf(path, options.instruction).join('/'))
+  return new Search(root, options).sourceAt(splitPath(path, options.instruction).join('/'))
 }
 
 interface Entry {
@@ -108,7 +108,7 @@ class Search {
 
   /** Returns the matching paths, sorted and without a leading slash. */
   async matching(pattern: string): Promise<readonly string[]> {
-    const parts = partsOf(pattern, this.#options.instruction)
+    const parts = splitPath(pattern, this.#options.instruction)
     if (!/[*?[]/.test(pattern)) return [parts.join('/')]
     let found: readonly string[] = ['']
     for (const part of parts) if (found.length > 0) found = await this.#matchingIn(found, part)
@@ -195,7 +195,7 @@ class Search {
   }
 }
 
-function partsOf(pattern: string, instruction: string): readonly string[] {
+function splitPath(pattern: string, instruction: string): readonly string[] {
   const parts: string[] = []
   for (const part of pattern.split('/')) {
     if (part === '' || part === '.') continue
@@ -235,7 +235,7 @@ async function describe(path: Buffer, { name, stats }: Entry, options: SourceOpt
     stats.mode,
     options.owners ? [stats.uid, stats.gid] : [],
     isLink ? readlinkSync(path, 'latin1') : '',
-    stats.isFile() ? await checksumOf(path, stats, options.signal) : stats.rdev,
+    stats.isFile() ? await computeChecksum(path, stats, options.signal) : stats.rdev,
     ...(options.attributes && !isLink ? attributesAt(path) : []),
   ])
 }
@@ -273,7 +273,7 @@ const checksums = new Map<string, { readonly stamp: string; readonly checksum: s
  * unnoticed. That cannot happen here: a checksum is computed after the transfer that wrote the file, and only a later
  * build writes to the folder again.
  */
-async function checksumOf(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
+async function computeChecksum(path: Buffer, stats: Stats, signal: AbortSignal): Promise<string> {
   const key = `${stats.dev}:${stats.ino}`
   const stamp = `${stats.size}:${stats.mtimeMs}:${stats.ctimeMs}`
   const known = checksums.get(key)

@@ -30,7 +30,7 @@ import { makeFolderInRoot } from '../runtime/tree/index.ts'
 import type { BuildRequest } from './contract.ts'
 import type { BuildParts } from './parts.ts'
 import { copyAsLayer } from './copy-as-layer.ts'
-import { copyInto, isArchive, ownerOf, unpackInto, type CopyInstructionOptions } from './copy.ts'
+import { copyInto, isArchive, resolveOwner, unpackInto, type CopyInstructionOptions } from './copy.ts'
 import { digestOfSources, findSource, type CopySource } from './files.ts'
 import { gatherSources, type Gathered } from './gather.ts'
 import { prepareMounts, removeMountPoints } from './run-mounts.ts'
@@ -221,7 +221,7 @@ export class StageRun {
     const target =
       `${joinedPath(this.#config.WorkingDir ?? '/', destination).replace(/\/$/, '')}${isFolder ? '/' : ''}` || '/'
     const owner = expand(instruction.owner)
-    const mode = modeOf(expand(instruction.mode))
+    const mode = parseMode(expand(instruction.mode))
     const flags = [
       ...(owner === '' ? [] : [`--chown=${owner}`]),
       ...(mode === '' ? [] : [`--chmod=${mode}`]),
@@ -234,7 +234,7 @@ export class StageRun {
     }
     if (await this.#isCached(step)) return
     await this.#withTree(step, async (tree) => {
-      const copying = { instruction: name, owner: options.owners ? undefined : ownerOf(tree, owner), mode, signal }
+      const copying = { instruction: name, owner: options.owners ? undefined : resolveOwner(tree, owner), mode, signal }
       const archive = copyAsLayer(tree, gathered, target, copying)
       if (archive === undefined) await this.#copyEach(instruction, gathered, tree, target, copying)
       return archive
@@ -387,7 +387,7 @@ async function unpacks(instruction: Copy, { source, downloaded }: Gathered): Pro
   return await isArchive(fileOf(source))
 }
 
-function modeOf(text: string): string {
+function parseMode(text: string): string {
   if (text !== '' && !/^[0-7]{1,4}$/.test(text))
     throw invalidArgument(
       'bad-mode',

@@ -65,7 +65,7 @@ export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string
   ): Promise<ClientRequest> => {
     const request = await open(endpoint, {
       method,
-      path: `/v1.${await version()}${path}${queryOf(options.query)}`,
+      path: `/v1.${await version()}${path}${formatQuery(options.query)}`,
       headers: { Host: 'docker', 'User-Agent': 'essaim-client', ...options.headers, ...bodyHeaders(method, options) },
       ...(options.signal === undefined ? {} : { signal: options.signal }),
       ...extra,
@@ -76,8 +76,8 @@ export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string
   }
   const raw = async (method: string, path: string, options: ApiCallOptions = {}): Promise<IncomingMessage> => {
     const request = await send(method, path, options)
-    const response = await responseOf(request, endpoint)
-    if ((response.statusCode ?? 500) >= 400) throw await errorOf(response)
+    const response = await awaitResponse(request, endpoint)
+    if ((response.statusCode ?? 500) >= 400) throw await readError(response)
     return response
   }
   return {
@@ -86,18 +86,18 @@ export function createEngineClient(endpoint: EngineEndpoint, apiVersion?: string
     raw,
     dial: () => dial(endpoint),
     async json<T>(method: string, path: string, options?: ApiCallOptions) {
-      const text = await textOf(await raw(method, path, options))
+      const text = await readText(await raw(method, path, options))
       return (text.trim() === '' ? undefined : JSON.parse(text)) as T
     },
     async *messages<T>(method: string, path: string, options?: ApiCallOptions) {
-      for await (const line of linesOf(await raw(method, path, options))) yield JSON.parse(line) as T
+      for await (const line of readLines(await raw(method, path, options))) yield JSON.parse(line) as T
     },
     async hijack(path, options = {}) {
       const request = await send('POST', path, {
         ...options,
         headers: { ...options.headers, Connection: 'Upgrade', Upgrade: 'tcp' },
       })
-      return await upgradeOf(request, endpoint)
+      return await awaitUpgrade(request, endpoint)
     },
   }
 }
@@ -130,7 +130,7 @@ function bodyHeaders(method: string, options: ApiCallOptions): Record<string, st
   return method === 'POST' ? { 'Content-Length': '0' } : {}
 }
 
-function queryOf(query: ApiCallOptions['query'] = {}): string {
+function formatQuery(query: ApiCallOptions['query'] = {}): string {
   const params = new URLSearchParams()
   for (const [key, value] of Object.entries(query)) {
     if (value === undefined || value === false || value === '') continue
@@ -144,13 +144,13 @@ function queryOf(query: ApiCallOptions['query'] = {}): string {
 async function negotiate(endpoint: EngineEndpoint): Promise<number> {
   const request = await open(endpoint, { method: 'HEAD', path: '/_ping', headers: { Host: 'docker' } })
   request.end()
-  const response = await responseOf(request, endpoint)
+  const response = await awaitResponse(request, endpoint)
   response.resume()
   const offered = Number(/^1\.(\d+)$/.exec(String(response.headers['api-version'] ?? ''))?.[1] ?? NEWEST_API_VERSION)
   return Math.min(offered, NEWEST_API_VERSION)
 }
 
-async function responseOf(request: ClientRequest, endpoint: EngineEndpoint): Promise<IncomingMessage> {
+async function awaitResponse(request: ClientRequest, endpoint: EngineEndpoint): Promise<IncomingMessage> {
   try {
     const [response] = (await once(request, 'response')) as [IncomingMessage]
     return response
@@ -173,7 +173,7 @@ function connectionError(error: unknown, endpoint: EngineEndpoint): Error {
   })
 }
 
-async function upgradeOf(
+async function awaitUpgrade(
   request: ClientRequest,
   endpoint: EngineEndpoint,
 ): Promise<{ socket: Duplex; contentType: string }> {
@@ -184,18 +184,18 @@ async function upgradeOf(
       resolve({ socket, contentType: String(response.headers['content-type'] ?? '') })
     })
     request.once('response', (response: IncomingMessage) => {
-      errorOf(response).then(reject, reject)
+      readError(response).then(reject, reject)
     })
   })
 }
 
-async function textOf(response: IncomingMessage): Promise<string> {
+async function readText(response: IncomingMessage): Promise<string> {
   const chunks: Buffer[] = []
   for await (const chunk of response as AsyncIterable<Buffer>) chunks.push(chunk)
   return Buffer.concat(chunks).toString('utf8')
 }
 
-async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+async function* readLines(response: IncomingMessage): AsyncGenerator<string> {
   let rest = ''
   response.setEncoding('utf8')
   for await (const chunk of response as AsyncIterable<string>) {
@@ -206,9 +206,9 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
   if (rest.trim() !== '') yield rest
 }
 
-async function errorOf(response: IncomingMessage): Promise<EssaimError> {
+async function readError(response: IncomingMessage): Promise<EssaimError> {
   const status = response.statusCode ?? 500
-  const text = await textOf(response)
+  const text = await readText(response)
   let message = text.trim()
   try {
     message = (JSON.parse(text) as { message?: string }).message ?? message

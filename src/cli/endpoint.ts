@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { invalidArgument, systemErrorCode } from '../base/errors.ts'
-import { contextInUse, contextOf, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
+import { contextInUse, readContext, DEFAULT_CONTEXT, tlsFolder } from './context/store.ts'
 
 export interface TlsFiles {
   readonly ca?: Buffer
@@ -57,7 +57,7 @@ export function defaultConfigDir(env: NodeJS.ProcessEnv): string {
  *
  * @throws invalid-argument `host` for an invalid address; not-found `context`
  */
-export function endpointOf(options: ConnectionFlags, env: NodeJS.ProcessEnv): EngineEndpoint {
+export function resolveEndpoint(options: ConnectionFlags, env: NodeJS.ProcessEnv): EngineEndpoint {
   const context = contextInUse(options.configDir, env, { host: options.host, name: options.context })
   if (context !== DEFAULT_CONTEXT) return endpointOfContext(options.configDir, context)
   const host = options.host ?? env['DOCKER_HOST']
@@ -142,7 +142,7 @@ function readWhere(
 }
 
 function endpointOfContext(configDir: string, name: string): EngineEndpoint {
-  const { Host = '', SkipTLSVerify = false } = contextOf(configDir, name).Endpoints.docker ?? {}
+  const { Host = '', SkipTLSVerify = false } = readContext(configDir, name).Endpoints.docker ?? {}
   const folder = join(tlsFolder(configDir, name), 'docker')
   const files = {
     ...readWhere('ca', join(folder, 'ca.pem'), false),

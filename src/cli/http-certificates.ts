@@ -57,12 +57,12 @@ export function certificateLines({ Certificates, AcmeDirectory, Email, DnsProvid
     ...Certificates.map((certificate) => {
       const { Domain, Source, Reason, NextAttempt } = certificate
       const next = NextAttempt === null ? '' : `; next attempt at ${NextAttempt.replace(/\.\d+/, '')}`
-      return ` ${Domain}: ${validityOf(certificate)}${Source && `, from ${Source}`}${Reason && `; ${Reason}`}${next}`
+      return ` ${Domain}: ${formatValidity(certificate)}${Source && `, from ${Source}`}${Reason && `; ${Reason}`}${next}`
     }),
   ]
 }
 
-function validityOf({ State, Expires }: DomainCertificate): string {
+function formatValidity({ State, Expires }: DomainCertificate): string {
   return Expires === null ? State : `${State === 'valid' ? 'until' : State} ${Expires.replace(/T.*/, '')}`
 }
 
@@ -72,6 +72,6 @@ export function expiryIn({ Certificates }: HttpStatus): (route: HttpRoute) => st
   return ({ Domains }) => {
     const used = Domains.flatMap((domain) => byDomain.get(domain) ?? [])
     const [first] = used.sort((left, right) => (left.Expires ?? '').localeCompare(right.Expires ?? ''))
-    return first ? validityOf(first) : '-'
+    return first ? formatValidity(first) : '-'
   }
 }

@@ -5,9 +5,9 @@ import { EssaimError, hasCode, invalidArgument, messageOf } from '../base/errors
 import { createEngineClient, type EngineClient } from './client.ts'
 import type { CommandSpec, OptionSpec, OptionValues, Cli } from './command.ts'
 import { configFault, readConfigFile } from './config-file.ts'
-import { defaultConfigDir, endpointOf, type EngineEndpoint, type ConnectionFlags } from './endpoint.ts'
-import { flagOf, parseFlags, shown } from './flags/index.ts'
-import { FLAG_STATUS, helpOf, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
+import { defaultConfigDir, resolveEndpoint, type EngineEndpoint, type ConnectionFlags } from './endpoint.ts'
+import { toFlag, parseFlags, shown } from './flags/index.ts'
+import { FLAG_STATUS, formatHelp, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
 import { GROUPS, loadGroups, sectionsOf, UNSUPPORTED } from './groups.ts'
 import { VERSION } from './version.ts'
 
@@ -47,7 +47,7 @@ const GLOBAL_OPTIONS: readonly OptionSpec[] = [
   { flags: '-v, --version', help: 'Print version information and quit' },
 ]
 
-function cliOf(globals: GlobalOptions, signal: AbortSignal): Cli {
+function createCli(globals: GlobalOptions, signal: AbortSignal): Cli {
   const { env } = process
   const { host, context } = globals
   let client: EngineClient | undefined
@@ -73,7 +73,7 @@ function cliOf(globals: GlobalOptions, signal: AbortSignal): Cli {
 
 function engineEndpoint(globals: GlobalOptions, env: NodeJS.ProcessEnv): EngineEndpoint {
   try {
-    return endpointOf(endpointOptions(globals, env), env)
+    return resolveEndpoint(endpointOptions(globals, env), env)
   } catch (error) {
     const where = hasCode(error, 'ssh-host') ? '' : 'unable to resolve docker endpoint: '
     throw invalidArgument('endpoint', `Failed to initialize: ${where}${messageOf(error)}`, { cause: error })
@@ -97,7 +97,7 @@ function endpointOptions(globals: GlobalOptions, env: NodeJS.ProcessEnv): Connec
 async function completeLine(words: readonly string[]): Promise<number> {
   const { complete } = await import('./completion/index.ts')
   const globals = parseFlags(GLOBAL_OPTIONS, words.slice(0, -1), false)
-  const cli = cliOf(globals.is === 'parsed' ? globals.options : {}, new AbortController().signal)
+  const cli = createCli(globals.is === 'parsed' ? globals.options : {}, new AbortController().signal)
   process.stdout.write(await complete(cli, GLOBAL_OPTIONS, words))
   return 0
 }
@@ -133,7 +133,7 @@ async function main(argv: readonly string[]): Promise<number> {
   const located = locate(PROGRAM, specs, words)
   if (located === undefined) throw new TypeError(`the command ${name} is missing from its group`)
   if (help) {
-    process.stdout.write(helpOf(PROGRAM, located, process.stdout.columns))
+    process.stdout.write(formatHelp(PROGRAM, located, process.stdout.columns))
     return 0
   }
   const reading = readCommandLine(PROGRAM, located, process.stdout.columns)
@@ -155,7 +155,7 @@ async function perform({ command, options, args }: Reading, globals: OptionValue
   const fault = configFault((globals['config'] as string | undefined) ?? defaultConfigDir(process.env))
   if (fault !== undefined) process.stderr.write(`WARNING: ${fault}\n`)
   try {
-    const cli = cliOf(globals, interrupt.signal)
+    const cli = createCli(globals, interrupt.signal)
     return (await command.run(cli, args, withConfiguredFormat(command, options, cli.configDir))) ?? 0
   } catch (error) {
     return failed(error, interrupt.signal, located, globals['debug'] === true)
@@ -213,7 +213,7 @@ function withoutErrno(message: string): string {
 function withShortName(message: string, { spec }: Located): string {
   const options = 'options' in spec ? (spec.options ?? []) : []
   return message.replace(/ for "--([\w-]+)" flag/, (whole, long: string) => {
-    const flag = options.map(flagOf).find((each) => each.long === long)
+    const flag = options.map(toFlag).find((each) => each.long === long)
     return flag === undefined ? whole : ` for "${shown(flag)}" flag`
   })
 }

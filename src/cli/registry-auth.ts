@@ -22,7 +22,7 @@ function registryOf(image: string): string {
  * @throws failed-precondition `credential-helper`
  */
 export function registryAuthOf(configDir: string, image: string, whenUnknown: 'refused' | 'anonymous'): string {
-  return Buffer.from(JSON.stringify(credentialsOf(configDir, registryOf(image), whenUnknown))).toString('base64url')
+  return Buffer.from(JSON.stringify(readCredentials(configDir, registryOf(image), whenUnknown))).toString('base64url')
 }
 
 /** Returns all stored credentials by registry, because a build may need any of them. */
@@ -30,11 +30,11 @@ export function registryConfigOf(configDir: string): string {
   const config = readConfigFile(configDir)
   const names = [...new Set([...Object.keys(config.auths ?? {}), ...Object.keys(config.credHelpers ?? {})])]
   return Buffer.from(
-    JSON.stringify(Object.fromEntries(names.map((name) => [name, credentialsOf(configDir, name, 'anonymous')]))),
+    JSON.stringify(Object.fromEntries(names.map((name) => [name, readCredentials(configDir, name, 'anonymous')]))),
   ).toString('base64url')
 }
 
-function credentialsOf(
+function readCredentials(
   configDir: string,
   registry: string,
   whenUnknown: 'refused' | 'anonymous',
@@ -182,6 +182,6 @@ export function storedCredentials(
   configDir: string,
   registry: string,
 ): { readonly username: string; readonly password: string } {
-  const { username = '', password = '' } = credentialsOf(configDir, registry, 'anonymous')
+  const { username = '', password = '' } = readCredentials(configDir, registry, 'anonymous')
   return { username, password }
 }

@@ -53,7 +53,7 @@ export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): Swa
     CAConfig: {
       ...spec.CAConfig,
       ...(expiry !== undefined && { NodeCertExpiry: expiry }),
-      ...(external !== undefined && { ExternalCAs: external.map(externalCaOf) }),
+      ...(external !== undefined && { ExternalCAs: external.map(parseExternalCa) }),
     },
     EncryptionConfig:
       options['autolock'] === undefined
@@ -62,7 +62,7 @@ export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): Swa
   }
 }
 
-function externalCaOf(text: string): Record<string, unknown> {
+function parseExternalCa(text: string): Record<string, unknown> {
   const fields = Object.fromEntries(text.split(',').map((pair) => pair.split(/=(.*)/s).slice(0, 2) as [string, string]))
   if (fields['url'] === undefined || fields['protocol'] === undefined)
     throw invalidArgument(

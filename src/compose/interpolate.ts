@@ -90,7 +90,7 @@ export function interpolateTree(
 ): unknown {
   if (typeof value === 'string') {
     // Only look up the line for strings with a variable, because most have none.
-    return value.includes('$') ? interpolate(value, environment, `${placeOf(path)} (${where(path)})`) : value
+    return value.includes('$') ? interpolate(value, environment, `${formatPlace(path)} (${where(path)})`) : value
   }
   if (Array.isArray(value))
     return value.map((each, index) => interpolateTree(each, environment, where, [...path, index]))
@@ -101,7 +101,7 @@ export function interpolateTree(
 }
 
 /** Formats a path, such as `services.web.ports[0]`. */
-export function placeOf(path: Path): string {
+export function formatPlace(path: Path): string {
   return path.reduce<string>(
     (text, key) => (typeof key === 'number' ? `${text}[${String(key)}]` : text === '' ? key : `${text}.${key}`),
     '',

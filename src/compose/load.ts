@@ -12,7 +12,7 @@ import { readDocument, type ComposeDocument, type DocumentOptions } from './docu
 import type { Environment } from './interpolate.ts'
 import { mergeTrees, withoutPath, type Tree } from './merge.ts'
 import { isRecord } from './schema.ts'
-import { listOf, textOf, tree } from './values.ts'
+import { parseList, parseText, tree } from './values.ts'
 
 export interface ComposeFile {
   /** The folder of the first file. Relative paths start there. */
@@ -78,10 +78,10 @@ function extended({ name, file, document, loading, depth }: Extending): unknown 
     throw invalidArgument('compose-file', `${file}: services.${name}: circular reference in extends`)
   const { extends: reference, ...own } = service
   const base = isRecord(reference) ? reference : { service: reference }
-  const otherName = textOf(base['service'])
+  const otherName = parseText(base['service'])
   if (otherName === undefined)
     throw invalidArgument('compose-file', `${file}: services.${name}.extends needs the name of a service`)
-  const otherFile = textOf(base['file'])
+  const otherFile = parseText(base['file'])
   const path = otherFile === undefined ? file : resolve(loading.workingDir, otherFile)
   const other = otherFile === undefined ? document : readDocument(path, loading).tree
   if (!(otherName in tree(other['services'])))
@@ -111,10 +111,10 @@ function included(file: string, own: Tree, loading: Loading): Tree {
 }
 
 function includedTree(file: string, entry: Tree, loading: Loading): Tree {
-  const paths = (listOf(entry['path']) ?? []).map((path) => resolve(loading.workingDir, path))
+  const paths = (parseList(entry['path']) ?? []).map((path) => resolve(loading.workingDir, path))
   const [first] = paths
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
-  const folder = textOf(entry['project_directory'])
+  const folder = parseText(entry['project_directory'])
   const workingDir = folder === undefined ? dirname(first) : resolve(loading.workingDir, folder)
   const environment = includedEnvironment(entry, loading)
   return treeFrom(
@@ -125,7 +125,7 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
 
 /** Returns the environment for an included file. The client's variables take precedence over those of `env_file`. */
 function includedEnvironment(entry: Tree, { environment, workingDir }: Loading): Environment {
-  const fromFiles = (listOf(entry['env_file']) ?? [])
+  const fromFiles = (parseList(entry['env_file']) ?? [])
     .flatMap((path) => readEnvFile(resolve(workingDir, path), environment))
     .map((line) => line.split(/=(.*)/s, 2) as [string, string])
   return { ...Object.fromEntries(fromFiles), ...environment }

@@ -7,12 +7,12 @@ import { splitWords } from '../cli/parse/words.ts'
 import { formatDuration } from '../cli/values.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { hostsOf, pairsOf } from './merge.ts'
+import { parseHosts, parsePairs } from './merge.ts'
 import { hostPath, shortVolume } from './mounts.ts'
 import { isRecord } from './schema.ts'
 import { shortPort } from './service.ts'
-import { boolOf, bytesOf, durationOf, given, labelsOf, listOf, tree, type Tree } from './values.ts'
-import { variablesOf } from './variables.ts'
+import { parseBool, parseBytes, durationOf, given, parseLabels, parseList, tree, type Tree } from './values.ts'
+import { readVariables } from './variables.ts'
 
 type Change = (value: unknown, place: string) => unknown
 
@@ -63,23 +63,23 @@ const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 
  */
 function withExternal(name: string, value: Tree): Tree {
   const { external, ...rest } = value
-  if (!isRecord(external) && boolOf(external) !== true) return rest
+  if (!isRecord(external) && parseBool(external) !== true) return rest
   return { ...rest, external: true, name: value['name'] ?? tree(external)['name'] ?? name }
 }
 
 /** Merges all variables of a service into its `environment`, including those of `env_file`. */
 function withVariables(service: Tree, workingDir: string, client: Environment): Tree {
   if (service['environment'] === undefined && service['env_file'] === undefined) return service
-  return { ...service, environment: Object.fromEntries(variablesOf(service, workingDir, client)) }
+  return { ...service, environment: Object.fromEntries(readVariables(service, workingDir, client)) }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
   Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
-const labels: Change = (value) => Object.fromEntries(sortedEntries(labelsOf(value)))
-const pairs: Change = (value) => Object.fromEntries(sortedEntries(pairsOf(value)))
+const labels: Change = (value) => Object.fromEntries(sortedEntries(parseLabels(value)))
+const pairs: Change = (value) => Object.fromEntries(sortedEntries(parsePairs(value)))
 const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitWords(String(value), 'command'))
-const list: Change = (value) => listOf(value)
-const bytes: Change = (value, place) => String(bytesOf(place, value))
+const list: Change = (value) => parseList(value)
+const bytes: Change = (value, place) => String(parseBytes(place, value))
 const duration: Change = (value, place) => formatDuration(durationOf(place, value) ?? 0)
 const text: Change = (value) => String(value)
 const each =
@@ -177,7 +177,7 @@ function serviceForm(service: Tree, place: string, workingDir: string): unknown 
     dns_search: list,
     tmpfs: list,
     env_file: list,
-    extra_hosts: hostsOf,
+    extra_hosts: parseHosts,
     healthcheck: part(['test', 'timeout', 'interval', 'retries', 'start_period', 'start_interval', 'disable'], {
       test: (value) => (Array.isArray(value) ? (value as unknown[]) : ['CMD-SHELL', String(value)]),
       timeout: duration,
@@ -204,6 +204,6 @@ function volumeForm(entry: Tree, place: string, workingDir: string): Tree {
   return {
     ...entry,
     ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, workingDir) } : {}),
-    ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: bytesOf(`${place}.tmpfs.size`, size) } }),
+    ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(`${place}.tmpfs.size`, size) } }),
   }
 }

@@ -36,9 +36,9 @@ export function mergeTrees(base: Tree, over: Tree): Tree {
 function mergeValue(key: string, before: unknown, after: unknown): unknown {
   if (after === null || after === undefined) return before
   if (REPLACED.has(key)) return after
-  if (PAIRS.has(key)) return { ...pairsOf(before), ...pairsOf(after) }
+  if (PAIRS.has(key)) return { ...parsePairs(before), ...parsePairs(after) }
   if (ONE_OR_MORE.has(key)) return [...new Set([...listed(before), ...listed(after)])]
-  if (key === 'extra_hosts') return [...new Set([...hostsOf(before), ...hostsOf(after)])]
+  if (key === 'extra_hosts') return [...new Set([...parseHosts(before), ...parseHosts(after)])]
   if (
     key === 'logging' &&
     isRecord(before) &&
@@ -58,7 +58,7 @@ function mergeValue(key: string, before: unknown, after: unknown): unknown {
  * Returns `host:address` entries, in the order of the list, or sorted by name for a map. A host can have several
  * addresses.
  */
-export function hostsOf(value: unknown): readonly string[] {
+export function parseHosts(value: unknown): readonly string[] {
   const entries = isRecord(value)
     ? Object.entries(value)
         .map(([host, address]) => `${host}=${String(address)}`)
@@ -92,7 +92,7 @@ export function withoutPath(tree: Tree, [key, ...rest]: Path): Tree {
 }
 
 /** Converts a list of `key=value` to a map. A key without `=` has the value null. */
-export function pairsOf(value: unknown): Readonly<Record<string, string | null>> {
+export function parsePairs(value: unknown): Readonly<Record<string, string | null>> {
   if (Array.isArray(value)) {
     return Object.fromEntries(
       value.map((entry) => {

@@ -6,7 +6,18 @@ import { resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
-import { boolOf, bytesOf, filled, given, labelsOf, listOf, modeOf, textOf, tree, type Tree } from './values.ts'
+import {
+  parseBool,
+  parseBytes,
+  filled,
+  given,
+  parseLabels,
+  parseList,
+  parseMode,
+  parseText,
+  tree,
+  type Tree,
+} from './values.ts'
 
 export interface MountContext {
   readonly namespace: string
@@ -24,7 +35,7 @@ export function mounts(
   context: MountContext,
 ): readonly Record<string, unknown>[] | undefined {
   const volumes = Array.isArray(service['volumes']) ? (service['volumes'] as unknown[]) : []
-  const tmpfs = listOf(service['tmpfs']) ?? []
+  const tmpfs = parseList(service['tmpfs']) ?? []
   if (volumes.length === 0 && tmpfs.length === 0) return undefined
   return [
     ...volumes.map((entry) =>
@@ -69,16 +80,16 @@ function shortTmpfs(place: string, text: string): Record<string, unknown> {
     Type: 'tmpfs',
     Target: target,
     TmpfsOptions: filled({
-      SizeBytes: bytesOf(place, value('size')),
-      Mode: modeOf(place, value('mode')),
+      SizeBytes: parseBytes(place, value('size')),
+      Mode: parseMode(place, value('mode')),
       Options: others.length === 0 ? undefined : others,
     }),
   })
 }
 
 function mount(place: string, entry: Tree, context: MountContext): Record<string, unknown> {
-  const type = textOf(entry['type']) ?? 'volume'
-  const source = textOf(entry['source'])
+  const type = parseText(entry['type']) ?? 'volume'
+  const source = parseText(entry['source'])
   if (!TYPES.includes(type))
     throw invalidArgument('compose-file', `${place}: volume type must be ${TYPES.join(', ')}, not ${type}`)
   const otherType = TYPES.find((each) => each !== type && entry[each] !== undefined && entry[each] !== null)
@@ -91,29 +102,33 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
   const options = tree(entry[type])
   const common = given({
     Type: type,
-    Target: textOf(entry['target']),
-    ReadOnly: boolOf(entry['read_only']),
-    Consistency: textOf(entry['consistency']),
+    Target: parseText(entry['target']),
+    ReadOnly: parseBool(entry['read_only']),
+    Consistency: parseText(entry['consistency']),
   })
   switch (type) {
     case 'bind':
       return {
         ...common,
         Source: hostPath(source ?? '', context.workingDir),
-        ...given({ BindOptions: filled({ Propagation: textOf(options['propagation']) }) }),
+        ...given({ BindOptions: filled({ Propagation: parseText(options['propagation']) }) }),
       }
     case 'tmpfs':
       return {
         ...common,
         ...given({
           TmpfsOptions: filled({
-            SizeBytes: bytesOf(`${place}.tmpfs.size`, options['size']),
-            Mode: modeOf(`${place}.tmpfs`, options['mode']),
+            SizeBytes: parseBytes(`${place}.tmpfs.size`, options['size']),
+            Mode: parseMode(`${place}.tmpfs`, options['mode']),
           }),
         }),
       }
     case 'image':
-      return { ...common, Source: source, ...given({ ImageOptions: filled({ Subpath: textOf(options['subpath']) }) }) }
+      return {
+        ...common,
+        Source: source,
+        ...given({ ImageOptions: filled({ Subpath: parseText(options['subpath']) }) }),
+      }
     default:
       return { ...common, ...volumeMount(place, source, options, context) }
   }
@@ -125,22 +140,22 @@ function volumeMount(
   options: Tree,
   { namespace, volumes }: MountContext,
 ): Record<string, unknown> {
-  const nocopy = boolOf(options['nocopy'])
+  const nocopy = parseBool(options['nocopy'])
   if (key === undefined) return given({ VolumeOptions: filled({ NoCopy: nocopy }) })
   if (!(key in volumes))
     throw invalidArgument('compose-file', `${place}: undefined volume "${key}": declare it under volumes`)
   const declared = tree(volumes[key])
   const { name, external } = nameOf('volumes', key, declared, namespace)
   const driver = filled({
-    Name: textOf(declared['driver']),
-    Options: declared['driver_opts'] === undefined ? undefined : labelsOf(declared['driver_opts']),
+    Name: parseText(declared['driver']),
+    Options: declared['driver_opts'] === undefined ? undefined : parseLabels(declared['driver_opts']),
   })
   return {
     Source: name,
     VolumeOptions: given({
       NoCopy: nocopy,
-      Subpath: textOf(options['subpath']),
-      Labels: external ? undefined : { ...labelsOf(declared['labels']), [NAMESPACE_LABEL]: namespace },
+      Subpath: parseText(options['subpath']),
+      Labels: external ? undefined : { ...parseLabels(declared['labels']), [NAMESPACE_LABEL]: namespace },
       DriverConfig: external ? undefined : driver,
     }),
   }

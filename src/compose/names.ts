@@ -1,7 +1,7 @@
 /** Names and labels of a stack's objects. Follows docker/cli, cli/compose/convert. */
 import { invalidArgument } from '../base/errors.ts'
 import { isRecord } from './schema.ts'
-import { boolOf, textOf, type Tree } from './values.ts'
+import { parseBool, parseText, type Tree } from './values.ts'
 
 export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
 export const IMAGE_LABEL = 'com.docker.stack.image'
@@ -33,9 +33,9 @@ export function nameOf(
   namespace: string,
 ): { readonly name: string; readonly external: boolean } {
   const { external } = value
-  const named = textOf(value['name'])
-  if (isRecord(external)) return { name: textOf(external['name']) ?? named ?? key, external: true }
-  if (boolOf(external) === true) return { name: named ?? key, external: true }
+  const named = parseText(value['name'])
+  if (isRecord(external)) return { name: parseText(external['name']) ?? named ?? key, external: true }
+  if (parseBool(external) === true) return { name: named ?? key, external: true }
   if (named !== undefined && named === '')
     throw invalidArgument('compose-file', `${kind}.${key}.name must not be empty`)
   return { name: named ?? `${namespace}_${key}`, external: false }

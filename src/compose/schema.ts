@@ -4,7 +4,7 @@
  * This is a small table instead of a JSON schema, so that an error fits in one line and names the place.
  */
 import { invalidArgument } from '../base/errors.ts'
-import { placeOf, type Path } from './interpolate.ts'
+import { formatPlace, type Path } from './interpolate.ts'
 
 export type ComposeShape =
   | { readonly is: 'text' | 'number' | 'bool' | 'scalar' | 'nothing' | 'any' }
@@ -295,7 +295,7 @@ interface Problem {
 
 /** Returns what is wrong with a value, or undefined when it is valid. */
 function problem(value: unknown, shape: ComposeShape, path: Path): Problem | undefined {
-  const must = (what: string): Problem => ({ path, message: `${placeOf(path)} must be ${what}` })
+  const must = (what: string): Problem => ({ path, message: `${formatPlace(path)} must be ${what}` })
   switch (shape.is) {
     case 'any':
       return undefined
@@ -342,7 +342,7 @@ function problem(value: unknown, shape: ComposeShape, path: Path): Problem | und
 }
 
 function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShape>>, path: Path): Problem | undefined {
-  if (!isRecord(value)) return { path, message: `${placeOf(path)} must be a map` }
+  if (!isRecord(value)) return { path, message: `${formatPlace(path)} must be a map` }
   for (const [key, each] of Object.entries(value)) {
     if (key.startsWith('x-')) continue
     const shape = keys[key]
@@ -350,7 +350,7 @@ function objectProblem(value: unknown, keys: Readonly<Record<string, ComposeShap
     if (shape === undefined)
       return {
         path: inside,
-        message: `${path.length === 0 ? '' : `${placeOf(path)} `}Additional property ${key} is not allowed (allowed: ${Object.keys(keys).join(', ')})`,
+        message: `${path.length === 0 ? '' : `${formatPlace(path)} `}Additional property ${key} is not allowed (allowed: ${Object.keys(keys).join(', ')})`,
       }
     if (each === null) continue
     const found = problem(each, shape, inside)

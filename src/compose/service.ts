@@ -11,26 +11,26 @@ import { splitWords } from '../cli/parse/words.ts'
 import { hostEntry } from '../cli/service/values.ts'
 import type { PortConfigObject } from '../cli/swarm-types.ts'
 import type { Environment } from './interpolate.ts'
-import { hostsOf } from './merge.ts'
+import { parseHosts } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
 import { isRecord, SERVICE_KEYS } from './schema.ts'
 import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
 import {
-  boolOf,
-  bytesOf,
+  parseBool,
+  parseBytes,
   durationOf,
   filled,
   given,
-  labelsOf,
-  listOf,
-  modeOf,
+  parseLabels,
+  parseList,
+  parseMode,
   nanoCpus,
-  numberOf,
-  textOf,
+  parseNumber,
+  parseText,
   tree,
   type Tree,
 } from './values.ts'
-import { variablesOf } from './variables.ts'
+import { readVariables } from './variables.ts'
 
 export interface ServiceContext extends MountContext {
   readonly environment: Environment
@@ -99,7 +99,7 @@ const WITHOUT_EFFECT: readonly string[] = Object.keys(SERVICE_KEYS).filter((key)
 
 export function serviceSpec(name: string, service: Tree, context: ServiceContext): Record<string, unknown> {
   const place = `services.${name}`
-  const image = textOf(service['image'])
+  const image = parseText(service['image'])
   if (image === undefined || image === '')
     throw invalidArgument(
       'compose-file',
@@ -111,7 +111,7 @@ export function serviceSpec(name: string, service: Tree, context: ServiceContext
   if (service['restart'] === 'no')
     context.warn(`service ${name}: restart: "no" has no effect in a stack: use deploy.restart_policy.condition: none`)
   const deploy = tree(service['deploy'])
-  const labels = { ...labelsOf(deploy['labels']), [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image }
+  const labels = { ...parseLabels(deploy['labels']), [NAMESPACE_LABEL]: context.namespace, [IMAGE_LABEL]: image }
   return given({
     Name: `${context.namespace}_${name}`,
     Labels: labels,
@@ -124,10 +124,13 @@ export function serviceSpec(name: string, service: Tree, context: ServiceContext
       Networks: networks(name, service, context),
       ForceUpdate: 0,
     }),
-    Mode: mode(place, deploy, numberOf(deploy['replicas'] ?? service['scale'])),
+    Mode: mode(place, deploy, parseNumber(deploy['replicas'] ?? service['scale'])),
     UpdateConfig: updateConfig(`${place}.deploy.update_config`, deploy['update_config']),
     RollbackConfig: updateConfig(`${place}.deploy.rollback_config`, deploy['rollback_config']),
-    EndpointSpec: given({ Mode: textOf(deploy['endpoint_mode']), Ports: ports(place, service['ports'], context.warn) }),
+    EndpointSpec: given({
+      Mode: parseText(deploy['endpoint_mode']),
+      Ports: ports(place, service['ports'], context.warn),
+    }),
   })
 }
 
@@ -139,33 +142,33 @@ function words(value: unknown): readonly string[] | undefined {
 function containerSpec(name: string, image: string, service: Tree, context: ServiceContext): Record<string, unknown> {
   const place = `services.${name}`
   const dns = filled({
-    Nameservers: listOf(service['dns']),
-    Search: listOf(service['dns_search']),
-    Options: listOf(service['dns_opt']),
+    Nameservers: parseList(service['dns']),
+    Search: parseList(service['dns_search']),
+    Options: parseList(service['dns_opt']),
   })
-  const { CapAdd, CapDrop } = capabilities(listOf(service['cap_add']), listOf(service['cap_drop']))
+  const { CapAdd, CapDrop } = capabilities(parseList(service['cap_add']), parseList(service['cap_drop']))
   return given({
     Image: taggedImage(image),
     Command: words(service['entrypoint']),
     Args: words(service['command']),
-    Hostname: textOf(service['hostname']),
-    Hosts: service['extra_hosts'] === undefined ? undefined : hostsOf(service['extra_hosts']).map(hostEntry),
+    Hostname: parseText(service['hostname']),
+    Hosts: service['extra_hosts'] === undefined ? undefined : parseHosts(service['extra_hosts']).map(hostEntry),
     DNSConfig: dns,
     Healthcheck: health(place, service['healthcheck']),
     Env: environment(service, context),
-    Labels: { ...labelsOf(service['labels']), [NAMESPACE_LABEL]: context.namespace },
-    Dir: textOf(service['working_dir']),
-    User: textOf(service['user']),
-    Groups: listOf(service['group_add']),
+    Labels: { ...parseLabels(service['labels']), [NAMESPACE_LABEL]: context.namespace },
+    Dir: parseText(service['working_dir']),
+    User: parseText(service['user']),
+    Groups: parseList(service['group_add']),
     Mounts: mounts(place, service, context),
     StopGracePeriod: durationOf(`${place}.stop_grace_period`, service['stop_grace_period']),
-    StopSignal: textOf(service['stop_signal']),
-    TTY: boolOf(service['tty']),
-    OpenStdin: boolOf(service['stdin_open']),
-    ReadOnly: boolOf(service['read_only']),
-    Init: boolOf(service['init']),
-    Isolation: textOf(service['isolation']),
-    Sysctls: service['sysctls'] === undefined ? undefined : labelsOf(service['sysctls']),
+    StopSignal: parseText(service['stop_signal']),
+    TTY: parseBool(service['tty']),
+    OpenStdin: parseBool(service['stdin_open']),
+    ReadOnly: parseBool(service['read_only']),
+    Init: parseBool(service['init']),
+    Isolation: parseText(service['isolation']),
+    Sysctls: service['sysctls'] === undefined ? undefined : parseLabels(service['sysctls']),
     CapabilityAdd: CapAdd,
     CapabilityDrop: CapDrop,
     // Only Windows has credential specs. The engine refuses them with an error.
@@ -175,15 +178,15 @@ function containerSpec(name: string, image: string, service: Tree, context: Serv
       NoNewPrivileges: false,
     },
     Ulimits: ulimits(service['ulimits']),
-    OomScoreAdj: numberOf(service['oom_score_adj']),
+    OomScoreAdj: parseNumber(service['oom_score_adj']),
     Secrets: references(place, 'secret', service['secrets'], context.secrets),
     Configs: references(place, 'config', service['configs'], context.configs),
     // Fields that Docker's swarm mode does not have.
-    Privileged: boolOf(service['privileged']),
-    ShmSize: bytesOf(`${place}.shm_size`, service['shm_size']),
-    PidMode: textOf(service['pid']),
-    IpcMode: textOf(service['ipc']),
-    SecurityOpt: listOf(service['security_opt']),
+    Privileged: parseBool(service['privileged']),
+    ShmSize: parseBytes(`${place}.shm_size`, service['shm_size']),
+    PidMode: parseText(service['pid']),
+    IpcMode: parseText(service['ipc']),
+    SecurityOpt: parseList(service['security_opt']),
     Devices: devices(service['devices']),
   })
 }
@@ -203,7 +206,7 @@ const credentials = (value: Tree): Record<string, unknown> | undefined =>
 
 /** Returns the variables sorted by name. A name without a value removes the image's variable. */
 function environment(service: Tree, context: ServiceContext): readonly string[] | undefined {
-  const variables = variablesOf(service, context.workingDir, context.environment)
+  const variables = readVariables(service, context.workingDir, context.environment)
   return variables.size === 0
     ? undefined
     : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()
@@ -213,7 +216,7 @@ function health(place: string, value: unknown): Record<string, unknown> | undefi
   if (value === undefined || value === null) return undefined
   const check = tree(value)
   const { test } = check
-  if (boolOf(check['disable']) === true) {
+  if (parseBool(check['disable']) === true) {
     if (test !== undefined)
       throw invalidArgument('compose-file', `${place}.healthcheck: test and disable can't be set at the same time`)
     return { Test: ['NONE'] }
@@ -224,7 +227,7 @@ function health(place: string, value: unknown): Record<string, unknown> | undefi
     Timeout: durationOf(`${place}.healthcheck.timeout`, check['timeout']),
     StartPeriod: durationOf(`${place}.healthcheck.start_period`, check['start_period']),
     StartInterval: durationOf(`${place}.healthcheck.start_interval`, check['start_interval']),
-    Retries: numberOf(check['retries']),
+    Retries: parseNumber(check['retries']),
   })
 }
 
@@ -234,7 +237,7 @@ function ulimits(value: unknown): readonly Record<string, unknown>[] | undefined
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([name, limit]) =>
       isRecord(limit)
-        ? { Name: name, Soft: numberOf(limit['soft']), Hard: numberOf(limit['hard']) }
+        ? { Name: name, Soft: parseNumber(limit['soft']), Hard: parseNumber(limit['hard']) }
         : { Name: name, Soft: Number(limit), Hard: Number(limit) },
     )
 }
@@ -257,10 +260,10 @@ function references(
     if (object === undefined)
       throw invalidArgument('compose-file', `${place}: undefined ${kind} "${source}": invalid compose project`)
     const File = {
-      Name: textOf(long['target']) ?? source,
-      UID: textOf(long['uid']) ?? '0',
-      GID: textOf(long['gid']) ?? '0',
-      Mode: modeOf(`${place}.${kind}s`, long['mode']) ?? 0o444,
+      Name: parseText(long['target']) ?? source,
+      UID: parseText(long['uid']) ?? '0',
+      GID: parseText(long['gid']) ?? '0',
+      Mode: parseMode(`${place}.${kind}s`, long['mode']) ?? 0o444,
     }
     return { name: object.name, File }
   })
@@ -272,8 +275,8 @@ function references(
 function logDriver(service: Tree): Record<string, unknown> | undefined {
   const logging = tree(service['logging'])
   return filled({
-    Name: textOf(logging['driver']),
-    Options: logging['options'] === undefined ? undefined : labelsOf(logging['options']),
+    Name: parseText(logging['driver']),
+    Options: logging['options'] === undefined ? undefined : parseLabels(logging['options']),
   })
 }
 
@@ -291,18 +294,18 @@ function resources(place: string, service: Tree, value: Tree): Record<string, un
   const generic = Array.isArray(reservations['generic_resources'])
     ? reservations['generic_resources'].map((each) => {
         const spec = tree(tree(each)['discrete_resource_spec'])
-        return { DiscreteResourceSpec: { Kind: spec['kind'], Value: numberOf(spec['value']) } }
+        return { DiscreteResourceSpec: { Kind: spec['kind'], Value: parseNumber(spec['value']) } }
       })
     : undefined
   return given({
     Limits: filled({
       NanoCPUs: nanoCpus(limits['cpus']),
-      MemoryBytes: bytesOf(`${place}.deploy.resources.limits.memory`, limits['memory']),
-      Pids: numberOf(limits['pids']),
+      MemoryBytes: parseBytes(`${place}.deploy.resources.limits.memory`, limits['memory']),
+      Pids: parseNumber(limits['pids']),
     }),
     Reservations: filled({
       NanoCPUs: nanoCpus(reservations['cpus']),
-      MemoryBytes: bytesOf(`${place}.deploy.resources.reservations.memory`, reservations['memory']),
+      MemoryBytes: parseBytes(`${place}.deploy.resources.reservations.memory`, reservations['memory']),
       GenericResources: generic,
       Devices: deviceRequests(place, reservations['devices'], service['gpus']),
     }),
@@ -316,16 +319,16 @@ function deviceRequests(place: string, reserved: unknown, gpus: unknown): readon
   const requests = [...entries(reserved), ...ofGpus.map((each): Tree => ({ ...each, capabilities: ['gpu'] }))]
   if (requests.length === 0) return undefined
   return requests.map((request) => {
-    const [ids, classes] = [listOf(request['device_ids']), listOf(request['capabilities'])]
-    const count = textOf(request['count']) ?? (ids === undefined ? 'all' : '0')
+    const [ids, classes] = [parseList(request['device_ids']), parseList(request['capabilities'])]
+    const count = parseText(request['count']) ?? (ids === undefined ? 'all' : '0')
     if (!/^(all|-1|\d+)$/.test(count))
       throw invalidArgument('compose-file', `${place}: the count of devices must be a number or "all", not "${count}"`)
     return given({
-      Driver: textOf(request['driver']),
+      Driver: parseText(request['driver']),
       Count: count === 'all' ? ALL_DEVICES : Number(count),
       DeviceIDs: ids,
       Capabilities: classes && [classes],
-      Options: request['options'] === undefined ? undefined : labelsOf(request['options']),
+      Options: request['options'] === undefined ? undefined : parseLabels(request['options']),
     })
   })
 }
@@ -334,13 +337,13 @@ function deviceRequests(place: string, reserved: unknown, gpus: unknown): readon
 function restartPolicy(place: string, service: Tree, policy: unknown): Record<string, unknown> | undefined {
   if (isRecord(policy)) {
     return given({
-      Condition: textOf(policy['condition']),
+      Condition: parseText(policy['condition']),
       Delay: durationOf(`${place}.deploy.restart_policy.delay`, policy['delay']),
-      MaxAttempts: numberOf(policy['max_attempts']),
+      MaxAttempts: parseNumber(policy['max_attempts']),
       Window: durationOf(`${place}.deploy.restart_policy.window`, policy['window']),
     })
   }
-  const restart = textOf(service['restart'])
+  const restart = parseText(service['restart'])
   const [, condition, attempts] = /^(always|unless-stopped|no|on-failure(?::(\d+))?)$/.exec(restart ?? 'no') ?? []
   if (condition === undefined)
     throw invalidArgument(
@@ -355,12 +358,12 @@ function restartPolicy(place: string, service: Tree, policy: unknown): Record<st
 
 function placement(value: Tree): Record<string, unknown> {
   const preferences = Array.isArray(value['preferences'])
-    ? value['preferences'].map((each) => ({ Spread: { SpreadDescriptor: textOf(tree(each)['spread']) } }))
+    ? value['preferences'].map((each) => ({ Spread: { SpreadDescriptor: parseText(tree(each)['spread']) } }))
     : undefined
   return given({
-    Constraints: listOf(value['constraints']),
+    Constraints: parseList(value['constraints']),
     Preferences: preferences,
-    MaxReplicas: numberOf(value['max_replicas_per_node']),
+    MaxReplicas: parseNumber(value['max_replicas_per_node']),
   })
 }
 
@@ -375,11 +378,11 @@ function networks(
     : Object.entries(tree(value)).map(([key, each]) => [key, tree(each)])
   const attachments = (entries.length === 0 ? [['default', {}] as const] : entries).map(([key, settings]) => {
     const target = known.get(key)?.name ?? key
-    const aliases = [...(listOf(settings['aliases']) ?? []), ...(NODE_NETWORKS.includes(target) ? [] : [name])]
+    const aliases = [...(parseList(settings['aliases']) ?? []), ...(NODE_NETWORKS.includes(target) ? [] : [name])]
     return given({
       Target: target,
       Aliases: aliases,
-      DriverOpts: settings['driver_opts'] === undefined ? undefined : labelsOf(settings['driver_opts']),
+      DriverOpts: settings['driver_opts'] === undefined ? undefined : parseLabels(settings['driver_opts']),
     })
   })
   // Sorted in Docker's order.
@@ -387,7 +390,7 @@ function networks(
 }
 
 function mode(place: string, deploy: Tree, replicas: number | undefined): Record<string, unknown> {
-  const wanted = textOf(deploy['mode']) ?? 'replicated'
+  const wanted = parseText(deploy['mode']) ?? 'replicated'
   switch (wanted) {
     case 'global':
     case 'global-job':
@@ -413,12 +416,12 @@ function updateConfig(place: string, value: unknown): Record<string, unknown> | 
   if (value === undefined || value === null) return undefined
   const config = tree(value)
   return given({
-    Parallelism: numberOf(config['parallelism']) ?? 1,
+    Parallelism: parseNumber(config['parallelism']) ?? 1,
     Delay: durationOf(`${place}.delay`, config['delay']),
-    FailureAction: textOf(config['failure_action']),
+    FailureAction: parseText(config['failure_action']),
     Monitor: durationOf(`${place}.monitor`, config['monitor']),
-    MaxFailureRatio: numberOf(config['max_failure_ratio']),
-    Order: textOf(config['order']),
+    MaxFailureRatio: parseNumber(config['max_failure_ratio']),
+    Order: parseText(config['order']),
   })
 }
 
@@ -444,9 +447,9 @@ function ports(place: string, value: unknown, warn: (text: string) => void): rea
   if (!Array.isArray(value)) return []
   const all = value.flatMap((entry: unknown): readonly Record<string, unknown>[] => {
     if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry), warn).map((port) => ({ ...port }))
-    const target = numberOf(entry['target'])
+    const target = parseNumber(entry['target'])
     if (target === undefined) throw invalidArgument('compose-file', `${place}.ports: target is required`)
-    const published = numberOf(entry['published'])
+    const published = parseNumber(entry['published'])
     if (Number.isNaN(published))
       throw invalidArgument(
         'compose-file',
@@ -456,11 +459,11 @@ function ports(place: string, value: unknown, warn: (text: string) => void): rea
       warn(`ignoring IP-address (${String(entry['host_ip'])} of port ${target}) service will listen on '0.0.0.0'`)
     return [
       given({
-        Name: textOf(entry['name']),
-        Protocol: textOf(entry['protocol']) ?? 'tcp',
+        Name: parseText(entry['name']),
+        Protocol: parseText(entry['protocol']) ?? 'tcp',
         TargetPort: target,
         PublishedPort: published,
-        PublishMode: textOf(entry['mode']) ?? 'ingress',
+        PublishMode: parseText(entry['mode']) ?? 'ingress',
       }),
     ]
   })

@@ -5,7 +5,7 @@ import { invalidArgument, systemErrorCode } from '../base/errors.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { serviceSpec } from './service.ts'
-import { boolOf, filled, given, labelsOf, listOf, textOf, tree, type Tree } from './values.ts'
+import { parseBool, filled, given, parseLabels, parseList, parseText, tree, type Tree } from './values.ts'
 import { nameOf, NAMESPACE_LABEL, type StackFile, type StackNetwork } from './names.ts'
 
 /** An entry of `depends_on`. */
@@ -35,7 +35,7 @@ export interface ConvertOptions {
   readonly environment: Environment
 }
 
-export function stackOf(file: ComposeFile, options: ConvertOptions): Stack {
+export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const { tree: compose } = file
   const warnings: string[] = []
   const secrets = new Map(
@@ -72,7 +72,7 @@ export function stackOf(file: ComposeFile, options: ConvertOptions): Stack {
     services: services.map(([name, service]) => serviceSpec(name, tree(service), context)),
     dependencies: new Map(
       services.flatMap(([name, service]) => {
-        const found = dependenciesOf(name, tree(service)['depends_on'], {
+        const found = parseDependencies(name, tree(service)['depends_on'], {
           all,
           enabled: new Set(services.map(([each]) => each)),
           namespace: options.namespace,
@@ -89,14 +89,14 @@ export function stackOf(file: ComposeFile, options: ConvertOptions): Stack {
  * Follows compose-spec, 15-profiles.md.
  */
 function isEnabled(service: Tree, environment: Environment): boolean {
-  const profiles = listOf(service['profiles']) ?? []
+  const profiles = parseList(service['profiles']) ?? []
   const active = (environment['COMPOSE_PROFILES'] ?? '').split(',').map((each) => each.trim())
   return profiles.length === 0 || profiles.some((profile) => active.includes(profile)) || active.includes('*')
 }
 
 const CONDITIONS: readonly string[] = ['service_started', 'service_healthy', 'service_completed_successfully']
 
-function dependenciesOf(
+function parseDependencies(
   name: string,
   value: unknown,
   {
@@ -109,16 +109,16 @@ function dependenciesOf(
     ? value.map((each): [string, Tree | undefined] => [String(each), undefined])
     : Object.entries(tree(value)).map(([key, each]): [string, Tree] => [key, tree(each)])
   return entries.flatMap(([other, settings]) => {
-    const required = boolOf(settings?.['required']) !== false
+    const required = parseBool(settings?.['required']) !== false
     if (!enabled.has(other)) {
       if (!required) return []
       const why =
         other in all
-          ? `depends on "${other}", which is only in the profiles ${(listOf(tree(all[other])['profiles']) ?? []).join(', ')}`
+          ? `depends on "${other}", which is only in the profiles ${(parseList(tree(all[other])['profiles']) ?? []).join(', ')}`
           : `depends on undefined service "${other}"`
       throw invalidArgument('compose-file', `service "${name}" ${why}: invalid compose project`)
     }
-    const condition = settings === undefined ? 'in-order' : (textOf(settings['condition']) ?? 'service_started')
+    const condition = settings === undefined ? 'in-order' : (parseText(settings['condition']) ?? 'service_started')
     if (condition !== 'in-order' && !CONDITIONS.includes(condition))
       throw invalidArgument(
         'compose-file',
@@ -161,14 +161,14 @@ function stackNetwork(key: string, value: Tree, namespace: string): StackNetwork
     external,
     request: given({
       Name: name,
-      Driver: textOf(value['driver']) ?? 'overlay',
-      Options: value['driver_opts'] === undefined ? undefined : labelsOf(value['driver_opts']),
-      Internal: boolOf(value['internal']) === true ? true : undefined,
-      Attachable: boolOf(value['attachable']) === true ? true : undefined,
-      EnableIPv6: boolOf(value['enable_ipv6']) === true ? true : undefined,
-      Labels: { ...labelsOf(value['labels']), [NAMESPACE_LABEL]: namespace },
+      Driver: parseText(value['driver']) ?? 'overlay',
+      Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
+      Internal: parseBool(value['internal']) === true ? true : undefined,
+      Attachable: parseBool(value['attachable']) === true ? true : undefined,
+      EnableIPv6: parseBool(value['enable_ipv6']) === true ? true : undefined,
+      Labels: { ...parseLabels(value['labels']), [NAMESPACE_LABEL]: namespace },
       IPAM: filled({
-        Driver: textOf(ipam['driver']),
+        Driver: parseText(ipam['driver']),
         Config: configs?.map((each) =>
           given({
             Subnet: each['subnet'],
@@ -190,12 +190,12 @@ function fileObject(
   options: ConvertOptions,
 ): StackFile {
   const { name, external } = nameOf(kind, key, value, options.namespace)
-  const labels = { ...labelsOf(value['labels']), [NAMESPACE_LABEL]: options.namespace }
+  const labels = { ...parseLabels(value['labels']), [NAMESPACE_LABEL]: options.namespace }
   if (external) return { name, external, labels }
-  const template = textOf(value['template_driver'])
+  const template = parseText(value['template_driver'])
   const driver = filled({
-    Name: textOf(value['driver']),
-    Options: value['driver_opts'] === undefined ? undefined : labelsOf(value['driver_opts']),
+    Name: parseText(value['driver']),
+    Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
   })
   const data = driver === undefined ? payload(kind, key, value, file, options).toString('base64') : ''
   return {

@@ -1,39 +1,39 @@
 /** Converts values of compose files to those of the Engine API. */
 import { invalidArgument } from '../base/errors.ts'
 import { parseDuration, parseSize } from '../cli/values.ts'
-import { pairsOf, type Tree } from './merge.ts'
+import { parsePairs, type Tree } from './merge.ts'
 
 export type { Tree }
 
 export const tree = (value: unknown): Tree =>
   typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Tree) : {}
 
-export const textOf = (value: unknown): string | undefined =>
+export const parseText = (value: unknown): string | undefined =>
   value === undefined || value === null ? undefined : String(value)
 
-export function boolOf(value: unknown): boolean | undefined {
+export function parseBool(value: unknown): boolean | undefined {
   if (value === undefined || value === null) return undefined
   return typeof value === 'boolean' ? value : /^(true|yes|on)$/i.test(String(value))
 }
 
-export const numberOf = (value: unknown): number | undefined =>
+export const parseNumber = (value: unknown): number | undefined =>
   value === undefined || value === null ? undefined : Number(value)
 
 /** Parses file permissions such as `0440`, given as a number or a string. */
-export function modeOf(place: string, value: unknown): number | undefined {
-  if (typeof value !== 'string') return numberOf(value)
+export function parseMode(place: string, value: unknown): number | undefined {
+  if (typeof value !== 'string') return parseNumber(value)
   if (!/^(0o)?[0-7]{1,5}$/.test(value))
     throw invalidArgument('compose-file', `${place}.mode must be octal permissions such as 0440`)
   return parseInt(value.replace(/^0o/, ''), 8)
 }
 
 export function durationOf(place: string, value: unknown): number | undefined {
-  const text = textOf(value)
+  const text = parseText(value)
   return text === undefined ? undefined : withPlace(place, () => parseDuration('duration', text))
 }
 
-export function bytesOf(place: string, value: unknown): number | undefined {
-  const text = textOf(value)
+export function parseBytes(place: string, value: unknown): number | undefined {
+  const text = parseText(value)
   return text === undefined ? undefined : withPlace(place, () => parseSize('size', text))
 }
 
@@ -46,18 +46,18 @@ function withPlace<T>(place: string, parse: () => T): T {
 }
 
 export function nanoCpus(value: unknown): number | undefined {
-  const text = textOf(value)
+  const text = parseText(value)
   return text === undefined ? undefined : Math.round(Number(text) * 1e9)
 }
 
-export function listOf(value: unknown): readonly string[] | undefined {
+export function parseList(value: unknown): readonly string[] | undefined {
   if (value === undefined || value === null) return undefined
   return Array.isArray(value) ? value.map(String) : [String(value)]
 }
 
 /** Converts labels or similar pairs to a map. A missing value becomes the empty string. */
-export function labelsOf(value: unknown): Record<string, string> {
-  return Object.fromEntries(Object.entries(pairsOf(value)).map(([key, each]) => [key, each ?? '']))
+export function parseLabels(value: unknown): Record<string, string> {
+  return Object.fromEntries(Object.entries(parsePairs(value)).map(([key, each]) => [key, each ?? '']))
 }
 
 /** Removes keys whose value is undefined. Returns undefined when no keys are left. */

@@ -6,15 +6,15 @@ import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { readEnvFile } from '../cli/service/values.ts'
 import type { Environment } from './interpolate.ts'
-import { pairsOf } from './merge.ts'
+import { parsePairs } from './merge.ts'
 import { isRecord } from './schema.ts'
-import { boolOf, type Tree } from './values.ts'
+import { parseBool, type Tree } from './values.ts'
 
 /**
  * Returns the variables by name. The value null removes the image's variable. A variable without a value, or with an
  * empty one, gets its value from the client's environment, if it is set there.
  */
-export function variablesOf(
+export function readVariables(
   { environment, env_file: files }: Tree,
   workingDir: string,
   client: Environment,
@@ -22,8 +22,10 @@ export function variablesOf(
   const listed: readonly unknown[] = Array.isArray(files) ? files : files === undefined || files === null ? [] : [files]
   const fromFiles = listed.flatMap((entry) => {
     const path = resolve(workingDir, String(isRecord(entry) ? entry['path'] : entry))
-    return isRecord(entry) && boolOf(entry['required']) === false && !existsSync(path) ? [] : readEnvFile(path, client)
+    return isRecord(entry) && parseBool(entry['required']) === false && !existsSync(path)
+      ? []
+      : readEnvFile(path, client)
   })
-  const all = [...Object.entries(pairsOf(fromFiles)), ...Object.entries(pairsOf(environment))]
+  const all = [...Object.entries(parsePairs(fromFiles)), ...Object.entries(parsePairs(environment))]
   return new Map(all.map(([name, value]) => [name, value === null || value === '' ? (client[name] ?? value) : value]))
 }

@@ -10,7 +10,7 @@ import { createApiServer, type ApiServer } from '../api/server.ts'
 import { systemClock, type Clock } from '../base/clock.ts'
 import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
-import { routesOf } from './serve-api/api-routes.ts'
+import { createRoutes } from './serve-api/api-routes.ts'
 import { withoutCredentials, type Configuration } from './config/configuration.ts'
 import { checkListeners, openListeners, type ApiListeners } from './serve-api/listeners.ts'
 import { checkDefaultRuntime } from './config/part-settings.ts'
@@ -143,7 +143,7 @@ function apiServerOf(parts: Parts): ApiServer {
     identity: () => swarm.identity(),
     isManager: () => swarm.status().manager,
   })
-  const routes = routesOf({
+  const routes = createRoutes({
     remote,
     proxy: parts.proxy,
     configuration: () => parts.configuration,

@@ -105,7 +105,7 @@ main().catch(fail)
  * essaimd.
  */
 function claimPidFile(path: string): { release(): void } {
-  const holder = holderOf(path)
+  const holder = readHolder(path)
   if (holder !== undefined && holder !== process.pid) {
     throw failedPrecondition('pid-file', `process with PID ${String(holder)} is still running`, {
       hint: `it holds ${path}; stop it, or give this daemon another --pidfile`,
@@ -114,13 +114,13 @@ function claimPidFile(path: string): { release(): void } {
   writeFileSync(path, String(process.pid))
   return {
     release() {
-      if (holderOf(path) === process.pid) rmSync(path, { force: true })
+      if (readHolder(path) === process.pid) rmSync(path, { force: true })
     },
   }
 }
 
 /** Returns the pid in the file if an essaimd has it. The kernel may have given the pid to another program since. */
-function holderOf(path: string): number | undefined {
+function readHolder(path: string): number | undefined {
   try {
     const pid = Number(readFileSync(path, 'utf8').trim())
     const commandLine = readFileSync(`/proc/${String(pid)}/cmdline`, 'utf8')

@@ -113,34 +113,34 @@ export class Parts {
     checkDefaultRuntime(configuration, this.runtimes)
     this.remapping = remappingOf(configuration)
     this.bus = createEventBus(clock, EVENT_HISTORY_LIMIT)
-    this.plugins = pluginsOf(this)
-    this.plane = planeOf(this)
+    this.plugins = createPlugins(this)
+    this.plane = createPlane(this)
     const { images, snapshots, steps } = imagesOf(this)
     this.images = images
     this.snapshots = snapshots
-    this.attachments = attachmentsOf(this)
-    this.volumes = volumesOf(this)
+    this.attachments = createAttachments(this)
+    this.volumes = createVolumes(this)
     this.devices = new DeviceCatalog(configuration.cdiFolders)
-    this.engine = engineOf(this)
-    this.proxy = proxyOf(this)
-    this.collection = collectionOf(this)
-    this.disk = diskOf(this)
+    this.engine = createEngine(this)
+    this.proxy = createProxy(this)
+    this.collection = createCollection(this)
+    this.disk = createDisk(this)
     this.builder = createBuilder({ dataRoot, clock, engine: this.engine, images: steps, library: images, snapshots })
-    this.buildkit = buildkitOf(this)
-    this.swarm = swarmOf(this)
-    this.blobs = blobsOf(this)
-    this.agent = agentOf(this)
+    this.buildkit = createBuildkit(this)
+    this.swarm = createSwarm(this)
+    this.blobs = createBlobs(this)
+    this.agent = createAgent(this)
     this.id = engineId(dataRoot)
-    this.metrics = metricsOf(this)
-    this.control = controlOf(this)
-    this.clusterEvents = clusterEventsOf(this)
-    this.tagAnswers = tagAnswersOf(this)
-    this.ipamAnswers = ipamAnswersOf(this)
-    this.globalNetworks = globalNetworksOf(this)
+    this.metrics = createMetrics(this)
+    this.control = createControl(this)
+    this.clusterEvents = createClusterEvents(this)
+    this.tagAnswers = createTagAnswers(this)
+    this.ipamAnswers = createIpamAnswers(this)
+    this.globalNetworks = createGlobalNetworks(this)
   }
 }
 
-function pluginsOf(parts: Parts): NodePlugins {
+function createPlugins(parts: Parts): NodePlugins {
   const { clock, logger, bus } = parts
   const { dataRoot, execRoot } = parts.configuration
   return new NodePlugins({
@@ -158,7 +158,7 @@ function pluginsOf(parts: Parts): NodePlugins {
   })
 }
 
-function volumesOf({ configuration: { dataRoot }, clock, logger, plugins }: Parts): Volumes {
+function createVolumes({ configuration: { dataRoot }, clock, logger, plugins }: Parts): Volumes {
   return new Volumes({
     dataRoot,
     clock,
@@ -167,7 +167,7 @@ function volumesOf({ configuration: { dataRoot }, clock, logger, plugins }: Part
   })
 }
 
-function planeOf(parts: Parts): NetworkPlane {
+function createPlane(parts: Parts): NetworkPlane {
   const { configuration, clock, logger } = parts
   const { dataRoot, execRoot } = configuration
   const plane = createNetworkPlane({
@@ -198,7 +198,7 @@ function imagesOf(parts: Parts): ImageParts {
   })
 }
 
-function attachmentsOf(parts: Parts): NetworkAttachments {
+function createAttachments(parts: Parts): NetworkAttachments {
   const { clock, logger } = parts
   return new NetworkAttachments({
     clock,
@@ -209,7 +209,7 @@ function attachmentsOf(parts: Parts): NetworkAttachments {
   })
 }
 
-function engineOf(parts: Parts): ContainerEngine {
+function createEngine(parts: Parts): ContainerEngine {
   const {
     configuration,
     clock,
@@ -246,7 +246,7 @@ function engineOf(parts: Parts): ContainerEngine {
   })
 }
 
-function proxyOf(parts: Parts): HttpProxy {
+function createProxy(parts: Parts): HttpProxy {
   const { configuration, clock, logger, engine, images } = parts
   const node = { identity: () => parts.swarm.identity(), worker: () => parts.agent.worker }
   return new HttpProxy(
@@ -263,7 +263,7 @@ function proxyOf(parts: Parts): HttpProxy {
   )
 }
 
-function collectionOf(parts: Parts): DiskCollection {
+function createCollection(parts: Parts): DiskCollection {
   const { configuration, clock, logger, engine, images } = parts
   const { dataRoot } = configuration
   return new DiskCollection(
@@ -272,7 +272,7 @@ function collectionOf(parts: Parts): DiskCollection {
   )
 }
 
-function diskOf(parts: Parts): DiskWatch {
+function createDisk(parts: Parts): DiskWatch {
   const { clock, logger, bus } = parts
   const { dataRoot } = parts.configuration
   return new DiskWatch({
@@ -290,7 +290,7 @@ function diskOf(parts: Parts): DiskWatch {
   })
 }
 
-function buildkitOf(parts: Parts): Buildkit {
+function createBuildkit(parts: Parts): Buildkit {
   const { clock, logger, version, builder } = parts
   return new Buildkit({
     builder,
@@ -301,7 +301,7 @@ function buildkitOf(parts: Parts): Buildkit {
   })
 }
 
-function swarmOf(parts: Parts): SwarmNode {
+function createSwarm(parts: Parts): SwarmNode {
   const { configuration, clock, logger } = parts
   const { dataRoot, execRoot } = configuration
   return new SwarmNode(
@@ -321,7 +321,7 @@ function swarmOf(parts: Parts): SwarmNode {
   )
 }
 
-function blobsOf(parts: Parts): BlobExchange {
+function createBlobs(parts: Parts): BlobExchange {
   const { configuration, clock, logger, version, images, engine, swarm } = parts
   return new BlobExchange(
     {
@@ -350,7 +350,7 @@ function blobsOf(parts: Parts): BlobExchange {
   )
 }
 
-function agentOf(parts: Parts): ClusterWorker {
+function createAgent(parts: Parts): ClusterWorker {
   const { clock, logger, images, engine, plane, collection, swarm, blobs } = parts
   const { dataRoot } = parts.configuration
   return new ClusterWorker(
@@ -367,14 +367,14 @@ function agentOf(parts: Parts): ClusterWorker {
         images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
         peers: (nodes, ticket) => blobs.sources(nodes, ticket),
       }),
-      describeNode: () => descriptionOf(parts),
+      describeNode: () => describeThisNode(parts),
       onLeave: () => engine.leaveClusterNetworks(),
     },
     { dataRoot },
   )
 }
 
-function descriptionOf(parts: Parts): Promise<NodeDescription> {
+function describeThisNode(parts: Parts): Promise<NodeDescription> {
   const { configuration, version, plane, volumes, disk, swarm, blobs } = parts
   return describeNode(
     {
@@ -405,7 +405,7 @@ function descriptionOf(parts: Parts): Promise<NodeDescription> {
   )
 }
 
-function metricsOf(parts: Parts): MetricsServer {
+function createMetrics(parts: Parts): MetricsServer {
   const { configuration, clock, logger, id, hostInfo, version, bus, engine, swarm } = parts
   return new MetricsServer(
     {
@@ -428,7 +428,7 @@ function metricsOf(parts: Parts): MetricsServer {
   )
 }
 
-function controlOf(parts: Parts): ControlClient {
+function createControl(parts: Parts): ControlClient {
   const { clock, swarm } = parts
   return createControlClient({
     channel: () => swarm.controlChannel(),
@@ -438,18 +438,18 @@ function controlOf(parts: Parts): ControlClient {
   })
 }
 
-function globalNetworksOf({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
+function createGlobalNetworks({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
   const isLeader = (): boolean | undefined => (swarm.status().manager ? swarm.status().managerState?.leader : undefined)
   const loop = globalNetworks({ clock, logger, control, drivers: plugins.globalDrivers, isLeader })
   swarm.onManagerState(() => loop.kick())
   return loop
 }
 
-function tagAnswersOf({ clock, logger, control, images, swarm }: Parts): ReconcileLoop {
+function createTagAnswers({ clock, logger, control, images, swarm }: Parts): ReconcileLoop {
   return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
 }
 
-function ipamAnswersOf({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
+function createIpamAnswers({ clock, logger, control, plugins, swarm }: Parts): ReconcileLoop {
   return answerLoop(
     { clock, logger, isManager: () => swarm.status().manager },
     {
@@ -460,7 +460,7 @@ function ipamAnswersOf({ clock, logger, control, plugins, swarm }: Parts): Recon
   )
 }
 
-function clusterEventsOf(parts: Parts): ClusterEvents {
+function createClusterEvents(parts: Parts): ClusterEvents {
   const { clock, logger, bus, control, swarm } = parts
   return new ClusterEvents({
     clock,

@@ -160,7 +160,7 @@ export class RecordStore {
   /** Writes the first record of a container. With `durable`, resolves when it would survive a power failure. */
   async create(record: ContainerRecord, options: { readonly durable: boolean }): Promise<void> {
     const { id } = record.facts
-    const line = lineOf(record)
+    const line = formatLine(record)
     const handle = await open(this.#path(id), 'a', 0o600)
     try {
       await handle.writeFile(line)
@@ -180,7 +180,7 @@ export class RecordStore {
    */
   save(record: ContainerRecord): void {
     const { id } = record.facts
-    const line = lineOf(record)
+    const line = formatLine(record)
     const size = (this.#sizes.get(id) ?? 0) + line.length
     if (size > FILE_LIMIT_BYTES) {
       this.#replace(this.#path(id), line)
@@ -310,7 +310,7 @@ export class RecordStore {
 
 const NEWLINE = 0x0a
 
-const lineOf = (record: ContainerRecord): Buffer => Buffer.from(`${checkedJson(record)}\n`)
+const formatLine = (record: ContainerRecord): Buffer => Buffer.from(`${checkedJson(record)}\n`)
 
 function parsed(line: Buffer): ContainerRecord | undefined {
   try {

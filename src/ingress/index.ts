@@ -147,9 +147,14 @@ export class HttpProxy implements AssignedProxy {
         warningsOf(source, broken).map((text) => `${source.name}: ${text}`),
       ),
       Routes: served.map(({ route: { id, router, source, targets, problem }, servers, unhealthy }) => ({
-        ...{ ID: id, Rule: router.rule, Schemes: router.schemes, Domains: router.certificates.flat() },
+        ID: id,
+        Rule: router.rule,
+        Schemes: router.schemes,
+        Domains: router.certificates.flat(),
         Service: (targets.length > 0 ? targets : [source]).map(({ name }) => name).join(', '),
-        ...{ Problem: problem, Tasks: servers.length, HealthyTasks: servers.length - unhealthy.length },
+        Problem: problem,
+        Tasks: servers.length,
+        HealthyTasks: servers.length - unhealthy.length,
         ...this.#routeMeter.figures(id, nowMs),
       })),
     }
@@ -252,8 +257,15 @@ export class HttpProxy implements AssignedProxy {
     if (!router.accessLog) return
     const { client, method, url, status, bytes, durationMs, server } = request
     this.accessLog.append(source.name, {
-      ...{ Time: new Date(clock.wallMs()).toISOString(), Client: client, Method: method, URL: url },
-      ...{ Status: status, Bytes: bytes, DurationMs: durationMs, Router: router.name, Task: server },
+      Time: new Date(clock.wallMs()).toISOString(),
+      Client: client,
+      Method: method,
+      URL: url,
+      Status: status,
+      Bytes: bytes,
+      DurationMs: durationMs,
+      Router: router.name,
+      Task: server,
     })
   }
 }

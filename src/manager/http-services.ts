@@ -22,7 +22,7 @@ export function publishes(service: Service | undefined, tcpPort: number): boolea
   return ports.some(({ protocol, publishedPort }) => protocol === PortProtocol.TCP && publishedPort === tcpPort)
 }
 
-export function publisherOf(view: ReadView, tcpPort: number): Service | undefined {
+export function findPublisher(view: ReadView, tcpPort: number): Service | undefined {
   return [...view.list('service')].find((service) => publishes(service, tcpPort))
 }
 
@@ -30,7 +30,7 @@ export function publisherOf(view: ReadView, tcpPort: number): Service | undefine
 export function httpListeners(view: ReadView): HttpListeners | undefined {
   const settings = view.cluster()?.http
   if (settings?.enabled !== true) return undefined
-  const unlessPublished = (port: number): number => (publisherOf(view, port) === undefined ? port : 0)
+  const unlessPublished = (port: number): number => (findPublisher(view, port) === undefined ? port : 0)
   const { httpPort, httpsPort, trustedProxies } = settings
   return { httpPort: unlessPublished(httpPort), httpsPort: unlessPublished(httpsPort), trustedProxies }
 }
@@ -42,11 +42,11 @@ const cache = new WeakMap<Service, HttpService>()
 export function httpServices(view: ReadView): readonly HttpService[] {
   if (view.cluster()?.http?.enabled !== true) return []
   return [...view.list('service')].flatMap(
-    (service) => cache.get(service) ?? (hasRoutes(service, view) ? httpServiceOf(service, view) : []),
+    (service) => cache.get(service) ?? (hasRoutes(service, view) ? toHttpService(service, view) : []),
   )
 }
 
-function httpServiceOf(service: Service, view: ReadView): HttpService {
+function toHttpService(service: Service, view: ReadView): HttpService {
   const all = labelsOf(service)
   const labels = routeLabels(all)
   const paths = Object.entries(labels).flatMap(([key, value]) => (/\.usersfile$/i.test(key) ? value.trim() : []))

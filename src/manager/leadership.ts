@@ -16,7 +16,7 @@ function leaderView(status: RaftStatus): LeaderView {
     : undefined
 }
 
-export function leadershipOf(raft: Pick<RaftNode, 'status' | 'onStateChange'>): Leadership {
+export function createLeadership(raft: Pick<RaftNode, 'status' | 'onStateChange'>): Leadership {
   return {
     leader: () => leaderView(raft.status()),
     onChange: (listener) => onKeyChange(raft, (status) => JSON.stringify(leaderView(status) ?? null), listener),

@@ -25,7 +25,7 @@ import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
 import { attachmentsService, createControlHandlers, createWebhookHandlers } from './control/index.ts'
 import { linearizable } from './control/linearizable.ts'
-import { LeaderLoops, leadershipOf } from './leadership.ts'
+import { LeaderLoops, createLeadership } from './leadership.ts'
 import { createLogBroker, logRelayService, type LogBroker } from './logs/index.ts'
 import {
   createClusterHandlers,
@@ -135,12 +135,17 @@ class ComposedManager implements Manager {
     // Store and Raft depend on each other. Neither is used before both exist.
     const store = createStore({ clock, proposer: { propose: (data, signal) => this.raft.propose(data, signal) } })
     this.store = store
-    this.raft = components.createRaft(stateMachineOf(store), components.events)
-    this.leadership = leadershipOf(this.raft)
+    this.raft = components.createRaft(createStateMachine(store), components.events)
+    this.leadership = createLeadership(this.raft)
     this.leaderProxy = new LeaderProxy({ leadership: this.leadership, managers: components.managers, clock })
     this.dispatcher = createDispatcher(
       {
-        ...{ store, clock: store.clock, random, logger, relay: components.relay, leadership: this.leadership },
+        store,
+        clock: store.clock,
+        random,
+        logger,
+        relay: components.relay,
+        leadership: this.leadership,
         stalledMs: () => this.raft.stalledMs(),
         issueTicket: ticketIssuer({ credentials, clock }),
       },
@@ -362,7 +367,7 @@ function writeAsUnknownWorker(view: WriteView, node: Node): void {
 }
 
 /** Adapts the store to Raft's state machine interface. */
-export function stateMachineOf(store: Store): StateMachine {
+export function createStateMachine(store: Store): StateMachine {
   return {
     apply(entries) {
       for (const { index, data } of entries) store.apply(index, data)

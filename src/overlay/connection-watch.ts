@@ -24,7 +24,7 @@ export interface ConnectionWatchOptions {
   readonly tableSize: number | undefined
 }
 
-const noticeKeyOf = (containerId: string): NoticeKey => ({ topic: 'connections', subject: containerId })
+const parseNoticeKey = (containerId: string): NoticeKey => ({ topic: 'connections', subject: containerId })
 
 export class ConnectionWatch {
   readonly #o: ConnectionWatchOptions
@@ -56,7 +56,7 @@ export class ConnectionWatch {
     logger.warn({ container: containerId, size }, 'a container fills the connection table: throttling it')
     await cluster.programNow()
     const name = state.sandbox(containerId)?.containerName ?? containerId
-    state.notice(noticeKeyOf(containerId), {
+    state.notice(parseNoticeKey(containerId), {
       code: 'connections-throttled',
       message:
         `container ${name} has filled the table of ${size} connections, so its new connections are limited; ` +
@@ -69,7 +69,7 @@ export class ConnectionWatch {
     for (const [containerId, sinceMs] of state.throttled) {
       if (clock.monotonicMs() - sinceMs < THROTTLE_MS && state.sandbox(containerId) !== undefined) continue
       state.throttled.delete(containerId)
-      state.withdrawNotice(noticeKeyOf(containerId))
+      state.withdrawNotice(parseNoticeKey(containerId))
       await cluster.programNow()
     }
   }

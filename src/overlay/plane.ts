@@ -306,7 +306,7 @@ export class Plane implements NetworkPlane {
 
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState> {
     return this.#changeEndpoints([endpoint], async (parts) =>
-      endpointStateOf(await parts.sandboxes.connect(containerId, endpoint)),
+      toEndpointState(await parts.sandboxes.connect(containerId, endpoint)),
     )
   }
 
@@ -405,7 +405,7 @@ export class Plane implements NetworkPlane {
     return {
       containerId: record.containerId,
       netnsPath: record.netnsPath,
-      endpoints: record.endpoints.map(endpointStateOf),
+      endpoints: record.endpoints.map(toEndpointState),
       ports: this.#parts?.ports.withRelayed(record.ports) ?? record.ports,
       resolvConf: this.#resolvConfOf(record),
     }
@@ -449,7 +449,7 @@ interface Parts {
   readonly audit: Audit
 }
 
-function endpointStateOf(record: EndpointRecord): EndpointState {
+function toEndpointState(record: EndpointRecord): EndpointState {
   const { networkId, endpointId, interfaceName, macAddress, address, prefixLength, gateway, ipv6, aliases, dnsNames } =
     record
   return {

@@ -35,7 +35,7 @@ export function volumePlugins(directory: PluginDirectory): VolumePlugins {
       const existing = await directory.withRetries(async () => await getVolume(await find(driver), name))
       if (existing) return existing
       await change(driver, 'Create', { Name: name, Opts: options }, nothing)
-      return { name, driver, scope: await scopeOf(await find(driver)), status: {} }
+      return { name, driver, scope: await fetchScope(await find(driver)), status: {} }
     },
     remove: (driver, Name) => change(driver, 'Remove', { Name }, nothing),
     async mount(driver, Name, ID) {
@@ -55,7 +55,7 @@ function query<T>({ address }: ActivePlugin, call: Call<T>): Promise<T> {
 
 async function listVolumes(plugin: ActivePlugin): Promise<readonly ExternalVolume[]> {
   const { Volumes } = await query(plugin, { method: 'VolumeDriver.List', reply: object({ Volumes: list(VOLUME) }) })
-  const scope = await scopeOf(plugin)
+  const scope = await fetchScope(plugin)
   return Volumes.map(({ Name, Status }) => ({ name: Name, driver: plugin.name, scope, status: Status }))
 }
 
@@ -69,7 +69,7 @@ async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVo
     })
     return Volume.Name === ''
       ? undefined
-      : { name, driver: plugin.name, scope: await scopeOf(plugin), status: Volume.Status }
+      : { name, driver: plugin.name, scope: await fetchScope(plugin), status: Volume.Status }
   } catch (error) {
     if (hasCode(error, 'plugin-refused') || hasCode(error, 'plugin-method-unknown')) return undefined
     throw error
@@ -77,7 +77,7 @@ async function getVolume(plugin: ActivePlugin, name: string): Promise<ExternalVo
 }
 
 /** Plugins need not implement this call. */
-async function scopeOf(plugin: ActivePlugin): Promise<ExternalVolume['scope']> {
+async function fetchScope(plugin: ActivePlugin): Promise<ExternalVolume['scope']> {
   const reply = object({ Capabilities: object({ Scope: text }) })
   const answer = await query(plugin, { method: 'VolumeDriver.Capabilities', reply }).catch(() => undefined)
   return answer?.Capabilities.Scope.toLowerCase() === 'global' ? 'global' : 'local'

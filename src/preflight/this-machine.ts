@@ -38,7 +38,7 @@ function run(program: string, args: readonly string[]): Promise<Result> {
  * Returns the targets of all symbolic links in a folder. Returns none when the folder is deleted meanwhile or belongs
  * to another user.
  */
-function linksOf(folder: string): readonly string[] {
+function readLinks(folder: string): readonly string[] {
   try {
     return readdirSync(folder).flatMap((name) => {
       try {
@@ -87,7 +87,7 @@ export const thisMachine: Machine = {
   },
   holderOf(inode) {
     const link = `socket:[${inode}]`
-    const pid = readdirSync('/proc').find((each) => /^\d+$/.test(each) && linksOf(`/proc/${each}/fd`).includes(link))
+    const pid = readdirSync('/proc').find((each) => /^\d+$/.test(each) && readLinks(`/proc/${each}/fd`).includes(link))
     return pid === undefined ? undefined : this.read(`/proc/${pid}/cmdline`)?.replaceAll('\0', ' ').trim()
   },
   freeBytes(folder) {

@@ -237,7 +237,11 @@ class TaskWorker implements NodeWorker {
     const dial = (address: string): string => this.#components.dialAddress?.(address) ?? address
     return new Agent(
       {
-        ...{ clock, random, logger, credentials, reporter: this.#reporter },
+        clock,
+        random,
+        logger,
+        credentials,
+        reporter: this.#reporter,
         connect: (address, current) => connect(dial(address), current),
         heartbeats: {
           ...heartbeats,

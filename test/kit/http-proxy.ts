@@ -70,7 +70,10 @@ export class TestProxy implements AsyncDisposable {
       endpoints: new Map(
         services.map(({ id, addresses }) => [id, addresses.map((address) => ({ name: id, address }))]),
       ),
-      ...{ services, certificates: [], challenges: [], ...more },
+      services,
+      certificates: [],
+      challenges: [],
+      ...more,
     })
   }
 

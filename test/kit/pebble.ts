@@ -75,8 +75,13 @@ export class Pebble implements AsyncDisposable {
     this.#nameServer ??= this.#spawn('knotd', '--config', this.#nameServerConfiguration())
     const tls = this.#write('tls.pem', this.tlsPem)
     const pebble = {
-      ...{ listenAddress: `${address}:${PEBBLE_PORT}`, managementListenAddress: `${address}:${MANAGEMENT_PORT}` },
-      ...{ certificate: tls, privateKey: tls, httpPort: 80, tlsPort: 443, certificateValidityPeriod: 90 * 86_400 },
+      listenAddress: `${address}:${PEBBLE_PORT}`,
+      managementListenAddress: `${address}:${MANAGEMENT_PORT}`,
+      certificate: tls,
+      privateKey: tls,
+      httpPort: 80,
+      tlsPort: 443,
+      certificateValidityPeriod: 90 * 86_400,
       domainBlocklist: ['blocked.test'],
       externalAccountBindingRequired: requireBinding,
       externalAccountMACKeys: { [BINDING.keyId]: BINDING.key },

@@ -122,8 +122,11 @@ async function logEntry(
     integratedTime,
     inclusionPromise: { signedEntryTimestamp: verification.signedEntryTimestamp },
     inclusionProof: {
-      ...{ logIndex: 0, treeSize: 1, hashes: [] },
-      ...{ rootHash: base64(Buffer.from(rootHash, 'hex')), checkpoint: { envelope: checkpoint } },
+      logIndex: 0,
+      treeSize: 1,
+      hashes: [],
+      rootHash: base64(Buffer.from(rootHash, 'hex')),
+      checkpoint: { envelope: checkpoint },
     },
     canonicalizedBody: body,
   }

@@ -6,7 +6,7 @@ import { CAService, type CertificateStatus } from '../../proto/gen/ca.ts'
 import { sleep, type Clock } from '../../src/base/clock.ts'
 import { unavailable } from '../../src/base/errors.ts'
 import { SerialQueue } from '../../src/base/lifecycle.ts'
-import { managerConfigurationOf } from '../../src/daemon/manager/start.ts'
+import { toManagerConfiguration } from '../../src/daemon/manager/start.ts'
 import { ClusterWorker } from '../../src/daemon/node/agent.ts'
 import { MembershipLoop } from '../../src/daemon/node/membership-loop.ts'
 import { addressesOf, NodeIdentityStore, type IdentityFiles } from '../../src/daemon/node/identity-store.ts'
@@ -91,7 +91,7 @@ export class SimNode {
       stopForRestart: () => this.process.stop(),
       requestRenewal: (addresses) => this.#requestRenewal(components.clock, addresses),
       configuration: () =>
-        managerConfigurationOf(OPTIONS, '', now, { kind: 'join', managers: membership.otherManagers() }),
+        toManagerConfiguration(OPTIONS, '', now, { kind: 'join', managers: membership.otherManagers() }),
     })
   }
 

@@ -134,7 +134,9 @@ export class SimProcess {
     if (manager === undefined) return
     new RemovalWatch(
       {
-        ...{ clock, logger: silentLogger, raft: manager.raft },
+        clock,
+        logger: silentLogger,
+        raft: manager.raft,
         askStatus: (addresses) => this.#node.askStatus(clock, addresses),
         otherManagers: async () => this.#otherManagers(),
         onRemoved: () => {

@@ -12,11 +12,11 @@ import type { Query } from '../route.ts'
  */
 export function parametersOf(query: Query, fields: readonly Field[]): Readonly<Record<string, unknown>> {
   return Object.fromEntries(
-    fields.flatMap(({ path, kind }) => (query.has(path) ? [[path, valueOf(query, path, kind)]] : [])),
+    fields.flatMap(({ path, kind }) => (query.has(path) ? [[path, parseValue(query, path, kind)]] : [])),
   )
 }
 
-function valueOf(query: Query, name: string, kind: Field['kind']): unknown {
+function parseValue(query: Query, name: string, kind: Field['kind']): unknown {
   const text = query.text(name) ?? ''
   if (kind === 'flag') return query.flag(name)
   if (kind === 'integer') return query.integer(name)
@@ -37,7 +37,7 @@ const listIn = (parameters: Parameters, name: string): readonly string[] =>
   (parameters[name] as readonly string[] | undefined) ?? []
 
 /** @throws invalid-argument `bad-parameter` */
-export function buildRequestOf(
+export function toBuildRequest(
   parameters: Parameters,
   context: BuildRequest['context'],
   credentials: Readonly<Record<string, AuthConfig>>,
@@ -52,7 +52,7 @@ export function buildRequestOf(
     tags: listIn(parameters, 't').filter((tag) => tag !== ''),
     target: textIn(parameters, 'target'),
     ...(parameters['version'] !== '2' && { allStages: true }),
-    arguments: argumentsOf(parameters['buildargs']),
+    arguments: parseArguments(parameters['buildargs']),
     labels: (parameters['labels'] as Record<string, string> | undefined) ?? {},
     cacheFrom: listIn(parameters, 'cachefrom'),
     noCache: parameters['nocache'] === true,
@@ -61,7 +61,7 @@ export function buildRequestOf(
     remove: forceRemove || parameters['rm'] !== false,
     forceRemove,
     platform: textIn(parameters, 'platform').toLowerCase(),
-    container: containerOf(parameters),
+    container: toContainer(parameters),
     allowsHostNetwork: false,
     credentials: async (registry) => credentialsIn(credentials, registry),
   }
@@ -80,7 +80,7 @@ function credentialsIn(credentials: Readonly<Record<string, AuthConfig>>, regist
   return Object.entries(credentials).find(([name]) => bare(name) === registry)?.[1] ?? {}
 }
 
-function argumentsOf(value: unknown): BuildRequest['arguments'] {
+function parseArguments(value: unknown): BuildRequest['arguments'] {
   const given = value ?? {}
   const isValid =
     typeof given === 'object' &&
@@ -110,7 +110,7 @@ const CONTAINER = {
 /**
  * Returns the settings for the build's containers. Clients send all parameters, so 0 and empty values mean "not set".
  */
-function containerOf(parameters: Parameters): Partial<HostConfig> {
+function toContainer(parameters: Parameters): Partial<HostConfig> {
   const set = Object.entries(CONTAINER).flatMap(([name, field]) => {
     const value = parameters[name]
     const isUnset = value === undefined || value === 0 || value === '' || (Array.isArray(value) && value.length === 0)
@@ -123,7 +123,9 @@ function containerOf(parameters: Parameters): Partial<HostConfig> {
  * Parses the header `X-Registry-Config`: credentials by registry, as JSON in base64url.
  * @throws invalid-argument `bad-credentials`
  */
-export function registryConfigOf(header: string | readonly string[] | undefined): Readonly<Record<string, AuthConfig>> {
+export function parseRegistryConfig(
+  header: string | readonly string[] | undefined,
+): Readonly<Record<string, AuthConfig>> {
   if (typeof header !== 'string' || header === '') return {}
   try {
     const value: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))

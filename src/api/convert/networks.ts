@@ -66,7 +66,7 @@ export function clusterNetworks(control: NetworkControl): SwarmNetworks {
         if (thrown instanceof EssaimError && thrown.class === 'not-implemented') return undefined
         throw thrown
       }),
-    create: async (request, signal) => (await control.createNetwork({ spec: networkSpecOf(request) }, signal)).id,
+    create: async (request, signal) => (await control.createNetwork({ spec: toNetworkSpec(request) }, signal)).id,
     async remove(id, signal) {
       await control.removeNetwork({ reference: id, force: false }, signal)
     },
@@ -139,7 +139,7 @@ export function withDefaults(request: NetworkCreateRequest, defaults: NetworkDef
   return { ...request, Options: Object.fromEntries(options), EnableIPv4, EnableIPv6 }
 }
 
-function networkSpecOf(request: SwarmNetworkRequest): NetworkSpec {
+function toNetworkSpec(request: SwarmNetworkRequest): NetworkSpec {
   if (request.ConfigOnly === true)
     throw invalidArgument(
       'config-only',
@@ -186,7 +186,7 @@ export function localNetworkRequest(request: NetworkCreateRequest): Parameters<N
     driver,
     ...(driver === 'plugin' && { plugin: name }),
     ...(ipamDriver !== 'default' && { ipam: { driver: ipamDriver, options: { ...request.IPAM?.Options }, pools: [] } }),
-    subnets: (request.IPAM?.Config ?? []).map(subnetOf),
+    subnets: (request.IPAM?.Config ?? []).map(toSubnet),
     internal: request.Internal === true,
     attachable: request.Attachable === true,
     ingress: false,
@@ -199,7 +199,7 @@ export function localNetworkRequest(request: NetworkCreateRequest): Parameters<N
   }
 }
 
-function subnetOf(config: NetworkIpamConfig): SubnetDefinition {
+function toSubnet(config: NetworkIpamConfig): SubnetDefinition {
   return {
     subnet: config.Subnet ?? '',
     ...(config.IPRange ? { range: config.IPRange } : {}),

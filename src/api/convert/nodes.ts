@@ -39,14 +39,14 @@ function nameOf<T>(names: ReadonlyMap<string, T>, value: T): string {
 }
 
 /** Parses an availability. An empty or missing value means active. */
-export function availabilityOf(text: string | undefined): NodeAvailability {
+export function parseAvailability(text: string | undefined): NodeAvailability {
   if (text === undefined || text === '') return NodeAvailability.ACTIVE
   const availability = AVAILABILITIES.get(text.toLowerCase())
   if (availability === undefined) throw invalidArgument('bad-availability', `invalid Availability: "${text}"`)
   return availability
 }
 
-export function nodeSpecOf(spec: ApiNodeSpec): NodeSpec {
+export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
   const role = ROLES.get((spec.Role ?? '').toLowerCase())
   if (role === undefined) throw invalidArgument('bad-role', `invalid Role: "${spec.Role ?? ''}"`)
   const availability = AVAILABILITIES.get((spec.Availability ?? '').toLowerCase())

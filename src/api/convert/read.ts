@@ -108,51 +108,51 @@ function readValue(node: Node, kind: FieldKind, value: unknown, path: string, ve
     case 'object':
       return readObject(node, value, path, version)
     case 'objects':
-      return listOf(value, path).map((item, index) => readObject(node, item, `${path}[${index}]`, version))
+      return readList(value, path).map((item, index) => readObject(node, item, `${path}[${index}]`, version))
     case 'labels':
-      return labelsOf(value, path)
+      return readLabels(value, path)
     case 'texts':
-      return listOf(value, path).map((item) => textOf(item, path))
+      return readList(value, path).map((item) => readText(item, path))
     case 'lists':
-      return listOf(value, path).map((item) => listOf(item, path).map((text) => textOf(text, path)))
+      return readList(value, path).map((item) => readList(item, path).map((text) => readText(text, path)))
     case 'integers':
-      return listOf(value, path).map((item) => integerOf(item, path))
+      return readList(value, path).map((item) => readInteger(item, path))
     case 'command':
-      return typeof value === 'string' ? [value] : listOf(value, path).map((item) => textOf(item, path))
+      return typeof value === 'string' ? [value] : readList(value, path).map((item) => readText(item, path))
     case 'any':
       return value
     case 'text':
-      return textOf(value, path)
+      return readText(value, path)
     case 'flag':
       if (typeof value !== 'boolean') throw wrongType(path, 'a boolean')
       return value
     case 'integer':
-      return integerOf(value, path)
+      return readInteger(value, path)
     case 'number':
       if (typeof value !== 'number') throw wrongType(path, 'a number')
       return value
   }
 }
 
-function labelsOf(value: unknown, path: string): Readonly<Record<string, string>> {
+function readLabels(value: unknown, path: string): Readonly<Record<string, string>> {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrongType(path, 'an object of strings')
   return Object.fromEntries(
-    Object.entries(value).map(([key, text]) => [key, text === null ? '' : textOf(text, `${path}.${key}`)]),
+    Object.entries(value).map(([key, text]) => [key, text === null ? '' : readText(text, `${path}.${key}`)]),
   )
 }
 
-function listOf(value: unknown, path: string): readonly unknown[] {
+function readList(value: unknown, path: string): readonly unknown[] {
   if (!Array.isArray(value)) throw wrongType(path, 'a list')
   return value
 }
 
-function integerOf(value: unknown, path: string): number {
+function readInteger(value: unknown, path: string): number {
   // JavaScript rounds large integers. Clients send 2^63-1 for "no limit".
   if (typeof value !== 'number' || !Number.isInteger(value)) throw wrongType(path, 'an integer')
   return value
 }
 
-function textOf(value: unknown, path: string): string {
+function readText(value: unknown, path: string): string {
   if (typeof value !== 'string') throw wrongType(path, 'a string')
   return value
 }

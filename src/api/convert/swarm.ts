@@ -6,7 +6,7 @@ import { LONG_CERTIFICATES_LEVEL, requireLevel } from '../../base/feature-level.
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../api-types/cluster.ts'
 import { ClusterSpec, type Cluster, type Driver, type ExternalCa } from '../../../proto/gen/objects.ts'
 import { instant } from './nodes.ts'
-import { tlsInfoOf } from './tls-info.ts'
+import { toTlsInfo } from './tls-info.ts'
 
 /** Returns the response of `GET /swarm`, which includes the join tokens. */
 export function apiSwarm(cluster: Cluster): Swarm {
@@ -21,7 +21,7 @@ export function apiClusterInfo(cluster: Cluster): ClusterInfo {
     CreatedAt: instant(cluster.meta?.createdAtMs ?? 0),
     UpdatedAt: instant(cluster.meta?.updatedAtMs ?? 0),
     Spec: apiSpec(cluster.spec ?? ClusterSpec.fromPartial({})),
-    TLSInfo: tlsInfoOf(
+    TLSInfo: toTlsInfo(
       cluster.rootCa?.certificatePem ?? '',
       cluster.rootCa?.rotation && new X509Certificate(cluster.rootCa.rotation.certificatePem),
     ),
@@ -101,13 +101,13 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     raft: mergeRaft(base.raft, given.Raft ?? {}),
     heartbeatPeriodNs: unlessZero(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
     ...certificateLife(unlessZero(ca.NodeCertExpiry, certificateLifeNs(base))),
-    externalCas: ca.ExternalCAs ? ca.ExternalCAs.map(externalCaOf) : base.externalCas,
+    externalCas: ca.ExternalCAs ? ca.ExternalCAs.map(toExternalCa) : base.externalCas,
     // The signing certificate and key are not taken from `base`, because they ask for one rotation of the CA. If the
     // request omits them, the CA does not change.
     signingCaCertificatePem: ca.SigningCACert ?? '',
     signingCaKeyPem: ca.SigningCAKey ?? '',
     caForceRotate: ca.ForceRotate ?? base.caForceRotate,
-    defaultLogDriver: given.TaskDefaults?.LogDriver ? driverOf(given.TaskDefaults.LogDriver) : base.defaultLogDriver,
+    defaultLogDriver: given.TaskDefaults?.LogDriver ? toDriver(given.TaskDefaults.LogDriver) : base.defaultLogDriver,
     autoLockManagers: given.EncryptionConfig?.AutoLockManagers ?? base.autoLockManagers,
   }
 }
@@ -153,7 +153,7 @@ function unlessZero(given: number | undefined, before: number): number {
   return given === undefined || given === 0 ? before : given
 }
 
-function externalCaOf(ca: NonNullable<NonNullable<SwarmSpec['CAConfig']>['ExternalCAs']>[number]): ExternalCa {
+function toExternalCa(ca: NonNullable<NonNullable<SwarmSpec['CAConfig']>['ExternalCAs']>[number]): ExternalCa {
   return {
     protocol: ca.Protocol ?? '',
     url: ca.URL ?? '',
@@ -162,7 +162,7 @@ function externalCaOf(ca: NonNullable<NonNullable<SwarmSpec['CAConfig']>['Extern
   }
 }
 
-function driverOf(driver: {
+function toDriver(driver: {
   readonly Name?: string
   readonly Options?: Readonly<Record<string, string>> | null | undefined
 }): Driver {

@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import type { TlsInfo } from '../../api-types/cluster.ts'
 
 /** Returns the trusted root and the CA that issues certificates. The two differ during a root rotation. */
-export function tlsInfoOf(rootPem: string, issuer?: X509Certificate): TlsInfo {
+export function toTlsInfo(rootPem: string, issuer?: X509Certificate): TlsInfo {
   if (rootPem === '') return {}
   const certificate = issuer ?? new X509Certificate(rootPem)
   return {

@@ -1,7 +1,7 @@
 /**
  * All requests of the Engine API with a JSON body, and their fields.
  *
- * Routes read a body with `bodyOf`. It checks types, ignores the case of names, and ignores unknown fields, as dockerd
+ * Routes read a body with `readBody`. It checks types, ignores the case of names, and ignores unknown fields, as dockerd
  * does. It refuses unsupported fields with an error that names them. `docs/reference/engine-api.md` lists the tables, and a test
  * checks them.
  */
@@ -146,7 +146,7 @@ export type RequestName = keyof typeof REQUESTS
 
 const TREES = new Map<RequestName, FieldTree>()
 
-function treeOf(request: RequestName): FieldTree {
+function createTree(request: RequestName): FieldTree {
   const known = TREES.get(request)
   if (known !== undefined) return known
   const tree = new FieldTree(REQUESTS[request].fields)
@@ -160,7 +160,7 @@ function treeOf(request: RequestName): FieldTree {
  * @throws invalid-argument `no-body` without a body, `bad-field` for a wrong type, `refused-field` for an unsupported
  * field
  */
-export async function bodyOf(ctx: RouteContext, request: RequestName): Promise<Readonly<Record<string, unknown>>> {
+export async function readBody(ctx: RouteContext, request: RequestName): Promise<Readonly<Record<string, unknown>>> {
   const body = await ctx.body()
   if (body === undefined || body === null)
     throw invalidArgument('no-body', 'invalid JSON: got EOF while reading request body')
@@ -168,5 +168,5 @@ export async function bodyOf(ctx: RouteContext, request: RequestName): Promise<R
 }
 
 export function readFields(request: RequestName, body: unknown, version: number): Readonly<Record<string, unknown>> {
-  return treeOf(request).read(body, version)
+  return createTree(request).read(body, version)
 }

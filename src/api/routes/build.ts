@@ -10,7 +10,7 @@ import { Printer, type BuildOutput } from '../../build/printer.ts'
 import { usageTotals } from '../../api-types/disk-usage.ts'
 import type { ProgressMessage } from '../../api-types/images.ts'
 import { untilMs } from '../../runtime/image/filters.ts'
-import { buildRequestOf, parametersOf, registryConfigOf } from '../convert/build.ts'
+import { toBuildRequest, parametersOf, parseRegistryConfig } from '../convert/build.ts'
 import { readFields, REQUESTS } from '../fields/index.ts'
 import { checkFilterKeys, type JsonStream, type ApiRoute, type RouteContext } from '../route.ts'
 
@@ -76,7 +76,7 @@ async function build(ctx: RouteContext, { builder, buildkit }: BuildRouteDeps): 
     await buildInSession(ctx, parameters, { session, remote }, buildkit)
     return
   }
-  const request = buildRequestOf(parameters, ctx.bodyStream, registryConfigOf(ctx.headers['x-registry-config']))
+  const request = toBuildRequest(parameters, ctx.bodyStream, parseRegistryConfig(ctx.headers['x-registry-config']))
   // Send status 200 only with the first line of output. An error before that can still set the HTTP status.
   let stream: JsonStream | undefined
   const output: BuildOutput = (message) => (stream ??= ctx.jsonStream()).write(message)
@@ -100,7 +100,7 @@ async function buildInSession(
 ): Promise<void> {
   if (remote === 'upload-request')
     throw invalidArgument('bad-parameter', 'an archive on standard input needs buildx, or DOCKER_BUILDKIT=0')
-  const asked = buildRequestOf(parameters, '', {})
+  const asked = toBuildRequest(parameters, '', {})
   const stream = ctx.jsonStream()
   const follow = (status: Uint8Array): Promise<void> =>
     stream.write({ id: 'moby.buildkit.trace', aux: Buffer.from(status).toString('base64') })

@@ -43,10 +43,17 @@ function logOptions(ctx: RouteContext): LogOptions {
   const stdout = ctx.query.flag('stdout')
   const stderr = ctx.query.flag('stderr')
   if (!stdout && !stderr) throw invalidArgument('bad-parameter', 'Bad parameters: you must choose at least one stream')
-  return { follow: ctx.query.flag('follow'), stdout, stderr, tail: tailOf(ctx), sinceMs: sinceOf(ctx), untilMs: 0 }
+  return {
+    follow: ctx.query.flag('follow'),
+    stdout,
+    stderr,
+    tail: parseTail(ctx),
+    sinceMs: parseSince(ctx),
+    untilMs: 0,
+  }
 }
 
-function tailOf(ctx: RouteContext): number {
+function parseTail(ctx: RouteContext): number {
   const text = ctx.query.text('tail') ?? ''
   if (text === '' || text === 'all') return -1
   if (/^-\d+$/.test(text)) throw invalidArgument('bad-parameter', 'negative tail values not supported')
@@ -58,7 +65,7 @@ function tailOf(ctx: RouteContext): number {
  * Returns the parameter `since` in milliseconds. It is sent in seconds since the Unix epoch, with or without a
  * fraction.
  */
-function sinceOf(ctx: RouteContext): number {
+function parseSince(ctx: RouteContext): number {
   const text = ctx.query.text('since') ?? ''
   if (text === '') return 0
   if (!/^\d+(\.\d+)?$/.test(text)) throw invalidArgument('bad-parameter', `invalid value for since: ${text}`)
@@ -93,8 +100,8 @@ interface Format {
  */
 function frame(line: LogLine, { tty, details, timestamps }: Format): Buffer {
   const parts: Uint8Array[] = []
-  if (timestamps) parts.push(Buffer.from(`${timestampOf(line)} `))
-  if (details) parts.push(Buffer.from(`${detailsOf(line)} `))
+  if (timestamps) parts.push(Buffer.from(`${formatTimestamp(line)} `))
+  if (details) parts.push(Buffer.from(`${formatDetails(line)} `))
   parts.push(line.data)
   const payload = Buffer.concat(parts)
   if (tty) return payload
@@ -105,11 +112,11 @@ function frame(line: LogLine, { tty, details, timestamps }: Format): Buffer {
 }
 
 /** Formats a timestamp as RFC 3339 with nine decimal places. */
-function timestampOf({ timestampS, timestampNanos }: LogLine): string {
+function formatTimestamp({ timestampS, timestampNanos }: LogLine): string {
   return `${new Date(timestampS * 1_000).toISOString().slice(0, 19)}.${String(timestampNanos).padStart(9, '0')}Z`
 }
 
-function detailsOf({ nodeId, serviceId, taskId, attributes }: LogLine): string {
+function formatDetails({ nodeId, serviceId, taskId, attributes }: LogLine): string {
   const context = {
     'com.docker.swarm.node.id': nodeId,
     'com.docker.swarm.service.id': serviceId,

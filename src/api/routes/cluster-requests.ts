@@ -8,7 +8,7 @@ export function listRequest(filters: ReadonlyMap<string, readonly string[]>): Li
 }
 
 /** Returns the parameter `version` of an update: the version of the object that the client has read. */
-export function versionOf(ctx: RouteContext, kind: string): number {
+export function parseVersion(ctx: RouteContext, kind: string): number {
   const text = ctx.query.text('version') ?? ''
   if (!/^\d+$/.test(text)) {
     throw invalidArgument('bad-version', `invalid ${kind} version '${text}': a number is expected`, {

@@ -2,7 +2,7 @@
 import type { ControlClient } from '../control-client.ts'
 import { configSpecFromJson, configToJson } from '../convert/payloads.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
-import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
+import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 
 export interface ConfigRouteDeps {
   readonly control: ControlClient
@@ -40,7 +40,7 @@ async function inspect(ctx: RouteContext, { control }: ConfigRouteDeps): Promise
 }
 
 async function update(ctx: RouteContext, { control }: ConfigRouteDeps): Promise<void> {
-  const version = versionOf(ctx, 'config')
+  const version = parseVersion(ctx, 'config')
   const spec = configSpecFromJson(await requiredBody(ctx), ctx.version)
   await control.updateConfig({ reference: ctx.params['id'] ?? '', version, spec }, ctx.signal)
   ctx.empty(200)

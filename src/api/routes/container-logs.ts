@@ -13,7 +13,7 @@ function timeNs(text: string | undefined): bigint | undefined {
   return BigInt(ms) * 1_000_000n
 }
 
-function tailOf(text: string | undefined): number | undefined {
+function parseTail(text: string | undefined): number | undefined {
   if (text === undefined || text === '' || text === 'all') return undefined
   const count = Number(text)
   return /^\d+$/.test(text) ? count : undefined
@@ -21,7 +21,7 @@ function tailOf(text: string | undefined): number | undefined {
 
 function logOptions({ query }: RouteContext): LogOptions {
   const [tail, sinceNs, untilNs] = [
-    tailOf(query.text('tail')),
+    parseTail(query.text('tail')),
     timeNs(query.text('since')),
     timeNs(query.text('until')),
   ]
@@ -41,7 +41,7 @@ export async function logs(ctx: RouteContext, engine: ContainerEngine): Promise<
   const encoder = new LogEncoder({
     framed: !tty,
     timestamps: ctx.query.flag('timestamps'),
-    details: ctx.query.flag('details') ? `${detailsOf(attributes)} ` : '',
+    details: ctx.query.flag('details') ? `${formatDetails(attributes)} ` : '',
   })
   for await (const batch of batches) {
     if (!(await flushed(out, encoder.encode(batch), ctx.signal))) return
@@ -106,7 +106,7 @@ class LogEncoder {
 }
 
 /** Formats attributes as `key=value,…`, sorted by key and escaped as in a URL query. */
-function detailsOf(attributes: Readonly<Record<string, string>>): string {
+function formatDetails(attributes: Readonly<Record<string, string>>): string {
   const escape = (text: string): string => new URLSearchParams([['', text]]).toString().slice(1)
   return Object.keys(attributes)
     .toSorted()

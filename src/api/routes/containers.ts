@@ -2,7 +2,7 @@
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type { ContainerStats } from '../../api-types/containers.ts'
 import type { ContainerEngine, PathStat, WaitCondition } from '../../engine/contract.ts'
-import { bodyOf } from '../fields/index.ts'
+import { readBody } from '../fields/index.ts'
 import { follows, type ApiRoute, type RouteContext } from '../route.ts'
 import {
   containerFor,
@@ -107,7 +107,7 @@ function stateRoutes(engine: ContainerEngine): readonly ApiRoute[] {
       method: 'POST',
       path: '/containers/{id}/update',
       handle: async (ctx) => {
-        const request = updateRequestFrom(ctx.version, await bodyOf(ctx, 'POST /containers/{id}/update'))
+        const request = updateRequestFrom(ctx.version, await readBody(ctx, 'POST /containers/{id}/update'))
         ctx.json(200, { Warnings: (await engine.update(id(ctx), request)).warnings })
       },
     },
@@ -148,7 +148,7 @@ async function list(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
 }
 
 async function create(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const request = createRequestFrom(ctx.version, await bodyOf(ctx, 'POST /containers/create'))
+  const request = createRequestFrom(ctx.version, await readBody(ctx, 'POST /containers/create'))
   const [name, platform] = [ctx.query.text('name'), ctx.query.text('platform')]
   const { id: created, warnings } = await engine.create({
     request,

@@ -2,7 +2,7 @@
 import { messageOf } from '../../base/errors.ts'
 import type { ExecCreateRequest, ExecStartRequest } from '../../api-types/containers.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
-import { bodyOf, readFields } from '../fields/index.ts'
+import { readBody, readFields } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { frame, pump, streamType, terminalSize } from './stdio-stream.ts'
@@ -21,7 +21,7 @@ export function execRoutes(engine: ContainerEngine): readonly ApiRoute[] {
 }
 
 async function create(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const request = (await bodyOf(ctx, 'POST /containers/{id}/exec')) as ExecCreateRequest
+  const request = (await readBody(ctx, 'POST /containers/{id}/exec')) as ExecCreateRequest
   parseDetachKeys(request.DetachKeys ?? '')
   ctx.json(201, { Id: await engine.execCreate(ctx.params['id'] ?? '', request) })
 }

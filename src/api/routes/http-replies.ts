@@ -9,14 +9,29 @@ const texts = z.array(text)
 const number = z.number()
 
 const ROUTE = z.object({
-  ...{ ID: text, Rule: text, Schemes: texts, Domains: texts, Service: text, Problem: text },
-  ...{ Tasks: number, HealthyTasks: number, RequestsPerSecond: number, ErrorsPerSecond: number },
+  ID: text,
+  Rule: text,
+  Schemes: texts,
+  Domains: texts,
+  Service: text,
+  Problem: text,
+  Tasks: number,
+  HealthyTasks: number,
+  RequestsPerSecond: number,
+  ErrorsPerSecond: number,
   Latencies: z.array(z.tuple([number, number])),
 })
 
 const LOG_ENTRY = z.object({
-  ...{ Time: text, Client: text, Method: text, URL: text, Router: text, Task: text },
-  ...{ Status: number, Bytes: number, DurationMs: number },
+  Time: text,
+  Client: text,
+  Method: text,
+  URL: text,
+  Router: text,
+  Task: text,
+  Status: number,
+  Bytes: number,
+  DurationMs: number,
 })
 
 const parser =

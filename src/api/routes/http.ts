@@ -17,9 +17,9 @@ import type {
 } from '../../api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
 import type { ControlClient } from '../control-client.ts'
-import { bodyOf } from '../fields/index.ts'
+import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
-import { jsonOf, type RemoteEngine } from './remote-containers.ts'
+import { readJson, type RemoteEngine } from './remote-containers.ts'
 
 export interface HttpRouteDeps {
   readonly control: ControlClient
@@ -58,7 +58,7 @@ export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
 }
 
 async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
-  const body: HttpEnableRequest = await bodyOf(ctx, 'POST /http/enable')
+  const body: HttpEnableRequest = await readBody(ctx, 'POST /http/enable')
   const request: UpdateHttpRequest = {
     enabled: true,
     httpPort: body.HttpPort,
@@ -105,7 +105,7 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
     DnsProvider: acme.dnsProvider,
     DnsSecret: acme.dnsSecret,
     DnsResolver: acme.dnsResolver,
-    Certificates: certificates.map(certificateOf),
+    Certificates: certificates.map(toCertificate),
     Nodes: answers.map(({ id, name, value, error }) => ({ ID: id, Hostname: name, Problem: value?.Problem ?? error })),
     Routes: mergeRoutes(reports.flatMap(({ Routes }) => Routes)),
     Warnings: [...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings)])],
@@ -113,7 +113,7 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   ctx.json(200, reply)
 }
 
-function certificateOf({ domain, state, source, notAfterMs, reason, retryAtMs }: CertificateState): DomainCertificate {
+function toCertificate({ domain, state, source, notAfterMs, reason, retryAtMs }: CertificateState): DomainCertificate {
   const time = (ms: number): string | null => (ms === 0 ? null : new Date(ms).toISOString())
   return {
     Domain: domain,
@@ -200,7 +200,7 @@ async function askNodes<T>(
     const signal = AbortSignal.any([ctx.signal, AbortSignal.timeout(NODE_TIMEOUT_MS)])
     const path = `${NODE_PREFIX}${ctx.path}?${ctx.query.toString()}`
     const reply = await engine.ask({ method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal })
-    const json = await jsonOf(reply.body, REPLY_LIMIT_BYTES)
+    const json = await readJson(reply.body, REPLY_LIMIT_BYTES)
     if (reply.status === 404) throw new Error('its version of Essaim has no HTTP ingress')
     if (reply.status !== 200) throw new Error(`it answers with status ${reply.status}; see its log`)
     return json

@@ -1,7 +1,7 @@
 /** The routes `/images/…`, `/distribution/…` and `/commit`. Source: Engine API 1.24 to 1.55. */
 import { invalidArgument, notFound } from '../../base/errors.ts'
 import type { AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem } from '../../api-types/images.ts'
-import { registryAuthOf } from '../../api-types/registry-auth.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
 import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
@@ -119,7 +119,7 @@ function variantOf(ctx: RouteContext, images: ImageRouteService, since: ApiVersi
 }
 
 /** Returns the platforms to save or load. */
-function platformsOf(ctx: RouteContext): readonly string[] {
+function parsePlatforms(ctx: RouteContext): readonly string[] {
   const platforms = ctx.version < 48 ? [] : ctx.query.all('platform').filter((text) => text !== '')
   if (platforms.length > 1 && ctx.version < 52)
     throw invalidArgument('api-version', 'multiple platform parameters not supported')
@@ -128,7 +128,7 @@ function platformsOf(ctx: RouteContext): readonly string[] {
 
 export function registryAuth(ctx: RouteContext): AuthConfig {
   const header = ctx.headers['x-registry-auth']
-  return typeof header === 'string' ? registryAuthOf(header) : {}
+  return typeof header === 'string' ? parseRegistryAuth(header) : {}
 }
 
 /**
@@ -269,14 +269,14 @@ async function load(ctx: RouteContext, images: ImageRouteService): Promise<void>
     progress: progress.sink,
     signal: ctx.signal,
     quiet: ctx.query.flag('quiet', true),
-    platforms: platformsOf(ctx),
+    platforms: parsePlatforms(ctx),
   })
   progress.end()
 }
 
 async function save(ctx: RouteContext, images: ImageRouteService, names: readonly string[]): Promise<void> {
   if (names.length === 0) throw invalidArgument('bad-parameter', 'no image name was given')
-  const archive = await images.save(names, { platforms: platformsOf(ctx) })
+  const archive = await images.save(names, { platforms: parsePlatforms(ctx) })
   await sendStream(ctx, archive, { contentType: 'application/x-tar' })
 }
 

@@ -32,7 +32,7 @@ import {
   type SwarmNetworks,
   type NetworkDefaults,
 } from '../convert/networks.ts'
-import { bodyOf } from '../fields/index.ts'
+import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 
 export { clusterNetworks, type SwarmNetworks }
@@ -175,7 +175,7 @@ async function inspect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
 }
 
 async function create(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
-  const sent = (await bodyOf(ctx, 'POST /networks/create')) as NetworkCreateRequest
+  const sent = (await readBody(ctx, 'POST /networks/create')) as NetworkCreateRequest
   const request = withDefaults(sent, deps.defaults ?? new Map())
   if ((request.Name ?? '').trim() === '') throw invalidArgument('name-missing', 'network name is required')
   const plugin = request.ConfigOnly === true ? undefined : networkPluginOf(request.Driver ?? '')
@@ -221,7 +221,7 @@ const nameTaken = ({ Name = '' }: NetworkCreateRequest): EssaimError =>
   conflict('network-name-taken', `network with name ${Name} already exists`)
 
 async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
-  const request = (await bodyOf(ctx, 'POST /networks/{id}/connect')) as NetworkConnectRequest
+  const request = (await readBody(ctx, 'POST /networks/{id}/connect')) as NetworkConnectRequest
   const reference = ctx.params['id'] ?? ''
   const network = await find(ctx, deps, reference).catch((error: unknown) => ignoreNotFound(error))
   if (network?.Scope === 'swarm' && !network.Attachable) {
@@ -235,11 +235,11 @@ async function connect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void>
   }
   // A network that this node does not know may exist in the cluster. If it does not, the managers report this when the
   // container requests an address.
-  await deps.engine.connectNetwork(request.Container ?? '', nameOf(network, reference), request.EndpointConfig ?? {})
+  await deps.engine.connectNetwork(request.Container ?? '', toName(network, reference), request.EndpointConfig ?? {})
   ctx.empty(200)
 }
 
-const nameOf = (network: NetworkResource | undefined, reference: string): NetworkName => ({
+const toName = (network: NetworkResource | undefined, reference: string): NetworkName => ({
   id: network?.Id ?? reference,
   name: network?.Name ?? reference,
 })
@@ -249,10 +249,10 @@ function ignoreNotFound(error: unknown): undefined {
 }
 
 async function disconnect(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
-  const request = (await bodyOf(ctx, 'POST /networks/{id}/disconnect')) as NetworkDisconnectRequest
+  const request = (await readBody(ctx, 'POST /networks/{id}/disconnect')) as NetworkDisconnectRequest
   const reference = ctx.params['id'] ?? ''
   const network = await find(ctx, deps, reference).catch((error: unknown) => ignoreNotFound(error))
-  await deps.engine.disconnectNetwork(request.Container ?? '', nameOf(network, reference), request.Force === true)
+  await deps.engine.disconnectNetwork(request.Container ?? '', toName(network, reference), request.Force === true)
   ctx.empty(200)
 }
 

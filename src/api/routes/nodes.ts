@@ -1,10 +1,10 @@
 /** The routes `/nodes`: list, inspect, update, remove. */
 import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } from '../../../proto/gen/control.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
-import { apiNode, nodeSpecOf } from '../convert/nodes.ts'
-import { bodyOf } from '../fields/index.ts'
+import { apiNode, toNodeSpec } from '../convert/nodes.ts'
+import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
-import { listRequest, versionOf } from './cluster-requests.ts'
+import { listRequest, parseVersion } from './cluster-requests.ts'
 
 const FILTERS = ['id', 'label', 'engine.label', 'membership', 'name', 'node.label', 'role']
 
@@ -42,8 +42,8 @@ async function list(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void
 }
 
 async function update(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
-  const spec = nodeSpecOf(await bodyOf(ctx, 'POST /nodes/{id}/update'))
-  await control.updateNode({ reference: ctx.params['id'] ?? '', version: versionOf(ctx, 'node'), spec }, ctx.signal)
+  const spec = toNodeSpec(await readBody(ctx, 'POST /nodes/{id}/update'))
+  await control.updateNode({ reference: ctx.params['id'] ?? '', version: parseVersion(ctx, 'node'), spec }, ctx.signal)
   ctx.empty(200)
 }
 

@@ -22,7 +22,7 @@ export function pluginRoutes(plugins: ManagedPlugins): readonly ApiRoute[] {
     changing('POST', '/plugins/create', 204, (ctx) => plugins.create(ctx.query.text('name') ?? '', ctx.bodyStream)),
     changing('POST', '/plugins/{name...}/set', 204, async (ctx) => plugins.set(nameOf(ctx), await ctx.body())),
     changing('POST', '/plugins/{name...}/enable', 200, (ctx) =>
-      plugins.enable(nameOf(ctx), timeoutMsOf(ctx), ctx.signal),
+      plugins.enable(nameOf(ctx), parseTimeoutMs(ctx), ctx.signal),
     ),
     changing('POST', '/plugins/{name...}/disable', 200, (ctx) => plugins.disable(nameOf(ctx), forceOf(ctx))),
     changing('DELETE', '/plugins/{name...}', 200, (ctx) => plugins.remove(nameOf(ctx), forceOf(ctx))),
@@ -59,7 +59,7 @@ function transferring(
   return { method: 'POST', path, since: 25, long: true, handle }
 }
 
-function timeoutMsOf(ctx: RouteContext): number {
+function parseTimeoutMs(ctx: RouteContext): number {
   const seconds = ctx.query.integer('timeout') ?? 0
   if (seconds < 0) throw invalidArgument('bad-parameter', 'timeout must be 0 or more seconds')
   return seconds * 1000

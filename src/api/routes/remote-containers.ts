@@ -195,7 +195,7 @@ async function createExec(
   execs: Map<string, RemoteEngine>,
 ): Promise<void> {
   const answer = await ask(ctx, route, engine, containerId)
-  const reply = await jsonOf(answer.body)
+  const reply = await readJson(answer.body)
   if (answer.status === 201 && typeof reply['Id'] === 'string') {
     execs.set(reply['Id'], engine)
     const [oldest] = execs.keys()
@@ -205,7 +205,7 @@ async function createExec(
 }
 
 /** Reads the answer of another node. @throws unavailable `node-answer` */
-export async function jsonOf(body: Readable, limitBytes = MAX_REPLY_BYTES): Promise<Record<string, unknown>> {
+export async function readJson(body: Readable, limitBytes = MAX_REPLY_BYTES): Promise<Record<string, unknown>> {
   const chunks: Buffer[] = []
   let bytes = 0
   for await (const chunk of body as AsyncIterable<Buffer>) {

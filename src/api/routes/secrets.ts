@@ -2,7 +2,7 @@
 import type { ControlClient } from '../control-client.ts'
 import { secretSpecFromJson, secretToJson } from '../convert/payloads.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
-import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
+import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 
 export interface SecretRouteDeps {
   readonly control: ControlClient
@@ -39,7 +39,7 @@ async function inspect(ctx: RouteContext, { control }: SecretRouteDeps): Promise
 }
 
 async function update(ctx: RouteContext, { control }: SecretRouteDeps): Promise<void> {
-  const version = versionOf(ctx, 'secret')
+  const version = parseVersion(ctx, 'secret')
   const spec = secretSpecFromJson(await requiredBody(ctx), ctx.version)
   await control.updateSecret({ reference: ctx.params['id'] ?? '', version, spec }, ctx.signal)
   ctx.empty(200)

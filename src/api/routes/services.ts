@@ -9,7 +9,7 @@ import type { ControlClient } from '../control-client.ts'
 import { serviceSpecFromJson, serviceToJson, withDefaults } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
-import { listRequest, requiredBody, versionOf } from './cluster-requests.ts'
+import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 
 export interface PinnedImage {
   /** For example `name:tag@sha256:…`. */
@@ -81,7 +81,7 @@ async function create(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
 }
 
 async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> {
-  const version = versionOf(ctx, 'service')
+  const version = parseVersion(ctx, 'service')
   const rollback = ctx.query.text('rollback') ?? ''
   if (!['', 'none', 'previous'].includes(rollback))
     throw invalidArgument('bad-parameter', `unrecognized rollback option ${rollback}`)

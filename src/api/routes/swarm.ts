@@ -5,11 +5,11 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { SwarmInitRequest, SwarmJoinRequest, SwarmSpec } from '../../api-types/cluster.ts'
 import type { UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import { ClusterSpec, type Cluster, type NodeAvailability } from '../../../proto/gen/objects.ts'
-import { availabilityOf } from '../convert/nodes.ts'
+import { parseAvailability } from '../convert/nodes.ts'
 import { apiSwarm, checkAddressPool, checkDataPathPort, mergeSpec, updatedSpec } from '../convert/swarm.ts'
-import { bodyOf } from '../fields/index.ts'
+import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
-import { versionOf } from './cluster-requests.ts'
+import { parseVersion } from './cluster-requests.ts'
 
 export interface InitParameters {
   readonly listenAddr: string
@@ -87,7 +87,7 @@ export function swarmRoutes(deps: SwarmRouteDeps): readonly ApiRoute[] {
 }
 
 async function init(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const body = (await bodyOf(ctx, 'POST /swarm/init')) as SwarmInitRequest
+  const body = (await readBody(ctx, 'POST /swarm/init')) as SwarmInitRequest
   const spec = mergeSpec(undefined, body.Spec ?? {})
   checkDataPathPort(body.DataPathPort ?? 0)
   checkAddressPool(body.DefaultAddrPool ?? [], body.SubnetSize ?? 0)
@@ -99,7 +99,7 @@ async function init(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void>
     defaultAddressPool: body.DefaultAddrPool ?? [],
     subnetSize: body.SubnetSize ?? 0,
     forceNewCluster: body.ForceNewCluster ?? false,
-    availability: availabilityOf(body.Availability),
+    availability: parseAvailability(body.Availability),
     // Clients before API 1.25 send this flag outside the spec.
     spec: { ...spec, autoLockManagers: spec.autoLockManagers || body.AutoLockManagers === true },
   })
@@ -107,14 +107,14 @@ async function init(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void>
 }
 
 async function join(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const body = (await bodyOf(ctx, 'POST /swarm/join')) as SwarmJoinRequest
+  const body = (await readBody(ctx, 'POST /swarm/join')) as SwarmJoinRequest
   await swarm.join({
     listenAddr: body.ListenAddr ?? '',
     advertiseAddr: body.AdvertiseAddr ?? '',
     dataPathAddr: body.DataPathAddr ?? '',
     remoteAddrs: body.RemoteAddrs ?? [],
     joinToken: body.JoinToken ?? '',
-    availability: availabilityOf(body.Availability),
+    availability: parseAvailability(body.Availability),
   })
   ctx.empty(200)
 }
@@ -125,8 +125,8 @@ async function leave(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void
 }
 
 async function update(ctx: RouteContext, { control }: SwarmRouteDeps): Promise<void> {
-  const given = (await bodyOf(ctx, 'POST /swarm/update')) as SwarmSpec
-  const version = versionOf(ctx, 'swarm')
+  const given = (await readBody(ctx, 'POST /swarm/update')) as SwarmSpec
+  const version = parseVersion(ctx, 'swarm')
   const before = await control.getCluster({ reference: '' }, ctx.signal)
   await control.updateCluster(
     {
@@ -149,7 +149,7 @@ const BACKUP_KEY_HEADER = 'x-essaim-backup-key'
  * the HTTP status. If the stream breaks off, the incomplete file cannot be restored.
  */
 async function snapshot(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const pieces = swarm.snapshot(backupKeyOf(ctx), ctx.signal)[Symbol.asyncIterator]()
+  const pieces = swarm.snapshot(parseBackupKey(ctx), ctx.signal)[Symbol.asyncIterator]()
   const first = await pieces.next()
   const rest = async function* (): AsyncGenerator<Uint8Array, void> {
     for (let next = first; next.done !== true; next = await pieces.next()) yield next.value.data
@@ -158,7 +158,7 @@ async function snapshot(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<v
 }
 
 async function restore(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const key = backupKeyOf(ctx)
+  const key = parseBackupKey(ctx)
   const address = (name: string): string => ctx.query.text(name) ?? ''
   const nodeId = await swarm.restore({
     listenAddr: address('listenAddr'),
@@ -170,7 +170,7 @@ async function restore(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<vo
   ctx.json(200, nodeId)
 }
 
-function backupKeyOf(ctx: RouteContext): string {
+function parseBackupKey(ctx: RouteContext): string {
   const key = ctx.headers[BACKUP_KEY_HEADER]
   if (typeof key !== 'string')
     throw invalidArgument('invalid-backup-key', 'a backup key is required in the header X-Essaim-Backup-Key')
@@ -178,7 +178,7 @@ function backupKeyOf(ctx: RouteContext): string {
 }
 
 async function unlock(ctx: RouteContext, { swarm }: SwarmRouteDeps): Promise<void> {
-  const body = (await bodyOf(ctx, 'POST /swarm/unlock')) as { readonly UnlockKey?: string }
+  const body = (await readBody(ctx, 'POST /swarm/unlock')) as { readonly UnlockKey?: string }
   await swarm.unlock(body.UnlockKey ?? '')
   ctx.empty(200)
 }

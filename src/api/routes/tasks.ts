@@ -33,7 +33,7 @@ async function list(ctx: RouteContext, { control, localNodeId }: TaskRouteDeps):
       nodes.map((node) => (node === 'self' ? (localNodeId() ?? node) : node)),
     )
   const { tasks, specs, specOf } = await control.listTasks(listRequest(filters), ctx.signal)
-  const networks = await networksOf(tasks, control, ctx.signal)
+  const networks = await fetchNetworks(tasks, control, ctx.signal)
   const shown = specs.map(taskSpecToJson)
   ctx.json(
     200,
@@ -43,7 +43,7 @@ async function list(ctx: RouteContext, { control, localNodeId }: TaskRouteDeps):
 
 async function inspect(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {
   const task = await control.getTask({ reference: ctx.params['id'] ?? '' }, ctx.signal)
-  ctx.json(200, taskToJson(task, taskSpecToJson(task.spec), await networksOf([task], control, ctx.signal)))
+  ctx.json(200, taskToJson(task, taskSpecToJson(task.spec), await fetchNetworks([task], control, ctx.signal)))
 }
 
 async function logs(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {
@@ -54,7 +54,7 @@ async function logs(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void
 }
 
 /** Returns the networks of tasks by id. Does not ask the manager when no task has a network. */
-async function networksOf(
+async function fetchNetworks(
   tasks: readonly Task[],
   control: ControlClient,
   signal: AbortSignal,

@@ -20,13 +20,13 @@ export function cacheHandlers({
       ],
     })),
     info: unary(logger, async () => ({ buildkitVersion })),
-    diskUsage: unary(logger, async () => ({ record: (await builder.cache()).map(usageOf) })),
+    diskUsage: unary(logger, async () => ({ record: (await builder.cache()).map(toUsage) })),
     prune: streamed(logger, async (_call, request: PruneRequest, write: (record: UsageRecord) => Promise<void>) => {
       const before = new Map((await builder.cache()).map((record) => [record.ID, record]))
-      const { deleted } = await builder.prune(pruneOf(request, clock.wallMs()))
+      const { deleted } = await builder.prune(toPrune(request, clock.wallMs()))
       for (const id of deleted) {
         const record = before.get(id)
-        if (record !== undefined) await write(usageOf(record))
+        if (record !== undefined) await write(toUsage(record))
       }
     }),
   }
@@ -36,7 +36,7 @@ export function cacheHandlers({
  * Converts buildx's prune request. Its filters have the form `id~=…`, and `keepDuration` is in nanoseconds.
  * @throws not-implemented `no-such-filter`
  */
-function pruneOf(
+function toPrune(
   { all, filter, keepDuration, reservedSpace, maxUsedSpace, minFreeSpace }: PruneRequest,
   nowMs: number,
 ): BuildCachePrune {
@@ -57,14 +57,14 @@ function pruneOf(
   return { all, keepBytes: reservedSpace, ids, ...(keepDuration === 0 ? {} : { untilMs: nowMs - keepDuration / 1e6 }) }
 }
 
-function usageOf(record: BuildCacheRecord): UsageRecord {
+function toUsage(record: BuildCacheRecord): UsageRecord {
   return {
     id: record.ID,
     mutable: record.Type !== 'regular',
     inUse: record.InUse,
     size: record.Size,
-    createdAt: timestampOf(record.CreatedAt),
-    lastUsedAt: record.LastUsedAt === null ? undefined : timestampOf(record.LastUsedAt),
+    createdAt: parseTimestamp(record.CreatedAt),
+    lastUsedAt: record.LastUsedAt === null ? undefined : parseTimestamp(record.LastUsedAt),
     usageCount: record.UsageCount,
     description: record.Description,
     recordType: record.Type,
@@ -73,7 +73,7 @@ function usageOf(record: BuildCacheRecord): UsageRecord {
   }
 }
 
-function timestampOf(text: string): Timestamp {
+function parseTimestamp(text: string): Timestamp {
   const ms = Date.parse(text)
   return { seconds: Math.floor(ms / 1_000), nanos: (ms % 1_000) * 1e6 }
 }

@@ -28,7 +28,7 @@ export function unary<Request, Response>(
   return (call, callback) => {
     handle(served(call), call.request).then(
       (response) => callback(null, response),
-      (error: unknown) => callback(failureOf(error, logger)),
+      (error: unknown) => callback(toFailure(error, logger)),
     )
   }
 }
@@ -47,7 +47,7 @@ export function streamed<Request, Response>(
     call.on('error', () => undefined)
     handle(context, call.request, write).then(
       () => call.end(),
-      (error: unknown) => call.emit('error', failureOf(error, logger)),
+      (error: unknown) => call.emit('error', toFailure(error, logger)),
     )
   }
 }
@@ -58,7 +58,7 @@ function served(call: Cancellable): ServedCall {
   return { metadata: call.metadata, signal: ending.signal }
 }
 
-function failureOf(error: unknown, logger: Logger): CallFailure {
+function toFailure(error: unknown, logger: Logger): CallFailure {
   if (error instanceof CallFailure) return error
   if (!(error instanceof EssaimError)) logger.error({ error }, 'BuildKit call failed with an unexpected error')
   return failure(messageOf(error))

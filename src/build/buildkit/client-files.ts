@@ -126,7 +126,7 @@ async function* uploaded(session: Session, path: string, signal: AbortSignal): A
   for await (const message of call.messages) yield BytesMessage.decode(message).data
 }
 
-export async function secretOf(session: Session, id: string, signal: AbortSignal): Promise<Uint8Array | undefined> {
+export async function readSecret(session: Session, id: string, signal: AbortSignal): Promise<Uint8Array | undefined> {
   const answer = await optional(
     session.ask('/moby.buildkit.secrets.v1.Secrets/GetSecret', GetSecretRequest.encode({ id }).finish(), signal),
   )
@@ -159,7 +159,7 @@ export async function sshAgentOf(session: Session, id: string, signal: AbortSign
 }
 
 /** Returns the client's credentials for a registry. A secret without a user name is an identity token. */
-export async function credentialsOf(session: Session, registry: string, signal: AbortSignal): Promise<AuthConfig> {
+export async function fetchCredentials(session: Session, registry: string, signal: AbortSignal): Promise<AuthConfig> {
   const host = registry === 'docker.io' ? 'registry-1.docker.io' : registry
   const answer = await optional(
     session.ask('/moby.filesync.v1.Auth/Credentials', CredentialsRequest.encode({ host }).finish(), signal),

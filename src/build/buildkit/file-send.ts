@@ -19,14 +19,14 @@ const packet = (fields: Partial<Packet>): Uint8Array => Packet.encode(Packet.fro
 
 /** Sends the files one by one. @throws failed-precondition `client-refused` if the client cannot write them */
 export async function sendFolder(session: Session, folder: string, signal: AbortSignal): Promise<void> {
-  const entries = await entriesOf(folder)
+  const entries = await readEntries(folder)
   const call = openCall(session, signal)
   await deliver(call, announcements(entries))
   for await (const message of call.messages) {
     const { type, id, data } = Packet.decode(message)
     if (type === Packet_Type.ERROR)
       throw failedPrecondition('client-refused', `the client could not receive the files: ${data.toString()}`)
-    if (type === Packet_Type.REQUEST) await deliver(call, contentOf(openEntry(folder, entries[id]), id))
+    if (type === Packet_Type.REQUEST) await deliver(call, readContent(openEntry(folder, entries[id]), id))
     if (type !== Packet_Type.FINISHED) continue
     call.send(packet({ type: Packet_Type.FINISHED }))
     call.end()
@@ -36,7 +36,7 @@ export async function sendFolder(session: Session, folder: string, signal: Abort
 /** Sends the files as one archive. */
 export async function sendArchive(session: Session, folder: string, signal: AbortSignal): Promise<void> {
   const call = openCall(session, signal)
-  await deliver(call, archiveOf(folder))
+  await deliver(call, packArchive(folder))
   call.end()
   // The client ends the call after it has written the whole archive.
   await ended(call)
@@ -70,7 +70,7 @@ interface Entry {
  * Returns the entries in the order that clients require: a folder's content directly follows the folder. Skips devices,
  * pipes and sockets, which clients do not accept.
  */
-async function entriesOf(folder: string): Promise<readonly Entry[]> {
+async function readEntries(folder: string): Promise<readonly Entry[]> {
   const entries: Entry[] = []
   await walk(folder, (_text, stats, { path, fd }) => {
     const link = stats.isSymbolicLink() ? readLink(fd).toString('latin1') : undefined
@@ -80,12 +80,12 @@ async function entriesOf(folder: string): Promise<readonly Entry[]> {
 }
 
 async function* announcements(entries: readonly Entry[]): AsyncGenerator<Uint8Array> {
-  for (const entry of entries) yield packet({ type: Packet_Type.STAT, stat: Buffer.from(statOf(entry)) })
+  for (const entry of entries) yield packet({ type: Packet_Type.STAT, stat: Buffer.from(toStat(entry)) })
   yield packet({ type: Packet_Type.STAT })
 }
 
 /** Encodes fsutil's `Stat`. File types use Go's mode bits. */
-function statOf({ path, stats, link }: Entry): Uint8Array {
+function toStat({ path, stats, link }: Entry): Uint8Array {
   const kind = stats.isDirectory() ? MODE.folder : stats.isSymbolicLink() ? MODE.link : 0
   const special =
     (stats.mode & 0o4000 ? MODE.setUser : 0) +
@@ -109,12 +109,12 @@ function openEntry(folder: string, entry: Entry | undefined): number {
   return withRoot(folder, (root) => openFileInRoot(root, Buffer.from(entry.path, 'latin1')))
 }
 
-async function* contentOf(fd: number, id: number): AsyncGenerator<Uint8Array> {
+async function* readContent(fd: number, id: number): AsyncGenerator<Uint8Array> {
   for await (const data of createReadStream('', { fd, highWaterMark: PART_BYTES }) as AsyncIterable<Buffer>)
     yield packet({ type: Packet_Type.DATA, id, data })
   yield packet({ type: Packet_Type.DATA, id })
 }
 
-async function* archiveOf(folder: string): AsyncGenerator<Uint8Array> {
+async function* packArchive(folder: string): AsyncGenerator<Uint8Array> {
   for await (const data of folderTar(folder) as AsyncIterable<Buffer>) yield BytesMessage.encode({ data }).finish()
 }

@@ -335,8 +335,8 @@ export function readStat(bytes: Uint8Array): FileStat {
     const tag = reader.uint32()
     if (tag >>> 3 === 1) stat.path = reader.string()
     else if (tag >>> 3 === 2) stat.mode = reader.uint32()
-    else if (tag >>> 3 === 5) stat.size = int64Of(reader)
-    else if (tag >>> 3 === 6) stat.modifiedNs = int64Of(reader)
+    else if (tag >>> 3 === 5) stat.size = readInt64(reader)
+    else if (tag >>> 3 === 6) stat.modifiedNs = readInt64(reader)
     else if (tag >>> 3 === 7) stat.linkName = reader.string()
     else reader.skipType(tag & 7)
   }
@@ -344,7 +344,7 @@ export function readStat(bytes: Uint8Array): FileStat {
 }
 
 /** Reads a 64-bit integer. `Number` would convert protobufjs' object through its decimal text, which is slow. */
-function int64Of(reader: protobuf.Reader): number {
+function readInt64(reader: protobuf.Reader): number {
   const value = reader.int64() as protobuf.Long | number
   return typeof value === 'number' ? value : value.high * 2 ** 32 + (value.low >>> 0)
 }

@@ -68,7 +68,7 @@ export function askedBuild(
     // BuildKit has no option to keep the container of a failed step.
     forceRemove: true,
     platform: attributes['platform'] ?? '',
-    container: containerOf(attributes),
+    container: toContainer(attributes),
     allowsHostNetwork: entitlements.includes('network.host'),
   }
 }
@@ -100,13 +100,13 @@ function withPrefix(attributes: FrontendAttributes, prefix: string): FrontendAtt
   )
 }
 
-function containerOf(attributes: FrontendAttributes): Partial<HostConfig> {
-  const hosts = listOf(attributes['add-hosts'])
-  const ulimits = listOf(attributes['ulimit'])
+function toContainer(attributes: FrontendAttributes): Partial<HostConfig> {
+  const hosts = parseList(attributes['add-hosts'])
+  const ulimits = parseList(attributes['ulimit'])
   return {
     ...Object.fromEntries(
       Object.entries(NUMBERS).flatMap(([name, field]) =>
-        attributes[name] === undefined ? [] : [[field, numberOf(name, attributes[name])]],
+        attributes[name] === undefined ? [] : [[field, parseNumber(name, attributes[name])]],
       ),
     ),
     ...Object.fromEntries(
@@ -115,20 +115,20 @@ function containerOf(attributes: FrontendAttributes): Partial<HostConfig> {
       ),
     ),
     ...(hosts.length === 0 ? {} : { ExtraHosts: hosts.map((host) => host.replace('=', ':')) }),
-    ...(ulimits.length === 0 ? {} : { Ulimits: ulimits.map(ulimitOf) }),
+    ...(ulimits.length === 0 ? {} : { Ulimits: ulimits.map(parseUlimit) }),
   }
 }
 
-const listOf = (text = ''): readonly string[] => text.split(',').filter((each) => each !== '')
+const parseList = (text = ''): readonly string[] => text.split(',').filter((each) => each !== '')
 
-function numberOf(name: string, text = ''): number {
+function parseNumber(name: string, text = ''): number {
   if (!/^-?\d+$/.test(text))
     throw invalidArgument('bad-attribute', `invalid value "${text}" for ${name}: an integer is expected`)
   return Number(text)
 }
 
 /** Parses a limit such as `nofile=1024:2048`. */
-function ulimitOf(text: string): { readonly Name: string; readonly Soft: number; readonly Hard: number } {
+function parseUlimit(text: string): { readonly Name: string; readonly Soft: number; readonly Hard: number } {
   const [, name = '', soft = '', hard = soft] = /^(\w+)=(-?\d+)(?::(-?\d+))?$/.exec(text) ?? []
   if (name === '') throw invalidArgument('bad-attribute', `invalid ulimit: ${text} (example: nofile=1024:2048)`)
   return { Name: name, Soft: Number(soft), Hard: Number(hard) }
@@ -143,7 +143,7 @@ export interface Export {
 }
 
 /** Returns the requested output. @throws not-implemented `no-such-exporter` */
-export function exportOf({
+export function toExport({
   exporters,
   exporter,
   exporterAttributes,
@@ -161,7 +161,7 @@ export function exportOf({
       'no-such-exporter',
       `--output type=${type} is not supported (allowed: image, docker, local, tar)`,
     )
-  return { tags: listOf(attributes['name']), files: undefined }
+  return { tags: parseList(attributes['name']), files: undefined }
 }
 
 /**

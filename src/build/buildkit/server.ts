@@ -33,12 +33,12 @@ import {
 } from '../../base/errors.ts'
 import { cacheHandlers } from './cache.ts'
 import { streamed, unary, type BuildkitParts, type ServedCall } from './calls.ts'
-import { ClientFiles, contextOf, credentialsOf, secretOf, sshAgentOf } from './client-files.ts'
+import { ClientFiles, contextOf, fetchCredentials, readSecret, sshAgentOf } from './client-files.ts'
 import { ClientObjects } from './client-objects.ts'
 import { CallFailure, failure } from './failure.ts'
 import { sendArchive, sendFolder } from './file-send.ts'
 import { BuildHistory } from './history.ts'
-import { askedBuild, cacheSources, exportOf, type AskedBuild, type FrontendAttributes } from './request.ts'
+import { askedBuild, cacheSources, toExport, type AskedBuild, type FrontendAttributes } from './request.ts'
 import { Session } from './session.ts'
 import { Trace } from './trace.ts'
 
@@ -184,7 +184,7 @@ export class BuildkitServer {
     attributes: FrontendAttributes,
     call: AbortSignal,
   ): Promise<Readonly<Record<string, string>>> {
-    const { tags, files } = exportOf(request)
+    const { tags, files } = toExport(request)
     const asked = askedBuild(attributes, tags, cacheSources(request), request.entitlements)
     const session = await this.#sessions.get(request.session, call)
     const signal = AbortSignal.any([call, session.signal])
@@ -206,8 +206,8 @@ export class BuildkitServer {
         {
           ...asked,
           context: contextOf(attributes, session, files, signal),
-          credentials: (registry, abort) => credentialsOf(session, registry, abort),
-          secret: (name, abort) => secretOf(session, name, abort),
+          credentials: (registry, abort) => fetchCredentials(session, registry, abort),
+          secret: (name, abort) => readSecret(session, name, abort),
           sshAgent: (name, abort) => sshAgentOf(session, name, abort),
         },
         trace,

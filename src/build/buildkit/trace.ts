@@ -132,7 +132,7 @@ export class Trace implements BuildReporter {
     const shown = steps.filter((step) => this.#isShown(step))
     const prefix = stage === '' ? '' : `${stage} `
     for (const [index, step] of shown.entries())
-      this.#shared.vertices.set(step, this.#vertex(`[${prefix}${index + 1}/${shown.length}] ${titleOf(step)}`))
+      this.#shared.vertices.set(step, this.#vertex(`[${prefix}${index + 1}/${shown.length}] ${formatTitle(step)}`))
     if (stage !== '') this.#shared.stages.add(stage)
     void this.#sendStatus({ vertexes: shown.flatMap((step) => this.#shared.vertices.get(step) ?? []) })
   }
@@ -274,7 +274,7 @@ export class Trace implements BuildReporter {
 }
 
 /** Returns the title of an instruction. FROM is shown without the name of the stage. */
-function titleOf(step: Instruction): string {
+function formatTitle(step: Instruction): string {
   const text = step.is === 'FROM' ? step.shown.replace(/\sas\s+\S+$/i, '') : step.shown
   return text
     .split('\n')

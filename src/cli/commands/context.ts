@@ -15,7 +15,7 @@ import {
   changeConfig,
   checkContextName,
   contextInUse,
-  contextOf,
+  readContext,
   DEFAULT_CONTEXT,
   hasContext,
   listContexts,
@@ -27,7 +27,7 @@ import {
   type ContextMeta,
   type TlsMaterial,
 } from '../context/store.ts'
-import { endpointOf, parseHost } from '../endpoint.ts'
+import { resolveEndpoint, parseHost } from '../endpoint.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { splitCsv } from '../parse/csv.ts'
@@ -41,12 +41,12 @@ const hostOverrides = (which: string): string =>
 /** Returns the default context. No file describes it: its engine is the one that would be used without a context. */
 function defaultMeta(cli: Cli): ContextMeta {
   const named = cli.context.host ?? cli.env['DOCKER_HOST'] ?? ''
-  const Host = named === '' ? endpointOf({ configDir: cli.configDir, context: DEFAULT_CONTEXT }, {}).url : named
+  const Host = named === '' ? resolveEndpoint({ configDir: cli.configDir, context: DEFAULT_CONTEXT }, {}).url : named
   return { Name: DEFAULT_CONTEXT, Metadata: {}, Endpoints: { docker: { Host, SkipTLSVerify: false } } }
 }
 
-function metaOf(cli: Cli, name: string): ContextMeta {
-  return name === DEFAULT_CONTEXT ? defaultMeta(cli) : contextOf(cli.configDir, name)
+function readMeta(cli: Cli, name: string): ContextMeta {
+  return name === DEFAULT_CONTEXT ? defaultMeta(cli) : readContext(cli.configDir, name)
 }
 
 const current = (cli: Cli): string => contextInUse(cli.configDir, cli.env, cli.context)
@@ -78,7 +78,7 @@ function endpointFrom(cli: Cli, text: string): NewEndpoint {
   const from = fields.get('from')
   if (from !== undefined)
     return {
-      docker: metaOf(cli, from).Endpoints.docker ?? { SkipTLSVerify: false },
+      docker: readMeta(cli, from).Endpoints.docker ?? { SkipTLSVerify: false },
       tls: readTls(cli.configDir, from),
     }
   const Host = fields.get('host') ?? ''
@@ -115,7 +115,7 @@ const create: CommandSpec = {
     const source = (options['from'] as string | undefined) ?? (docker === undefined ? current(cli) : undefined)
     if (docker !== undefined && options['from'] !== undefined)
       throw invalidArgument('context', 'cannot use --docker flag when --from is set')
-    const base = source === undefined ? undefined : metaOf(cli, source)
+    const base = source === undefined ? undefined : readMeta(cli, source)
     const endpoint =
       docker === undefined
         ? {
@@ -142,7 +142,7 @@ const update: CommandSpec = {
   options: ENDPOINT_OPTIONS,
   async run(cli, [name = ''], options) {
     checkContextName(name)
-    const meta = contextOf(cli.configDir, name)
+    const meta = readContext(cli.configDir, name)
     const docker = options['docker'] as string | undefined
     const description = options['description'] as string | undefined
     const endpoint = docker === undefined ? undefined : endpointFrom(cli, docker)
@@ -212,7 +212,7 @@ const use: CommandSpec = {
   async run(cli, [name = '']) {
     if (name !== DEFAULT_CONTEXT) {
       checkContextName(name)
-      contextOf(cli.configDir, name)
+      readContext(cli.configDir, name)
     }
     changeConfig(cli.configDir, (config) => {
       if (name === DEFAULT_CONTEXT) delete config['currentContext']
@@ -236,7 +236,7 @@ const show: CommandSpec = {
 }
 
 function inspected(cli: Cli, name: string): Record<string, unknown> {
-  const meta = metaOf(cli, name)
+  const meta = readMeta(cli, name)
   const files = name === DEFAULT_CONTEXT ? [] : Object.keys(readTls(cli.configDir, name))
   const inMemory = '<IN MEMORY>'
   return {
@@ -321,7 +321,7 @@ const exportCommand: CommandSpec = {
   help: 'Export a context to a tar archive FILE or a tar stream on STDOUT.',
   async run(cli, [name = '', file = `${name}.dockercontext`]) {
     if (name !== DEFAULT_CONTEXT) checkContextName(name)
-    const archive = packContext(metaOf(cli, name), name === DEFAULT_CONTEXT ? {} : readTls(cli.configDir, name))
+    const archive = packContext(readMeta(cli, name), name === DEFAULT_CONTEXT ? {} : readTls(cli.configDir, name))
     if (file === '-') {
       if (cli.stdout.isTTY)
         throw failedPrecondition('context', 'cowardly refusing to export to a terminal, specify a file path')

@@ -25,7 +25,7 @@ function warn(cli: Cli, warnings: readonly string[]): void {
 const nodeProblems = ({ Nodes }: HttpStatus): readonly string[] =>
   Nodes.flatMap(({ Hostname, Problem }) => (Problem === '' ? [] : `node ${Hostname}: ${Problem}`))
 
-function portOf(flag: string, value: OptionValues[string]): number | undefined {
+function parsePort(flag: string, value: OptionValues[string]): number | undefined {
   if (value === undefined) return undefined
   if (/^\d{1,5}$/.test(String(value))) return Number(value)
   throw invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use a port from 1 to 65535`)
@@ -47,8 +47,8 @@ const enable: CommandSpec = {
   async run(cli, _args, options) {
     const body = {
       ...certificateSettings(options),
-      HttpPort: portOf('--http-port', options['httpPort']),
-      HttpsPort: portOf('--https-port', options['httpsPort']),
+      HttpPort: parsePort('--http-port', options['httpPort']),
+      HttpsPort: parsePort('--https-port', options['httpsPort']),
       TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
     }
     await cli.client().json('POST', '/http/enable', { body })

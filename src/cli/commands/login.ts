@@ -37,7 +37,7 @@ const login: CommandSpec = {
   async run(cli, [server = ''], options) {
     const registry = serverName(server)
     const username = options['username'] as string | undefined
-    const given = await passwordOf(
+    const given = await readPassword(
       cli,
       options['password'] as string | undefined,
       options['passwordStdin'] === true,
@@ -93,7 +93,7 @@ async function logIn(cli: Cli, registry: string, credentials: Credentials): Prom
   cli.stdout.write(`${Status}\n`)
 }
 
-async function passwordOf(
+async function readPassword(
   { stdin, stderr }: Cli,
   password: string | undefined,
   fromStdin: boolean,

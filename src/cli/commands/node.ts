@@ -49,9 +49,9 @@ const ls: CommandSpec = {
       Hostname: ['HOSTNAME', (node) => node.Description.Hostname],
       Status: ['STATUS', (node) => capitalised(node.Status.State)],
       Availability: ['AVAILABILITY', (node) => capitalised(node.Spec.Availability)],
-      ManagerStatus: ['MANAGER STATUS', managerStatusOf],
+      ManagerStatus: ['MANAGER STATUS', formatManagerStatus],
       EngineVersion: ['ENGINE VERSION', (node) => node.Description.Engine?.EngineVersion ?? ''],
-      TLSStatus: ['TLS STATUS', (node) => tlsStatusOf(node.Description.TLSInfo, info.Swarm.Cluster?.TLSInfo)],
+      TLSStatus: ['TLS STATUS', (node) => formatTlsStatus(node.Description.TLSInfo, info.Swarm.Cluster?.TLSInfo)],
     }
     nodes.sort((a, b) => a.Description.Hostname.localeCompare(b.Description.Hostname, 'en', { numeric: true }))
     cli.stdout.write(
@@ -76,7 +76,7 @@ const ls: CommandSpec = {
 type TlsInfo = NonNullable<NodeObject['Description']['TLSInfo']>
 
 /** Compares the issuer of a node's certificate with the cluster's. */
-function tlsStatusOf(node: TlsInfo | undefined, cluster: TlsInfo | undefined): string {
+function formatTlsStatus(node: TlsInfo | undefined, cluster: TlsInfo | undefined): string {
   if (node?.TrustRoot === undefined || cluster?.TrustRoot === undefined) return 'Unknown'
   const isCurrent =
     node.TrustRoot === cluster.TrustRoot &&
@@ -85,7 +85,7 @@ function tlsStatusOf(node: TlsInfo | undefined, cluster: TlsInfo | undefined): s
   return isCurrent ? 'Ready' : 'Needs Rotation'
 }
 
-function managerStatusOf(node: NodeObject): string {
+function formatManagerStatus(node: NodeObject): string {
   if (node.ManagerStatus === undefined) return ''
   return node.ManagerStatus.Leader === true ? 'Leader' : capitalised(node.ManagerStatus.Reachability)
 }

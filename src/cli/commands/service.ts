@@ -7,7 +7,7 @@ import { inspectObjects } from '../inspect.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderService } from '../output/service-pretty.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { automationLines, nextRunOf, webhookCommand } from '../service/automation.ts'
+import { automationLines, formatNextRun, webhookCommand } from '../service/automation.ts'
 import { logsCommand } from '../service/logs.ts'
 import { CREATE_OPTIONS, UPDATE_OPTIONS } from '../service/options.ts'
 import { showConvergence } from '../service/progress.ts'
@@ -33,7 +33,7 @@ function lookupOf(client: EngineClient): FileIdLookup {
 }
 
 /** Returns a service by its name or id. */
-async function serviceOf(client: EngineClient, reference: string): Promise<ServiceObject> {
+async function fetchService(client: EngineClient, reference: string): Promise<ServiceObject> {
   return client.json<ServiceObject>('GET', `/services/${encodeURIComponent(reference)}`, {
     query: { insertDefaults: false },
   })
@@ -108,7 +108,7 @@ const update: CommandSpec = {
   options: UPDATE_OPTIONS,
   async run(cli, [reference = ''], options) {
     const client = cli.client()
-    const service = await serviceOf(client, reference)
+    const service = await fetchService(client, reference)
     const network = async (name: string): Promise<string> =>
       (await client.json<{ Id: string }>('GET', `/networks/${encodeURIComponent(name)}`, { query: { scope: 'swarm' } }))
         .Id
@@ -139,7 +139,7 @@ const rollback: CommandSpec = {
   help: "Revert changes to a service's configuration",
   options: [...DETACHABLE, { flags: '-q, --quiet', help: 'Suppress progress output' }],
   async run(cli, [reference = ''], options) {
-    const service = await serviceOf(cli.client(), reference)
+    const service = await fetchService(cli.client(), reference)
     await sendUpdate(cli, service, service.Spec, { rollback: true })
     cli.stdout.write(`${reference}\n`)
     await converge(cli, service.ID, options, reference)
@@ -148,14 +148,14 @@ const rollback: CommandSpec = {
 }
 
 /** Returns a service's mode as lists show it: `replicated`, `global`, `replicated job` or `global job`. */
-function modeOf({ Spec: { Mode } }: ServiceObject): string {
+function formatMode({ Spec: { Mode } }: ServiceObject): string {
   if (Mode?.Global !== undefined) return 'global'
   if (Mode?.ReplicatedJob !== undefined) return 'replicated job'
   if (Mode?.GlobalJob !== undefined) return 'global job'
   return 'replicated'
 }
 
-function replicasOf(service: ServiceObject): string {
+function formatReplicas(service: ServiceObject): string {
   const { RunningTasks = 0, DesiredTasks = 0, CompletedTasks = 0 } = service.ServiceStatus ?? {}
   const max = (service.Spec.TaskTemplate['Placement'] as { MaxReplicas?: number } | undefined)?.MaxReplicas ?? 0
   const job = service.Spec.Mode?.ReplicatedJob
@@ -192,8 +192,8 @@ const imageName = (image: string): string =>
 export const SERVICE_FIELDS: Fields<ServiceObject> = {
   ID: ['ID', (service) => service.ID.slice(0, 12)],
   Name: ['NAME', (service) => service.Spec.Name],
-  Mode: ['MODE', modeOf],
-  Replicas: ['REPLICAS', replicasOf],
+  Mode: ['MODE', formatMode],
+  Replicas: ['REPLICAS', formatReplicas],
   Image: ['IMAGE', (service) => imageName(service.Spec.TaskTemplate.ContainerSpec?.Image ?? '')],
   Ports: ['PORTS', (service) => portsText(service.Endpoint?.Ports ?? [])],
 }
@@ -212,10 +212,10 @@ const ls: CommandSpec = {
     })
     services.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
     // Without schedules, the table and the JSON are the same as Docker's.
-    const hasNextRun = services.some(nextRunOf) || String(options['format']).includes('.NextRun')
+    const hasNextRun = services.some(formatNextRun) || String(options['format']).includes('.NextRun')
     cli.stdout.write(
       renderListing(services, {
-        fields: hasNextRun ? { ...SERVICE_FIELDS, NextRun: ['NEXT RUN', nextRunOf] } : SERVICE_FIELDS,
+        fields: hasNextRun ? { ...SERVICE_FIELDS, NextRun: ['NEXT RUN', formatNextRun] } : SERVICE_FIELDS,
         columns: hasNextRun ? `${SERVICE_COLUMNS}\t{{.NextRun}}` : SERVICE_COLUMNS,
         format: options['format'] as string | undefined,
         quiet: options['quiet'] === true ? (service) => service.ID.slice(0, 12) : undefined,
@@ -241,7 +241,7 @@ const ps: CommandSpec = {
     const services: ServiceObject[] = []
     for (const reference of args) {
       try {
-        services.push(await serviceOf(client, reference))
+        services.push(await fetchService(client, reference))
       } catch (error) {
         if ((error as { class?: string }).class !== 'not-found') throw error
         missing.push(`no such service: ${reference}`)
@@ -315,7 +315,7 @@ async function scaleOne(cli: Cli, text: string): Promise<ServiceObject> {
       'scale',
       `${reference}: invalid replicas value ${count}: strconv.ParseUint: parsing ${JSON.stringify(count)}: invalid syntax`,
     )
-  const service = await serviceOf(cli.client(), reference)
+  const service = await fetchService(cli.client(), reference)
   const { Mode } = service.Spec
   if (Mode?.Replicated === undefined && Mode?.ReplicatedJob === undefined)
     throw invalidArgument('scale', `${reference}: scale can only be used with replicated or replicated-job mode`)

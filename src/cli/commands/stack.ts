@@ -4,7 +4,7 @@ import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound }
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
-import { stackOf, type Dependency, type Stack } from '../../compose/stack.ts'
+import { toStack, type Dependency, type Stack } from '../../compose/stack.ts'
 import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { registryAuthOf } from '../registry-auth.ts'
@@ -81,7 +81,7 @@ const deploy: CommandSpec = {
       environment: cli.env,
       stdin: await readStdin(cli, files),
     })
-    const stack = stackOf(loaded, { namespace, environment: cli.env })
+    const stack = toStack(loaded, { namespace, environment: cli.env })
     for (const warning of stack.warnings) cli.stderr.write(`${warning}\n`)
     if (options['detach'] === undefined)
       cli.stderr.write(

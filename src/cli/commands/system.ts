@@ -12,14 +12,14 @@ import { events } from '../system/events.ts'
 import { renderClient, renderServer } from '../system/info.ts'
 import { prune } from '../system/prune.ts'
 import { renderVersions, type Versions } from '../system/version.ts'
-import { jsonOf } from '../template/functions.ts'
+import { formatJson } from '../template/functions.ts'
 import { compileTemplate } from '../template/index.ts'
 import { VERSION } from '../version.ts'
 
 const FORMAT = { flags: '-f, --format <string>', help: "Format output using a custom template ('json', 'TEMPLATE')" }
 
 const formatted = (format: string, data: unknown): string =>
-  format === 'json' ? `${jsonOf(data)}\n` : `${compileTemplate(format).execute(data)}\n`
+  format === 'json' ? `${formatJson(data)}\n` : `${compileTemplate(format).execute(data)}\n`
 
 const contextName = (cli: Cli): string => contextInUse(cli.configDir, cli.env, cli.context)
 
@@ -170,7 +170,7 @@ const check: CommandSpec = {
     const { examine, thisMachine } = await import('../../preflight/index.ts')
     const findings = await examine(thisMachine)
     const unfit = findings.filter(({ verdict }) => verdict === 'unfit')
-    if (options['format'] === 'json') stdout.write(`${jsonOf(findings)}\n`)
+    if (options['format'] === 'json') stdout.write(`${formatJson(findings)}\n`)
     else if (options['quiet'] !== true) stdout.write(renderFindings(findings))
     else for (const { name, detail, remedy } of unfit) stdout.write(`${name}: ${detail}: ${remedy}\n`)
     return unfit.length === 0 ? 0 : 1

@@ -4,7 +4,7 @@
  */
 import type { OptionSpec, Cli } from '../command.ts'
 import { loadGroups } from '../groups.ts'
-import { namesOf } from './names.ts'
+import { listNames } from './names.ts'
 import { planCompletion, type Candidate, type Completion } from './plan.ts'
 
 /** Bits of the number in the last line: add no space after the word, and do not complete file names. */
@@ -18,7 +18,7 @@ const NO_FILES = 4
 export async function complete(cli: Cli, globals: readonly OptionSpec[], words: readonly string[]): Promise<string> {
   const completion = planCompletion(await loadGroups([]), globals, words)
   const before = 'before' in completion ? (completion.before ?? '') : ''
-  const found = (await candidatesOf(completion, cli)).filter(({ word }) =>
+  const found = (await listCandidates(completion, cli)).filter(({ word }) =>
     `${before}${word}`.startsWith(words.at(-1) ?? ''),
   )
   const lines = found.map(
@@ -27,9 +27,9 @@ export async function complete(cli: Cli, globals: readonly OptionSpec[], words: 
   return [...lines, `:${String(bitsOf(completion))}`, ''].join('\n')
 }
 
-async function candidatesOf(completion: Completion, cli: Cli): Promise<readonly Candidate[]> {
+async function listCandidates(completion: Completion, cli: Cli): Promise<readonly Candidate[]> {
   if (completion.is === 'words') return completion.words
-  if (completion.is === 'names') return (await namesOf(completion.kind, cli)).map((word) => ({ word, help: '' }))
+  if (completion.is === 'names') return (await listNames(completion.kind, cli)).map((word) => ({ word, help: '' }))
   return []
 }
 

@@ -66,7 +66,7 @@ const LISTERS: Readonly<Record<Exclude<NameKind, 'context'>, readonly Lister[]>>
  * Returns the names of a kind of object. Returns none when there is no engine or no swarm, because completion must not
  * print errors.
  */
-export async function namesOf(kind: NameKind, cli: Cli): Promise<readonly string[]> {
+export async function listNames(kind: NameKind, cli: Cli): Promise<readonly string[]> {
   if (kind === 'context') {
     const { listContexts } = await import('../context/store.ts')
     return ['default', ...listContexts(cli.configDir).map(({ Name }) => Name)]

@@ -5,7 +5,7 @@
  * Pure. If only the engine knows the names, the result says which kind of name is needed.
  */
 import { isGroup, type CommandSpec, type GroupSpec, type OptionSpec } from '../command.ts'
-import { flagOf, type Flag } from '../flags/index.ts'
+import { toFlag, type Flag } from '../flags/index.ts'
 
 type Spec = CommandSpec | GroupSpec
 
@@ -116,7 +116,7 @@ export function planCompletion(
   const before = words.slice(0, -1)
   const current = words.at(-1) ?? ''
   const start = readFlags(globals, before, true)
-  if (start.pending !== undefined) return valueOf(start.pending, start.options)
+  if (start.pending !== undefined) return parseValue(start.pending, start.options)
   if (start.args.length === 0) return current.startsWith('-') ? flagWords(globals, current) : commandWords(specs)
   return below(specs, start.args, current)
 }
@@ -128,7 +128,7 @@ function below(specs: readonly Spec[], words: readonly string[], current: string
   if (isGroup(spec)) return rest.length === 0 ? commandWords(spec.commands) : below(spec.commands, rest, current)
   const options = spec.options ?? []
   const { args, pending, ended } = readFlags(options, rest, spec.passThrough === true)
-  if (pending !== undefined) return valueOf(pending, options)
+  if (pending !== undefined) return parseValue(pending, options)
   if (current.startsWith('-') && !ended) return flagWords(options, current)
   return argument(spec, args.length)
 }
@@ -144,7 +144,7 @@ interface Read {
 
 /** Reads the flags of an unfinished line. Unlike `parseFlags`, it ignores errors. */
 function readFlags(options: readonly OptionSpec[], words: readonly string[], passThrough: boolean): Read {
-  const flags = options.map(flagOf)
+  const flags = options.map(toFlag)
   const args: string[] = []
   for (let at = 0; at < words.length; at += 1) {
     const word = words[at] ?? ''
@@ -175,18 +175,18 @@ const commandWords = (specs: readonly Spec[]): Completion => ({
 function flagWords(options: readonly OptionSpec[], current: string): Completion {
   const [, name, text] = /^--([\w-]+)=(.*)$/.exec(current) ?? []
   if (name !== undefined && text !== undefined) {
-    const flag = options.map(flagOf).find(({ long }) => long === name)
-    const value = flag === undefined ? NOTHING : valueOf(flag, options)
+    const flag = options.map(toFlag).find(({ long }) => long === name)
+    const value = flag === undefined ? NOTHING : parseValue(flag, options)
     return value.is === 'words' || value.is === 'names' ? { ...value, before: `--${name}=` } : value
   }
   const words = options
     .filter(({ hidden }) => hidden !== true)
-    .map((option) => ({ word: `--${flagOf(option).long}`, help: option.help }))
+    .map((option) => ({ word: `--${toFlag(option).long}`, help: option.help }))
   return { is: 'words', words: [...words, { word: '--help', help: 'Print usage' }] }
 }
 
-function valueOf({ long, value }: Flag, options: readonly OptionSpec[]): Completion {
-  const choices = options.find((option) => flagOf(option).long === long)?.choices
+function parseValue({ long, value }: Flag, options: readonly OptionSpec[]): Completion {
+  const choices = options.find((option) => toFlag(option).long === long)?.choices
   if (choices !== undefined) return { is: 'words', words: choices.map((word) => ({ word, help: '' })) }
   if (FILE_FLAGS.has(long) || value === 'file') return FILES
   const kind = NAMING_FLAGS[long.replace(/-(?:add|rm)$/, '')]

@@ -1,6 +1,6 @@
 /** The commands `run`, `create` and `attach`. */
 import type { CommandSpec } from '../command.ts'
-import { createBodyOf } from './config.ts'
+import { toCreateBody } from './config.ts'
 import { createContainer } from './create.ts'
 import { CREATE_OPTIONS, RUN_OPTIONS } from './options.ts'
 import { attachContainer, runContainer } from './run.ts'
@@ -25,7 +25,7 @@ export const create: CommandSpec = {
   options: CREATE_OPTIONS,
   passThrough: true,
   async run(cli, [image = '', ...command], options) {
-    const id = await createContainer(cli, createBodyOf(image, command, options, cli.env, false), options)
+    const id = await createContainer(cli, toCreateBody(image, command, options, cli.env, false), options)
     cli.stdout.write(`${id}\n`)
     return 0
   },

@@ -10,10 +10,10 @@ import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { OptionValues } from '../command.ts'
 import { flagError } from '../parse/csv.ts'
 import { parseMount } from '../parse/mount.ts'
-import { capabilitiesOf } from '../parse/capabilities.ts'
+import { parseCapabilities } from '../parse/capabilities.ts'
 import { parseContainerPorts, publishedShort } from '../parse/ports.ts'
 import { parseUlimit } from '../parse/references.ts'
-import { checkEnv, envEntry, healthOf, readEnvFile } from '../service/values.ts'
+import { checkEnv, envEntry, parseHealth, readEnvFile } from '../service/values.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import { deviceRequests, parseDevice, throttled, weighted } from './devices.ts'
@@ -36,7 +36,7 @@ export function streamsOf(flags: Flags, detached: boolean): Streams {
   return { stdin: !detached && flags.flag('interactive') === true, stdout: !detached, stderr: !detached }
 }
 
-export function createBodyOf(
+export function toCreateBody(
   image: string,
   command: readonly string[],
   values: OptionValues,
@@ -48,10 +48,10 @@ export function createBodyOf(
   const ports = parseContainerPorts((flags.list('publish') ?? []).map(publishedShort), flags.list('expose') ?? [])
   const network = networkOf(flags)
   return {
-    ...configOf(image, command, flags, env, detached),
+    ...toConfig(image, command, flags, env, detached),
     ...(Object.keys(ports.ExposedPorts).length > 0 && { ExposedPorts: ports.ExposedPorts }),
     HostConfig: given({
-      ...hostConfigOf(flags),
+      ...toHostConfig(flags),
       ...isolationOf(flags),
       ...resourcesOf(flags),
       PortBindings: ports.PortBindings,
@@ -106,7 +106,7 @@ function checkNames(flags: Flags): void {
   if (domain !== undefined) throw flagError('dns-search', domain, `${domain} is not a valid domain`)
 }
 
-function configOf(
+function toConfig(
   image: string,
   command: readonly string[],
   flags: Flags,
@@ -134,7 +134,7 @@ function configOf(
     StdinOnce: interactive && streams.stdin,
     Env: environment.length > 0 ? environment : undefined,
     Cmd: command.length > 0 ? command : undefined,
-    Healthcheck: healthcheckOf(flags),
+    Healthcheck: parseHealthcheck(flags),
     Image: image,
     Volumes: anonymousVolumes(flags.list('volume') ?? []),
     WorkingDir: flags.text('workdir'),
@@ -146,8 +146,8 @@ function configOf(
 }
 
 /** Returns the health check. Negative retries are refused here, because the engine's error would name another field. */
-function healthcheckOf(flags: Flags): Json | undefined {
-  const health = healthOf(flags)
+function parseHealthcheck(flags: Flags): Json | undefined {
+  const health = parseHealth(flags)
   const retries = Number(health?.['Retries'] ?? 0)
   if (retries < 0) throw invalidArgument('health', '--health-retries cannot be negative')
   return health
@@ -179,7 +179,7 @@ function bindOf(volume: string): string {
   return source.startsWith('.') ? [resolve(source), ...rest].join(':') : volume
 }
 
-function hostConfigOf(flags: Flags): Json {
+function toHostConfig(flags: Flags): Json {
   const binds = (flags.list('volume') ?? []).filter(isBind).map(bindOf)
   const storage = flags.list('storage-opt')
   const annotations = flags.list('annotation')
@@ -187,8 +187,8 @@ function hostConfigOf(flags: Flags): Json {
   return {
     Binds: binds.length > 0 ? binds : undefined,
     ContainerIDFile: flags.text('cidfile'),
-    LogConfig: logConfigOf(flags),
-    RestartPolicy: restartPolicyOf(flags.text('restart') ?? 'no'),
+    LogConfig: toLogConfig(flags),
+    RestartPolicy: parseRestartPolicy(flags.text('restart') ?? 'no'),
     AutoRemove: flags.flag('rm') === true ? true : undefined,
     VolumeDriver: flags.text('volume-driver'),
     VolumesFrom: flags.list('volumes-from'),
@@ -213,7 +213,7 @@ function hostConfigOf(flags: Flags): Json {
   }
 }
 
-function logConfigOf(flags: Flags): Json {
+function toLogConfig(flags: Flags): Json {
   const driver = flags.text('log-driver') ?? ''
   const options = flags.list('log-opt') ?? []
   if (driver === 'none' && options.length > 0) throw invalidArgument('log-opt', 'invalid logging opts for driver none')
@@ -221,7 +221,7 @@ function logConfigOf(flags: Flags): Json {
 }
 
 /** Parses a restart policy such as `on-failure:3`. */
-export function restartPolicyOf(text: string): Json {
+export function parseRestartPolicy(text: string): Json {
   const [Name = '', count] = text.split(':', 2)
   if (text.split(':').length > 2 || Name === '' || (count !== undefined && !/^-?\d+$/.test(count)))
     throw invalidArgument(
@@ -246,7 +246,7 @@ function isolationOf(flags: Flags): Json {
   const unmasked = security?.includes('systempaths=unconfined') === true
   const sysctls = flags.list('sysctl')
   return {
-    ...capabilitiesOf(flags),
+    ...parseCapabilities(flags),
     CgroupParent: flags.text('cgroup-parent'),
     CgroupnsMode: flags.text('cgroupns'),
     GroupAdd: flags.list('group-add'),

@@ -71,7 +71,7 @@ const endsInDot = (path: string): boolean => /(^|\/)\.$/.test(path)
 const endsInSlash = (path: string): boolean => path.endsWith('/') || endsInDot(path)
 const archivePath = (container: string): string => `/containers/${encodeURIComponent(container)}/archive`
 
-function statOf(header: string | readonly string[] | undefined): PathStat {
+function parseStat(header: string | readonly string[] | undefined): PathStat {
   return JSON.parse(Buffer.from(String(header), 'base64').toString('utf8')) as PathStat
 }
 
@@ -80,7 +80,7 @@ async function containerStat(client: EngineClient, container: string, path: stri
   try {
     const response = await client.raw('HEAD', archivePath(container), { query: { path } })
     response.resume()
-    return statOf(response.headers['x-docker-container-path-stat'])
+    return parseStat(response.headers['x-docker-container-path-stat'])
   } catch (error) {
     if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
     // A 404 for HEAD has no message, so the path or the container may be missing. This call throws if it is the
@@ -128,7 +128,7 @@ async function copyOut(
     await pipeline(response, cli.stdout, { end: false })
     return 0
   }
-  const stat = statOf(response.headers['x-docker-container-path-stat'])
+  const stat = parseStat(response.headers['x-docker-container-path-stat'])
   const owner = how.archive ? '--same-owner' : '--no-same-owner'
   try {
     if (isFolder(stat)) await unpackFolder(response, stat, source, target, owner)

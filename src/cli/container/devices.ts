@@ -69,7 +69,7 @@ export function deviceRequests(gpus: readonly string[], qualified: readonly stri
   return [...gpus.map(parseGpus), ...cdi]
 }
 
-function countOf(text: string, value: string): number {
+function parseCount(text: string, value: string): number {
   if (value === 'all') return -1
   if (!/^-?\d+$/.test(value))
     throw flagError('gpus', text, `invalid count (${value}): value must be either "all" or an integer: invalid syntax`)
@@ -82,10 +82,10 @@ export function parseGpus(text: string): DeviceRequest {
   let counted = false
   for (const [key, value] of csvFields(text)) {
     if (value === undefined) {
-      request.Count = countOf(text, splitCsv(text)[0] ?? '')
+      request.Count = parseCount(text, splitCsv(text)[0] ?? '')
       counted = true
     } else if (key === 'count') {
-      request.Count = countOf(text, value)
+      request.Count = parseCount(text, value)
       counted = true
     } else if (key === 'driver') request.Driver = value
     else if (key === 'device') request.DeviceIDs = value.split(',')

@@ -7,7 +7,7 @@ import { checkTty, consoleSize, copyStreams, followWindowSize } from './terminal
 import { parseDetachKeys } from './detach-keys.ts'
 import { detachKeysOf } from './run.ts'
 
-function execBodyOf(command: readonly string[], values: OptionValues, env: NodeJS.ProcessEnv): Json {
+function toExecBody(command: readonly string[], values: OptionValues, env: NodeJS.ProcessEnv): Json {
   const flags = new Flags(values)
   const attached = flags.flag('detach') !== true
   const environment = [
@@ -50,7 +50,7 @@ export const execCommand: CommandSpec = {
     const client = cli.client()
     const keys = detachKeysOf(cli, options)
     const detachKeys = parseDetachKeys(keys)
-    const body = execBodyOf(command, options, cli.env)
+    const body = toExecBody(command, options, cli.env)
     const tty = body['Tty'] === true
     const stdin = body['AttachStdin'] === true
     checkTty(cli, tty, stdin)

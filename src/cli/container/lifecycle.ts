@@ -16,7 +16,7 @@ import { forEach } from '../each.ts'
 import { humanSize } from '../output/units.ts'
 import { given, Flags } from '../parse/given-flags.ts'
 import { parseFilters } from '../values.ts'
-import { limitsOf, restartPolicyOf } from './config.ts'
+import { limitsOf, parseRestartPolicy } from './config.ts'
 import { UPDATE_OPTIONS } from './options.ts'
 import { attachContainer, detachKeysOf, attachAndStart } from './run.ts'
 
@@ -187,7 +187,7 @@ export const update: CommandSpec = {
     const policy = flags.text('restart')
     const body = given({
       ...limitsOf(flags),
-      RestartPolicy: policy === undefined || policy === '' ? undefined : restartPolicyOf(policy),
+      RestartPolicy: policy === undefined || policy === '' ? undefined : parseRestartPolicy(policy),
     })
     if (Object.keys(body).length === 0)
       throw invalidArgument('update', 'you must provide one or more flags when using this command')

@@ -41,7 +41,7 @@ export function networkOf(flags: Flags): ContainerNetwork {
           'network',
           'conflicting options: cannot attach both user-defined and non-user-defined network-modes',
         )
-    } else endpoints[attachment.target] = endpointOf(attachment)
+    } else endpoints[attachment.target] = toEndpoint(attachment)
   }
   return { mode: first.target, endpoints }
 }
@@ -113,7 +113,7 @@ function checkUserDefined({ target, aliases, links }: Attachment): void {
     throw invalidArgument('network', 'links are only supported for user-defined networks')
 }
 
-function endpointOf(attachment: Attachment): Json {
+function toEndpoint(attachment: Attachment): Json {
   const { target, aliases, links, driverOpts, ip, ip6, mac, linkLocal, priority } = attachment
   const named = target !== 'default' && target !== 'bridge'
   return given({

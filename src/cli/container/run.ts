@@ -9,7 +9,7 @@ import type { EngineClient } from '../client.ts'
 import type { ExitStatus, OptionValues, Cli } from '../command.ts'
 import { readConfigFile } from '../config-file.ts'
 import { Flags } from '../parse/given-flags.ts'
-import { createBodyOf, streamsOf, type Streams } from './config.ts'
+import { toCreateBody, streamsOf, type Streams } from './config.ts'
 import { checkTty, consoleSize, copyStreams, followWindowSize, forwardSignals } from './terminal.ts'
 import { createContainer } from './create.ts'
 import { parseDetachKeys } from './detach-keys.ts'
@@ -40,7 +40,7 @@ export async function runContainer(
   const tty = options['tty'] === true
   const keys = detachKeysOf(cli, options)
   parseDetachKeys(keys)
-  const body = withRunError(() => createBodyOf(image, command, options, cli.env, detached))
+  const body = withRunError(() => toCreateBody(image, command, options, cli.env, detached))
   if (!detached) checkTty(cli, tty, streams.stdin)
   const size = tty ? consoleSize(cli) : undefined
   if (size !== undefined) Object.assign(body['HostConfig'] as object, { ConsoleSize: size })

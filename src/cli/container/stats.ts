@@ -166,13 +166,13 @@ async function showLive(
   if (named) refuseFailed(failures.filter((failure) => failure !== undefined))
   while (!others.signal.aborted) {
     await delay(REFRESH_MS, undefined, { signal: cli.signal })
-    cli.stdout.write(frameOf(render(table.rows(), cli, options)))
+    cli.stdout.write(formatFrame(render(table.rows(), cli, options)))
   }
   return 0
 }
 
 /** Returns a table with terminal codes: go to the top left, clear each line's end, and clear the rest of the screen. */
-function frameOf(table: string): string {
+function formatFrame(table: string): string {
   return `\x1b[H${table
     .split('\n')
     .map((line) => `${line}\x1b[K\n`)

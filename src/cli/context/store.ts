@@ -57,7 +57,7 @@ function readMetaFile(file: string): ContextMeta | undefined {
  * Returns a context.
  * @throws not-found `context`
  */
-export function contextOf(configDir: string, name: string): ContextMeta {
+export function readContext(configDir: string, name: string): ContextMeta {
   const meta = readMeta(configDir, name)
   if (meta === undefined)
     throw notFound(

@@ -20,7 +20,7 @@ export type ParsedFlags =
   | { readonly is: 'help' }
   | { readonly is: 'error'; readonly message: string }
 
-export function flagOf({ flags, bool }: OptionSpec): Flag {
+export function toFlag({ flags, bool }: OptionSpec): Flag {
   const found = /^(?:-(\w), )?--([\w-]+)(?: [<[]([^>\]]+)[>\]])?$/.exec(flags)
   if (found?.[2] === undefined) throw new TypeError(`not an option: ${flags}`)
   return {
@@ -156,8 +156,8 @@ export function parseFlags(
   interspersed: boolean,
 ): ParsedFlags {
   try {
-    const { givenValues, args } = new Reader(options.map(flagOf), argv).read(interspersed)
-    return { is: 'parsed', options: valuesOf(options, givenValues), args }
+    const { givenValues, args } = new Reader(options.map(toFlag), argv).read(interspersed)
+    return { is: 'parsed', options: parseValues(options, givenValues), args }
   } catch (error) {
     if (error instanceof HelpAsked) return { is: 'help' }
     if (error instanceof FlagError) return { is: 'error', message: error.message }
@@ -168,7 +168,7 @@ export function parseFlags(
 /**
  * Returns the key of a flag in the options: `stop-timeout` becomes `stopTimeout`. `no-trunc` becomes `trunc`, negated.
  */
-function keyOf(long: string): { readonly key: string; readonly negated: boolean } {
+function parseKey(long: string): { readonly key: string; readonly negated: boolean } {
   const negated = long.startsWith('no-')
   return {
     negated,
@@ -182,14 +182,14 @@ function keyOf(long: string): { readonly key: string; readonly negated: boolean 
  * Returns the value of each option. If a flag is given several times, the last value counts, except for lists.
  * `--switch=false` is the same as omitting the switch.
  */
-function valuesOf(
+function parseValues(
   options: readonly OptionSpec[],
   givenValues: ReadonlyMap<string, readonly (string | boolean)[]>,
 ): OptionValues {
   const values: Record<string, OptionValues[string]> = {}
   for (const option of options) {
-    const flag = flagOf(option)
-    const { key, negated } = keyOf(flag.long)
+    const flag = toFlag(option)
+    const { key, negated } = parseKey(flag.long)
     if (option.default !== undefined) values[key] = option.default
     if (negated) values[key] = true
     const of = givenValues.get(flag.long)

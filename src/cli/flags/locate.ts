@@ -50,7 +50,7 @@ export function readCommandLine(program: string, located: Located, columns?: num
   const { path, spec, rest } = located
   if (isGroup(spec)) return readGroup(program, located)
   const parsed = parseFlags(spec.options ?? [], rest, spec.passThrough !== true)
-  if (parsed.is === 'help') return { is: 'help', text: helpOf(program, located, columns), asked: true }
+  if (parsed.is === 'help') return { is: 'help', text: formatHelp(program, located, columns), asked: true }
   if (parsed.is === 'error')
     return { is: 'error', status: FLAG_STATUS, text: `${parsed.message}\n\n${usageHint(located)}` }
   const fault = argumentFault(spec.arguments, parsed.args.length)
@@ -61,7 +61,7 @@ export function readCommandLine(program: string, located: Located, columns?: num
       text: `${program}: '${path}' ${fault.message}\n\n${usageHint(located, fault.see)}`,
     }
   if (spec.needsFlags === true && Object.keys(parsed.options).length === 0)
-    return { is: 'help', text: helpOf(program, located, columns), asked: true }
+    return { is: 'help', text: formatHelp(program, located, columns), asked: true }
   return { is: 'command', command: spec, options: parsed.options, args: parsed.args }
 }
 
@@ -70,7 +70,7 @@ export function usageHint({ path, spec }: Located, see: 'See' | 'Run' = 'Run'): 
   return `Usage:  ${isGroup(spec) ? path : usageLine(path, spec)}\n\n${see} '${path} --help' for more information\n`
 }
 
-export function helpOf(program: string, { path, spec }: Located, columns?: number): string {
+export function formatHelp(program: string, { path, spec }: Located, columns?: number): string {
   if (isGroup(spec)) return groupHelp(path, spec)
   const parent = path.slice(0, path.lastIndexOf(' '))
   const names =
@@ -87,7 +87,7 @@ function readGroup(program: string, located: Located): Reading {
   const [word] = located.rest
   // A group without a command shows its help on standard error, because the command line is incomplete.
   if (word === undefined || word === '--help' || word === '-h')
-    return { is: 'help', text: helpOf(program, located), asked: word !== undefined }
+    return { is: 'help', text: formatHelp(program, located), asked: word !== undefined }
   if (word.startsWith('-')) {
     const parsed = parseFlags([], [word], true)
     return {

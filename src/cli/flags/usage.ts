@@ -1,6 +1,6 @@
 /** Writes the text of `--help` in Docker's layout. */
 import type { CommandSpec, GroupSpec, OptionSpec } from '../command.ts'
-import { flagOf } from './index.ts'
+import { toFlag } from './index.ts'
 
 /** The width that Docker uses when the output is not a terminal. */
 const DEFAULT_COLUMNS = 80
@@ -101,7 +101,7 @@ function commandTable(commands: readonly { readonly name: string; readonly help:
 
 function optionTable(options: readonly OptionSpec[], columns: number): string {
   const rows = [...options]
-    .map((option) => ({ option, flag: flagOf(option) }))
+    .map((option) => ({ option, flag: toFlag(option) }))
     .sort((a, b) => (a.flag.long < b.flag.long ? -1 : 1))
   const lefts = rows.map(
     ({ flag }) =>

@@ -59,7 +59,7 @@ export const importCommand: CommandSpec = {
   },
 }
 
-function platformsOf(options: OptionValues): readonly string[] | undefined {
+function parsePlatforms(options: OptionValues): readonly string[] | undefined {
   const lists = options['platform'] as readonly string[] | undefined
   return lists?.flatMap((list) => list.split(',')).flatMap((text) => platformQuery(text) ?? [])
 }
@@ -77,7 +77,7 @@ export const load: CommandSpec = {
     if (input === undefined && cli.stdin.isTTY)
       throw invalidArgument('load', 'requested load from stdin, but stdin is empty')
     const messages = cli.client().messages<ProgressLine>('POST', '/images/load', {
-      query: { quiet: options['quiet'] === true ? '1' : '0', platform: platformsOf(options) },
+      query: { quiet: options['quiet'] === true ? '1' : '0', platform: parsePlatforms(options) },
       stream: input === undefined ? cli.stdin : fileStream(input),
     })
     await showProgress(messages, cli.stdout)
@@ -99,7 +99,7 @@ export const save: CommandSpec = {
       throw failedPrecondition('save', 'cowardly refusing to save to a terminal. Use the -o flag or redirect')
     if (output !== undefined) checkOutput(output)
     const response = await cli.client().raw('GET', '/images/get', {
-      query: { names: args, platform: platformsOf(options) },
+      query: { names: args, platform: parsePlatforms(options) },
       signal: cli.signal,
     })
     await (output === undefined ? pipeline(response, cli.stdout) : writeOutput(response, output))

@@ -40,7 +40,7 @@ export async function contextOfFolder(path: string, file: string | undefined, st
   if (stats === undefined) throw unable(`path ${JSON.stringify(path)} not found`)
   if (!stats.isDirectory()) throw unable(`context must be a directory: ${resolve(path)}`)
   const folder = realpathSync(path)
-  if (file === '-') return withExtra(folder, await textOf(stdin))
+  if (file === '-') return withExtra(folder, await readText(stdin))
   const found = dockerfileIn(folder, file)
   if (found.startsWith('..')) return withExtra(folder, readFileSync(join(folder, found)))
   return { archive: packed(folder, found), dockerfile: found }
@@ -97,7 +97,7 @@ function isArchive(head: Buffer): boolean {
   return ['1f8b08', '425a68', 'fd377a585a00', '28b52ffd'].some((magic) => head.toString('hex', 0, 6).startsWith(magic))
 }
 
-async function textOf(stdin: Readable): Promise<Buffer> {
+async function readText(stdin: Readable): Promise<Buffer> {
   const chunks: Buffer[] = []
   for await (const chunk of stdin as AsyncIterable<Buffer>) chunks.push(chunk)
   return Buffer.concat(chunks)
@@ -129,7 +129,7 @@ function packed(folder: string, dockerfile: string, extraFolder?: string): Reada
     '-T',
     '-',
   ]
-  const names = namesOf(folder, rules, new Set(['.dockerignore', dockerfile]))
+  const names = listNames(folder, rules, new Set(['.dockerignore', dockerfile]))
   return tarArchive([...own, ...(extraFolder === undefined ? [] : ['-C', extraFolder, dockerfile])], names)
 }
 
@@ -154,7 +154,7 @@ export function tarArchive(args: readonly string[], input: AsyncIterable<string>
 }
 
 /** Yields the paths to pack, each followed by a zero byte. A folder comes before its content. */
-async function* namesOf(
+async function* listNames(
   folder: string,
   rules: IgnoreRules,
   always: ReadonlySet<string>,
@@ -168,6 +168,6 @@ async function* namesOf(
     if (isKept) yield `${path}\0`
     const holdsDockerfile = [...always].some((each) => each.startsWith(`${path}/`))
     if (stats.isDirectory() && (isKept || holdsDockerfile || rules.mayKeepBelow(path)))
-      yield* namesOf(folder, rules, always, path)
+      yield* listNames(folder, rules, always, path)
   }
 }

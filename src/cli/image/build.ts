@@ -62,7 +62,7 @@ export const build: CommandSpec = {
   ],
   async run(cli, [path = ''], options) {
     const flags = new Flags(options)
-    const query = queryOf(flags, cli.env)
+    const query = toQuery(flags, cli.env)
     const idFile = flags.text('iidfile')
     if (idFile !== undefined && existsSync(idFile)) rmSync(idFile)
     const context = await contextOf(path, flags.text('file'), cli.stdin)
@@ -164,7 +164,7 @@ function failed({ error, errorDetail }: ProgressLine): Error {
 
 type Query = Readonly<Record<string, unknown>>
 
-function queryOf(flags: Flags, env: NodeJS.ProcessEnv): Query {
+function toQuery(flags: Flags, env: NodeJS.ProcessEnv): Query {
   const swap = flags.text('memory-swap')
   const csv = (name: string): readonly string[] => (flags.list(name) ?? []).flatMap(splitCsv)
   return {
@@ -180,7 +180,7 @@ function queryOf(flags: Flags, env: NodeJS.ProcessEnv): Query {
     isolation: flags.text('isolation'),
     networkmode: flags.text('network'),
     extrahosts: flags.list('add-host')?.map(extraHost),
-    buildargs: argumentsOf(flags.list('build-arg') ?? [], env),
+    buildargs: parseArguments(flags.list('build-arg') ?? [], env),
     labels: parsePairs(flags.list('label')),
     cachefrom: JSON.stringify(csv('cache-from')),
     securityopt: JSON.stringify(csv('security-opt')),
@@ -208,7 +208,7 @@ function checkedTag(tag: string): string {
 }
 
 /** Converts `--build-arg` values. `NAME` without a value is read from the client's environment, if it is set there. */
-function argumentsOf(entries: readonly string[], env: NodeJS.ProcessEnv): Readonly<Record<string, string | null>> {
+function parseArguments(entries: readonly string[], env: NodeJS.ProcessEnv): Readonly<Record<string, string | null>> {
   return Object.fromEntries(
     entries.map((entry) => {
       const [name = '', value] = entry.split(/=(.*)/s, 2)

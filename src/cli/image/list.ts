@@ -24,7 +24,7 @@ interface Row {
   readonly digest: string
 }
 
-function rowsOf(images: readonly ImageSummary[], digests: boolean): readonly Row[] {
+function toRows(images: readonly ImageSummary[], digests: boolean): readonly Row[] {
   return images.flatMap((image) => {
     const tags = image.RepoTags ?? []
     const named = tags.filter((tag) => tag !== '<none>:<none>').map(splitReference)
@@ -97,7 +97,7 @@ export const ls: CommandSpec = {
       Containers: ['CONTAINERS', ({ image }) => ((image.Containers ?? -1) < 0 ? 'N/A' : String(image.Containers))],
     }
     cli.stdout.write(
-      renderListing(rowsOf(images, options['digests'] === true), {
+      renderListing(toRows(images, options['digests'] === true), {
         fields,
         columns: `{{.Repository}}\t{{.Tag}}\t${options['digests'] === true ? '{{.Digest}}\t' : ''}{{.ID}}\t{{.CreatedSince}}\t{{.Size}}`,
         format: options['format'] as string | undefined,

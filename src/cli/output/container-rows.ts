@@ -32,8 +32,8 @@ export function renderContainers(containers: readonly ContainerSummary[], option
 function containerFields({ nowMs, noTrunc }: ContainerListOptions): Fields<ContainerSummary> {
   return {
     ID: ['CONTAINER ID', ({ Id }) => cutId(Id, noTrunc)],
-    Names: ['NAMES', ({ Names }) => namesOf(Names, noTrunc)],
-    Image: ['IMAGE', (container) => imageOf(container, noTrunc)],
+    Names: ['NAMES', ({ Names }) => formatNames(Names, noTrunc)],
+    Image: ['IMAGE', (container) => formatImage(container, noTrunc)],
     Command: ['COMMAND', ({ Command }) => JSON.stringify(noTrunc ? Command : ellipsis(Command, MAX_COMMAND))],
     CreatedAt: ['CREATED AT', ({ Created }) => goTime(Created * 1000)],
     RunningFor: ['CREATED', ({ Created }) => `${humanDuration(nowMs / 1000 - Created)} ago`],
@@ -46,7 +46,7 @@ function containerFields({ nowMs, noTrunc }: ContainerListOptions): Fields<Conta
         `${humanSize(SizeRw, 3)}${SizeRootFs > 0 ? ` (virtual ${humanSize(SizeRootFs, 3)})` : ''}`,
     ],
     ...labelFields(({ Labels }) => Labels),
-    Mounts: ['MOUNTS', ({ Mounts }) => mountsOf(Mounts, noTrunc)],
+    Mounts: ['MOUNTS', ({ Mounts }) => formatMounts(Mounts, noTrunc)],
     LocalVolumes: ['LOCAL VOLUMES', ({ Mounts }) => String(Mounts.filter(({ Driver }) => Driver === 'local').length)],
     Networks: [
       'NETWORKS',
@@ -92,12 +92,12 @@ export function goTime(ms: number): string {
  * Returns a container's names without the leading slash. Omits aliases of links, which contain another slash, unless
  * `noTrunc` is true.
  */
-function namesOf(names: readonly string[], noTrunc: boolean): string {
+function formatNames(names: readonly string[], noTrunc: boolean): string {
   const bare = names.map((name) => name.replace(/^\//, ''))
   return (noTrunc ? bare : bare.filter((name) => !name.includes('/'))).join(',')
 }
 
-export function imageOf({ Image, ImageID }: ContainerSummary, noTrunc: boolean): string {
+export function formatImage({ Image, ImageID }: ContainerSummary, noTrunc: boolean): string {
   if (Image === '') return '<no image>'
   if (noTrunc) return Image
   const short = cutId(ImageID, false)
@@ -105,7 +105,7 @@ export function imageOf({ Image, ImageID }: ContainerSummary, noTrunc: boolean):
   return Image.replace(/(:[^@/]+)@sha256:[0-9a-f]+$/, '$1')
 }
 
-function mountsOf(mounts: ContainerSummary['Mounts'], noTrunc: boolean): string {
+function formatMounts(mounts: ContainerSummary['Mounts'], noTrunc: boolean): string {
   return mounts
     .map(({ Name = '', Source }) => (Name === '' ? Source : Name))
     .map((name) => (noTrunc ? name : ellipsis(name, MAX_MOUNT)))

@@ -2,7 +2,7 @@
  * Formats lists for `--format`: `table`, `table TEMPLATE`, `json`, or a template for each row. Follows docker/cli,
  * cli/command/formatter.
  */
-import { jsonOf, type Stringer } from '../template/functions.ts'
+import { formatJson, type Stringer } from '../template/functions.ts'
 import { compileTemplate } from '../template/index.ts'
 import { renderTable } from './table.ts'
 
@@ -31,22 +31,22 @@ export function renderListing<Row>(rows: readonly Row[], options: ListingOptions
   const { format = 'table', fields, quiet } = options
   if (quiet !== undefined && (options.format === undefined || options.format === ''))
     return rows.map((row) => `${quiet(row)}\n`).join('')
-  if (format === 'json') return rows.map((row) => `${jsonOf(cellsOf(row, fields))}\n`).join('')
+  if (format === 'json') return rows.map((row) => `${formatJson(toCells(row, fields))}\n`).join('')
   const columns = /^table\s*/.exec(format)
   if (columns === null) {
     const template = compileTemplate(unescape(format), { strict: 'fields' })
-    return rows.map((row) => `${template.execute(cellsOf(row, fields))}\n`).join('')
+    return rows.map((row) => `${template.execute(toCells(row, fields))}\n`).join('')
   }
   const chosen = format.slice(columns[0].length)
   const template = compileTemplate(unescape(chosen === '' ? options.columns : chosen), { strict: 'fields' })
   const headers = Object.fromEntries(Object.entries(fields).map(([name, [header]]) => [name, header]))
   return renderTable(
-    [headers, ...rows.map((row) => cellsOf(row, fields))].map((texts) => template.execute(texts).split('\t')),
+    [headers, ...rows.map((row) => toCells(row, fields))].map((texts) => template.execute(texts).split('\t')),
   )
 }
 
 /** Returns a row's cells sorted by name, because Go prints maps in this order. */
-function cellsOf<Row>(row: Row, fields: Fields<Row>): Readonly<Record<string, Cell>> {
+function toCells<Row>(row: Row, fields: Fields<Row>): Readonly<Record<string, Cell>> {
   return Object.fromEntries(
     Object.entries(fields)
       .sort(([a], [b]) => (a < b ? -1 : 1))

@@ -28,7 +28,7 @@ export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptio
   const fields: Fields<Row> = {
     ID: ['ID', ({ task }) => cut(task.ID)],
     Name: ['NAME', ({ shownName }) => shownName],
-    Image: ['IMAGE', ({ task }) => imageOf(task, options.noTrunc)],
+    Image: ['IMAGE', ({ task }) => formatImage(task, options.noTrunc)],
     Node: ['NODE', ({ task }) => (options.noResolve ? (task.NodeID ?? '') : nodeName(task, options.nodes))],
     DesiredState: ['DESIRED STATE', ({ task }) => capitalised(task.DesiredState)],
     CurrentState: [
@@ -36,10 +36,10 @@ export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptio
       ({ task }) =>
         `${capitalised(task.Status.State)} ${humanDuration((options.nowMs - Date.parse(task.Status.Timestamp)) / 1000).toLowerCase()} ago`,
     ],
-    Error: ['ERROR', ({ task }) => errorOf(task, options.noTrunc)],
-    Ports: ['PORTS', ({ task }) => portsOf(task)],
+    Error: ['ERROR', ({ task }) => formatError(task, options.noTrunc)],
+    Ports: ['PORTS', ({ task }) => formatPorts(task)],
   }
-  return renderListing(rowsOf(sorted(tasks, options), options), {
+  return renderListing(toRows(sorted(tasks, options), options), {
     fields,
     columns: '{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}',
     format: options.format,
@@ -66,7 +66,7 @@ function slotName(task: TaskObject, options: TaskListOptions): string {
   return (task.Slot ?? 0) > 0 ? `${service}.${task.Slot ?? 0}` : `${service}.${task.NodeID ?? ''}`
 }
 
-function rowsOf(tasks: readonly TaskObject[], options: TaskListOptions): readonly Row[] {
+function toRows(tasks: readonly TaskObject[], options: TaskListOptions): readonly Row[] {
   let before = ''
   return tasks.map((task) => {
     const name = slotName(task, options)
@@ -78,7 +78,7 @@ function rowsOf(tasks: readonly TaskObject[], options: TaskListOptions): readonl
   })
 }
 
-function imageOf(task: TaskObject, noTrunc: boolean): string {
+function formatImage(task: TaskObject, noTrunc: boolean): string {
   const image = task.Spec.ContainerSpec?.Image ?? ''
   return noTrunc
     ? image
@@ -95,7 +95,7 @@ export function capitalised(state: string): string {
   return state.charAt(0).toUpperCase() + state.slice(1)
 }
 
-function errorOf(task: TaskObject, noTrunc: boolean): string {
+function formatError(task: TaskObject, noTrunc: boolean): string {
   const text = task.Status.Err ?? ''
   if (text === '') return ''
   const shown =
@@ -103,7 +103,7 @@ function errorOf(task: TaskObject, noTrunc: boolean): string {
   return `"${shown}"`
 }
 
-function portsOf(task: TaskObject): string {
+function formatPorts(task: TaskObject): string {
   return (task.Status.PortStatus?.Ports ?? [])
     .map((port) => `*:${port.PublishedPort ?? 0}->${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`)
     .join(',')

@@ -14,7 +14,7 @@ export interface Capabilities {
   readonly CapDrop: readonly string[] | undefined
 }
 
-export function capabilitiesOf(flags: Flags): Capabilities {
+export function parseCapabilities(flags: Flags): Capabilities {
   return capabilities(flags.list('cap-add'), flags.list('cap-drop'))
 }
 

@@ -88,7 +88,7 @@ export function parseMount(text: string, option = 'mount'): MountSpec {
     else if (value === '') throw flagError(option, text, `invalid field '${name}' must be a key=value pair`)
     else setter(draft, value, text)
   }
-  return mountOf(draft, text, option)
+  return toMount(draft, text, option)
 }
 
 function setRecursive(draft: Draft, value: string, text: string): void {
@@ -104,7 +104,7 @@ function setRecursive(draft: Draft, value: string, text: string): void {
     )
 }
 
-function mountOf(draft: Draft, text: string, option: string): MountSpec {
+function toMount(draft: Draft, text: string, option: string): MountSpec {
   if (draft.target === undefined) throw flagError(option, text, 'target is required')
   const given = (['bind', 'volume', 'tmpfs', 'image'] as const).find(
     (kind) => Object.keys(draft[kind]).length > 0 && kind !== draft.type,

@@ -50,8 +50,8 @@ function parseShort(text: string, option: string): readonly PortConfigObject[] {
   const published = second ?? first ?? ''
   if (second !== undefined)
     throw flagError('publish', text, 'a service is published on every address: hostip is not supported')
-  const named = rangeOf(text, target)
-  const hosts = published === '' ? [] : rangeOf(text, published)
+  const named = parseRange(text, target)
+  const hosts = published === '' ? [] : parseRange(text, published)
   // A single container port can be published at several ports.
   const targets = named.length === 1 && hosts.length > 1 ? hosts.map(() => named[0] ?? 0) : named
   if (hosts.length > 0 && hosts.length !== targets.length)
@@ -68,7 +68,7 @@ function parseShort(text: string, option: string): readonly PortConfigObject[] {
   }))
 }
 
-function rangeOf(text: string, range: string): readonly number[] {
+function parseRange(text: string, range: string): readonly number[] {
   const [low = '', high = low] = range.split('-', 2)
   const from = portNumber('publish', text, low)
   const to = portNumber('publish', text, high)
@@ -92,7 +92,7 @@ export function parseContainerPorts(published: readonly string[], exposed: reado
         'port',
         `invalid range format for --expose: ${text}, error: strconv.ParseUint: parsing ${JSON.stringify(bad)}: invalid syntax`,
       )
-    for (const port of rangeOf(text, range)) ports.ExposedPorts[`${port}/${protocol}`] = {}
+    for (const port of parseRange(text, range)) ports.ExposedPorts[`${port}/${protocol}`] = {}
   }
   for (const text of published) addPublished(ports, text)
   return ports
@@ -103,8 +103,8 @@ function addPublished(ports: ContainerPorts, text: string): void {
   const [address = '', host = '', container = '', protocol = 'tcp'] = found?.slice(1) ?? []
   if (found === null) throw invalidArgument('port', `invalid containerPort: ${text}`)
   if (!PROTOCOLS.includes(protocol.toLowerCase())) throw invalidArgument('port', `invalid proto: ${protocol}`)
-  const containers = rangeOf(text, container)
-  const hosts = host === '' ? [] : rangeOf(text, host)
+  const containers = parseRange(text, container)
+  const hosts = host === '' ? [] : parseRange(text, host)
   const choice = containers.length === 1 && hosts.length > 1
   if (hosts.length > 0 && !choice && hosts.length !== containers.length)
     throw flagError('publish', text, `invalid ranges specified for container and host Ports: ${container} and ${host}`)

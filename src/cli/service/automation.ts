@@ -4,7 +4,7 @@ import { humanDuration } from '../output/units.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 
 /** Returns `2026-03-01 03:00:00 UTC`, or '' for a service without a schedule. */
-export function nextRunOf({ ScheduleStatus }: ServiceObject): string {
+export function formatNextRun({ ScheduleStatus }: ServiceObject): string {
   const time = ScheduleStatus?.NextRun
   return time === undefined ? '' : `${time.slice(0, 19).replace('T', ' ')} UTC`
 }
@@ -25,7 +25,7 @@ export function automationLines(service: ServiceObject, nowMs: number): readonly
   if (schedule) {
     const { Schedule, LastRun, LastSkip } = schedule
     const last = LastRun === undefined ? 'no run yet' : `last run ${ago(LastRun)}`
-    lines.push(`schedule ${Schedule}: ${last}, next run ${nextRunOf(service) || 'not planned yet'}`)
+    lines.push(`schedule ${Schedule}: ${last}, next run ${formatNextRun(service) || 'not planned yet'}`)
     if (LastSkip !== undefined) lines.push(`skipped a run ${ago(LastSkip)}, because an earlier one had not ended`)
   }
   if (image) lines.push(`image: ${image.Message}`)

@@ -1,6 +1,6 @@
 /** The kinds of rows in the table of service options (`options.ts`). */
 import type { OptionSpec } from '../command.ts'
-import { flagOf } from '../flags/index.ts'
+import { toFlag } from '../flags/index.ts'
 import type { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import type { FileIdLookup } from './values.ts'
@@ -66,7 +66,7 @@ interface SingleOptions extends Pick<OptionSpec, 'choices'> {
 
 /** A flag with one value. Its placeholder selects the parser: `--shm-size <bytes>` accepts `64m`. */
 export function single(field: string, usage: string, help: string, { parse, ...more }: SingleOptions = {}): OptionRow {
-  const { long, value } = flagOf({ flags: usage, help })
+  const { long, value } = toFlag({ flags: usage, help })
   return computed(field, [{ flags: usage, help, ...(value === 'bool' && { bool: true }), ...more }], ({ flags }) => {
     const text = flags.text(long)
     return parse && text !== undefined ? parse(text, long, flags) : flags[PARSERS[value] ?? 'text'](long)
@@ -80,7 +80,7 @@ export function single(field: string, usage: string, help: string, { parse, ...m
  *   `-rm` omits the part in parentheses
  */
 function repeatable(field: string, usage: string, what: string): Omit<OptionRow, 'value'> & { readonly name: string } {
-  const name = flagOf({ flags: usage, help: '' }).long
+  const name = toFlag({ flags: usage, help: '' }).long
   const option = (flag: string, help: string): OptionSpec => ({
     flags: `${flag} <${name}>`,
     list: true,

@@ -37,11 +37,11 @@ import {
   changedLogDriver,
   changedMode,
   checkEnv,
-  credentialSpecOf,
+  parseCredentialSpec,
   envEntry,
   hostEntry,
-  modeOf,
-  preferenceOf,
+  parseMode,
+  parsePreference,
   readEnvFile,
   withoutHost,
 } from './values.ts'
@@ -106,7 +106,7 @@ const SERVICE = [
           choices: ['replicated', 'global', 'replicated-job', 'global-job'],
         },
       ],
-      ({ command, flags }) => (command === 'create' ? modeOf(flags) : undefined),
+      ({ command, flags }) => (command === 'create' ? parseMode(flags) : undefined),
     ),
   ),
   computed(
@@ -177,7 +177,7 @@ const CONTAINER = [
     'Privileges.CredentialSpec',
     '--credential-spec <spec>',
     'Credential spec for managed service account (Windows only)',
-    { parse: credentialSpecOf },
+    { parse: parseCredentialSpec },
   ),
   list('Mounts', '--mount', 'a mount (type=volume,source=NAME,target=PATH)', {
     parse: parseMount,
@@ -281,9 +281,9 @@ const RESTART = [
 const PLACEMENT = [
   list('Constraints', '--constraint', 'a placement constraint (node.labels.disk==ssd)', TEXTS),
   list('Preferences', '--placement-pref', 'a placement preference (spread=node.labels.zone)', {
-    parse: preferenceOf,
+    parse: parsePreference,
     key: (preference) => JSON.stringify(preference),
-    parseKey: (text) => JSON.stringify(preferenceOf(text)),
+    parseKey: (text) => JSON.stringify(parsePreference(text)),
   }),
   single('MaxReplicas', '--replicas-max-per-node <uint>', 'Maximum number of tasks per node (default 0 = unlimited)'),
   own(

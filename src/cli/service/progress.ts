@@ -59,7 +59,7 @@ export async function showConvergence(cli: Cli, serviceId: string, options: Prog
     }
     failWhenStopped(service)
     failWhenRolledBack(service, tasks)
-    const view = viewOf(service, tasks, nodes)
+    const view = toView(service, tasks, nodes)
     screen.draw(view.lines, view.overall)
     const converged = view.done && !isUpdating(service)
     if (!converged) stableSince = undefined
@@ -121,7 +121,7 @@ interface View {
   readonly done: boolean
 }
 
-function viewOf(service: ServiceObject, tasks: readonly TaskObject[], nodes: readonly NodeObject[]): View {
+function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: readonly NodeObject[]): View {
   const { Mode } = service.Spec
   const alive = new Set(nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID))
   const job = isJob(service)

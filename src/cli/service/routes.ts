@@ -43,7 +43,9 @@ function parseRoute(text: string, flag: string) {
   // Punctuation becomes `-`, so `a.b` and `a-b` would get the same router name. The hash keeps them apart.
   const name = `${place}-${hash('sha256', place).slice(0, 4)}`.toLowerCase().replaceAll(/\W+/g, '-')
   return {
-    ...{ name, router: `traefik.http.routers.${name}.`, service: `traefik.http.services.${name}.` },
+    name,
+    router: `traefik.http.routers.${name}.`,
+    service: `traefik.http.services.${name}.`,
     rule: `Host(\`${host}\`)${path === '/' ? '' : ` && PathPrefix(\`${path}\`)`}`,
     port: Number(port),
   }

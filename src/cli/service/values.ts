@@ -59,7 +59,7 @@ export function withoutHost(lines: readonly string[], text: string): readonly st
 }
 
 /** Returns the fields of a health check that the flags set. An empty command selects the command of the image. */
-export function healthOf(flags: Flags): Json | undefined {
+export function parseHealth(flags: Flags): Json | undefined {
   const test = flags.text('health-cmd')
   const timing = given({
     Interval: flags.duration('health-interval'),
@@ -80,7 +80,7 @@ export function healthOf(flags: Flags): Json | undefined {
 
 /** Applies the flags to a health check, and keeps its other fields. Any `--health-*` flag enables a disabled check. */
 export function changedHealth(before: Json | undefined, flags: Flags): Json | undefined {
-  const change = healthOf(flags)
+  const change = parseHealth(flags)
   if (change === undefined || isDisabled(change)) return change
   return { ...before, ...(isDisabled(before) && { Test: [] }), ...change }
 }
@@ -95,7 +95,7 @@ export function changedLogDriver(before: Json | undefined, flags: Flags): Json |
   return options && { ...before, Options: { ...(before?.['Options'] as Json | undefined), ...parsePairs(options) } }
 }
 
-export function preferenceOf(text: string): Json {
+export function parsePreference(text: string): Json {
   const [strategy, descriptor = ''] = text.split(/=(.*)/s)
   if (strategy !== 'spread' || descriptor === '')
     throw flagError(
@@ -108,7 +108,7 @@ export function preferenceOf(text: string): Json {
   return { Spread: { SpreadDescriptor: descriptor } }
 }
 
-export function modeOf(flags: Flags): Json {
+export function parseMode(flags: Flags): Json {
   const mode = flags.text('mode') ?? 'replicated'
   const replicas = flags.integer('replicas')
   const concurrent = flags.integer('max-concurrent')
@@ -155,7 +155,7 @@ export function changedMode(before: ServiceSpecObject['Mode'], flags: Flags): Se
 const CREDENTIAL_SOURCES = { 'config://': 'Config', 'file://': 'File', 'registry://': 'Registry' } as const
 
 /** Returns the credential spec. Only Windows supports it, and the engine refuses it with an error. */
-export function credentialSpecOf(text: string): Json {
+export function parseCredentialSpec(text: string): Json {
   const found = Object.entries(CREDENTIAL_SOURCES).find(([prefix]) => text.startsWith(prefix))
   if (found === undefined)
     throw flagError(

@@ -40,7 +40,7 @@ export async function failing<T>(what: string, call: Promise<T>): Promise<T> {
 }
 
 /** Returns the version number of `shop_page` or `shop_page_v3`. Returns undefined for other names. */
-function versionOf(base: string, name: string): number | undefined {
+function parseVersion(base: string, name: string): number | undefined {
   if (name === base) return 1
   const found = name.startsWith(`${base}_v`) ? /^[1-9]\d{0,3}$/.exec(name.slice(base.length + 2)) : null
   return found === null ? undefined : Number(found[0])
@@ -57,7 +57,7 @@ export function versionsOf<T extends NamedObject>(
 ): readonly { readonly number: number; readonly object: T }[] {
   return found
     .flatMap((object) => {
-      const number = versionOf(base, object.Spec.Name)
+      const number = parseVersion(base, object.Spec.Name)
       return number !== undefined && (number === 1 || object.Spec.Labels?.[FILE_LABEL] === base)
         ? [{ number, object }]
         : []
@@ -112,12 +112,12 @@ async function current(
   cli.stdout.write(`Creating ${kind} ${name}\n`)
   const reply = await failing(
     `failed to create ${kind} ${name}`,
-    client.json<{ ID: string }>('POST', `/${kind}s/create`, { body: specOf(file, name) }),
+    client.json<{ ID: string }>('POST', `/${kind}s/create`, { body: toSpec(file, name) }),
   )
   return { id: reply.ID, name }
 }
 
-function specOf({ name: base, labels, data, templating, driver }: StackFile, name: string): Record<string, unknown> {
+function toSpec({ name: base, labels, data, templating, driver }: StackFile, name: string): Record<string, unknown> {
   return {
     Name: name,
     Labels: name === base ? labels : { ...labels, [FILE_LABEL]: base },
@@ -137,7 +137,7 @@ async function updateIfSameData(
   try {
     await client.json('POST', `/${kind}s/${object.ID}/update`, {
       query: { version: object.Version.Index },
-      body: specOf(file, object.Spec.Name),
+      body: toSpec(file, object.Spec.Name),
     })
     return true
   } catch (error) {

@@ -4,7 +4,7 @@ import { usageTotals, type DiskUsageReply } from '../../api-types/disk-usage.ts'
 import type { ImageSummary } from '../../api-types/images.ts'
 import type { BuildCacheRecord } from '../../api-types/system.ts'
 import type { Volume } from '../../api-types/volumes.ts'
-import { cutId, ellipsis, imageOf } from '../output/container-rows.ts'
+import { cutId, ellipsis, formatImage } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
 import { humanDuration, humanSize } from '../output/units.ts'
 
@@ -80,7 +80,7 @@ function containerTable(containers: readonly ContainerSummary[], ago: Ago): stri
   return renderListing(containers, {
     fields: {
       ID: ['CONTAINER ID', ({ Id }) => cutId(Id, false)],
-      Image: ['IMAGE', (container) => imageOf(container, false)],
+      Image: ['IMAGE', (container) => formatImage(container, false)],
       Command: ['COMMAND', ({ Command }) => JSON.stringify(ellipsis(Command, 20))],
       LocalVolumes: ['LOCAL VOLUMES', ({ Mounts }) => String(Mounts.filter(({ Driver }) => Driver === 'local').length)],
       Size: ['SIZE', ({ SizeRw = 0 }) => humanSize(SizeRw, 3)],

@@ -1,7 +1,7 @@
 /** The command `events`. Follows docker/cli, cli/command/system/events.go. */
 import type { EngineEvent } from '../../api-types/events.ts'
 import type { CommandSpec } from '../command.ts'
-import { jsonOf } from '../template/functions.ts'
+import { formatJson } from '../template/functions.ts'
 import { compileTemplate } from '../template/index.ts'
 import { parseFilters, parseInstant } from '../values.ts'
 
@@ -47,7 +47,7 @@ export const events: CommandSpec = {
       template !== undefined
         ? `${template.execute(event)}\n`
         : format === 'json'
-          ? `${jsonOf(event)}\n`
+          ? `${formatJson(event)}\n`
           : eventLine(event)
     const query = {
       since: parseInstant(options['since'] as string | undefined, cli.now()),

@@ -33,11 +33,11 @@ export const prune: CommandSpec = {
     const all = options['all'] === true
     const volumes = options['volumes'] === true
     const filters = parseFilters(options['filter'] as string[] | undefined)
-    if (options['force'] !== true && !(await confirmed(cli, warningOf(all, volumes, filters)))) return 0
+    if (options['force'] !== true && !(await confirmed(cli, formatWarning(all, volumes, filters)))) return 0
     let reclaimed = 0
     for (const step of stepsOf(all, volumes, filters)) {
       const report = await pruned(cli, step)
-      cli.stdout.write(textOf(report))
+      cli.stdout.write(formatText(report))
       reclaimed += report.SpaceReclaimed ?? 0
     }
     cli.stdout.write(`Total reclaimed space: ${humanSize(reclaimed)}\n`)
@@ -45,7 +45,7 @@ export const prune: CommandSpec = {
   },
 }
 
-function warningOf(all: boolean, volumes: boolean, filters: Filters): string {
+function formatWarning(all: boolean, volumes: boolean, filters: Filters): string {
   const filterTexts = Object.entries(filters)
     .flatMap(([key, values]) => values.map((value) => `${key}=${value}`))
     .sort()
@@ -89,7 +89,7 @@ async function pruned({ client }: Cli, [path, query]: Step): Promise<Report> {
   }
 }
 
-function textOf(report: Report): string {
+function formatText(report: Report): string {
   const part = (title: string, names: readonly string[]): string =>
     names.length === 0 ? '' : `Deleted ${title}:\n${names.join('\n')}\n\n`
   return [

@@ -55,12 +55,12 @@ function renderServer(server: VersionReply): string {
   return [
     `Server:${platform === '' ? '' : ` ${platform}`}\n`,
     ...(Components ?? []).map(
-      (component) => ` ${component.Name}:\n${row('  ', 'Version', component.Version)}${detailsOf(component)}`,
+      (component) => ` ${component.Name}:\n${row('  ', 'Version', component.Version)}${formatDetails(component)}`,
     ),
   ].join('')
 }
 
-function detailsOf({ Name, Details }: Component): string {
+function formatDetails({ Name, Details }: Component): string {
   const details = Details ?? {}
   const given = (title: string, key: string): string =>
     details[key] === undefined || details[key] === '' ? '' : row('  ', title, details[key])

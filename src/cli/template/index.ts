@@ -2,7 +2,7 @@
  * Executes Go templates for `--format`. A template is parsed once and executed for each object. Fields are found by
  * their JSON name, regardless of case.
  */
-import { FUNCTIONS, textOf, truthOf } from './functions.ts'
+import { FUNCTIONS, formatText, isTruthy } from './functions.ts'
 import { templateError } from './lexer.ts'
 import { parseTemplate, type TemplateCommand, type TemplateNode, type Operand, type Pipeline } from './parser.ts'
 
@@ -57,16 +57,16 @@ function runNode(node: TemplateNode, frame: Frame, strict: Strictness): string {
       return node.text
     case 'print': {
       const value = evaluate(node.pipeline, frame, strict)
-      return node.pipeline.declares.length > 0 ? '' : textOf(value)
+      return node.pipeline.declares.length > 0 ? '' : formatText(value)
     }
     case 'if': {
       const inner = { ...frame, scope: new Map(frame.scope) }
-      return runNodes(truthOf(evaluate(node.pipeline, inner, strict)) ? node.then : node.otherwise, inner, strict)
+      return runNodes(isTruthy(evaluate(node.pipeline, inner, strict)) ? node.then : node.otherwise, inner, strict)
     }
     case 'with': {
       const inner = { ...frame, scope: new Map(frame.scope) }
       const value = evaluate(node.pipeline, inner, strict)
-      return truthOf(value)
+      return isTruthy(value)
         ? runNodes(node.then, { ...inner, dot: value }, strict)
         : runNodes(node.otherwise, inner, strict)
     }

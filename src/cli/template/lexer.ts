@@ -38,7 +38,7 @@ export function splitTemplate(source: string): readonly Piece[] {
       pieces.push({ kind: 'text', text: trimmed })
       break
     }
-    const close = closingOf(rest, open + 2)
+    const close = findClosing(rest, open + 2)
     let body = rest.slice(open + 2, close)
     // Offset of the action's first word in the template.
     const start = source.length - rest.length + open + 2 + (/^(?:-\s)?\s*/.exec(body)?.[0].length ?? 0)
@@ -46,14 +46,14 @@ export function splitTemplate(source: string): readonly Piece[] {
     trimNext = /\s-$/.test(body)
     body = body.replace(/^-\s/, '').replace(/\s-$/, '').trim()
     pieces.push({ kind: 'text', text: trimBefore ? trimmed.trimEnd() : trimmed })
-    if (!body.startsWith('/*')) pieces.push({ kind: 'action', tokens: tokensOf(body, source, start), source: body })
+    if (!body.startsWith('/*')) pieces.push({ kind: 'action', tokens: parseTokens(body, source, start), source: body })
     rest = rest.slice(close + 2)
   }
   return pieces
 }
 
 /** Returns the position of the next `}}` that is not in a string. */
-function closingOf(text: string, from: number): number {
+function findClosing(text: string, from: number): number {
   let quote = ''
   for (let at = from; at < text.length; at += 1) {
     const char = text[at] ?? ''
@@ -79,19 +79,19 @@ const PATTERNS: readonly (readonly [
     (found, at) => ({
       kind: 'variable',
       name: found[1] ?? '',
-      path: pathOf(found[2] ?? ''),
+      path: parsePath(found[2] ?? ''),
       at: at(found[0].length - (found[2] ?? '').length),
     }),
   ],
   [
     /^((?:\.[\w]+)+|\.)/,
-    (found, at) => ({ kind: 'field', path: pathOf(found[0]), at: at(Math.max(0, found[0].indexOf('.', 1))) }),
+    (found, at) => ({ kind: 'field', path: parsePath(found[0]), at: at(Math.max(0, found[0].indexOf('.', 1))) }),
   ],
   [/^(:=|[|(),=])/, (found) => ({ kind: 'symbol', text: found[0] as '|' })],
   [/^\w+/, (found) => ({ kind: 'word', text: found[0] })],
 ]
 
-function pathOf(text: string): readonly string[] {
+function parsePath(text: string): readonly string[] {
   return text.split('.').filter(Boolean)
 }
 
@@ -108,7 +108,7 @@ function unquote(text: string): string {
  *
  * @param start offset of the action's body in the source
  */
-function tokensOf(body: string, source: string, start: number): readonly Token[] {
+function parseTokens(body: string, source: string, start: number): readonly Token[] {
   const tokens: Token[] = []
   let rest = body
   // Go counts lines from 1 and columns from 0. For a nested field, it gives the column of the second name.

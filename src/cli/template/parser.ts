@@ -124,7 +124,7 @@ function parseCommands(reader: { readonly tokens: readonly Token[]; at: number }
       if (!isSymbol(reader.tokens[reader.at], ')')) throw templateError('unclosed left paren')
       reader.at += 1
       commands.at(-1)?.push({ is: 'pipeline', pipeline: { declares: [], assigns: false, commands: inner } })
-    } else commands.at(-1)?.push(operandOf(token))
+    } else commands.at(-1)?.push(parseOperand(token))
   }
   if (commands.some((command) => command.length === 0)) throw templateError('missing value for command')
   return commands
@@ -132,7 +132,7 @@ function parseCommands(reader: { readonly tokens: readonly Token[]; at: number }
 
 const LITERALS: Readonly<Record<string, boolean | null>> = { true: true, false: false, nil: null }
 
-function operandOf(token: Token): Operand {
+function parseOperand(token: Token): Operand {
   switch (token.kind) {
     case 'field':
       return { is: 'field', path: token.path, at: token.at }

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import {
-  configurationOf,
+  toConfiguration,
   mergeSettings,
   settingsOfFile,
   type Configuration,
@@ -22,13 +22,13 @@ export interface CommandLine {
 
 const collect = (value: string, before: readonly string[] | undefined): readonly string[] => [...(before ?? []), value]
 
-function optionOf(flag: DaemonFlag): Option {
+function createOption(flag: DaemonFlag): Option {
   const names = `${flag.short === undefined ? '' : `-${flag.short}, `}--${flag.name}`
   const option = new Option(flag.kind === 'flag' ? `${names} [bool]` : `${names} <${flag.value ?? 'value'}>`, flag.help)
   if (flag.disposition.is === 'harmless') option.hideHelp()
   if (flag.kind === 'list' || flag.kind === 'pairs') option.argParser(collect)
-  if (flag.kind === 'number') option.argParser((value) => integerOf(flag, value))
-  if (flag.kind === 'flag') option.argParser((value) => booleanOf(flag, value)).preset('true')
+  if (flag.kind === 'number') option.argParser((value) => parseInteger(flag, value))
+  if (flag.kind === 'flag') option.argParser((value) => parseBoolean(flag, value)).preset('true')
   return option
 }
 
@@ -38,7 +38,7 @@ function splitShort(argument: string): readonly string[] {
   return flag === undefined || value === undefined ? [argument] : [flag, value]
 }
 
-function integerOf(flag: DaemonFlag, value: string): number {
+function parseInteger(flag: DaemonFlag, value: string): number {
   if (/^-?\d+$/.test(value)) return Number(value)
   throw invalidArgument(
     'configuration',
@@ -46,7 +46,7 @@ function integerOf(flag: DaemonFlag, value: string): number {
   )
 }
 
-function booleanOf(flag: DaemonFlag, value: string): boolean {
+function parseBoolean(flag: DaemonFlag, value: string): boolean {
   if (['true', '1', 't'].includes(value.toLowerCase())) return true
   if (['false', '0', 'f'].includes(value.toLowerCase())) return false
   throw invalidArgument(
@@ -94,9 +94,9 @@ export function readCommandLine(argv: readonly string[], version: string): Comma
     // By default, Commander's help adds `(preset: "true")` to each boolean flag.
     .configureHelp({ optionDescription: (option) => option.description })
     .showHelpAfterError('See essaimd --help')
-  for (const flag of FLAGS) command.addOption(optionOf(flag))
+  for (const flag of FLAGS) command.addOption(createOption(flag))
   command.parse(argv.flatMap(splitShort), { from: 'user' })
   const flags = settingsOf(command)
   const file = settingsOfConfigFile(flags.get('config-file') as string | undefined)
-  return { configuration: configurationOf(mergeSettings(flags, file)), validate: flags.get('validate') === true }
+  return { configuration: toConfiguration(mergeSettings(flags, file)), validate: flags.get('validate') === true }
 }

@@ -121,7 +121,7 @@ export function settingsOfFile(text: string, file: string): Settings {
   for (const [key, value] of Object.entries({ ...directives, ...proxies })) {
     const flag = flagByKey(key)
     if (flag === undefined) unknown.push(key)
-    else settings.set(flag.name, settingOf(flag, value, key, file))
+    else settings.set(flag.name, parseSetting(flag, value, key, file))
   }
   if (unknown.length > 0) {
     throw fileError(file, `the following directives don't match any configuration option: ${unknown.join(', ')}`)
@@ -129,7 +129,7 @@ export function settingsOfFile(text: string, file: string): Settings {
   return settings
 }
 
-function settingOf(flag: DaemonFlag, value: unknown, key: string, file: string): SettingValue {
+function parseSetting(flag: DaemonFlag, value: unknown, key: string, file: string): SettingValue {
   const wrong = (expected: string): never => {
     throw fileError(file, `"${key}" must be ${expected}`)
   }
@@ -144,24 +144,24 @@ function settingOf(flag: DaemonFlag, value: unknown, key: string, file: string):
     case 'list':
       // `host-gateway-ip` is the older form of `host-gateway-ips`. Its value is one address, not a list.
       if (key === 'host-gateway-ip' && typeof value === 'string') return [value]
-      return listOf(value) ?? wrong('a list of strings or an object')
+      return parseList(value) ?? wrong('a list of strings or an object')
   }
 }
 
-function listOf(value: unknown): readonly string[] | undefined {
+function parseList(value: unknown): readonly string[] | undefined {
   if (Array.isArray(value))
-    return value.map((entry: unknown) => (typeof entry === 'string' ? entry : pairsOf(entry).join(',')))
+    return value.map((entry: unknown) => (typeof entry === 'string' ? entry : parsePairs(entry).join(',')))
   if (typeof value !== 'object' || value === null) return undefined
   return Object.entries(value).flatMap(([name, entry]: [string, unknown]) => {
     if (typeof entry !== 'object' || entry === null) return `${name}=${String(entry)}`
     const fields = entry as Record<string, unknown>
     if ('path' in fields) return `${name}=${String(fields['path'])}`
     if ('Soft' in fields) return `${name}=${String(fields['Soft'])}:${String(fields['Hard'] ?? fields['Soft'])}`
-    return pairsOf(entry).map((pair) => `${name}=${pair}`)
+    return parsePairs(entry).map((pair) => `${name}=${pair}`)
   })
 }
 
-function pairsOf(entry: unknown): readonly string[] {
+function parsePairs(entry: unknown): readonly string[] {
   return typeof entry === 'object' && entry !== null
     ? Object.entries(entry).map(([key, value]) => `${key}=${String(value)}`)
     : []
@@ -217,9 +217,9 @@ const DEFAULT_NODE_PORT = 2378
 const LOG_LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'] as const
 
 /** Returns the complete configuration. @throws `configuration` with the setting's name and the allowed values */
-export function configurationOf(settings: Settings): Configuration {
+export function toConfiguration(settings: Settings): Configuration {
   const warnings = checkDispositions(settings)
-  const { text, list, flag, number } = readersOf(settings)
+  const { text, list, flag, number } = createReaders(settings)
   const dataRoot = checkedFolder('data-root', text('data-root', '/var/lib/essaim'))
   const execRoot = checkedFolder('exec-root', text('exec-root', '/run/essaim'))
   const level = flag('debug') ? 'debug' : text('log-level', 'info').replace('warning', 'warn')
@@ -291,7 +291,7 @@ export function configurationOf(settings: Settings): Configuration {
 }
 
 /** Returns functions that read a setting of each type, or its default. */
-function readersOf(settings: Settings) {
+function createReaders(settings: Settings) {
   const text = (name: string, fallback = ''): string => String(settings.get(name) ?? fallback)
   const list = (name: string): readonly string[] => (settings.get(name) as readonly string[] | undefined) ?? []
   const flag = (name: string, fallback = false): boolean => (settings.get(name) as boolean | undefined) ?? fallback
@@ -300,7 +300,7 @@ function readersOf(settings: Settings) {
 }
 
 function tlsOf(settings: Settings): TlsSettings {
-  const { text, flag } = readersOf(settings)
+  const { text, flag } = createReaders(settings)
   return {
     enabled: settings.get('tls') as boolean | undefined,
     verify: flag('tlsverify'),

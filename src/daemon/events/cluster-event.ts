@@ -31,7 +31,7 @@ const ACTIONS: Readonly<Record<number, ClusterEvent['action']>> = {
  * Returns the event, or undefined if the change matters to no user: the first message of a watch, an assigned address,
  * a heartbeat.
  */
-export function clusterEventOf({ action, previous }: WatchEvent): ClusterEvent | undefined {
+export function toClusterEvent({ action, previous }: WatchEvent): ClusterEvent | undefined {
   const now = targetOf(action)
   const before = targetOf(previous)
   const verb = ACTIONS[action?.kind ?? StoreActionKind.UNKNOWN]

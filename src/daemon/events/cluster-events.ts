@@ -10,7 +10,7 @@ import { sleep, type Clock } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { untilAborted } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
-import { clusterEventOf, EVENT_KINDS } from './cluster-event.ts'
+import { toClusterEvent, EVENT_KINDS } from './cluster-event.ts'
 import type { EventBus } from './event-bus.ts'
 
 /** Interval at which this node checks whether it has a running manager. */
@@ -73,7 +73,7 @@ export class ClusterEvents {
       for await (const event of control.watch({ kinds: EVENT_KINDS, afterStoreIndex: 0 }, signal)) {
         if (event.established) this.#active.resolve(undefined)
         this.#components.onChange?.(event)
-        const published = clusterEventOf(event)
+        const published = toClusterEvent(event)
         if (published !== undefined)
           bus.emit(published.type, published.action, published.id, published.attributes, 'swarm')
       }

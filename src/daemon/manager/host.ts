@@ -127,8 +127,10 @@ export class ManagerHost {
     this.#components.logger.error({ error }, 'cannot start the manager')
     const hint = error instanceof EssaimError && error.hint !== undefined ? `: ${error.hint}` : ''
     this.#components.board.update({
-      ...{ phase: ManagerPhase.FAILED, leader: false },
-      ...{ errorCode, error: `${messageOf(error)}${hint}` },
+      phase: ManagerPhase.FAILED,
+      leader: false,
+      errorCode,
+      error: `${messageOf(error)}${hint}`,
     })
   }
 

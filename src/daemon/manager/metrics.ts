@@ -11,7 +11,7 @@ export function managerMetrics(manager: Manager): ManagerMetrics {
   const status = manager.raft.status()
   const usage = process.cpuUsage()
   return {
-    ...manager.store.view(countsOf),
+    ...manager.store.view(countObjects),
     leader: manager.leadership.leader()?.here === true,
     raftTerm: status.term,
     raftCommitIndex: status.commitIndex,
@@ -25,7 +25,7 @@ export function managerMetrics(manager: Manager): ManagerMetrics {
 
 type Counts = Pick<ManagerMetrics, 'nodesByState' | 'tasksByState' | 'services' | 'networks' | 'secrets' | 'configs'>
 
-function countsOf(view: ReadView): Counts {
+function countObjects(view: ReadView): Counts {
   return {
     nodesByState: nodesByState(view),
     // Metrics are read every few seconds, so use the index instead of counting up to a million tasks.

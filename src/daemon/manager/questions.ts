@@ -87,7 +87,7 @@ export function clusterSeenBy(supervisor: ManagerSupervisor): Promise<Cluster | 
 }
 
 /** Returns undefined if the manager does not serve or does not answer in time. */
-export function metricsOf(supervisor: ManagerSupervisor): Promise<ManagerMetrics | undefined> {
+export function fetchMetrics(supervisor: ManagerSupervisor): Promise<ManagerMetrics | undefined> {
   return askIfServing(supervisor, (signal) => supervisor.call(LocalManagerService.getMetrics, {}, signal))
 }
 

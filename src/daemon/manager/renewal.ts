@@ -5,7 +5,7 @@ import type { Random } from '../../base/random.ts'
 import { createRequest } from '../../manager/ca/authority.ts'
 import { checkValidAt, isValidAt, requestRenewal } from '../../manager/ca/index.ts'
 import { issuingRoot, MIN_CERTIFICATE_LIFE_MS, trustRoot } from '../../manager/ca/issuance.ts'
-import { signerOf } from '../../manager/ca/service.ts'
+import { createSigner } from '../../manager/ca/service.ts'
 import type { Manager } from '../../manager/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { NodeIdentity } from '../../manager/rpc/identity.ts'
@@ -51,7 +51,7 @@ async function selfIssued(
   const issuing = cluster && issuingRoot(cluster, clock.wallMs())
   if (!issuing || issuing.keyPem === '') return undefined
   const { csrPem, privateKeyPem } = await createRequest()
-  const signer = await signerOf(components, cluster, issuing)
+  const signer = await createSigner(components, cluster, issuing)
   const certificatePem = await signer.sign(csrPem, identity, MIN_CERTIFICATE_LIFE_MS)
   logger.warn(
     { nodeId: identity.nodeId },

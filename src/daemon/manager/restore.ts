@@ -8,7 +8,7 @@ import type { Random } from '../../base/random.ts'
 import { NodeAvailability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import { createRequest } from '../../manager/ca/authority.ts'
 import { certificateLifeMs, issuingRoot, trustRoot } from '../../manager/ca/issuance.ts'
-import { signerOf } from '../../manager/ca/service.ts'
+import { createSigner } from '../../manager/ca/service.ts'
 import { backupKeyBytes, openBackup, writeRestoredLog } from '../../manager/backup/index.ts'
 import { newFirstNode } from '../../manager/membership/index.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../manager/rpc/index.ts'
@@ -68,7 +68,7 @@ async function firstNode(
   const ca = trustRoot(cluster)
   const issuing = issuingRoot(cluster, clock.wallMs())
   const credentials = new RotatingCredentials({ ca, certificate: '', privateKey: '' })
-  const signer = await signerOf({ clock, random, credentials }, cluster, issuing)
+  const signer = await createSigner({ clock, random, credentials }, cluster, issuing)
   const nodeId = newClusterObjectId(random)
   const { csrPem, privateKeyPem } = await createRequest()
   const signed = await signer.sign(

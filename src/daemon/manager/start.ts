@@ -6,7 +6,7 @@ import { encodeSpec, raftPortFor, type BootstrapRequest, type ManagerConfigurati
 import { ManagerSupervisor } from './supervisor.ts'
 
 /** @param stateDir `<data-root>/swarm` */
-export function managerConfigurationOf(
+export function toManagerConfiguration(
   { execRoot, logLevel, timings }: SwarmOptions,
   stateDir: string,
   addresses: NodeAddresses,
@@ -25,7 +25,7 @@ export function managerConfigurationOf(
   }
 }
 
-export function bootstrapOf(request: InitParameters): BootstrapRequest {
+export function toBootstrap(request: InitParameters): BootstrapRequest {
   const { defaultAddressPool, subnetSize, dataPathPort, availability } = request
   return {
     kind: 'bootstrap',

@@ -273,7 +273,7 @@ export class ManagerSupervisor {
       this.#process = child.pid === undefined ? undefined : identify(child.pid)
       await Promise.race([
         appeared.promise,
-        exitOf(child).then((code) =>
+        awaitExit(child).then((code) =>
           Promise.reject(unavailable('manager-ended', `the manager process ended: ${code}; see ${logFile}`)),
         ),
       ])
@@ -353,7 +353,7 @@ export class ManagerSupervisor {
   }
 }
 
-function exitOf(child: ChildProcess): Promise<string> {
+function awaitExit(child: ChildProcess): Promise<string> {
   return new Promise((resolve) => {
     child.once('error', (error) => resolve(messageOf(error)))
     child.once('exit', (code, signal) =>

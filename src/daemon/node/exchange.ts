@@ -25,8 +25,8 @@ import { PendingConnections } from '../../base/pending-connections.ts'
 import { checkTicket } from '../../manager/ca/tickets.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import { HANDSHAKE_TIMEOUT_MS, MAX_HANDSHAKES } from '../../manager/rpc/limits.ts'
-import { serverContextOf } from '../../manager/rpc/tls-listener.ts'
-import { identityOf, type NodeIdentity } from '../../manager/rpc/identity.ts'
+import { createServerContext } from '../../manager/rpc/tls-listener.ts'
+import { parseIdentity, type NodeIdentity } from '../../manager/rpc/identity.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import {
   httpPeer,
@@ -104,7 +104,7 @@ export class BlobExchange {
       this.#closeFormerManagers(identity)
       if (this.#server === undefined) await this.#listen(identity)
       else if (before === undefined || !sameCredentials(before.credentials, identity.credentials))
-        this.#server.setSecureContext(serverContextOf(identity.credentials))
+        this.#server.setSecureContext(createServerContext(identity.credentials))
     })
   }
 
@@ -136,7 +136,7 @@ export class BlobExchange {
     const containers = this.#components.containers()
     const server = createServer({
       ...containers.httpOptions,
-      ...serverContextOf(identity.credentials),
+      ...createServerContext(identity.credentials),
       requestCert: true,
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
@@ -219,7 +219,7 @@ export class BlobExchange {
   #caller(request: PeerRequest): { readonly caller: NodeIdentity; readonly own: SwarmIdentity } {
     const socket = request instanceof IncomingMessage ? request.socket : undefined
     const caller =
-      socket instanceof TLSSocket && socket.authorized ? identityOf(socket.getPeerCertificate()) : undefined
+      socket instanceof TLSSocket && socket.authorized ? parseIdentity(socket.getPeerCertificate()) : undefined
     const own = this.#identity
     if (caller === undefined || own === undefined || caller.clusterId !== own.clusterId)
       throw permissionDenied('not-of-this-cluster', 'the certificate belongs to another cluster')

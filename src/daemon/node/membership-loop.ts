@@ -316,7 +316,7 @@ export class MembershipLoop {
     const own =
       state?.phase === ManagerPhase.RUNNING && state.leaderNodeId !== '' ? (state.managers?.managers ?? []) : []
     const known = own.length > 0 ? own : this.#heardManagers
-    return known.length === 0 || textOf(known) === textOf(record.managers) ? undefined : known
+    return known.length === 0 || formatText(known) === formatText(record.managers) ? undefined : known
   }
 
   #certificateFacts(): Pick<NodeFacts, 'certifiedRole' | 'isRenewalDue'> {
@@ -334,7 +334,7 @@ export class MembershipLoop {
 }
 
 /** Returns a text for comparison. It is sorted, because managers and agents list the managers in different orders. */
-function textOf(managers: readonly KnownManager[]): string {
+function formatText(managers: readonly KnownManager[]): string {
   return managers
     .map(({ nodeId, address }) => `${nodeId}@${address}`)
     .sort()

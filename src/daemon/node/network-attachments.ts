@@ -94,7 +94,7 @@ export class NetworkAttachments implements ClusterNetworks {
       { ...rest, addresses: [address, address6].filter((each) => each !== undefined) },
       signal,
     )) as Task
-    const attachment = attachmentOf(task)
+    const attachment = toAttachment(task)
     try {
       await this.#components.worker()?.attachmentReady(task.id, signal)
       return attachment
@@ -131,7 +131,7 @@ export class NetworkAttachments implements ClusterNetworks {
 }
 
 /** Reads the address from the attachment's task. @throws unavailable `no-address` */
-function attachmentOf(task: Task): Attachment {
+function toAttachment(task: Task): Attachment {
   const [network] = task.networks
   if (network === undefined) throw unavailable('no-address', 'no address was allocated on the network')
   // The address is '' unless the network is an overlay: the managers assign no addresses on other networks.

@@ -39,11 +39,11 @@ import {
   clusterSeenBy,
   identityOfManager,
   managerCounts,
-  metricsOf,
+  fetchMetrics,
   stopForRestart,
   untilServing,
 } from '../manager/questions.ts'
-import { bootstrapOf, managerConfigurationOf } from '../manager/start.ts'
+import { toBootstrap, toManagerConfiguration } from '../manager/start.ts'
 import { ManagerSupervisor } from '../manager/supervisor.ts'
 import type { InitParameters, JoinParameters, RestoreParameters } from '../../api/routes/swarm.ts'
 import { AddressWatch } from './address-watch.ts'
@@ -194,7 +194,7 @@ export class SwarmNode {
 
   /** Returns undefined if this node is not a manager, or its manager does not answer in time. */
   managerMetrics(): Promise<ManagerMetrics | undefined> {
-    return metricsOf(this.#supervisor)
+    return fetchMetrics(this.#supervisor)
   }
 
   /**
@@ -373,7 +373,7 @@ export class SwarmNode {
     requireListenAddress(request)
     const addresses = ownAddresses(request, this.#options)
     await this.#state.prepare()
-    return this.#createCluster(addresses, askedOf(request), bootstrapOf(request))
+    return this.#createCluster(addresses, askedOf(request), toBootstrap(request))
   }
 
   /** Creates the first manager of a cluster. A failed attempt leaves no files. */
@@ -448,7 +448,7 @@ export class SwarmNode {
   }
 
   #managerConfiguration(addresses: NodeAddresses, start: ManagerConfiguration['start']): ManagerConfiguration {
-    return managerConfigurationOf(this.#options, this.#state.dir, addresses, start)
+    return toManagerConfiguration(this.#options, this.#state.dir, addresses, start)
   }
 
   async #checkLeave(force: boolean): Promise<void> {

@@ -18,7 +18,7 @@ import type {
 } from '../../api/routes/remote-containers.ts'
 import type { Clock } from '../../base/clock.ts'
 import { invalidArgument, messageOf, unavailable } from '../../base/errors.ts'
-import { identityOf } from '../../manager/rpc/identity.ts'
+import { parseIdentity } from '../../manager/rpc/identity.ts'
 import { tlsOf } from './exchange.ts'
 import { splitAddress } from './addresses.ts'
 import type { SwarmIdentity } from './contract.ts'
@@ -128,7 +128,7 @@ function open(
     minVersion: 'TLSv1.3',
     signal,
     checkServerIdentity: (_host, certificate) => {
-      const found = identityOf(certificate)
+      const found = parseIdentity(certificate)
       return found?.nodeId === nodeId && found.clusterId === own.clusterId
         ? undefined
         : new Error('another node answers at its address')

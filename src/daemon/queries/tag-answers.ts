@@ -3,7 +3,7 @@ import type { TagQuery } from '../../../proto/gen/control.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
-import { registryAuthOf } from '../../api-types/registry-auth.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { ImageService } from '../../runtime/image/contract.ts'
 import { answerLoop, type AnswerLoopComponents } from './answer-loop.ts'
 
@@ -29,7 +29,7 @@ async function answer({ control, images }: TagAnswersComponents, query: TagQuery
   const result = { id, tag, digest: '', error: '' }
   try {
     result.digest = await images.tagDigest(tag, {
-      auth: registryAuthOf(registryAuth),
+      auth: parseRegistryAuth(registryAuth),
       signal: AbortSignal.any([stopped, timeout]),
     })
   } catch (error) {

@@ -77,10 +77,10 @@ export interface RouteParts {
 
 const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 
-export function routesOf(parts: RouteParts): readonly ApiRoute[] {
+export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, swarm, bus, clock } = parts
   const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
-  const resolver = createImageResolver(images, { control, remoteEngine: (node) => engineOf(parts, node) })
+  const resolver = createImageResolver(images, { control, remoteEngine: (node) => findEngine(parts, node) })
   return [
     ...systemRoutes(systemDeps(parts)),
     ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
@@ -141,12 +141,12 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
-    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: (node) => engineOf(parts, node) }),
+    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: (node) => findEngine(parts, node) }),
   ]
 }
 
 /** Returns undefined for this node itself. */
-function engineOf({ clock, swarm }: RouteParts, node: Node): RemoteEngine | undefined {
+function findEngine({ clock, swarm }: RouteParts, node: Node): RemoteEngine | undefined {
   return node.id === swarm.identity()?.nodeId
     ? undefined
     : remoteEngine({ clock, identity: () => swarm.identity() }, node)
@@ -246,7 +246,7 @@ async function withCommitSource<T>(
   const source: CommitSource = {
     containerId: container.Id,
     parentId: container.Image,
-    config: imageConfigOf(container.Config),
+    config: toImageConfig(container.Config),
     createdBy: [container.Path, ...container.Args].join(' '),
   }
   const paused = pause && container.State.Running && !container.State.Paused
@@ -260,6 +260,6 @@ async function withCommitSource<T>(
 }
 
 /** Returns the part of a container's config that an image keeps. Leaves out undefined fields. */
-function imageConfigOf(config: ContainerConfig): ImageConfig {
+function toImageConfig(config: ContainerConfig): ImageConfig {
   return Object.fromEntries(Object.entries(config).filter(([, value]) => value !== undefined))
 }

@@ -8,10 +8,10 @@
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import type { ApiRoute } from '../../api/route.ts'
-import { jsonOf, type RemoteEngine } from '../../api/routes/remote-containers.ts'
+import { readJson, type RemoteEngine } from '../../api/routes/remote-containers.ts'
 import { EssaimError } from '../../base/errors.ts'
 import type { AuthConfig, DistributionInspect } from '../../api-types/images.ts'
-import { registryAuthOf } from '../../api-types/registry-auth.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import type { PinnedImage } from '../../api/routes/services.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 
@@ -66,7 +66,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
     async resolve(image, registryAuth, signal) {
       if (image.includes('@')) return { reference: image, platforms: [] }
       try {
-        const { Descriptor, Platforms } = await distribution(image, { auth: registryAuthOf(registryAuth), signal })
+        const { Descriptor, Platforms } = await distribution(image, { auth: parseRegistryAuth(registryAuth), signal })
         return {
           reference: `${image}@${Descriptor.digest}`,
           platforms: (Platforms ?? []).map(({ architecture, os }) => ({ architecture, os })),
@@ -105,7 +105,7 @@ async function ofOtherManagers(
       upgrade: false,
       signal,
     })
-    const json: unknown = reply && (await jsonOf(reply.body))
+    const json: unknown = reply && (await readJson(reply.body))
     return reply?.status === 200 ? (json as DistributionInspect) : undefined
   }
   const { nodes } = await control

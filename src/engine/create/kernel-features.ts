@@ -19,7 +19,7 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
   const status = readFileSync('/proc/self/status', 'utf8')
   const capabilities = capabilitiesOfMask(/CapBnd:\s*([0-9a-f]+)/.exec(status)?.[1] ?? '0')
   const resources = capabilities.includes('CAP_SYS_RESOURCE')
-  const [processorSet, memoryNodes] = [listOf(cgroups, 'cpus'), listOf(cgroups, 'mems')]
+  const [processorSet, memoryNodes] = [readList(cgroups, 'cpus'), readList(cgroups, 'mems')]
   return {
     cgroups: cgroups.features(),
     capabilities,
@@ -37,7 +37,7 @@ export function readKernelFeatures(cgroups: Cgroups, apparmor: boolean): KernelF
 }
 
 /** Returns the processors or memory nodes that cgroups can use. */
-function listOf(cgroups: Cgroups, kind: 'cpus' | 'mems'): string | undefined {
+function readList(cgroups: Cgroups, kind: 'cpus' | 'mems'): string | undefined {
   return (
     cgroups.read('cpuset', '/', cgroups.version === 2 ? `cpuset.${kind}.effective` : `cpuset.${kind}`)?.trim() ||
     undefined

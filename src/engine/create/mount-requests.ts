@@ -86,11 +86,11 @@ export function asReadOnly(mount: MountRecord, dataRoot: string): MountRecord {
 
 /** Returns whether one of two absolute paths contains the other. */
 function overlap(left: string, right: string): boolean {
-  const others = partsOf(right)
-  return partsOf(left).every((part, index) => part === (others[index] ?? part))
+  const others = splitMountText(right)
+  return splitMountText(left).every((part, index) => part === (others[index] ?? part))
 }
 
-function partsOf(path: string): readonly string[] {
+function splitMountText(path: string): readonly string[] {
   const parts: string[] = []
   for (const part of path.split('/')) {
     if (part === '..') parts.pop()
@@ -113,7 +113,7 @@ export function requiresSource({ Mounts }: HostConfig, { destination }: MountRec
 export function cleanDestination(path: string): string {
   if (!path.startsWith('/'))
     throw invalidArgument('bad-mount', `invalid mount path: '${path}' mount path must be absolute`)
-  const parts = partsOf(path)
+  const parts = splitMountText(path)
   if (parts.length === 0) throw invalidArgument('bad-mount', `invalid volume specification: destination can't be '/'`)
   return `/${parts.join('/')}`
 }
@@ -209,7 +209,12 @@ function parseMount(mount: Mount): MountRequest {
       const volumeDriver = options?.DriverConfig?.Name
       checkSubpath(mount, options?.Subpath ?? '')
       return {
-        ...{ kind: 'volume', source: '', destination, mode: 'z', rw, propagation: '' },
+        kind: 'volume',
+        source: '',
+        destination,
+        mode: 'z',
+        rw,
+        propagation: '',
         ...(mount.Source ? { name: mount.Source } : { anonymous: true }),
         ...(volumeDriver ? { driver: volumeDriver } : {}),
         ...(options?.NoCopy ? { noCopy: true } : {}),

@@ -153,13 +153,13 @@ export function validateProcessors(
 
 /** @param available the kernel's list, in which adjacent numbers form one range */
 function within(wanted: string, available: string): boolean {
-  const whole = rangesOf(available)
-  return rangesOf(wanted).every(([from, to]) =>
+  const whole = parseRanges(available)
+  return parseRanges(wanted).every(([from, to]) =>
     whole.some(([first, last]) => first <= from && from <= to && to <= last),
   )
 }
 
-function rangesOf(list: string): readonly (readonly [number, number])[] {
+function parseRanges(list: string): readonly (readonly [number, number])[] {
   return list
     .split(',')
     .filter((part) => part !== '')

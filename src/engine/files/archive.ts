@@ -22,7 +22,7 @@ export interface Copy {
   readonly signal: AbortSignal | undefined
 }
 
-function jobOf(
+function createJob(
   context: EngineContext,
   { container, reference, path, signal }: Copy,
   { view, mayHang, linkRules }: HeldView,
@@ -37,7 +37,7 @@ function jobOf(
 
 export async function statArchive(context: EngineContext, copy: Copy): Promise<PathStat> {
   using held = await holdView(context, copy.container, copy.path)
-  const { request, options } = jobOf(context, copy, held)
+  const { request, options } = createJob(context, copy, held)
   return await runFileJob('statArchive', request, options)
 }
 
@@ -47,7 +47,7 @@ export async function getArchive(
 ): Promise<{ readonly stat: PathStat; readonly archive: Readable }> {
   using acquired = new DisposableStack()
   const held = acquired.use(await holdView(context, copy.container, copy.path))
-  const { request, options } = jobOf(context, copy, held)
+  const { request, options } = createJob(context, copy, held)
   const { stat, archive } = await runFileJob('getArchive', request, options)
   context.events.container(copy.container, 'archive-path')
   const reading = acquired.move()
@@ -62,13 +62,13 @@ export async function putArchive(
 ): Promise<void> {
   using held = await holdView(context, copy.container, copy.path)
   if (!held.writable) throw permissionDenied('read-only', 'container rootfs is marked read-only')
-  const owner = copyUidGid ? await ownerOf(context, copy) : undefined
-  const { request, options } = jobOf(context, copy, held)
+  const owner = copyUidGid ? await resolveOwner(context, copy) : undefined
+  const { request, options } = createJob(context, copy, held)
   await runFileJob('putArchive', { ...request, owner, noOverwriteDirNonDir }, { ...options, upload })
   context.events.container(copy.container, 'extract-to-dir')
 }
 
-async function ownerOf(context: EngineContext, { container, signal }: Copy): Promise<Owner | undefined> {
+async function resolveOwner(context: EngineContext, { container, signal }: Copy): Promise<Owner | undefined> {
   const { User } = container.facts.config
   if (User === '') return undefined
   // The view of the copy may be a volume. A stopped container has its users in the root file system, as at a start.

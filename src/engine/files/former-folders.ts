@@ -91,19 +91,19 @@ export class FormerFolders {
   async #write(added: readonly Entry[]): Promise<void> {
     if (this.#written + added.length > 2 * this.#limit) {
       const all = [...this.#entries.values()]
-      await writeDurably(this.#file, linesOf(all))
+      await writeDurably(this.#file, formatLines(all))
       this.#written = all.length
       return
     }
     await using handle = await open(this.#file, 'a', 0o600)
-    await handle.writeFile(linesOf(added))
+    await handle.writeFile(formatLines(added))
     await handle.sync()
     this.#written += added.length
   }
 }
 
 /** Each entry starts a line, so that an incomplete one does not damage the next. */
-const linesOf = (entries: readonly Entry[]): string => entries.map((entry) => `\n${JSON.stringify(entry)}`).join('')
+const formatLines = (entries: readonly Entry[]): string => entries.map((entry) => `\n${JSON.stringify(entry)}`).join('')
 
 /** Returns nothing for a damaged line, such as an interrupted write leaves. */
 function parseLine(line: string): readonly Entry[] {

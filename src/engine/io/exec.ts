@@ -27,7 +27,7 @@ import { mergeEnvironment } from '../create/create-request.ts'
 import { linkEnvironment } from '../network/links.ts'
 import { accountsOf } from '../files/running-root.ts'
 import { environment } from '../lifecycle/spec-input.ts'
-import { inputOf } from './output.ts'
+import { createInput } from './output.ts'
 
 /** Number of execs per container that are kept besides the running ones. Beyond it, the oldest is removed. */
 const KEPT_EXECS = 64
@@ -329,7 +329,7 @@ function attached(exec: Exec, tty: boolean, subscription: Subscription, signal: 
   else signal.addEventListener('abort', close, { once: true })
   return {
     tty,
-    stdin: exec.request.AttachStdin ? inputOf(exec.hub, true) : undefined,
+    stdin: exec.request.AttachStdin ? createInput(exec.hub, true) : undefined,
     output: untilDone(subscription, exec.done, signal),
     close,
   }

@@ -39,7 +39,7 @@ export class LogForwarding {
    * @throws internal `log-target-away` if it cannot be opened: the output would be lost
    */
   async prepare(container: Container): Promise<LogTarget | undefined> {
-    const { target } = planOf(container)
+    const { target } = planPlan(container)
     if (!target || (target.kind === 'fluentd' && target.connectsLater)) return undefined
     try {
       return await openLogTarget(target, originOf(container), this.#context.options.clock)
@@ -58,7 +58,7 @@ export class LogForwarding {
    * ended containers.
    */
   begin(container: Container, opened: LogTarget | undefined): void {
-    const plan = planOf(container)
+    const plan = planPlan(container)
     const { target } = plan
     if (!target) return
     const { options, records } = this.#context
@@ -114,7 +114,7 @@ export class LogForwarding {
   }
 }
 
-function planOf({ facts }: Container): LogPlan {
+function planPlan({ facts }: Container): LogPlan {
   const { Type, Config } = facts.hostConfig.LogConfig
   return planLog(Type, Config ?? {})
 }

@@ -117,7 +117,7 @@ export async function attach(
     : undefined
   return {
     tty: config.Tty,
-    stdin: hasInput ? inputOf(hub, closes) : undefined,
+    stdin: hasInput ? createInput(hub, closes) : undefined,
     output: joined(history, subscription?.output),
     close,
   }
@@ -143,13 +143,13 @@ async function* joined(
   live: AsyncIterable<Chunk> | undefined,
 ): AsyncGenerator<Chunk> {
   if (history) {
-    for await (const batch of history) for (const { stream, line } of batch.map(copyOf)) yield { stream, data: line }
+    for await (const batch of history) for (const { stream, line } of batch.map(toCopy)) yield { stream, data: line }
   }
   if (live) yield* live
 }
 
 /** Copies a line, because the log reader reuses its buffer. */
-function copyOf({ stream, timestampNs, line }: LogEntry): LogEntry {
+function toCopy({ stream, timestampNs, line }: LogEntry): LogEntry {
   return { stream, timestampNs, line: Buffer.from(line) }
 }
 
@@ -166,7 +166,7 @@ export function inputEndsWithClient({
 }
 
 /** @param closes whether the end of this stream closes the container's standard input */
-export function inputOf(hub: StreamHub, closes: boolean): Duplex {
+export function createInput(hub: StreamHub, closes: boolean): Duplex {
   return new Duplex({
     read() {
       this.push(null)

@@ -1,7 +1,7 @@
 /** Reads the host's device nodes for `--device`, `--privileged` and block I/O limits. */
 import { readdirSync, statSync, type Stats } from 'node:fs'
 import { join } from 'node:path'
-import { isDeviceName, problemOf, requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
+import { isDeviceName, findProblem, requestsAmong, type RequestedDevices } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { DeviceMapping, HostConfig } from '../../api-types/containers.ts'
 import type { GrantedDevice, HostDevice } from '../../runtime/spec/index.ts'
@@ -11,7 +11,7 @@ const SKIPPED = new Set(['pts', 'shm', 'fd', 'mqueue', '.lxc', '.lxd-mounts', '.
 
 const PERMISSION_BITS = 0o777
 
-function deviceOf(path: string, facts: Stats): HostDevice | undefined {
+function readDevice(path: string, facts: Stats): HostDevice | undefined {
   if (!facts.isCharacterDevice() && !facts.isBlockDevice()) return undefined
   const { major, minor } = splitNumber(facts.rdev)
   return {
@@ -43,7 +43,7 @@ export function deviceNumbers(path: string): HostDevice {
 
 function findDevice(path: string): HostDevice | undefined {
   const facts = statSync(path, { throwIfNoEntry: false })
-  return facts === undefined ? undefined : deviceOf(path, facts)
+  return facts === undefined ? undefined : readDevice(path, facts)
 }
 
 /**
@@ -54,7 +54,7 @@ function findDevice(path: string): HostDevice | undefined {
 export function deviceRequestsOf({ DeviceRequests, Devices }: HostConfig): readonly RequestedDevices[] {
   const requests = (DeviceRequests ?? []).map(({ Driver = '', Count = 0, DeviceIDs, Capabilities }) => {
     const request = { driver: Driver, count: Count, ids: DeviceIDs ?? [], capabilities: Capabilities?.flat() ?? [] }
-    const problem = problemOf(request)
+    const problem = findProblem(request)
     if (problem !== undefined) throw invalidArgument('bad-device', problem)
     return request
   })
@@ -84,7 +84,7 @@ export function grantedDevices(mapping: DeviceMapping): readonly GrantedDevice[]
       path: join(target, device.path.slice(mapping.PathOnHost.length)),
       access,
     }))
-  const device = deviceOf(mapping.PathOnHost, facts)
+  const device = readDevice(mapping.PathOnHost, facts)
   if (!device)
     throw invalidArgument(
       'no-such-device',

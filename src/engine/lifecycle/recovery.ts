@@ -60,7 +60,7 @@ function adopt(context: EngineContext, record: ContainerRecord): Container {
 
 function removeOrphanedFolders(context: EngineContext, known: ReadonlySet<string>): void {
   const root = join(context.options.execRoot, 'containers')
-  for (const id of foldersOf(root)) {
+  for (const id of readFolders(root)) {
     if (known.has(id)) continue
     detachMount(join(root, id, 'memory'))
     detachMount(join(root, id, 'shm'))
@@ -86,7 +86,7 @@ async function removeOrphanedSnapshots(context: EngineContext, known: ReadonlySe
     if (!known.has(containerOfSnapshot(id))) await context.options.snapshots.remove(id)
 }
 
-function foldersOf(root: string): readonly string[] {
+function readFolders(root: string): readonly string[] {
   try {
     return readdirSync(root)
   } catch (error) {
@@ -148,7 +148,7 @@ async function removeInterruptedStart(
   container: Container,
 ): Promise<void> {
   const folder = bundleFolder(context, container.id)
-  const remains = foldersOf(join(context.options.execRoot, 'containers')).includes(container.id)
+  const remains = readFolders(join(context.options.execRoot, 'containers')).includes(container.id)
   if (!remains && !context.options.snapshots.isMounted(container.id)) return
   context.options.logger.info({ container: container.id, folder }, 'cleaning up after an interrupted container start')
   await context.runtime(container.facts.hostConfig.Runtime).destroy(container.id)

@@ -37,8 +37,8 @@ const LOCAL6 = [
 /** A file that the container has made larger than this is not updated. */
 const EDIT_LIMIT_BYTES = 1024 * 1024
 
-const textOf = (lines: readonly string[]): string => lines.map((line) => `${line}\n`).join('')
-const linesOf = (text: string): readonly string[] => (text === '' ? [] : text.replace(/\n$/, '').split('\n'))
+const formatText = (lines: readonly string[]): string => lines.map((line) => `${line}\n`).join('')
+const readLines = (text: string): readonly string[] => (text === '' ? [] : text.replace(/\n$/, '').split('\n'))
 
 /**
  * Writes the files for a start. Also updates /etc/hosts of the containers that link to this one.
@@ -59,7 +59,7 @@ export function writeHostFiles(context: EngineContext, container: Container, san
     ...linksOf(container, context.directory).flatMap((link) => linkLines(context, container, link)),
     ...ownLines(container, sandbox),
   ]
-  writeHostFile(paths.hosts, textOf(hosts))
+  writeHostFile(paths.hosts, formatText(hosts))
   writeHostFile(paths.hostname, `${config.Hostname || hostname()}\n`)
   writeHostFile(paths.resolvConf, sandbox?.resolvConf ?? hostResolvConf(dns))
   updateLinksTo(context, container)
@@ -72,8 +72,8 @@ export function updateHostFiles(context: EngineContext, container: Container, be
   const paths = hostFilePaths(context.records.folder(container.id))
   const [old, fresh] = [ownLines(container, before), ownLines(container, after)]
   editHostFile(context, paths.hosts, (text) => {
-    const kept = linesOf(text).filter((line) => fresh.includes(line) || !old.includes(line))
-    return textOf([...kept, ...fresh.filter((line) => !kept.includes(line))])
+    const kept = readLines(text).filter((line) => fresh.includes(line) || !old.includes(line))
+    return formatText([...kept, ...fresh.filter((line) => !kept.includes(line))])
   })
   editHostFile(context, paths.resolvConf, (text) => (text === before.resolvConf ? after.resolvConf : text))
   updateLinksTo(context, container)
@@ -96,14 +96,14 @@ function replaceLinkLines(context: EngineContext, { owner, alias }: OwnedLink, l
   // A link's line has at least two names, and the first one is the alias.
   const isOfLink = (line: string): boolean => line.includes(`\t${alias} `)
   editHostFile(context, hostFilePaths(context.records.folder(owner.id)).hosts, (text) =>
-    textOf([...linesOf(text).filter((line) => !isOfLink(line)), ...lines]),
+    formatText([...readLines(text).filter((line) => !isOfLink(line)), ...lines]),
   )
 }
 
 /** Returns the loopback lines of /etc/hosts. On the host's network, returns all lines of the host's file. */
 function firstLines(container: Container): readonly string[] {
   if (networkKind(container) !== 'host') return turnsIpv6Off(container) ? LOCAL : [...LOCAL, ...LOCAL6]
-  const ofHost = linesOf(fileOfHost('/etc/hosts') || textOf([...LOCAL, ...LOCAL6]))
+  const ofHost = readLines(fileOfHost('/etc/hosts') || formatText([...LOCAL, ...LOCAL6]))
   const isKnown = ofHost.some((line) => line.split(/\s+/).includes(container.facts.config.Hostname))
   return isKnown ? ofHost : [...ofHost, `127.0.1.1\t${ownNames(container)}`]
 }

@@ -30,7 +30,7 @@ export function statusOf(container: Container): ContainerStatus {
   return status === 'running' && paused ? 'paused' : status
 }
 
-function stateOf(container: Container): ContainerState {
+function toState(container: Container): ContainerState {
   const { progress } = container
   const status = statusOf(container)
   return {
@@ -68,7 +68,7 @@ function mountPoints(container: Container): readonly MountPoint[] {
 
 /** Returns the part of `inspectContainer` that needs no lookups. */
 export function briefInspect(container: Container): BriefInspect {
-  return { Id: container.id, State: stateOf(container), Config: container.facts.config }
+  return { Id: container.id, State: toState(container), Config: container.facts.config }
 }
 
 export function inspectContainer(
@@ -86,7 +86,7 @@ export function inspectContainer(
     Created: time(facts.createdNs),
     Path: facts.path,
     Args: facts.args,
-    State: stateOf(container),
+    State: toState(container),
     Image: facts.imageId,
     ImageManifestDescriptor: facts.imageManifest,
     ResolvConfPath: files.resolvConf,

@@ -5,7 +5,7 @@
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
 import { CERTIFICATE_LIST, socketFile, type ProcessRole } from './frontends.ts'
-import { listEntry, pemOf, type Backend, type Layout } from './layout.ts'
+import { listEntry, formatPem, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 
@@ -79,7 +79,7 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
     [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
     // The first certificate is the default for unknown names.
     [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],
-    ...certificates.map(([file, certificate]) => [file, pemOf(certificate)] as const),
+    ...certificates.map(([file, certificate]) => [file, formatPem(certificate)] as const),
   ])
 }
 

@@ -17,11 +17,11 @@ import type { Logger } from '../../base/logger.ts'
 import type { Route, Scheme } from '../routes/index.ts'
 import { socketFile, WEBHOOK_SOCKET } from './frontends.ts'
 import { Launcher, type MemoryFolders } from './launcher.ts'
-import { interimPart, listEntry, pemOf, planChange, planStart } from './layout.ts'
+import { interimPart, listEntry, formatPem, planChange, planStart } from './layout.ts'
 import type { Backend, Layout, Wanted, WantedRoute } from './layout.ts'
 import { conditionsOf, interimBackend } from './matching.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad } from './process.ts'
-import { PLAIN_PROFILE, profileOf } from './profile.ts'
+import { PLAIN_PROFILE, toProfile } from './profile.ts'
 import { fingerprint } from './syntax.ts'
 
 export type { MemoryFolders } from './launcher.ts'
@@ -270,7 +270,7 @@ export class Haproxy {
     return {
       role: 'main',
       listeners: { ports, trustedProxies, hasIpv6: existsSync('/proc/net/if_inet6') },
-      routes: routes.map(({ route, servers }) => this.#unlessRefused({ route, servers, profile: profileOf(route) })),
+      routes: routes.map(({ route, servers }) => this.#unlessRefused({ route, servers, profile: toProfile(route) })),
       certificates: new Map(files.filter(([file]) => file !== '')),
       challenges,
     }
@@ -301,7 +301,7 @@ export class Haproxy {
     try {
       createSecureContext({ cert: certificate.chainPem, key: certificate.keyPem })
       if (!certificate.domains.every((domain) => /^(\*\.|!)?[\w.-]+$/.test(domain))) throw new Error('invalid name')
-      file = `../${fingerprint(listEntry(pemOf(certificate), certificate))}.pem`
+      file = `../${fingerprint(listEntry(formatPem(certificate), certificate))}.pem`
     } catch (error) {
       this.#components.logger.warn({ id: certificate.id, error: messageOf(error) }, 'a certificate cannot be used')
       file = ''

@@ -165,7 +165,7 @@ export class Launcher {
       if (!file.endsWith(PID_ENDINGS[role])) return []
       const name = file.slice(0, -PID_ENDINGS[role].length)
       const identity = identify(Number(readFileSync(join(this.#folder, file), 'utf8')))
-      if (identity !== undefined && commandLineOf(identity.pid).includes(file))
+      if (identity !== undefined && readCommandLine(identity.pid).includes(file))
         return { name, identity, generation: parseInt(name) }
       this.#forget(name, role)
       return []
@@ -180,7 +180,7 @@ export class Launcher {
 }
 
 /** Returns '' if the process has ended. */
-function commandLineOf(pid: number): string {
+function readCommandLine(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
   } catch (error) {

@@ -68,7 +68,7 @@ export function planStart(wanted: Wanted): Layout {
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
   const frontends = frontendSections(wanted.role, wanted.listeners, backends).join('\n')
-  return layoutOf(wanted, backends, { frontends, spares, diverted: new Set() })
+  return toLayout(wanted, backends, { frontends, spares, diverted: new Set() })
 }
 
 /** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
@@ -77,7 +77,7 @@ export function planChange(current: Layout, wanted: Wanted): Layout | undefined 
   const { backends, spares, misfits } = place(current, wanted.routes)
   if (!misfits.every(namesItsHosts)) return undefined
   const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
-  return layoutOf(wanted, backends, { frontends: current.frontends, spares, diverted })
+  return toLayout(wanted, backends, { frontends: current.frontends, spares, diverted })
 }
 
 /** Returns the state that the interim process needs to serve the hosts. */
@@ -117,7 +117,7 @@ function place(current: Layout, routes: readonly WantedRoute[]) {
   return { backends, spares, misfits }
 }
 
-function layoutOf(
+function toLayout(
   { role, listeners, certificates, challenges }: Wanted,
   backends: readonly Backend[],
   rest: Pick<Layout, 'frontends' | 'spares' | 'diverted'>,
@@ -205,7 +205,7 @@ function tableCommands(before: Layout['table'], after: Layout['table']): readonl
 }
 
 /** Returns key and chain as one file. It has no empty line, which would end a command's payload. */
-export const pemOf = ({ keyPem, chainPem }: HttpCertificate): string =>
+export const formatPem = ({ keyPem, chainPem }: HttpCertificate): string =>
   `${keyPem}\n${chainPem}`.trim().replaceAll(/\s*\n\s*/g, '\n') + '\n'
 
 export const listEntry = (file: string, { domains }: HttpCertificate): string => `${file} ${domains.join(' ')}\n`
@@ -217,7 +217,7 @@ function certificateCommands(before: Layout['certificates'], after: Layout['cert
   return [
     ...added.flatMap(([file, certificate]) => [
       { text: `new ssl cert ${file}`, success: /New empty/ },
-      { text: `set ssl cert ${file} <<\n${pemOf(certificate)}`, success: /Transaction/ },
+      { text: `set ssl cert ${file} <<\n${formatPem(certificate)}`, success: /Transaction/ },
       { text: `commit ssl cert ${file}`, success: /Success/ },
       { text: `add ssl crt-list ${CERTIFICATE_LIST} <<\n${listEntry(file, certificate)}`, success: /Success/ },
     ]),

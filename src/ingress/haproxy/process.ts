@@ -147,8 +147,13 @@ export class HaproxyProcess {
     if (route === undefined) return
     listener.request(route, {
       weight: Math.max(1, (Number(rate) || 0) / SAMPLES_PER_SECOND),
-      ...{ status: Number(status), latencyMs: Number(latencyMs), durationMs: Number(durationMs), bytes: Number(bytes) },
-      ...{ client, method, server: server === '<NOSRV>' ? '' : server },
+      status: Number(status),
+      latencyMs: Number(latencyMs),
+      durationMs: Number(durationMs),
+      bytes: Number(bytes),
+      client,
+      method,
+      server: server === '<NOSRV>' ? '' : server,
       url: `${scheme}://${host}${path.replaceAll('\\/', '/')}`,
     })
   }

@@ -42,14 +42,18 @@ const PROTOCOLS: Readonly<Record<Balancer['scheme'], readonly string[]>> = {
 
 /** The profile of a route without any option. */
 export const PLAIN_PROFILE = withKey({
-  ...{ lines: SAMPLING, sections: [], serverOptions: POOL },
-  ...{ isChecked: false, isSticky: false, startsDown: false },
+  lines: SAMPLING,
+  sections: [],
+  serverOptions: POOL,
+  isChecked: false,
+  isSticky: false,
+  startsDown: false,
 })
 
 const profiles = new WeakMap<Router, { readonly inputs: readonly unknown[]; readonly profile: Profile }>()
 
 /** Returns the profile of a route. The result is cached, because every change needs it for all routes. */
-export function profileOf(route: Route): Profile {
+export function toProfile(route: Route): Profile {
   const inputs = [route.balancer, waitsForTasks(route), route.middlewares.length, ...route.middlewares]
   const known = profiles.get(route.router)
   if (known?.inputs.every((input, at) => input === inputs[at]) === true) return known.profile

@@ -183,8 +183,15 @@ class Linker {
 type LoginServer = Extract<Middleware, { kind: 'forwardAuth' }>['server']
 
 const MATCHES_NOTHING: Omit<Router, 'name'> = {
-  ...{ rule: '', terms: [], priority: 0, schemes: [], certificates: [] },
-  ...{ middlewares: [], balancer: '', accessLog: false, problem: '' },
+  rule: '',
+  terms: [],
+  priority: 0,
+  schemes: [],
+  certificates: [],
+  middlewares: [],
+  balancer: '',
+  accessLog: false,
+  problem: '',
 }
 
 /**
@@ -217,7 +224,11 @@ const serviceSources = new WeakMap<HttpService, RouteSource>()
 export function sourceOfService(service: HttpService): RouteSource {
   const { id, name, labels, ports, userFiles, scalesToZero } = service
   const source = serviceSources.get(service) ?? {
-    ...{ kind: 'service' as const, id, name, userFiles, scalesToZero },
+    kind: 'service' as const,
+    id,
+    name,
+    userFiles,
+    scalesToZero,
     declarations: parseRoutes(name, labels, ports),
   }
   serviceSources.set(service, source)

@@ -55,15 +55,15 @@ export class Authority {
     const reply = await webRequest(new URL(url), { method, headers, json: body?.data, caPem, signal })
     const isJson = reply.text !== '' && reply.headers['content-type']?.includes('json') === true
     const data: unknown = isJson ? JSON.parse(reply.text) : reply.text
-    this.retryAfterMs = retryAfterMsOf(reply.headers, clock.wallMs())
+    this.retryAfterMs = parseRetryAfterMs(reply.headers, clock.wallMs())
     // The library repeats a request whose nonce was refused.
-    if (reply.status < 300 || problemOf(data).type === 'badNonce') return { ...reply, data }
-    throw errorOf(reply.status, data, this.retryAfterMs)
+    if (reply.status < 300 || parseProblem(data).type === 'badNonce') return { ...reply, data }
+    throw toError(reply.status, data, this.retryAfterMs)
   }
 }
 
-function errorOf(status: number, document: unknown, retryAfterMs: number): EssaimError {
-  const { type, detail = `HTTP status ${status}` } = problemOf(document)
+function toError(status: number, document: unknown, retryAfterMs: number): EssaimError {
+  const { type, detail = `HTTP status ${status}` } = parseProblem(document)
   const extra = { facts: { retryAfterMs } }
   if (status === 429 || type === 'rateLimited')
     return unavailable('acme-rate-limited', `rate limit of the authority: ${detail}`, extra)
@@ -77,17 +77,17 @@ function errorOf(status: number, document: unknown, retryAfterMs: number): Essai
 export function refusal(document: unknown): EssaimError {
   return failedPrecondition(
     'acme-refused',
-    `the authority refuses: ${problemOf(document).detail ?? 'it gives no reason'}`,
+    `the authority refuses: ${parseProblem(document).detail ?? 'it gives no reason'}`,
   )
 }
 
-function problemOf(document: unknown): { readonly type: string; readonly detail: string | undefined } {
+function parseProblem(document: unknown): { readonly type: string; readonly detail: string | undefined } {
   const { type, detail } = (document ?? {}) as Record<string, unknown>
   return { type: String(type).replace(PROBLEM_PREFIX, ''), detail: typeof detail === 'string' ? detail : undefined }
 }
 
 /** Reads seconds or a date (RFC 9110, 10.2.3). A date is compared with the server's clock, if the reply has it. */
-export function retryAfterMsOf(headers: WebReply['headers'], nowMs: number): number {
+export function parseRetryAfterMs(headers: WebReply['headers'], nowMs: number): number {
   const value = headers['retry-after'] ?? ''
   const waitMs = /^\d+$/.test(value)
     ? Number(value) * 1000

@@ -107,7 +107,7 @@ async function callWebhook(
 /** Waits until all name servers of the zone have the record. The authority asks any of them, and only once. */
 export async function untilVisible({ settings, clock, signal }: DnsAccess, { name, value }: TxtRecord): Promise<void> {
   const limitMs = clock.monotonicMs() + VISIBLE_LIMIT_MS
-  const servers = settings.dnsResolver === '' ? await nameServersOf(name, signal) : [settings.dnsResolver]
+  const servers = settings.dnsResolver === '' ? await resolveNameServers(name, signal) : [settings.dnsResolver]
   for (const resolver of servers.map(resolverAt)) {
     while (
       clock.monotonicMs() < limitMs &&
@@ -119,7 +119,7 @@ export async function untilVisible({ settings, clock, signal }: DnsAccess, { nam
 }
 
 /** Returns one address of each name server of the closest zone, or the machine's resolver ('') if none is found. */
-async function nameServersOf(name: string, signal: AbortSignal): Promise<readonly string[]> {
+async function resolveNameServers(name: string, signal: AbortSignal): Promise<readonly string[]> {
   const resolver = resolverAt('')
   for (let zone = name; zone.includes('.'); zone = zone.slice(zone.indexOf('.') + 1)) {
     const hosts = await answers(resolver.resolveNs(zone), signal)

@@ -86,13 +86,13 @@ async function obtain(context: Context, step: OrderStep): Promise<void> {
     certificateOf(context, domain).order ?? (await beginOrder(context, authority, domain))
   let order = await client.getOrder({ url } as Order)
   if (order.status === 'pending') {
-    await prove(context, authority, step, await authorizationOf(authority, order))
+    await prove(context, authority, step, await fetchAuthorization(authority, order))
     order = await untilChanged(context, authority, order)
   }
   if (order.status === 'ready') order = await client.finalizeOrder(order, await createRequest(domain, keyPem))
   if (order.status === 'processing') order = await untilChanged(context, authority, order)
   if (order.status !== 'valid') {
-    const { challenges } = await authorizationOf(authority, order)
+    const { challenges } = await fetchAuthorization(authority, order)
     throw refusal(challenges.find(({ error }) => error)?.error ?? order.error)
   }
   const { domains, ...chain } = readKeyedChain(`${keyPem}\n${await client.getCertificate(order)}`)
@@ -115,7 +115,7 @@ async function beginOrder(context: Context, { client }: Authority, domain: strin
 }
 
 /** An order for one name has one authorization. */
-async function authorizationOf({ client }: Authority, order: Order): Promise<Authorization> {
+async function fetchAuthorization({ client }: Authority, order: Order): Promise<Authorization> {
   const [authorization] = await client.getAuthorizations({ ...order, authorizations: order.authorizations.slice(0, 1) })
   if (!authorization) throw refusal(order.error)
   return authorization
@@ -182,13 +182,13 @@ async function endOrder(context: Context, domain: string, result: Partial<AcmeCe
 }
 
 async function accountFailed(context: Context, error: unknown): Promise<void> {
-  const failure = failureOf(context, accountOf(context).failure, error)
+  const failure = toFailure(context, accountOf(context).failure, error)
   context.logger.warn({ reason: failure.reason }, 'the account at the certificate authority cannot be used')
   await changeAccount(context, ({ url }) => ({ failure, url: hasCode(error, 'acme-account-unknown') ? '' : url }))
 }
 
 async function orderFailed(context: Context, domain: string, error: unknown): Promise<void> {
-  const failure = failureOf(context, certificateOf(context, domain).failure, error)
+  const failure = toFailure(context, certificateOf(context, domain).failure, error)
   context.logger.warn({ domain, reason: failure.reason }, 'cannot obtain a certificate')
   const accountLost = hasCode(error, 'acme-account-unknown')
   // If an overloaded authority asks for a pause, the pause applies to all names.
@@ -198,7 +198,7 @@ async function orderFailed(context: Context, domain: string, error: unknown): Pr
 }
 
 /** @throws the signal's reason if the step was aborted, which does not count as a failure */
-function failureOf(
+function toFailure(
   { store, settings, signal }: Context,
   previous: AcmeFailure | undefined,
   error: unknown,

@@ -5,7 +5,7 @@
 import { createPrivateKey, type KeyObject } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import type { SecretSpec } from '../../../proto/gen/objects.ts'
-import { certificatesOf, normalPem } from '../../base/certificate-chain.ts'
+import { parseCertificates, normalPem } from '../../base/certificate-chain.ts'
 import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, wildcardOf } from './names.ts'
@@ -33,7 +33,7 @@ export interface OwnCertificate extends KeyedChain {
  * @throws invalid-argument `bad-certificate`
  */
 export function readKeyedChain(pem: string): KeyedChain {
-  const [leaf] = certificatesOf(pem)
+  const [leaf] = parseCertificates(pem)
   if (!leaf) throw badCertificate('there is no certificate in PEM format')
   const key = privateKeyIn(pem)
   if (!leaf.checkPrivateKey(key)) throw badCertificate('the private key does not belong to the first certificate')

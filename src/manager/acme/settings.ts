@@ -1,7 +1,7 @@
 /** Reads and validates the settings for ordering certificates. */
 import { isIP } from 'node:net'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
-import { certificatesOf } from '../../base/certificate-chain.ts'
+import { parseCertificates } from '../../base/certificate-chain.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
 import { parseTsigKey } from './tsig.ts'
@@ -47,7 +47,8 @@ export function validateAcmeSettings(view: ReadView, settings: AcmeSettings): vo
     'acme-directory',
     'an https:// URL without a password',
   )
-  const onlyRoots = caPem.length <= MAX_CA_BYTES && certificatesOf(caPem).length > 0 && !caPem.includes('PRIVATE KEY')
+  const onlyRoots =
+    caPem.length <= MAX_CA_BYTES && parseCertificates(caPem).length > 0 && !caPem.includes('PRIVATE KEY')
   check(
     caPem === '' || onlyRoots,
     'acme-ca',

@@ -72,7 +72,10 @@ class AllocatorLoop extends RoundLoop {
 
   #newFollower(): Follower {
     const plugins = new PluginNetworks({
-      ...{ store: this.#store, clock: this.#clock, logger: this.#logger, ipam: this.#ipam },
+      store: this.#store,
+      clock: this.#clock,
+      logger: this.#logger,
+      ipam: this.#ipam,
       lingering: () => follower.allocations.lingeringSubnets(),
       onAnswer: (owner) => {
         follower.retry(owner)

@@ -5,7 +5,7 @@ import { hasRoutes, httpListeners } from '../http-services.ts'
 import type { Cleanup } from '../round-loop.ts'
 import type { ReadView } from '../store/index.ts'
 import type { ClusterUsage } from '../usage.ts'
-import { policiesOf } from './policy.ts'
+import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { needOf, withNeed, type Load, type Peaks } from './scale-plan.ts'
 
@@ -38,7 +38,7 @@ export class Autoscaler extends PolicyLoop {
   }
 
   protected concerns({ spec, scaling }: Service): boolean {
-    return scaling !== undefined || policiesOf(spec).scale !== undefined
+    return scaling !== undefined || parsePolicies(spec).scale !== undefined
   }
 
   protected prepare(ids: ReadonlySet<string>): Decide {
@@ -51,7 +51,7 @@ export class Autoscaler extends PolicyLoop {
   }
 
   #decide(service: Service, view: ReadView, measurements: Measurements, canWake: boolean): Service {
-    const policy = policiesOf(service.spec).scale
+    const policy = parsePolicies(service.spec).scale
     if (policy === undefined || service.scaling === undefined) return service
     const { replicas, reason } = service.scaling
     const nowMs = this.clock.monotonicMs()

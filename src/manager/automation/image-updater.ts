@@ -5,7 +5,7 @@ import { messageOf } from '../../base/errors.ts'
 import type { Cleanup } from '../round-loop.ts'
 import { containerOf, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { policiesOf, type ImagePolicy } from './policy.ts'
+import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import type { TagQueries } from './tag-queries.ts'
 
@@ -42,7 +42,7 @@ export class ImageUpdater extends PolicyLoop {
   }
 
   protected concerns({ spec, imageUpdate }: Service): boolean {
-    return imageUpdate !== undefined || policiesOf(spec).image !== undefined
+    return imageUpdate !== undefined || parsePolicies(spec).image !== undefined
   }
 
   protected prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide {
@@ -53,7 +53,7 @@ export class ImageUpdater extends PolicyLoop {
     for (const id of [...ids].sort((left, right) => checkedAtMs(left) - checkedAtMs(right))) {
       if (this.#checking >= CHECKS_AT_ONCE) break
       const service = this.store.view((view) => view.get('service', id))
-      const policy = policiesOf(service?.spec).image
+      const policy = parsePolicies(service?.spec).image
       if (service && policy && this.#isDue(service, policy)) void this.#check(service, policy, signal)
     }
     return (service, view) => decideImage(service, this.#checks.get(service.id), view, this.clock.wallMs())

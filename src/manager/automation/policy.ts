@@ -31,7 +31,7 @@ const OWN_PREFIXES = ['essaim.scale', 'essaim.schedule', UPDATE]
 const parsed = new WeakMap<ServiceSpec, Policies>()
 
 /** Returns the policies of a stored spec. Returns none if an earlier version of Essaim accepted invalid labels. */
-export function policiesOf(spec: ServiceSpec | undefined): Policies {
+export function parsePolicies(spec: ServiceSpec | undefined): Policies {
   if (spec === undefined) return {}
   try {
     if (!parsed.has(spec)) parsed.set(spec, readPolicies(spec))

@@ -5,7 +5,7 @@
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode, nextSpecVersion } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { policiesOf } from './policy.ts'
+import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import { SCHEDULE, type SchedulePolicy, type Times } from './schedule-policy.ts'
 
@@ -24,7 +24,7 @@ export class ScheduleLoop extends PolicyLoop {
   }
 
   protected concerns({ spec, schedule }: Service): boolean {
-    return schedule !== undefined || policiesOf(spec).schedule !== undefined
+    return schedule !== undefined || parsePolicies(spec).schedule !== undefined
   }
 
   protected prepare(ids: ReadonlySet<string>): Decide {
@@ -32,7 +32,7 @@ export class ScheduleLoop extends PolicyLoop {
     // Runs are due at whole seconds.
     if (ids.size > 0) this.wakeWithin(1_000 - (nowMs % 1_000))
     return (service, view) => {
-      const policy = policiesOf(service.spec).schedule
+      const policy = parsePolicies(service.spec).schedule
       return policy && isScheduled(service) ? decideSchedule(service, policy, view, nowMs) : service
     }
   }
@@ -43,7 +43,7 @@ export class ScheduleLoop extends PolicyLoop {
  * that program is still deployed, its forced updates would double every run.
  */
 export function withForcedRun(before: Service, service: Service, view: ReadView, nowMs: number): Service {
-  const policy = policiesOf(service.spec).schedule
+  const policy = parsePolicies(service.spec).schedule
   const isForced = (service.spec?.task?.forceUpdate ?? 0) > (before.spec?.task?.forceUpdate ?? 0)
   const isOwn = service.spec?.annotations?.labels[SCHEDULE] !== undefined
   return policy && isForced && isOwn && isScheduled(service) ? maybeRun(service, policy, view, nowMs) : service

@@ -7,13 +7,13 @@ import {
   type Service,
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
-import { policiesOf } from './policy.ts'
+import { parsePolicies } from './policy.ts'
 import type { ScalePolicy } from './scale-policy.ts'
 import { isJobMode, type SchedulePolicy } from './schedule-policy.ts'
 
 /** Returns the same object if nothing changes. */
 export function withStatuses(service: Service, nowMs: number): Service {
-  const { scale, schedule, image } = policiesOf(service.spec)
+  const { scale, schedule, image } = parsePolicies(service.spec)
   const isJob = isJobMode(service.spec) || schedule?.action === 'run'
   const next: Service = {
     ...service,
@@ -32,13 +32,13 @@ export function withStatuses(service: Service, nowMs: number): Service {
  * it back, which must not count as a change by the user.
  */
 export function withOwnReplicas(spec: ServiceSpec, current: Service): ServiceSpec {
-  const isEcho = policiesOf(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas
+  const isEcho = parsePolicies(spec).scale !== undefined && replicasOf(spec) === current.scaling?.replicas
   return isEcho ? { ...spec, mode: current.spec?.mode } : spec
 }
 
 /** Returns a warning if an update tries to scale an autoscaled service. */
 export function ignoredReplicas(before: Service, { spec }: Service): readonly string[] {
-  if (!before.scaling || !policiesOf(spec).scale || replicasOf(spec) === replicasOf(before.spec)) return []
+  if (!before.scaling || !parsePolicies(spec).scale || replicasOf(spec) === replicasOf(before.spec)) return []
   return ['the number of replicas is ignored, because the service is autoscaled; set essaim.scale.min or .max']
 }
 

@@ -110,10 +110,10 @@ export async function openBackup(key: Uint8Array, bytes: AsyncIterable<Uint8Arra
   // A wrong key and a damaged first record cannot be distinguished. A wrong key is more likely.
   if (!first || first.last)
     throw permissionDenied('backup-key-wrong', 'the backup cannot be opened: the key is wrong, or the file is damaged')
-  return { meta: JSON.parse(first.plain.toString()) as BackupMeta, chunks: chunksOf(records) }
+  return { meta: JSON.parse(first.plain.toString()) as BackupMeta, chunks: readChunks(records) }
 }
 
-async function* chunksOf(records: RecordReader): AsyncGenerator<Uint8Array, void> {
+async function* readChunks(records: RecordReader): AsyncGenerator<Uint8Array, void> {
   for (;;) {
     const record = await records.next()
     if (!record)

@@ -165,7 +165,7 @@ export async function crossSignRequest(next: RootMaterial): Promise<string> {
  * Returns the basic constraints of a certificate as hex. cfssl needs them as a separate field, because it ignores
  * extensions in the request.
  */
-export function basicConstraintsOf(certificatePem: string): string {
+export function formatBasicConstraints(certificatePem: string): string {
   const certificate = new x509.X509Certificate(certificatePem)
   const extension =
     certificate.getExtension(x509.BasicConstraintsExtension) ??

@@ -9,7 +9,7 @@ import { internalError, messageOf, unavailable } from '../../base/errors.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
 import { MANAGER_UNIT, unitOfRole } from '../rpc/identity.ts'
 import type { LeafSubject, Signer } from './authority.ts'
-import { certificatesOf, leadsTo, normalPem } from '../../base/certificate-chain.ts'
+import { parseCertificates, leadsTo, normalPem } from '../../base/certificate-chain.ts'
 
 const TIMEOUT_MS = 10_000
 /** Time limit for a TLS handshake. */
@@ -37,7 +37,7 @@ export function externalSigner(components: Components, cas: readonly ExternalCaO
       // The request is stored with the node, so it must pass the same checks as without an external CA.
       const { requestedKey } = await import('./authority.ts')
       await requestedKey(csrPem)
-      const signed = normalPem(await askAll(components, cas, bodyOf(csrPem, subject)))
+      const signed = normalPem(await askAll(components, cas, formatBody(csrPem, subject)))
       checkSigned(signed, rootPem, subject)
       return signed
     },
@@ -51,8 +51,10 @@ export function externalCrossSign(
   next: { readonly csrPem: string; readonly certificatePem: string },
 ): Promise<string> {
   return askAll(components, cas, async () => {
-    const { basicConstraintsOf } = await import('./authority.ts')
-    const extensions = [{ id: BASIC_CONSTRAINTS_ID, critical: true, value: basicConstraintsOf(next.certificatePem) }]
+    const { formatBasicConstraints } = await import('./authority.ts')
+    const extensions = [
+      { id: BASIC_CONSTRAINTS_ID, critical: true, value: formatBasicConstraints(next.certificatePem) },
+    ]
     return JSON.stringify({
       certificate_request: next.csrPem,
       profile: CA_PROFILE,
@@ -103,7 +105,7 @@ async function askAll(
 }
 
 function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
-  const [signed] = certificatesOf(pem)
+  const [signed] = parseCertificates(pem)
   const legacy = signed?.toLegacyObject().subject as
     { readonly CN?: unknown; readonly OU?: unknown; readonly O?: unknown } | undefined
   const named =
@@ -127,7 +129,7 @@ function checkSigned(pem: string, rootPem: string, subject: LeafSubject): void {
     )
 }
 
-function bodyOf(csrPem: string, subject: LeafSubject): string {
+function formatBody(csrPem: string, subject: LeafSubject): string {
   return JSON.stringify({
     certificate_request: csrPem,
     hosts: hostsOf(subject),
@@ -143,7 +145,7 @@ function hostsOf(subject: LeafSubject): readonly string[] {
 
 /** Returns the subject for the request. cfssl uses it instead of the one in the certificate request. */
 function subjectOf(certificatePem: string): { readonly CN: string; readonly names: readonly object[] } {
-  const subject = (certificatesOf(certificatePem)[0]?.toLegacyObject().subject ?? {}) as unknown as Readonly<
+  const subject = (parseCertificates(certificatePem)[0]?.toLegacyObject().subject ?? {}) as unknown as Readonly<
     Record<string, unknown>
   >
   const { CN, ...rest } = subject

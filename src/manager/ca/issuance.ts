@@ -1,5 +1,5 @@
 /** Decides which certificate a client receives. Pure. */
-import { certificatesOf } from '../../base/certificate-chain.ts'
+import { parseCertificates } from '../../base/certificate-chain.ts'
 import { invalidArgument, notFound, unauthenticated } from '../../base/errors.ts'
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
@@ -83,7 +83,7 @@ export function trustRoot(cluster: Cluster | undefined): string {
 
 /** Returns when the last of all certificates that the node has received expires; 0 if it has none. */
 export function lastExpiryMs({ certificate }: Node): number {
-  const [current] = certificatesOf(certificate?.certificatePem ?? '')
+  const [current] = parseCertificates(certificate?.certificatePem ?? '')
   return Math.max(current?.validToDate.getTime() ?? 0, certificate?.earlierExpiryMs ?? 0)
 }
 

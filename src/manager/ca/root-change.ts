@@ -6,7 +6,7 @@ import { failedPrecondition } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
-import { certificatesOf, isIssuedBy, normalPem } from '../../base/certificate-chain.ts'
+import { parseCertificates, isIssuedBy, normalPem } from '../../base/certificate-chain.ts'
 import { externalCasFor, noExternalCa, planRoot, withRotation } from './root-plan.ts'
 
 export interface RootChangeComponents {
@@ -159,9 +159,9 @@ async function crossSigned(
  * would refuse each other.
  */
 function checkCrossSigned(signedPem: string, oldPem: string, nextPem: string): void {
-  const [signed] = certificatesOf(signedPem)
-  const [old] = certificatesOf(oldPem)
-  const [next] = certificatesOf(nextPem)
+  const [signed] = parseCertificates(signedPem)
+  const [old] = parseCertificates(oldPem)
+  const [next] = parseCertificates(nextPem)
   if (signed && old && next && signed.ca && isIssuedBy(signed, old) && signed.publicKey.equals(next.publicKey)) return
   throw failedPrecondition(
     'cross-signing-failed',

@@ -8,7 +8,7 @@
 import type { X509Certificate } from 'node:crypto'
 import { invalidArgument } from '../../base/errors.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
-import { certificatesOf, normalPem, samePem } from '../../base/certificate-chain.ts'
+import { parseCertificates, normalPem, samePem } from '../../base/certificate-chain.ts'
 
 /** As in swarm. A root that expires sooner would have to be replaced again almost at once. */
 const MIN_ROOT_LIFE_MS = 365 * 24 * 3_600_000
@@ -76,7 +76,7 @@ export function withRotation(root: RootCa, rotation: NonNullable<RootCa['rotatio
 }
 
 function checkedRoot(pem: string, nowMs: number): string {
-  const found = certificatesOf(pem)
+  const found = parseCertificates(pem)
   const [root] = found
   if (!root) throw invalidArgument('ca-certificate', 'could not parse the desired CA certificate')
   if (found.length > 1)

@@ -125,7 +125,7 @@ class Issuer {
     const external = issuing.keyPem === '' ? externalCasFor(cluster, cluster.spec, issuing.certificatePem) : []
     const key = JSON.stringify([issuing.certificatePem, issuing.keyPem, external])
     if (this.#cached?.key === key) return this.#cached.signer
-    const signer = await signerOf(this.#components, cluster, issuing)
+    const signer = await createSigner(this.#components, cluster, issuing)
     this.#cached = { key, signer }
     return signer
   }
@@ -162,7 +162,7 @@ class Issuer {
  *
  * @throws `ca-without-key` if there is neither
  */
-export async function signerOf(
+export async function createSigner(
   components: Pick<CaComponents, 'random' | 'clock' | 'credentials'>,
   cluster: Cluster,
   issuing: IssuingRoot,

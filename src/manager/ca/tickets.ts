@@ -14,7 +14,7 @@ import type { Clock } from '../../base/clock.ts'
 import { permissionDenied, unavailable } from '../../base/errors.ts'
 import { MANAGER_UNIT } from '../rpc/identity.ts'
 import type { CredentialSource } from '../rpc/credentials.ts'
-import { certificatesOf, leadsTo } from '../../base/certificate-chain.ts'
+import { parseCertificates, leadsTo } from '../../base/certificate-chain.ts'
 
 /** A task is prepared within minutes. A day is enough for slow links and clock differences. */
 const LIFE_MS = 24 * 3_600_000
@@ -41,7 +41,7 @@ export function ticketIssuer(components: {
       signer = {
         privateKey,
         key: createPrivateKey(privateKey),
-        certificate: certificatesOf(certificate)
+        certificate: parseCertificates(certificate)
           .map(({ raw }) => raw.toString('base64url'))
           .join('.'),
       }

@@ -6,7 +6,7 @@ import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
 import { isAddressRange, linkRoutes, sourceOfService, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
-import { hasRoutes, httpServices, isOnHostNetwork, publisherOf, publishes } from '../http-services.ts'
+import { hasRoutes, httpServices, isOnHostNetwork, findPublisher, publishes } from '../http-services.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
@@ -15,7 +15,7 @@ import { badField } from './refusals.ts'
 const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
 
 export function httpHandlers({ store, systemClock }: ControlParts) {
-  const state = (): HttpState => store.view((view) => stateOf(view, (systemClock ?? store.clock).wallMs()))
+  const state = (): HttpState => store.view((view) => toState(view, (systemClock ?? store.clock).wallMs()))
   return {
     async getHttp(): Promise<HttpState> {
       return state()
@@ -56,10 +56,10 @@ function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSetting
   return { enabled, httpPort, httpsPort, trustedProxies, acme }
 }
 
-function stateOf(view: ReadView, dateMs: number): HttpState {
+function toState(view: ReadView, dateMs: number): HttpState {
   const settings = view.cluster()?.http ?? DEFAULTS
   const taken = portsOf(view).flatMap((port) => {
-    const name = publisherOf(view, port)?.spec?.annotations?.name
+    const name = findPublisher(view, port)?.spec?.annotations?.name
     if (name === undefined) return []
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
   })
@@ -77,7 +77,7 @@ function portsOf(view: ReadView): readonly number[] {
 
 /** Refuses a service that would take a port from the proxies. @throws invalid-argument `port-in-use` */
 export function checkHttpPorts(view: ReadView, service: Service): void {
-  const port = portsOf(view).find((each) => publishes(service, each) && publisherOf(view, each) === undefined)
+  const port = portsOf(view).find((each) => publishes(service, each) && findPublisher(view, each) === undefined)
   if (port === undefined) return
   throw invalidArgument(
     'port-in-use',

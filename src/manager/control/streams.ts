@@ -64,13 +64,13 @@ function* eventsOf(commit: Commit, kinds: readonly ObjectKind[]): Generator<Watc
     if (!kinds.includes(change.kind)) continue
     yield {
       storeIndex: commit.index,
-      action: redactAction(actionOf(change, change.object, ACTION_KINDS[change.type])),
-      previous: change.previous && redactAction(actionOf(change, change.previous, StoreActionKind.UPDATE)),
+      action: redactAction(toAction(change, change.object, ACTION_KINDS[change.type])),
+      previous: change.previous && redactAction(toAction(change, change.previous, StoreActionKind.UPDATE)),
       established: false,
     }
   }
 }
 
-function actionOf(change: Change, value: Change['object'], kind: StoreActionKind): StoreAction {
+function toAction(change: Change, value: Change['object'], kind: StoreActionKind): StoreAction {
   return { kind, shared: 0, target: { $case: change.kind, value } as NonNullable<StoreAction['target']> }
 }

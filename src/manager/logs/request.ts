@@ -117,7 +117,7 @@ export class LogRequest {
       if (this.#failure !== undefined) throw this.#failure
       const reply = this.#queue.shift()
       if (reply !== undefined) {
-        this.#waitingBytes -= bytesOf(reply)
+        this.#waitingBytes -= countBytes(reply)
         await write(reply)
       } else if (this.#done()) return
       else {
@@ -208,7 +208,7 @@ export class LogRequest {
     const reply = { lines: this.#order.take(open, this.#components.clock.monotonicMs()), missing }
     if (reply.lines.length > 0 || reply.missing.length > 0) {
       this.#queue.push(reply)
-      this.#waitingBytes += bytesOf(reply)
+      this.#waitingBytes += countBytes(reply)
       if (this.#waitingBytes > MAX_WAITING_BYTES) {
         this.#failure = resourceExhausted('log-reader-too-slow', 'the client reads the logs too slowly')
       }
@@ -217,7 +217,7 @@ export class LogRequest {
   }
 }
 
-function bytesOf(reply: LogsReply): number {
+function countBytes(reply: LogsReply): number {
   let bytes = 0
   for (const line of reply.lines) bytes += bytesOfLine(line)
   return bytes

@@ -11,9 +11,9 @@ const TESTS: Readonly<Record<string, Test>> = {
   label: (node, value) => labelFits(node.description?.engine?.labels ?? {}, value),
   'engine.label': (node, value) => labelFits(node.description?.engine?.labels ?? {}, value),
   'node.label': (node, value) => labelFits(node.spec?.annotations?.labels ?? {}, value),
-  role: (node, value) => node.role === roleOf(value),
+  role: (node, value) => node.role === parseRole(value),
   // The store contains only accepted nodes.
-  membership: (_node, value) => membershipOf(value) === 'accepted',
+  membership: (_node, value) => parseMembership(value) === 'accepted',
 }
 
 /** Returns a function that tests a node. Throws at once if a key or value is invalid. */
@@ -21,8 +21,8 @@ export function nodeFilter(request: ListRequest): (node: Node) => boolean {
   const entries = Object.entries(request.filters).map(([key, { values }]) => {
     const test = Object.hasOwn(TESTS, key) ? TESTS[key] : undefined
     if (!test) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
-    if (key === 'role') values.forEach(roleOf)
-    if (key === 'membership') values.forEach(membershipOf)
+    if (key === 'role') values.forEach(parseRole)
+    if (key === 'membership') values.forEach(parseMembership)
     return { test, values, needsAll: key.endsWith('label') }
   })
   return (node) =>
@@ -37,13 +37,13 @@ export function nodeName(node: Node): string {
   return given === '' ? (node.description?.hostname ?? '') : given
 }
 
-function roleOf(value: string): NodeRole {
+function parseRole(value: string): NodeRole {
   if (value === 'manager') return NodeRole.MANAGER
   if (value === 'worker') return NodeRole.WORKER
   throw invalidArgument('bad-filter', `invalid role filter: '${value}'`)
 }
 
-function membershipOf(value: string): 'accepted' | 'pending' {
+function parseMembership(value: string): 'accepted' | 'pending' {
   if (value === 'accepted' || value === 'pending') return value
   throw invalidArgument('bad-filter', `invalid membership filter: '${value}'`)
 }

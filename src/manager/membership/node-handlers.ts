@@ -91,7 +91,7 @@ function withManagerStatus(node: Node, members: readonly MemberStatus[]): Node {
       raftId: member.raftId,
       address: member.address,
       leader: member.leader,
-      reachability: reachabilityOf(member),
+      reachability: toReachability(member),
     },
   }
 }
@@ -100,7 +100,7 @@ function withManagerStatus(node: Node, members: readonly MemberStatus[]): Node {
  * Returns UNKNOWN for a reachable learner. Users count the REACHABLE managers to see how many may fail, and a learner
  * does not help the quorum.
  */
-function reachabilityOf({ reachable, voter }: MemberStatus): Reachability {
+function toReachability({ reachable, voter }: MemberStatus): Reachability {
   if (!reachable) return Reachability.UNREACHABLE
   return voter ? Reachability.REACHABLE : Reachability.UNKNOWN
 }

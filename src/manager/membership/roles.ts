@@ -7,7 +7,7 @@
  * demoted manager may have been promoted again. It refuses only certificates that were issued before the demotion.
  */
 import { IssuanceState, NodeRole, type Cluster, type Node } from '../../../proto/gen/objects.ts'
-import { certificatesOf } from '../../base/certificate-chain.ts'
+import { parseCertificates } from '../../base/certificate-chain.ts'
 import { OLD_CERTIFICATES_LEVEL } from '../../base/feature-level.ts'
 import type { WriteView } from '../store/contract.ts'
 
@@ -16,7 +16,7 @@ export function writeRole(view: WriteView, node: Node, role: NodeRole): void {
   const cluster = view.cluster()
   let { certificate } = node
   if (cluster && role === NodeRole.WORKER) {
-    const [last] = certificatesOf(certificate?.certificatePem ?? '')
+    const [last] = parseCertificates(certificate?.certificatePem ?? '')
     if (last && cluster.featureLevel >= OLD_CERTIFICATES_LEVEL) {
       const demotedNodes = { ...cluster.demotedNodes, [node.id]: last.validFromDate.getTime() }
       view.update('cluster', { ...cluster, demotedNodes })

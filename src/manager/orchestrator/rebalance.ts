@@ -41,10 +41,10 @@ export function decideBalance(service: Service, tasks: readonly Task[], nodes: r
     wanted.length === replicas &&
     wanted.every((task) => stateOf(task) === TaskState.RUNNING && task.desiredState === TaskState.RUNNING)
   if (!isAtRest || isUpdating(service) || isPaused(service)) return { kind: 'unsettled' }
-  return moveOf(service, wanted, nodes)
+  return planMove(service, wanted, nodes)
 }
 
-function moveOf(service: Service, running: readonly Task[], nodes: readonly Node[]): Balance {
+function planMove(service: Service, running: readonly Task[], nodes: readonly Node[]): Balance {
   const placement = service.spec?.task?.placement
   const constraints = parseConstraints(placement?.constraints ?? [])
   const slots = new Map<string, number[]>()

@@ -21,7 +21,7 @@ const DEFAULT_STOP_GRACE_NS = 10_000_000_000
 
 export function isSameTask(left: TaskSpec | undefined, right: TaskSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
-  return isDeepStrictEqual(left, right) || isDeepStrictEqual(meaningOf(left), meaningOf(right))
+  return isDeepStrictEqual(left, right) || isDeepStrictEqual(normaliseSpec(left), normaliseSpec(right))
 }
 
 /** Returns true if changing one spec to the other would have no effect. */
@@ -46,7 +46,7 @@ export function isSameEndpoint(left: EndpointSpec | undefined, right: EndpointSp
   return isDeepStrictEqual(meaning(left), meaning(right))
 }
 
-function meaningOf({ runtime, resources, restart, placement, logDriver, networks, ...rest }: TaskSpec): unknown {
+function normaliseSpec({ runtime, resources, restart, placement, logDriver, networks, ...rest }: TaskSpec): unknown {
   return {
     ...rest,
     runtime: runtime?.$case === 'container' ? containerMeaning(runtime.value) : runtime,

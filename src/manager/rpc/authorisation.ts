@@ -107,7 +107,7 @@ export function ruledPaths(): readonly string[] {
   )
 }
 
-export function kindOf(caller: Caller): CallerKind {
+export function toKind(caller: Caller): CallerKind {
   return caller.kind === 'node' ? caller.role : caller.kind
 }
 
@@ -115,7 +115,7 @@ export function kindOf(caller: Caller): CallerKind {
 export function refusal(path: string, caller: Caller): EssaimError | undefined {
   const rule = ruleOf(path)
   if (!rule) return permissionDenied('method-unknown', `method ${path} has no authorisation rule`)
-  const kind = kindOf(caller)
+  const kind = toKind(caller)
   if (rule.callers.includes(kind)) return undefined
   if (kind === 'anonymous')
     return unauthenticated('certificate-required', `a certificate of this swarm is required to call ${path}`)

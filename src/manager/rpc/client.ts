@@ -10,7 +10,7 @@ import { checkServerIdentity, type PeerCertificate } from 'node:tls'
 import { EssaimError } from '../../base/errors.ts'
 import type { RequestOf, ReplyOf, ServiceDefinitionOf } from './contract.ts'
 import type { NodeCredentials } from './credentials.ts'
-import { identityOf, MANAGER_UNIT } from './identity.ts'
+import { parseIdentity, MANAGER_UNIT } from './identity.ts'
 import {
   KEEPALIVE_TIME_MS,
   KEEPALIVE_TIMEOUT_MS,
@@ -82,7 +82,7 @@ export function managerChannelOptions(): ChannelOptions {
 function checkManager(certificate: PeerCertificate, expected: PeerExpectation): Error | undefined {
   const wrongName = checkServerIdentity(MANAGER_UNIT, certificate)
   if (wrongName) return wrongName
-  const identity = identityOf(certificate)
+  const identity = parseIdentity(certificate)
   if (identity?.role !== 'manager') return new Error('the peer is not a manager')
   if (expected.clusterId !== undefined && identity.clusterId !== expected.clusterId)
     return new Error('the manager belongs to another swarm')

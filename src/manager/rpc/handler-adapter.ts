@@ -83,7 +83,7 @@ function adaptUnary(
 ): handleUnaryCall<unknown, unknown> {
   return (call, callback) => {
     const serve = async (): Promise<unknown> => {
-      const context = authorise(method, call, components, abortOf(call))
+      const context = authorise(method, call, components, createAbort(call))
       const serveHere = (): Promise<unknown> => handler(call.request, context)
       if (!components.onLeader || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
       return components.onLeader(method, call.request, context, serveHere)
@@ -104,10 +104,10 @@ function adaptServerStream(
   components: AdapterComponents,
 ): handleServerStreamingCall<unknown, unknown> {
   return (call) => {
-    const signal = abortOf(call)
+    const signal = createAbort(call)
     const serve = async (): Promise<void> => {
       const context = authorise(method, call, components, signal)
-      await handler(call.request, sinkOf(call, signal), context)
+      await handler(call.request, createSink(call, signal), context)
     }
     serve().then(
       () => call.end(),
@@ -133,7 +133,7 @@ function adaptDuplex(
       return call
     }
     try {
-      handler(call, authorise(method, call, components, abortOf(call)))
+      handler(call, authorise(method, call, components, createAbort(call)))
     } catch (error) {
       note(method, call, error, components)
       call.emit('error', toGrpcStatus(error))
@@ -168,7 +168,7 @@ export function hostOf(address: string): string {
   return colon === -1 ? address : address.slice(0, colon)
 }
 
-function abortOf(call: { on(event: 'cancelled', listener: () => void): unknown }): AbortSignal {
+function createAbort(call: { on(event: 'cancelled', listener: () => void): unknown }): AbortSignal {
   const controller = new AbortController()
   call.on('cancelled', () =>
     controller.abort(new EssaimError({ class: 'canceled', code: 'caller-gone', message: 'the caller disconnected' })),
@@ -176,7 +176,7 @@ function abortOf(call: { on(event: 'cancelled', listener: () => void): unknown }
   return controller.signal
 }
 
-function sinkOf(call: ServerWritableStream<unknown, unknown>, signal: AbortSignal): MessageSink<unknown> {
+function createSink(call: ServerWritableStream<unknown, unknown>, signal: AbortSignal): MessageSink<unknown> {
   return {
     write(reply) {
       return new Promise((resolve, reject) => {

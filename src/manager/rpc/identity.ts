@@ -22,7 +22,7 @@ function roleOfUnit(unit: string): NodeRoleName | undefined {
 }
 
 /** Returns the identity in a certificate that the TLS layer has verified. Undefined if it is not a node certificate. */
-export function identityOf(certificate: PeerCertificate): NodeIdentity | undefined {
+export function parseIdentity(certificate: PeerCertificate): NodeIdentity | undefined {
   // At runtime the subject is missing if the peer sent no certificate, although the type does not say so.
   const subject = certificate.subject as PeerCertificate['subject'] | undefined
   if (!subject) return undefined

@@ -8,14 +8,14 @@
 import { constants as cryptoConstants } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
-import { certificatesOf, isIssuedBy, refusalOfCertificate } from '../../base/certificate-chain.ts'
+import { parseCertificates, isIssuedBy, refusalOfCertificate } from '../../base/certificate-chain.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { messageOf, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { PendingConnections } from '../../base/pending-connections.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
 import type { CredentialSource, NodeCredentials } from './credentials.ts'
-import { identityOf, type NodeIdentity } from './identity.ts'
+import { parseIdentity, type NodeIdentity } from './identity.ts'
 import {
   ANONYMOUS_CONNECTION_LIFE_MS,
   WARNINGS_BURST,
@@ -72,7 +72,7 @@ export class TlsListener {
       maxKeys: MAX_RATED_ADDRESSES,
     })
     this.#server = createServer({
-      ...serverContextOf(components.credentials.current()),
+      ...createServerContext(components.credentials.current()),
       requestCert: true,
       rejectUnauthorized: false,
       ALPNProtocols: ['h2'],
@@ -102,7 +102,7 @@ export class TlsListener {
     this.#server.on('error', (error: Error) => this.#components.logger.error({ error }, 'error on the control port'))
     let { ca } = this.#components.credentials.current()
     this.#unsubscribe = this.#components.credentials.onChange((credentials) => {
-      this.#server.setSecureContext(serverContextOf(credentials))
+      this.#server.setSecureContext(createServerContext(credentials))
       if (credentials.ca !== ca) this.#disconnectUntrusted(credentials.ca)
       ca = credentials.ca
     })
@@ -139,7 +139,7 @@ export class TlsListener {
    * compromised. They can connect again with a valid certificate.
    */
   #disconnectUntrusted(ca: string): void {
-    const roots = certificatesOf(ca)
+    const roots = parseCertificates(ca)
     for (const { socket, peer } of this.#peers.values()) {
       const certificate = peer.kind === 'node' ? socket.getPeerX509Certificate() : undefined
       if (certificate && !roots.some((root) => isIssuedBy(certificate, root))) socket.destroy()
@@ -179,7 +179,7 @@ export class TlsListener {
     // At runtime this is a code, although the type is Error.
     if (!socket.authorized)
       return { kind: 'refused', address, reason: refusalOfCertificate(String(socket.authorizationError)) }
-    const identity = identityOf(certificate)
+    const identity = parseIdentity(certificate)
     if (!identity) return { kind: 'refused', address, reason: 'the certificate is not a node certificate' }
     if (identity.clusterId !== this.#options.clusterId) {
       return { kind: 'refused', address, reason: 'the certificate belongs to another swarm' }
@@ -238,7 +238,7 @@ export class TlsListener {
 }
 
 /** Returns the TLS options for servers that nodes of the cluster connect to. */
-export function serverContextOf(credentials: NodeCredentials): {
+export function createServerContext(credentials: NodeCredentials): {
   readonly ca: string
   readonly cert: string
   readonly key: string

@@ -21,7 +21,7 @@ import type { ClusterFacts } from './filters.ts'
 import { claim, demandOn } from './generic-resources.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { TaskGroup, TaskPlacement } from './placement.ts'
-import { GroupKeys, groupKeyOf, requirementOf, type Requirement } from './requirement.ts'
+import { GroupKeys, computeGroupKey, toRequirement, type Requirement } from './requirement.ts'
 import { strategyNamed } from './strategies.ts'
 import { explainBound, isFree, targetOf, type BoundTask } from './volumes.ts'
 
@@ -172,7 +172,7 @@ export class SchedulerCore {
    */
   noteFailure(task: Task, atMs: number): void {
     const entry = this.#table.entry(task.nodeId)
-    if (entry !== undefined) this.#failures.note(groupKeyOf(task), entry.row, atMs)
+    if (entry !== undefined) this.#failures.note(computeGroupKey(task), entry.row, atMs)
   }
 
   get pendingCount(): number {
@@ -214,7 +214,7 @@ export class SchedulerCore {
         this.#enqueue(task)
         continue
       }
-      const key = groupKeyOf(task)
+      const key = computeGroupKey(task)
       const requirement = this.#requirementFor(key, task)
       const attachment = task.spec?.runtime?.$case === 'attachment'
       const reason =
@@ -334,7 +334,7 @@ export class SchedulerCore {
     }
     this.removeTask(task.id)
     if (entry === undefined) return
-    const placement = new TaskPlacement(task.id, held?.requirement ?? this.#requirementFor(groupKeyOf(task), task))
+    const placement = new TaskPlacement(task.id, held?.requirement ?? this.#requirementFor(computeGroupKey(task), task))
     placement.entry = entry
     placement.generic = generic
     placement.active = active
@@ -346,7 +346,7 @@ export class SchedulerCore {
     const placement = this.#tasks.get(task.id)
     const failed = task.status?.state === TaskState.FAILED || task.status?.state === TaskState.REJECTED
     if (placement?.entry !== undefined && placement.active && failed && task.desiredState <= TaskState.COMPLETE) {
-      this.#failures.note(groupKeyOf(task), placement.entry.row, nowMs)
+      this.#failures.note(computeGroupKey(task), placement.entry.row, nowMs)
     }
     this.removeTask(task.id)
   }
@@ -359,7 +359,7 @@ export class SchedulerCore {
   #requirementFor(key: string, task: Task): Requirement {
     const known = this.#requirements.get(key)
     if (known !== undefined) return known
-    const requirement = requirementOf(task)
+    const requirement = toRequirement(task)
     this.#requirements.set(key, requirement)
     if (this.#requirements.size > REQUIREMENTS_LIMIT) {
       for (const oldest of this.#requirements.keys()) {
@@ -405,7 +405,7 @@ export class SchedulerCore {
       this.#candidateCount -= candidates.size
     }
     for (const group of this.#groups.values()) if (concerned(group.key)) group.stuckAt = -1
-    for (const waiting of this.#boundTasks.values()) if (concerned(groupKeyOf(waiting.task))) waiting.stuckAt = -1
+    for (const waiting of this.#boundTasks.values()) if (concerned(computeGroupKey(waiting.task))) waiting.stuckAt = -1
   }
 }
 

@@ -16,7 +16,7 @@ export type FreeResources = ReadonlyMap<string, FreeResource>
 export const NO_FREE_RESOURCES: FreeResources = new Map()
 
 /** Returns the advertised resources minus those held by tasks. */
-export function freeResourcesOf(
+export function computeFreeResources(
   advertised: readonly GenericResource[],
   held: Iterable<readonly GenericResource[]>,
 ): FreeResources {

@@ -5,7 +5,7 @@
  * node. The candidate lists read from it which nodes to check again.
  */
 import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
-import { NO_FREE_RESOURCES, freeResourcesOf, type FreeResources } from './generic-resources.ts'
+import { NO_FREE_RESOURCES, computeFreeResources, type FreeResources } from './generic-resources.ts'
 import type { Requirement } from './requirement.ts'
 import type { NodeLoad } from './strategies.ts'
 
@@ -185,7 +185,7 @@ export class NodeTable {
   #recountGeneric(entry: NodeEntry): void {
     const advertised = entry.node.description?.resources?.generic ?? []
     entry.freeGeneric =
-      advertised.length === 0 ? NO_FREE_RESOURCES : freeResourcesOf(advertised, entry.genericHeld?.values() ?? [])
+      advertised.length === 0 ? NO_FREE_RESOURCES : computeFreeResources(advertised, entry.genericHeld?.values() ?? [])
   }
 
   #touch(entry: NodeEntry): void {

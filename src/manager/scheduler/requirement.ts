@@ -29,7 +29,7 @@ export interface Requirement {
 }
 
 /** Returns the group of a task. Tasks of the same group have the same requirement. */
-export function groupKeyOf(task: Task): string {
+export function computeGroupKey(task: Task): string {
   return `${task.serviceId === '' ? task.id : task.serviceId}:${task.specVersion}`
 }
 
@@ -40,7 +40,7 @@ export class GroupKeys {
   of(task: Task): string {
     const known = this.#newest.get(task.serviceId)
     if (known?.specVersion === task.specVersion) return known.key
-    const key = groupKeyOf(task)
+    const key = computeGroupKey(task)
     if (task.serviceId !== '') this.#newest.set(task.serviceId, { specVersion: task.specVersion, key })
     return key
   }
@@ -50,7 +50,7 @@ export class GroupKeys {
   }
 }
 
-export function requirementOf(task: Task): Requirement {
+export function toRequirement(task: Task): Requirement {
   const spec = task.spec
   const placement = spec?.placement
   const reservations = spec?.resources?.reservations

@@ -28,7 +28,7 @@ export function planEntry(tables: Tables, actions: readonly DecodedAction[], ind
     if (action.kind === 'task' && !restoreTask(tables, action, stored as Task | undefined, serviceOf)) {
       return refuse(action, 'its service has changed meanwhile')
     }
-    changes.push(changeOf(action, stored, index))
+    changes.push(toChange(action, stored, index))
   }
   return { changes }
 }
@@ -49,15 +49,15 @@ function restoreTask(
   const task = action.object as Task
   const origin = action.type === 'create' ? originInService(serviceOf(task.serviceId), task.specVersion) : stored
   if (!fill(task, action.shared, origin)) return false
-  intern(task, { previous: stored, node: nodeOf(tables, task), serviceOf })
+  intern(task, { previous: stored, node: findNode(tables, task), serviceOf })
   return true
 }
 
-export function nodeOf(tables: Tables, { nodeId }: Task): Node | undefined {
+export function findNode(tables: Tables, { nodeId }: Task): Node | undefined {
   return nodeId === '' ? undefined : tables.get('node', nodeId)
 }
 
-function changeOf({ type, kind, object }: DecodedAction, stored: StoredObject | undefined, index: number): Change {
+function toChange({ type, kind, object }: DecodedAction, stored: StoredObject | undefined, index: number): Change {
   if (type === 'remove') return { kind, type, object: stored as StoredObject }
   const meta = object.meta as { version: number; specBase: number } | undefined
   if (meta !== undefined) meta.version = index

@@ -99,7 +99,7 @@ export interface DecodedAction {
  * because skipping the entry would make its state differ.
  */
 export function decodeTransaction(data: Uint8Array): readonly DecodedAction[] {
-  const { featureLevel, actions } = StoreTransaction.decode(bufferOf(data))
+  const { featureLevel, actions } = StoreTransaction.decode(toBuffer(data))
   if (featureLevel > FEATURE_LEVEL) throw unknownEntry(`feature level ${String(featureLevel)}`)
   return actions.map(decodeAction)
 }
@@ -109,7 +109,7 @@ export function decodeTransaction(data: Uint8Array): readonly DecodedAction[] {
  * concatenates pieces of eight characters. That takes more than twice the time, and two thirds more memory while the
  * object exists.
  */
-function bufferOf(data: Uint8Array): Buffer {
+function toBuffer(data: Uint8Array): Buffer {
   return Buffer.from(data.buffer, data.byteOffset, data.length)
 }
 

@@ -1,7 +1,7 @@
 /** Loads the state from a snapshot and computes the differences from the previous state. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
 import { dataLoss } from '../../base/errors.ts'
-import { nodeOf } from './apply.ts'
+import { findNode } from './apply.ts'
 import { decodeTransaction, type DecodedAction } from './codec.ts'
 import type { Change, ObjectKind } from './contract.ts'
 import { unframed } from './frames.ts'
@@ -23,7 +23,7 @@ function load(tables: Tables, { type, kind, object, shared }: DecodedAction): vo
     const task = object as Task
     const service: Service | undefined = tables.get('service', task.serviceId)
     if (!fill(task, shared, originInService(service, task.specVersion))) throw corrupt(kind, object.id)
-    intern(task, { previous: undefined, node: nodeOf(tables, task), serviceOf: () => service })
+    intern(task, { previous: undefined, node: findNode(tables, task), serviceOf: () => service })
   }
   tables.apply({ kind, type, object })
 }

@@ -137,7 +137,7 @@ export class Forwarder {
         const [frame] = parts.push(chunk)
         if (frame !== undefined) settle(frame)
       })
-      socket.on('connect', () => socket.write(frameOf(query)))
+      socket.on('connect', () => socket.write(toFrame(query)))
     })
   }
 }
@@ -148,7 +148,7 @@ function parseServer(server: string): { address: string; port: number } {
 }
 
 /** Adds the length before a message, as required over TCP (RFC 1035, 4.2.2). */
-export function frameOf(message: Buffer): Buffer {
+export function toFrame(message: Buffer): Buffer {
   const length = Buffer.alloc(2)
   length.writeUInt16BE(message.length)
   return Buffer.concat([length, message])

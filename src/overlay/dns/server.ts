@@ -13,7 +13,7 @@ import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { SandboxRecord } from '../plan/model.ts'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from './answer.ts'
-import { Forwarder, frameOf, DnsFrameReader, type DnsTransport } from './forwarder.ts'
+import { Forwarder, toFrame, DnsFrameReader, type DnsTransport } from './forwarder.ts'
 import type { NameTable } from './names.ts'
 
 /** Maximum number of open TCP connections per container. */
@@ -114,7 +114,7 @@ export class DnsServer {
     for (const message of messages) {
       if (socket.destroyed) return
       void this.#answer(containerId, message, 'tcp', (answer) => {
-        if (!socket.destroyed) socket.write(frameOf(answer))
+        if (!socket.destroyed) socket.write(toFrame(answer))
       })
       await nextTurn()
       if (socket.writableNeedDrain) await drainedOrClosed(socket)

@@ -34,7 +34,7 @@ export function prefixSize(prefixLength: number): number {
 }
 
 /** Returns the prefix of this length that contains the address. */
-export function prefixOf(address: number, prefixLength: number): Cidr {
+export function toPrefix(address: number, prefixLength: number): Cidr {
   const size = prefixSize(prefixLength)
   return { base: address - (address % size), prefixLength }
 }
@@ -48,7 +48,7 @@ export function parseAddressWithPrefix(text: string): { readonly address: number
   if (address === undefined || !/^(0|[1-9]\d?)$/.test(length)) return undefined
   const prefixLength = Number(length)
   if (prefixLength > 32) return undefined
-  return { address, network: prefixOf(address, prefixLength) }
+  return { address, network: toPrefix(address, prefixLength) }
 }
 
 /** Parses an IPv4 prefix and clears its host bits, as Docker does. Returns undefined for anything else. */

@@ -21,7 +21,7 @@ export {
   parseAddressWithPrefix,
   parseCidr,
   prefixLengthPart,
-  prefixOf,
+  toPrefix,
   prefixSize,
   type Cidr,
 } from './cidr.ts'

@@ -211,7 +211,7 @@ function execute(namespaces: Namespaces, step: KernelStep): StepResult {
   }
 }
 
-function failureOf(thrown: unknown, group: number, index: number): FailureRecord {
+function toFailure(thrown: unknown, group: number, index: number): FailureRecord {
   if (thrown instanceof EssaimError) {
     return {
       class: thrown.class,
@@ -245,7 +245,7 @@ export function runBatch(namespaces: Namespaces, batch: Batch): BatchAnswer {
     try {
       for (const step of steps) done.push(execute(namespaces, step))
     } catch (thrown) {
-      failures.push(failureOf(thrown, group, done.length))
+      failures.push(toFailure(thrown, group, done.length))
       for (const [index, result] of done.entries()) {
         // The caller does not receive these descriptors, so close them.
         if (steps[index]?.do === 'socket.open' && typeof result === 'object' && 'fd' in result)

@@ -292,9 +292,9 @@ export class NetlinkSocket {
         if (errno === EAGAIN) return answers
         throw kernelError(action, errno)
       }
-      for (const { type, flags, sequence, payload } of messagesOf(this.#receive.subarray(0, received))) {
+      for (const { type, flags, sequence, payload } of parseMessages(this.#receive.subarray(0, received))) {
         if (type !== NLMSG_ERROR) continue
-        answers.push({ sequence, ...outcomeOf(payload, flags) })
+        answers.push({ sequence, ...parseOutcome(payload, flags) })
         if (sequence === last) return answers
       }
     }
@@ -314,11 +314,11 @@ export class NetlinkSocket {
 
   /** Returns true when the answer is complete. Skips late answers to earlier requests. */
   #consume(data: Buffer, expected: number, action: string, visit: (type: number, payload: Buffer) => void): boolean {
-    for (const { type, flags, sequence, payload } of messagesOf(data)) {
+    for (const { type, flags, sequence, payload } of parseMessages(data)) {
       if (sequence !== expected) continue
       if (type === NLMSG_DONE) return true
       if (type === NLMSG_ERROR) {
-        const { errno, detail } = outcomeOf(payload, flags)
+        const { errno, detail } = parseOutcome(payload, flags)
         if (errno !== 0) throw kernelError(action, errno, detail)
         return true
       }
@@ -335,7 +335,7 @@ interface Message {
   readonly payload: Buffer
 }
 
-function* messagesOf(data: Buffer): Generator<Message> {
+function* parseMessages(data: Buffer): Generator<Message> {
   let offset = 0
   while (offset + 16 <= data.length) {
     const length = data.readUInt32LE(offset)
@@ -355,7 +355,7 @@ function* messagesOf(data: Buffer): Generator<Message> {
  * Parses an acknowledgement, which is an error with the number 0, or an error. The kernel's message follows the header
  * of the request.
  */
-function outcomeOf(payload: Buffer, flags: number): { readonly errno: number; readonly detail: string | undefined } {
+function parseOutcome(payload: Buffer, flags: number): { readonly errno: number; readonly detail: string | undefined } {
   const errno = -payload.readInt32LE(0)
   if (errno === 0 || !(flags & NLM_F_ACK_TLVS)) return { errno, detail: undefined }
   const echoed = flags & NLM_F_CAPPED ? 16 : payload.readUInt32LE(4)

@@ -74,7 +74,12 @@ export function planDefaultBridge(settings: BridgeSettings, context: BridgeConte
     return planSubnet(asked, family, address, context)
   })
   const network: NetworkRequest = {
-    ...{ name: 'bridge', driver: 'bridge', internal: false, attachable: false, ingress: false, labels: {} },
+    name: 'bridge',
+    driver: 'bridge',
+    internal: false,
+    attachable: false,
+    ingress: false,
+    labels: {},
     subnets,
     ipv6: settings.ipv6 !== undefined,
     options: {

@@ -139,7 +139,7 @@ export function desiredLinks(model: Model): HostLinks {
   }
   for (const sandbox of model.sandboxes) {
     for (const endpoint of sandbox.endpoints) {
-      const network = networkOf(model, endpoint.networkId)
+      const network = findNetwork(model, endpoint.networkId)
       if (endpoint.hostInterface === '' || network === undefined) continue
       const bridge = bridgeNameOf(model, network)
       ports.set(endpoint.hostInterface, bridge)
@@ -167,7 +167,7 @@ export function desiredLinks(model: Model): HostLinks {
   }
 }
 
-export function networkOf(model: Model, id: string): NetworkDefinition | undefined {
+export function findNetwork(model: Model, id: string): NetworkDefinition | undefined {
   return (
     model.networks.find((network) => network.id === id) ?? model.cluster?.networks.find((network) => network.id === id)
   )
@@ -383,7 +383,7 @@ export const isApart = (network: NetworkDefinition | undefined): boolean =>
 const endpointsApart = (model: Model): readonly EndpointRecord[] =>
   model.sandboxes
     .flatMap((sandbox) => sandbox.endpoints)
-    .filter((endpoint) => isApart(networkOf(model, endpoint.networkId)))
+    .filter((endpoint) => isApart(findNetwork(model, endpoint.networkId)))
 
 /**
  * Returns the other nodes' VXLAN addresses. Invalid ones are left out: each node reports its own address, and one

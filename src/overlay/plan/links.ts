@@ -94,7 +94,7 @@ export const NO_LINKS: HostLinks = {
 const GONE = ['ENODEV', 'ENOENT', 'ESRCH']
 const NS = ''
 
-function addressOf(cidr: string): { address: string; prefixLength: number } {
+function parseAddress(cidr: string): { address: string; prefixLength: number } {
   const slash = cidr.indexOf('/')
   return { address: cidr.slice(0, slash), prefixLength: Number(cidr.slice(slash + 1)) }
 }
@@ -110,7 +110,7 @@ function externalBridgeSteps(name: string, before: BridgePlan | undefined, after
     steps.push({ do: 'link.change', ns: NS, change: { name, up: true }, tolerate })
     if (after.address6) steps.push({ do: 'forwarding.ipv6' })
     for (const cidr of [after.address, after.address6])
-      if (cidr) steps.push({ do: 'address.add', ns: NS, link: name, ...addressOf(cidr), exclusive: true, tolerate })
+      if (cidr) steps.push({ do: 'address.add', ns: NS, link: name, ...parseAddress(cidr), exclusive: true, tolerate })
   }
   if ((before?.loopback ?? false) !== after.loopback)
     steps.push({
@@ -174,8 +174,8 @@ function bridgeSteps(name: string, before: BridgePlan | undefined, after: Bridge
   if ((before?.address ?? '') !== after.address) {
     const tolerate = ['EADDRNOTAVAIL']
     if (before !== undefined && before.address !== '')
-      steps.push({ do: 'address.delete', ns: NS, link: name, ...addressOf(before.address), tolerate })
-    if (after.address !== '') steps.push({ do: 'address.add', ns: NS, link: name, ...addressOf(after.address) })
+      steps.push({ do: 'address.delete', ns: NS, link: name, ...parseAddress(before.address), tolerate })
+    if (after.address !== '') steps.push({ do: 'address.add', ns: NS, link: name, ...parseAddress(after.address) })
   }
   steps.push(...ipv6Steps(name, before?.address6 ?? '', after.address6 ?? ''))
   if ((before?.loopback ?? false) !== after.loopback) {
@@ -192,7 +192,7 @@ function ipv6Steps(name: string, before: string, after: string): KernelStep[] {
   const steps: KernelStep[] =
     before === ''
       ? []
-      : [{ do: 'address.delete', ns: NS, link: name, ...addressOf(before), tolerate: ['EADDRNOTAVAIL'] }]
+      : [{ do: 'address.delete', ns: NS, link: name, ...parseAddress(before), tolerate: ['EADDRNOTAVAIL'] }]
   if (after === '') return steps
   return [
     ...steps,
@@ -200,7 +200,7 @@ function ipv6Steps(name: string, before: string, after: string): KernelStep[] {
     // IPv6 may have been disabled on the default bridge before.
     { do: 'sysctl', ns: NS, key: `net/ipv6/conf/${name}/disable_ipv6`, value: '0' },
     { do: 'address.add', ns: NS, link: name, address: ROUTER_ADDRESS, prefixLength: 64 },
-    { do: 'address.add', ns: NS, link: name, ...addressOf(after) },
+    { do: 'address.add', ns: NS, link: name, ...parseAddress(after) },
   ]
 }
 

@@ -3,7 +3,7 @@ import type { NetworkDefinition } from '../contract.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { formatAddress6, isIpv6Text, parseAddress6 } from '../ipam/ipv6.ts'
 import type { BridgeRulesInput, RulesPort } from '../rules/bridge.ts'
-import { ingressGateways, isApart, networkOf } from './desired.ts'
+import { ingressGateways, isApart, findNetwork } from './desired.ts'
 import { ROUTER_ADDRESS } from './links.ts'
 import { macOfAddress } from '../model/names.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
@@ -20,7 +20,7 @@ export function bridgeRulesInput(model: Model): BridgeRulesInput | undefined {
   const gateways = (wanted: (port: RulesPort) => boolean): BridgeRulesInput['gateways'] =>
     [...new Set(ports.filter(wanted).map((port) => port.networkId))]
       .sort()
-      .flatMap((id) => gatewaysOf(networkOf(model, id)))
+      .flatMap((id) => gatewaysOf(findNetwork(model, id)))
   return {
     ports,
     gateways: gateways((port) => port.routes),
@@ -50,7 +50,7 @@ function rulesPort(model: Model, sandbox: SandboxRecord, endpoint: EndpointRecor
       ...(isLocal && endpoint.ipv6 !== undefined ? [linkLocalAddress(macAddress)] : []),
     ],
     routes: isLocal && sandbox.routes !== false,
-    apart: ingress || isApart(networkOf(model, networkId)),
+    apart: ingress || isApart(findNetwork(model, networkId)),
   }
 }
 

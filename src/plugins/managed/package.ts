@@ -191,7 +191,11 @@ export class PackageTransfers {
     const id = shortDigest(descriptor.digest)
     const say = (status: string): void => progress({ status, progressDetail: {}, id })
     await downloadBlob({
-      ...{ content, descriptor, clock, signal, attempts: registry.downloadAttempts },
+      content,
+      descriptor,
+      clock,
+      signal,
+      attempts: registry.downloadAttempts,
       open: registryBlob(client, reference.path, descriptor.digest, signal),
       meter: new ProgressMeter({ sink: progress, clock, id, status: 'Downloading', total: descriptor.size }),
       onRetry: (seconds) => say(`Retrying in ${seconds} seconds`),

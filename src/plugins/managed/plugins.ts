@@ -81,11 +81,11 @@ export class ManagedPlugins implements EnabledPlugins {
       .all()
       .filter((record) => enabled === undefined || record.enabled === enabled)
       .filter(({ config }) => wanted?.some((capability) => capabilitiesOf(config).includes(capability)) ?? true)
-      .map(pluginOf)
+      .map(toPlugin)
   }
 
   inspect(reference: string): Plugin {
-    return pluginOf(this.#get(reference))
+    return toPlugin(this.#get(reference))
   }
 
   async privileges(remote: string, context: TransferContext): Promise<readonly PluginPrivilege[]> {
@@ -241,7 +241,7 @@ export class ManagedPlugins implements EnabledPlugins {
   }
 }
 
-function pluginOf({ id, name, remote, enabled, config, choices }: PluginRecord): Plugin {
+function toPlugin({ id, name, remote, enabled, config, choices }: PluginRecord): Plugin {
   const origin = remote === undefined ? {} : { PluginReference: remote }
   return { Config: config, Enabled: enabled, Id: id, Name: name, ...origin, Settings: settingsOf(config, choices) }
 }

@@ -39,7 +39,7 @@ import type { ActivePlugin } from '../directory.ts'
 import { capabilitiesOf, settingsOf } from './config.ts'
 import { rootOf } from './package.ts'
 import { removeFolder, type PluginRecord, type PluginRecords } from './records.ts'
-import { specInputOf, type PluginPaths } from './spec.ts'
+import { toSpecInput, type PluginPaths } from './spec.ts'
 
 /** Time between SIGTERM and SIGKILL, as in Docker. */
 const STOP_MS = 10_000
@@ -74,7 +74,7 @@ export class PluginProcesses {
   /**
    * Starts a plugin, and waits for its socket. A plugin that fails to start is ended.
    *
-   * @throws failed-precondition `plugin-not-started`; internal `runtime-refused`; the errors of `specInputOf`
+   * @throws failed-precondition `plugin-not-started`; internal `runtime-refused`; the errors of `toSpecInput`
    */
   async start(record: PluginRecord, timeoutMs: number, signal?: AbortSignal): Promise<void> {
     const { id, name, config } = record
@@ -146,7 +146,7 @@ export class PluginProcesses {
       refuseSystemFolder(paths.root, resolve('/', config.PropagatedMount))
       share(paths.propagated)
     }
-    const { spec } = buildSpec(specInputOf(config, settingsOf(config, choices), paths), features)
+    const { spec } = buildSpec(toSpecInput(config, settingsOf(config, choices), paths), features)
     const files = { bundle: this.#bundle(id), exitFolder: this.#bundle(id), logPath: this.#records.path(id, 'log') }
     const { pid } = await runtime.create({
       id,

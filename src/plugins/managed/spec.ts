@@ -21,7 +21,7 @@ export interface PluginPaths {
 }
 
 /** @throws invalid-argument `bad-plugin-setting`, `bad-plugin-mount`, `no-such-device` */
-export function specInputOf(config: PluginConfig, settings: PluginSettings, paths: PluginPaths): SpecInput {
+export function toSpecInput(config: PluginConfig, settings: PluginSettings, paths: PluginPaths): SpecInput {
   const { Linux, User } = config
   const devicePaths = settings.Devices.flatMap(({ Path }) => Path || [])
   const mounts = [...ownMounts(config, paths), ...settings.Mounts.flatMap(grantedMount)].map((mount) => ({
@@ -80,10 +80,25 @@ function canMount({ Linux }: PluginConfig): boolean {
 
 /** Defaults for the options that plugins cannot set. */
 const NO_OPTIONS = {
-  ...{ readOnlyRoot: false, terminal: false, consoleSize: [0, 0] as const, hostname: '', domainname: '' },
-  ...{ privileged: false, capDrop: [], seccomp: undefined, foreignPrograms: false, noNewPrivileges: false },
-  ...{ maskedPaths: undefined, readonlyPaths: undefined, deviceNumbers, resources: {} },
-  ...{ ulimits: [], defaultUlimits: [], oomScoreAdj: 0, sysctls: {}, annotations: {} },
+  readOnlyRoot: false,
+  terminal: false,
+  consoleSize: [0, 0] as const,
+  hostname: '',
+  domainname: '',
+  privileged: false,
+  capDrop: [],
+  seccomp: undefined,
+  foreignPrograms: false,
+  noNewPrivileges: false,
+  maskedPaths: undefined,
+  readonlyPaths: undefined,
+  deviceNumbers,
+  resources: {},
+  ulimits: [],
+  defaultUlimits: [],
+  oomScoreAdj: 0,
+  sysctls: {},
+  annotations: {},
 }
 
 function namespacesOf({ Network, PidHost, IpcHost }: PluginConfig): readonly OciNamespace[] {

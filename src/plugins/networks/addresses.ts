@@ -40,7 +40,7 @@ export function cidrIn(pool: string): Shape<HostAddress | undefined> {
 }
 
 /** Returns '' for a missing address. */
-export function cidrOf(host: HostAddress | undefined): string {
+export function formatCidr(host: HostAddress | undefined): string {
   return host?.address ? `${host.address}/${host.prefixLength}` : ''
 }
 

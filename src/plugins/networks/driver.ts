@@ -10,7 +10,7 @@ import type {
 import { familyOf, prefixLengthPart, type Family } from '../../overlay/ipam/index.ts'
 import type { PluginDirectory } from '../directory.ts'
 import { list, nothing, object, text, type Shape } from '../shape.ts'
-import { addressIn, cidrIn, cidrOf, everyAddress, parsed, required, subnet } from './addresses.ts'
+import { addressIn, cidrIn, formatCidr, everyAddress, parsed, required, subnet } from './addresses.ts'
 import type { Defer } from './claims.ts'
 
 /** Docker's IPAM driver that assigns nothing. The network plugin then has its own source of addresses, such as DHCP. */
@@ -89,8 +89,8 @@ export class DriverPlugin {
     const ids = idsOf(endpoint)
     const Options = { ...request.driverOptions, ...portOptions(ports) }
     const Interface = {
-      Address: cidrOf(endpoint),
-      AddressIPv6: cidrOf(endpoint.ipv6),
+      Address: formatCidr(endpoint),
+      AddressIPv6: formatCidr(endpoint.ipv6),
       MacAddress: request.macAddress ?? '',
     }
     this.#undoWith('DeleteEndpoint', ids)
@@ -156,7 +156,7 @@ export function poolsOf(
   return subnets
     .filter((each) => familyOf(each.subnet) === family)
     .map(({ subnet: Pool, gateway, reserved }) => {
-      const cidr = (address: string): string => cidrOf({ address, prefixLength: prefixLengthPart(Pool, 0) })
+      const cidr = (address: string): string => formatCidr({ address, prefixLength: prefixLengthPart(Pool, 0) })
       const AuxAddresses =
         reserved && Object.fromEntries(Object.entries(reserved).map(([name, address]) => [name, cidr(address)]))
       return { AddressSpace, Pool, Gateway: gateway && cidr(gateway), AuxAddresses }

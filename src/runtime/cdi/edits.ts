@@ -16,7 +16,7 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
   const { process, linux } = spec
   const nodes = edits.flatMap((each) => each.deviceNodes ?? []).map((node) => grant(node, process.user, find))
   const env = [...process.env, ...edits.flatMap((each) => each.env ?? [])]
-  const mounts = [...spec.mounts, ...edits.flatMap((each) => each.mounts ?? []).map(mountOf)]
+  const mounts = [...spec.mounts, ...edits.flatMap((each) => each.mounts ?? []).map(toMount)]
   // The specification excludes the group of root.
   const gids = edits.flatMap((each) => each.additionalGids ?? []).filter((gid) => gid !== 0)
   const hooks = { ...spec.hooks }
@@ -46,7 +46,7 @@ function lastOfEach<T>(items: readonly T[], keyOf: (item: T) => unknown): readon
   return [...new Map(items.map((item) => [keyOf(item), item])).values()]
 }
 
-function mountOf({ hostPath, containerPath, type = 'bind', options = ['bind'] }: DeviceMount): OciMount {
+function toMount({ hostPath, containerPath, type = 'bind', options = ['bind'] }: DeviceMount): OciMount {
   return { source: hostPath, destination: containerPath, type, options }
 }
 

@@ -9,7 +9,7 @@ import {
   isObject,
   isText,
   listOf,
-  shapeOf,
+  createShape,
   wrongField,
   type TypeCheck,
 } from '../../base/json-shape.ts'
@@ -59,7 +59,7 @@ function entries(
   required: Readonly<Record<string, TypeCheck>>,
   optional: Readonly<Record<string, TypeCheck>>,
 ): TypeCheck {
-  const hasShape = shapeOf({ ...required, ...optional })
+  const hasShape = createShape({ ...required, ...optional })
   return listOf((value) => hasShape(value) && Object.keys(required).every((key) => key in (value as object)))
 }
 

@@ -96,7 +96,7 @@ export class Cgroups {
   #hasIoWeights(): boolean {
     const root = this.#folder('io')
     if (root === undefined) return false
-    return childrenOf(root).some(
+    return listChildren(root).some(
       (child) => existsSync(join(root, child, 'io.weight')) || existsSync(join(root, child, 'io.bfq.weight')),
     )
   }
@@ -333,7 +333,7 @@ function ownCgroups(text: string): ReadonlyMap<string, string> {
 }
 
 /** Returns the names of the direct child cgroups. */
-function childrenOf(folder: string): readonly string[] {
+function listChildren(folder: string): readonly string[] {
   try {
     return readdirSync(folder, { withFileTypes: true })
       .filter((entry) => entry.isDirectory())
@@ -344,7 +344,7 @@ function childrenOf(folder: string): readonly string[] {
 }
 
 function processesBelow(folder: string): readonly number[] {
-  const names = childrenOf(folder)
+  const names = listChildren(folder)
   const own = readProcs(join(folder, 'cgroup.procs'))
   return [...own, ...names.flatMap((name) => processesBelow(join(folder, name)))]
 }
@@ -371,7 +371,7 @@ function removeTree(folder: string): boolean {
     if (code === 'ENOENT' || code === 'EROFS') return true
     if (code !== 'EBUSY' && code !== 'ENOTEMPTY') return false
   }
-  for (const child of childrenOf(folder)) removeTree(join(folder, child))
+  for (const child of listChildren(folder)) removeTree(join(folder, child))
   try {
     rmdirSync(folder)
     return true

@@ -29,14 +29,14 @@ function reapAll(pids: Iterable<number>): void {
 
 /** Kills the descendants of a child. Does nothing after the child was reaped, because its pid may be in use again. */
 export function killDescendants(child: number): void {
-  if (running.has(child)) for (const pid of descendantsOf(child)) killQuietly(pid)
+  if (running.has(child)) for (const pid of listDescendants(child)) killQuietly(pid)
 }
 
-function descendantsOf(pid: number): readonly number[] {
+function listDescendants(pid: number): readonly number[] {
   try {
     return readdirSync(`/proc/${pid}/task`)
       .flatMap((thread) => readFileSync(`/proc/${pid}/task/${thread}/children`, 'utf8').match(/\d+/g) ?? [])
-      .flatMap((child) => [...descendantsOf(Number(child)), Number(child)])
+      .flatMap((child) => [...listDescendants(Number(child)), Number(child)])
   } catch {
     // The process has ended.
     return []

@@ -31,7 +31,7 @@ export class SealedProgram {
    */
   async prepare(logger: Logger): Promise<void> {
     if (this.#copy !== undefined) return
-    const identity = identityOf(this.#path)
+    const identity = readIdentity(this.#path)
     if (identity === undefined) return
     let fd: number | undefined
     try {
@@ -51,7 +51,7 @@ export class SealedProgram {
 
   /** Path of the copy. Without a copy, or after the program was replaced (upgraded), the program's own path. */
   get path(): string {
-    return this.#copy !== undefined && identityOf(this.#path) === this.#copy.identity ? this.#copy.path : this.#path
+    return this.#copy !== undefined && readIdentity(this.#path) === this.#copy.identity ? this.#copy.path : this.#path
   }
 }
 
@@ -59,7 +59,7 @@ function writeWhole(fd: number, bytes: Buffer): void {
   for (let offset = 0; offset < bytes.length;) offset += writeSync(fd, bytes, offset)
 }
 
-function identityOf(path: string): string | undefined {
+function readIdentity(path: string): string | undefined {
   const stat = statSync(path, { throwIfNoEntry: false })
   return stat === undefined ? undefined : `${stat.dev}:${stat.ino}:${stat.size}:${stat.mtimeMs}`
 }

@@ -57,25 +57,25 @@ export function sample(
   identity: { readonly id: string; readonly name: string; readonly pid: number | undefined },
   readAt: string,
 ): ContainerStats {
-  const networks = identity.pid === undefined ? undefined : interfacesOf(identity.pid)
+  const networks = identity.pid === undefined ? undefined : readInterfaces(identity.pid)
   return {
     name: identity.name,
     os_type: 'linux',
     id: identity.id,
     read: readAt,
     preread: NEVER,
-    pids_stats: pidsOf(cgroups, cgroup),
-    blkio_stats: { ...NO_BLKIO, ...blockIoOf(cgroups, cgroup) },
+    pids_stats: readPids(cgroups, cgroup),
+    blkio_stats: { ...NO_BLKIO, ...readBlockIo(cgroups, cgroup) },
     num_procs: 0,
     storage_stats: {},
-    cpu_stats: cpuOf(cgroups, cgroup),
+    cpu_stats: readCpu(cgroups, cgroup),
     precpu_stats: NO_CPU,
-    memory_stats: memoryOf(cgroups, cgroup),
+    memory_stats: readMemory(cgroups, cgroup),
     ...(networks === undefined ? {} : { networks }),
   }
 }
 
-function numberOf(text: string | undefined): number | undefined {
+function parseNumber(text: string | undefined): number | undefined {
   const value = Number(text?.trim())
   return text === undefined || Number.isNaN(value) ? undefined : value
 }
@@ -93,7 +93,7 @@ function table(text: string | undefined): Readonly<Record<string, number>> {
   )
 }
 
-function cpuOf(cgroups: Cgroups, cgroup: string): CpuStats {
+function readCpu(cgroups: Cgroups, cgroup: string): CpuStats {
   const common = { system_cpu_usage: systemCpuNs(), online_cpus: cpus().length }
   const throttle = table(cgroups.read('cpu', cgroup, 'cpu.stat'))
   if (cgroups.version === 2) {
@@ -115,7 +115,7 @@ function cpuOf(cgroups: Cgroups, cgroup: string): CpuStats {
   const perCpu = cgroups.read('cpuacct', cgroup, 'cpuacct.usage_percpu')
   return {
     cpu_usage: {
-      total_usage: numberOf(cgroups.read('cpuacct', cgroup, 'cpuacct.usage')) ?? 0,
+      total_usage: parseNumber(cgroups.read('cpuacct', cgroup, 'cpuacct.usage')) ?? 0,
       ...(perCpu === undefined ? {} : { percpu_usage: perCpu.trim().split(/\s+/).map(Number) }),
       usage_in_kernelmode: (modes['system'] ?? 0) * NS_PER_TICK,
       usage_in_usermode: (modes['user'] ?? 0) * NS_PER_TICK,
@@ -138,15 +138,15 @@ function machineMemory(): number {
   return Number(/MemTotal:\s+(\d+)/.exec(readFileSync('/proc/meminfo', 'utf8'))?.[1] ?? 0) * 1024
 }
 
-function memoryOf(cgroups: Cgroups, cgroup: string): ContainerStats['memory_stats'] {
+function readMemory(cgroups: Cgroups, cgroup: string): ContainerStats['memory_stats'] {
   const version2 = cgroups.version === 2
-  const usage = numberOf(cgroups.read('memory', cgroup, version2 ? 'memory.current' : 'memory.usage_in_bytes'))
+  const usage = parseNumber(cgroups.read('memory', cgroup, version2 ? 'memory.current' : 'memory.usage_in_bytes'))
   if (usage === undefined) return {}
-  const limit = numberOf(cgroups.read('memory', cgroup, version2 ? 'memory.max' : 'memory.limit_in_bytes'))
-  const max = numberOf(cgroups.read('memory', cgroup, version2 ? 'memory.peak' : 'memory.max_usage_in_bytes'))
+  const limit = parseNumber(cgroups.read('memory', cgroup, version2 ? 'memory.max' : 'memory.limit_in_bytes'))
+  const max = parseNumber(cgroups.read('memory', cgroup, version2 ? 'memory.peak' : 'memory.max_usage_in_bytes'))
   const failures = version2
     ? table(cgroups.read('memory', cgroup, 'memory.events'))['max']
-    : numberOf(cgroups.read('memory', cgroup, 'memory.failcnt'))
+    : parseNumber(cgroups.read('memory', cgroup, 'memory.failcnt'))
   return {
     usage,
     ...(max === undefined ? {} : { max_usage: max }),
@@ -156,13 +156,13 @@ function memoryOf(cgroups: Cgroups, cgroup: string): ContainerStats['memory_stat
   }
 }
 
-function pidsOf(cgroups: Cgroups, cgroup: string): ContainerStats['pids_stats'] {
-  const current = numberOf(cgroups.read('pids', cgroup, 'pids.current'))
-  const limit = numberOf(cgroups.read('pids', cgroup, 'pids.max'))
+function readPids(cgroups: Cgroups, cgroup: string): ContainerStats['pids_stats'] {
+  const current = parseNumber(cgroups.read('pids', cgroup, 'pids.current'))
+  const limit = parseNumber(cgroups.read('pids', cgroup, 'pids.max'))
   return { ...(current === undefined ? {} : { current }), ...(limit === undefined ? {} : { limit }) }
 }
 
-function blockIoOf(cgroups: Cgroups, cgroup: string): Partial<ContainerStats['blkio_stats']> {
+function readBlockIo(cgroups: Cgroups, cgroup: string): Partial<ContainerStats['blkio_stats']> {
   if (cgroups.version === 2) return blockIoOfVersion2(cgroups.read('io', cgroup, 'io.stat') ?? '')
   return {
     io_service_bytes_recursive: blkioEntries(
@@ -202,7 +202,7 @@ function blockIoOfVersion2(text: string): Partial<ContainerStats['blkio_stats']>
   return { io_service_bytes_recursive: bytes, io_serviced_recursive: operations }
 }
 
-function interfacesOf(pid: number): Readonly<Record<string, InterfaceStats>> | undefined {
+function readInterfaces(pid: number): Readonly<Record<string, InterfaceStats>> | undefined {
   let text: string
   try {
     text = readFileSync(`/proc/${pid}/net/dev`, 'utf8')

@@ -95,7 +95,7 @@ export function configure(
       return {
         config: {
           ...config,
-          ExposedPorts: { ...config.ExposedPorts, ...setOf(words.flatMap((word) => portsOf(word, work))) },
+          ExposedPorts: { ...config.ExposedPorts, ...setOf(words.flatMap((word) => parsePorts(word, work))) },
         },
         comment: `EXPOSE ${words.join(' ')}`,
       }
@@ -161,7 +161,7 @@ const PORT_WORK = 40
  *
  * @throws invalid-argument `bad-instruction`
  */
-function portsOf(word: string, work: Allowance): readonly string[] {
+function parsePorts(word: string, work: Allowance): readonly string[] {
   const [, first = '', last = first, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/i.exec(word) ?? []
   const [from, to] = [Number(first), Number(last)]
   if (first === '' || from < 1 || to > 65_535 || to < from) throw bad(`invalid containerPort: ${word}`)

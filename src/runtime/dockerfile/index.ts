@@ -24,7 +24,7 @@ export {
   parseDockerfile,
   parseTriggers,
   stageNamed,
-  targetOf,
+  findTarget,
   type Dockerfile,
   type Stage,
 } from './stages.ts'

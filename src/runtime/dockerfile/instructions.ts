@@ -4,7 +4,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { HealthConfig } from '../../api-types/containers.ts'
 import { takeFlags, type FlagRules, type InstructionFlags } from './flags.ts'
 import type { HereDocument, Line } from './lines.ts'
-import { jsonList, listOf, rawWords, type Escape } from './words.ts'
+import { jsonList, parseList, rawWords, type Escape } from './words.ts'
 
 const TIMES = {
   interval: 'Interval',
@@ -140,10 +140,10 @@ const RULES: Readonly<Record<InstructionName, Rule>> = {
   RUN: { read: run, flags: { mount: 'list', network: 'text', security: 'text' } },
   COPY: { read: copy, flags: { ...COPY_FLAGS, from: 'text', parents: 'flag' } },
   ADD: { read: copy, flags: { ...COPY_FLAGS, checksum: 'text', unpack: 'flag', 'keep-git-dir': 'flag' } },
-  ENV: { read: ({ rest, escape }) => ({ is: 'ENV', pairs: pairsOf(rest, 'ENV', escape) }) },
-  LABEL: { read: ({ rest, escape }) => ({ is: 'LABEL', pairs: pairsOf(rest, 'LABEL', escape) }) },
-  CMD: { read: ({ rest }) => ({ is: 'CMD', command: commandOf(rest) }), bare: true },
-  ENTRYPOINT: { read: ({ rest }) => ({ is: 'ENTRYPOINT', command: commandOf(rest) }), bare: true },
+  ENV: { read: ({ rest, escape }) => ({ is: 'ENV', pairs: parsePairs(rest, 'ENV', escape) }) },
+  LABEL: { read: ({ rest, escape }) => ({ is: 'LABEL', pairs: parsePairs(rest, 'LABEL', escape) }) },
+  CMD: { read: ({ rest }) => ({ is: 'CMD', command: parseCommand(rest) }), bare: true },
+  ENTRYPOINT: { read: ({ rest }) => ({ is: 'ENTRYPOINT', command: parseCommand(rest) }), bare: true },
   EXPOSE: { read: ({ rest, escape }) => ({ is: 'EXPOSE', words: rawWords(rest, escape) }) },
   VOLUME: { read: volume },
   WORKDIR: { read: ({ rest }) => ({ is: 'WORKDIR', text: rest }) },
@@ -208,7 +208,7 @@ function argument({ rest, escape }: Body): Action {
   }
 }
 
-function commandOf(text: string): CommandForm {
+function parseCommand(text: string): CommandForm {
   const list = jsonList(text)
   if (list !== undefined) return { form: 'exec', words: list }
   return { form: 'shell', words: text === '' ? [] : [text] }
@@ -222,7 +222,7 @@ function run({ rest, flags, line, escape }: Body): Action {
   if (!['', 'sandbox'].includes(flags.text('security')))
     throw bad(`security: "${flags.text('security')}" is not supported (allowed: sandbox)`)
   const [document, ...others] = line.documents
-  if (document === undefined) return { ...common, command: commandOf(rest), script: undefined }
+  if (document === undefined) return { ...common, command: parseCommand(rest), script: undefined }
   // When the line holds only a here-document, its content is the script. Otherwise the shell reads the here-document
   // itself.
   const alone = others.length === 0 && rawWords(rest, escape).length === 1
@@ -260,7 +260,7 @@ function copy({ name, rest, flags, line, escape }: Body): Action {
 }
 
 /** Parses `name=value …`, or the old form `name value`, which sets a single name. */
-export function pairsOf(rest: string, instruction: string, escape: Escape): readonly Pair[] {
+export function parsePairs(rest: string, instruction: string, escape: Escape): readonly Pair[] {
   const words = rawWords(rest, escape)
   const [first = ''] = words
   if (!first.includes('=')) {
@@ -276,7 +276,7 @@ export function pairsOf(rest: string, instruction: string, escape: Escape): read
 }
 
 function volume({ rest }: Body): Action {
-  const words = listOf(rest)
+  const words = parseList(rest)
   if (words.length === 0 || words.includes('')) throw bad('VOLUME specified can not be an empty string')
   return { is: 'VOLUME', words }
 }

@@ -82,7 +82,7 @@ export function readMount(text: string, index = 0): RunMount {
     mode: Number.parseInt(numeric(given, 'mode', MODES[type] ?? '0755'), 8),
     uid: Number(numeric(given, 'uid', '0')),
     gid: Number(numeric(given, 'gid', '0')),
-    size: sizeOf(given.get('size') ?? '0'),
+    size: parseSize(given.get('size') ?? '0'),
     required: given.get('required') === 'true',
   }
 }
@@ -103,7 +103,7 @@ function numeric(given: ReadonlyMap<string, string>, name: string, fallback: str
   return text
 }
 
-function sizeOf(text: string): number {
+function parseSize(text: string): number {
   const [, number = '', unit = ''] = /^(\d+)([kmg]?)b?$/i.exec(text) ?? []
   if (number === '') throw bad(`invalid value ${text} for size of a mount (example: 64m)`)
   return Number(number) * 1024 ** ['', 'k', 'm', 'g'].indexOf(unit.toLowerCase())

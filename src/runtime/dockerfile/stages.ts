@@ -87,7 +87,7 @@ export function stageNamed(
  *
  * @throws invalid-argument `no-such-target`
  */
-export function targetOf(stages: readonly Stage[], target: string): number {
+export function findTarget(stages: readonly Stage[], target: string): number {
   if (target === '') return stages.length - 1
   const found = stageNamed(stages, target, stages.length, true)
   if (found !== undefined) return found

@@ -38,6 +38,6 @@ export function jsonList(text: string): readonly string[] | undefined {
 }
 
 /** Parses a JSON list, or words separated by spaces. */
-export function listOf(text: string): readonly string[] {
+export function parseList(text: string): readonly string[] {
   return jsonList(text) ?? text.split(/\s+/).filter((word) => word !== '')
 }

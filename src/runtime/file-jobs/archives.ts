@@ -18,7 +18,7 @@ import {
 } from '../../base/errors.ts'
 import { entryTar } from '../layers/archive.ts'
 import { extractInto } from '../layers/extract-into.ts'
-import { OPEN_FOLDER, OPEN_PATH, openTopOf, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
+import { OPEN_FOLDER, OPEN_PATH, openTop, readLink, statInRoot, toBytes, type Owner } from '../tree/index.ts'
 import { ownerInside, ownerOnHost, type IdRanges } from '../userns/subordinate-ids.ts'
 import { openPart } from '../volume/device-mounts.ts'
 import { GuardedLinks, type LinkRules } from './guarded-links.ts'
@@ -70,7 +70,7 @@ function open({ view, linkRules, ids }: CopyRequest): OpenView {
 }
 
 function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesView): number {
-  if (isOfProcess) return openTopOf(root)
+  if (isOfProcess) return openTop(root)
   if (subpath !== undefined) return openPart(root, subpath, OPEN_FOLDER, resolve)
   try {
     return openSync(root, OPEN_FOLDER)
@@ -142,13 +142,13 @@ export function statArchive(request: CopyRequest): PathStat {
   using opened = open(request)
   const fd = openAsked(opened, request.path, request.reference)
   try {
-    return statOf(request.path, fd, () => targetOf(opened, fd))
+    return readStat(request.path, fd, () => targetOf(opened, fd))
   } finally {
     closeSync(fd)
   }
 }
 
-function statOf(path: string, fd: number, linkTarget: () => string): PathStat {
+function readStat(path: string, fd: number, linkTarget: () => string): PathStat {
   const facts = fstatSync(fd)
   return {
     name: posix.basename(posix.join('/', path)) || '/',
@@ -184,7 +184,7 @@ export function getArchive(request: CopyRequest): {
   // The client decides by `stat` how it unpacks the archive, so both must describe the same file.
   const fd = openAsked(opened, path, reference)
   try {
-    const stat = statOf(path, fd, () => allowedTargetOf(opened, fd))
+    const stat = readStat(path, fd, () => allowedTargetOf(opened, fd))
     const skipped = kernelDevices(opened)
     const archive = entryTar(fd, toBytes(nameInArchive(path)), {
       owner: ids && ((owner) => ownerInside(owner, ids)),

@@ -5,7 +5,7 @@
 import { lstatSync, statSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { invalidArgument, permissionDenied } from '../../base/errors.ts'
-import { MAX_LINKS, targetOf } from './remote.ts'
+import { MAX_LINKS, findTarget } from './remote.ts'
 
 interface BindRequest {
   readonly source: string
@@ -45,7 +45,7 @@ export function findBindSource(request: BindRequest): BindSource {
     const [path, [folder]] = [join(here, name), writableAround(here)]
     if (path === here) return here
     seen.isExposed ||= folder !== undefined
-    const target = targetOf(path)
+    const target = findTarget(path)
     if (target === undefined) return path
     if (passed.push({ link: path, folder }) > MAX_LINKS)
       throw invalidArgument('bad-mount', `too many links at ${source}`)

@@ -6,7 +6,7 @@
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
 import { permissionDenied, systemErrorCode } from '../../base/errors.ts'
 import { replaced } from '../layers/target-folders.ts'
-import { followLinks, identityOf, openInRoot, RESOLVE_NO_SYMLINKS, toText, type Trail } from '../tree/index.ts'
+import { followLinks, readIdentity, openInRoot, RESOLVE_NO_SYMLINKS, toText, type Trail } from '../tree/index.ts'
 import type { IdRanges } from '../userns/subordinate-ids.ts'
 
 export interface LinkRules {
@@ -49,7 +49,7 @@ export class GuardedLinks {
     const fd = openInRoot(this.#rootFd, bytes, flags)
     try {
       const trail = followLinks(this.#rootFd, path, (flags & constants.O_NOFOLLOW) === 0)
-      if (trail.way.at(-1)?.identity !== identityOf(fd)) throw replaced(path)
+      if (trail.way.at(-1)?.identity !== readIdentity(fd)) throw replaced(path)
       if (!this.#allows(trail, fd, this.#rules)) throw refusal(path)
       return fd
     } catch (error) {

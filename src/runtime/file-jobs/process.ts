@@ -25,7 +25,7 @@ async function work({ name, request }: FileJobMessage): Promise<void> {
   } else await send({ kind: 'result', result, hasArchive: false })
 }
 
-function reportOf(error: unknown): Report {
+function toReport(error: unknown): Report {
   if (!(error instanceof EssaimError))
     return { kind: 'failed', message: messageOf(error), code: systemErrorCode(error) }
   const { code, message, facts, hint } = error
@@ -38,6 +38,6 @@ if (process.connected) {
   // The report passes through the main thread and the pool, so it shows that neither of them hangs.
   systemClock().every(ALIVE_MS, () => void access('/').then(() => send({ kind: 'alive' })))
   const [job] = (await once(process, 'message')) as [FileJobMessage]
-  await work(job).catch((error: unknown) => send(reportOf(error)))
+  await work(job).catch((error: unknown) => send(toReport(error)))
   process.exit(0)
 }

@@ -29,7 +29,7 @@ function touchesRemote(path: string, points: readonly string[], linksLeft: numbe
   for (const [index, name] of names.entries()) {
     here = join(here, name)
     if (points.includes(here)) return true
-    const target = targetOf(here)
+    const target = findTarget(here)
     if (target !== undefined)
       return (
         linksLeft > 0 && touchesRemote(resolve(dirname(here), target, ...names.slice(index + 1)), points, linksLeft - 1)
@@ -39,7 +39,7 @@ function touchesRemote(path: string, points: readonly string[], linksLeft: numbe
 }
 
 /** Returns undefined when there is no link at the path. */
-export function targetOf(path: string): string | undefined {
+export function findTarget(path: string): string | undefined {
   try {
     return readlinkSync(path)
   } catch {

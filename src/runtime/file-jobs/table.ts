@@ -2,7 +2,7 @@
 import { chownSync, closeSync, mkdirSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { MNT_DETACH, unmount } from '../layers/linux/syscalls.ts'
-import { makeFolderInRoot, openTopOf, readAccounts, type Owner } from '../tree/index.ts'
+import { makeFolderInRoot, openTop, readAccounts, type Owner } from '../tree/index.ts'
 import { copyUp } from '../volume/copy-up.ts'
 import { bindPart, mountDevice } from '../volume/device-mounts.ts'
 import { getArchive, putArchive, statArchive } from './archives.ts'
@@ -37,7 +37,7 @@ const JOBS = {
     if (owner) chownSync(path, owner.uid, owner.gid)
   },
   readAccounts(processRoot: string): ReturnType<typeof readAccounts> {
-    const rootFd = openTopOf(processRoot)
+    const rootFd = openTop(processRoot)
     try {
       return readAccounts(rootFd)
     } finally {

@@ -27,7 +27,7 @@ export function attestedBy({ annotations }: OciDescriptor): string | undefined {
 }
 
 /** Returns the entries of a form's index, or its only manifest. */
-export async function entriesOf(
+export async function readEntries(
   content: ContentStore,
   { target, manifest }: ImageForm,
 ): Promise<readonly OciDescriptor[]> {
@@ -45,7 +45,7 @@ export async function withAttestations(
   form: ImageForm,
   obtain: (blob: OciDescriptor, kind: 'manifest' | 'blob') => Promise<void> | void,
 ): Promise<ImageForm> {
-  const entries = (await entriesOf(content, form)).filter((entry) => attestedBy(entry) === form.manifest.digest)
+  const entries = (await readEntries(content, form)).filter((entry) => attestedBy(entry) === form.manifest.digest)
   const attestations: Attestation[] = []
   let freeBytes = MOST_BYTES
   const keeps = async (blob: OciDescriptor): Promise<boolean> => {

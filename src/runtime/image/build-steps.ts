@@ -8,7 +8,7 @@
 import type { ImageConfig, OciPlatform } from '../../api-types/images.ts'
 import type { BuildCacheRecord } from '../../api-types/system.ts'
 import type { ImageUser } from './contract.ts'
-import { memoryOf } from './document-shape.ts'
+import { estimateMemory } from './document-shape.ts'
 import type { ImageStore } from './image-store.ts'
 import { commitLayer } from './make-image.ts'
 import type { HistoryEntry } from './manifest.ts'
@@ -98,7 +98,7 @@ export class BuildSteps implements BuildImages {
       ...step,
       layer,
       author: step.author === '' ? this.#authorOf(step.parentId) : step.author,
-      stepKey: keyOf(step),
+      stepKey: computeKey(step),
       signal,
     })
   }
@@ -108,7 +108,7 @@ export class BuildSteps implements BuildImages {
   }
 
   configBytes(imageId: string): number {
-    return memoryOf(this.#store.need(imageId).document)
+    return estimateMemory(this.#store.need(imageId).document)
   }
 
   #authorOf(imageId: string): string {
@@ -116,7 +116,7 @@ export class BuildSteps implements BuildImages {
   }
 
   async findStep(step: BuildStep, sources: readonly string[]): Promise<string | undefined> {
-    const key = keyOf(step)
+    const key = computeKey(step)
     const children = [...this.#store.records.images()].filter(({ stepKey }) => stepKey === key)
     const newest = children.sort((a, b) => createdMs(b) - createdMs(a))[0]
     if (newest !== undefined) return newest.id
@@ -165,7 +165,7 @@ export class BuildSteps implements BuildImages {
   }
 }
 
-function keyOf({ parentId, platform, createdBy, inputs, author, config }: BuildStep): string {
+function computeKey({ parentId, platform, createdBy, inputs, author, config }: BuildStep): string {
   return sha256Digest(JSON.stringify([parentId || platform, createdBy, inputs, author, config]))
 }
 

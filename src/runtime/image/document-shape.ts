@@ -13,12 +13,12 @@ import {
   isText,
   listOf,
   mapOf,
-  shapeOf,
+  createShape,
   wrongField,
   type TypeCheck,
 } from '../../base/json-shape.ts'
 
-const HEALTH = shapeOf({
+const HEALTH = createShape({
   Test: listOf(isArgument),
   Interval: isNumber,
   Timeout: isNumber,
@@ -65,9 +65,9 @@ const DOCUMENT: Readonly<Record<string, TypeCheck>> = {
   comment: isText,
   docker_version: isText,
   container: isText,
-  config: shapeOf(CONFIG),
+  config: createShape(CONFIG),
   container_config: isObject,
-  history: listOf(shapeOf(HISTORY)),
+  history: listOf(createShape(HISTORY)),
   rootfs: isObject,
 }
 
@@ -87,12 +87,12 @@ const VALUE_BYTES = 48
 const MAX_DEPTH = 32
 
 /** Estimates the memory of a parsed document in bytes. Returns Infinity if it is nested too deeply. */
-export function memoryOf(value: unknown, depth = 0): number {
+export function estimateMemory(value: unknown, depth = 0): number {
   if (depth > MAX_DEPTH) return Infinity
   if (typeof value === 'string') return VALUE_BYTES + value.length
   if (typeof value !== 'object' || value === null) return VALUE_BYTES
   let bytes = VALUE_BYTES
   if (!Array.isArray(value)) for (const key of Object.keys(value)) bytes += key.length
-  for (const inner of Object.values(value)) bytes += memoryOf(inner, depth + 1)
+  for (const inner of Object.values(value)) bytes += estimateMemory(inner, depth + 1)
   return bytes
 }

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import { dataLoss, EssaimError, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
-import { chainsOf } from '../layers/chain.ts'
+import { computeChains } from '../layers/chain.ts'
 import type { LayerStore } from '../layers/layer-store.ts'
 import type { Snapshots } from '../layers/snapshots.ts'
 import { blobsOfAttestation } from './attestations.ts'
@@ -164,7 +164,7 @@ export class ImageStore {
   /** Records an image, which makes it visible. Its blobs and layers must be stored and protected by a lease. */
   async add(image: NewImage): Promise<StoredImage> {
     const document = readImageDocument(await this.content.read(image.id))
-    for (const chainId of chainsOf(document.rootfs.diff_ids)) this.layers.need(chainId)
+    for (const chainId of computeChains(document.rootfs.diff_ids)) this.layers.need(chainId)
     return await this.changes.run(async () => {
       await this.content.sync()
       const lastTagMs = image.tagged === true ? this.clock.wallMs() : 0

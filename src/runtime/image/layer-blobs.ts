@@ -54,7 +54,7 @@ export async function describeLayers(store: ImageStore, blobs: readonly Blob[]):
   const layers: OciDescriptor[] = []
   for (const { digest, size } of blobs) {
     checkSize(store.content.size(digest) ?? 0, { digest, size })
-    layers.push({ mediaType: await mediaTypeOf(store, digest), digest, size })
+    layers.push({ mediaType: await readMediaType(store, digest), digest, size })
   }
   return layers
 }
@@ -65,7 +65,7 @@ export function checkSize(found: number, { digest, size }: Blob): void {
 }
 
 /** Returns the media type of a layer. The blob's first bytes show its compression. */
-async function mediaTypeOf(store: ImageStore, digest: string): Promise<string> {
+async function readMediaType(store: ImageStore, digest: string): Promise<string> {
   for await (const chunk of store.content.open(digest) as AsyncIterable<Buffer>) {
     const compression = detectCompression(chunk)
     return compression === 'none' ? MEDIA.ociLayer : `${MEDIA.ociLayer}+${compression}`

@@ -3,11 +3,11 @@ import type { Readable } from 'node:stream'
 import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { Allowance } from '../../base/allowance.ts'
 import { invalidArgument, notFound } from '../../base/errors.ts'
-import { chainOf, chainsOf } from '../layers/chain.ts'
+import { computeChain, computeChains } from '../layers/chain.ts'
 import { readImageArchive, type ArchivedFile, type ImageArchive } from './archive-reader.ts'
 import { withAttestations } from './attestations.ts'
 import type { ProgressSink } from './contract.ts'
-import { memoryOf } from './document-shape.ts'
+import { estimateMemory } from './document-shape.ts'
 import { configDescriptor, type ImageStore, type Lease } from './image-store.ts'
 import { checkLayerBlob, describeLayers } from './layer-blobs.ts'
 import {
@@ -120,7 +120,7 @@ async function loadOne(
   options: LoadOptions,
 ): Promise<LoadedImage> {
   const diffIds = candidate.document.rootfs.diff_ids
-  const chains = chainsOf(diffIds)
+  const chains = computeChains(diffIds)
   for (const [index, blob] of candidate.layers.entries()) {
     lease.chain(chains[index] ?? '')
     lease.blob(blob.digest)
@@ -140,7 +140,7 @@ async function loadLayer(
 ): Promise<void> {
   const id = shortDigest(diffId)
   const meter = new ProgressMeter({ sink: progress, clock: store.clock, id, status: 'Loading layer', total: blob.size })
-  const isNew = store.layers.get(chainOf(parent, diffId)) === undefined
+  const isNew = store.layers.get(computeChain(parent, diffId)) === undefined
   const prepared = isNew && blob.digest === diffId ? archive.takeLayer(diffId) : undefined
   if (prepared !== undefined) {
     await store.layers.add(prepared, parent, diffId)
@@ -194,7 +194,7 @@ async function readDockerManifest(
   for (const entry of dockerEntries(parseJson(content, 'manifest.json'))) {
     const config = fileOf(archive, entry.Config)
     memory.spend(NAME_BYTES * (entry.RepoTags?.length ?? 0))
-    const document = await configOf(store, config.digest, memory)
+    const document = await readConfig(store, config.digest, memory)
     if (platform !== undefined && platformFit(platform, platformOf(document)) === undefined) continue
     checkCount(entry.Layers.length, document)
     const layers = entry.Layers.map((path) => fileOf(archive, path))
@@ -222,10 +222,10 @@ async function readLayout(store: ImageStore, archive: ImageArchive, options: Sel
   for (const target of readIndex(parseJson(content, 'index.json')).manifests) {
     const manifest = await manifestFor(store, target, options)
     if (manifest === undefined) continue
-    const { config, layers } = readManifest(await documentOf(store, manifest.digest, options.memory))
+    const { config, layers } = readManifest(await readDocument(store, manifest.digest, options.memory))
     // Artifacts and attestations have a config that is not an image config.
     if (config.mediaType !== MEDIA.ociConfig && config.mediaType !== MEDIA.dockerConfig) continue
-    const document = await configOf(store, config.digest, options.memory)
+    const document = await readConfig(store, config.digest, options.memory)
     if (options.platform !== undefined && platformFit(options.platform, platformOf(document)) === undefined) continue
     if (layers.some((layer) => !store.content.has(layer.digest)))
       throw invalidArgument('bad-archive', `a layer of ${target.digest} is not in the archive`)
@@ -246,7 +246,7 @@ async function manifestFor(
 ): Promise<OciDescriptor | undefined> {
   // This platform of a multi-platform image was left out when the image was saved.
   if (!store.content.has(target.digest)) return undefined
-  const document = await documentOf(store, target.digest, options.memory)
+  const document = await readDocument(store, target.digest, options.memory)
   if (manifestKind(document, target.mediaType) === 'manifest') {
     const wanted = options.platform
     return wanted === undefined || target.platform === undefined || platformFit(wanted, target.platform) !== undefined
@@ -323,17 +323,17 @@ function checkCount(count: number, document: ImageDocument): void {
  *
  * @throws invalid-argument `bad-archive`
  */
-async function documentOf(store: ImageStore, digest: string, memory: Allowance): Promise<unknown> {
+async function readDocument(store: ImageStore, digest: string, memory: Allowance): Promise<unknown> {
   const content = await store.content.read(digest)
   const document = parseJson(content, digest)
-  memory.spend(content.length + memoryOf(document))
+  memory.spend(content.length + estimateMemory(document))
   return document
 }
 
-async function configOf(store: ImageStore, digest: string, memory: Allowance): Promise<ImageDocument> {
+async function readConfig(store: ImageStore, digest: string, memory: Allowance): Promise<ImageDocument> {
   const content = await store.content.read(digest)
   const document = readImageDocument(content)
-  memory.spend(content.length + memoryOf(document))
+  memory.spend(content.length + estimateMemory(document))
   return document
 }
 

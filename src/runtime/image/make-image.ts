@@ -3,7 +3,7 @@ import { Readable } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { configure, configures, readInstruction, readLines } from '../dockerfile/index.ts'
-import { chainOf, chainsOf } from '../layers/chain.ts'
+import { computeChain, computeChains } from '../layers/chain.ts'
 import { peek } from '../layers/compression.ts'
 import type { ChangedFolder } from '../layers/contract.ts'
 import { TAR_END } from '../layers/tar/writer.ts'
@@ -135,7 +135,7 @@ async function topLayer(
   { layer, present, signal }: LayerRequest,
 ): Promise<TopLayer | undefined> {
   if (present?.blob !== undefined) {
-    lease.chain(chainOf(below, present.diffId))
+    lease.chain(computeChain(below, present.diffId))
     lease.blob(present.blob.digest)
     return { diffId: present.diffId, blob: present.blob }
   }
@@ -184,7 +184,7 @@ export async function recordImage(
   layers: readonly OciDescriptor[],
   options: Pick<NewImage, 'parent' | 'stepKey'> & { readonly names: readonly ImageReference[] },
 ): Promise<string> {
-  for (const chainId of chainsOf(document.rootfs.diff_ids)) lease.chain(chainId)
+  for (const chainId of computeChains(document.rootfs.diff_ids)) lease.chain(chainId)
   const content = encodeDocument(document)
   if (content.length > LONGEST_DOCUMENT)
     throw invalidArgument('config-too-large', `the image's config and history have more than ${LONGEST_DOCUMENT} bytes`)

@@ -6,7 +6,7 @@
 import { invalidArgument } from '../../base/errors.ts'
 import { isText, isObject, listOf, mapOf, type TypeCheck } from '../../base/json-shape.ts'
 import type { ImageConfig, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
-import { malformedField, memoryOf } from './document-shape.ts'
+import { malformedField, estimateMemory } from './document-shape.ts'
 import { isDigest } from './reference.ts'
 
 export const MEDIA = {
@@ -208,7 +208,7 @@ export function readImageDocument(content: Buffer): ImageDocument {
 
 /** @throws invalid-argument `bad-manifest` if a config is too large to be kept in memory */
 function checkMemory(document: unknown): void {
-  if (memoryOf(document) > MAX_CONFIG_MEMORY_BYTES)
+  if (estimateMemory(document) > MAX_CONFIG_MEMORY_BYTES)
     throw malformed('image config', 'it is too large or nested too deeply')
 }
 

@@ -4,7 +4,7 @@ import { posix } from 'node:path'
 import { Readable } from 'node:stream'
 import type { OciDescriptor } from '../../api-types/images.ts'
 import { layerTar } from '../layers/archive.ts'
-import { chainOf } from '../layers/chain.ts'
+import { computeChain } from '../layers/chain.ts'
 import type { ChangedFolder } from '../layers/contract.ts'
 import type { LayerStore, PreparedLayer } from '../layers/layer-store.ts'
 import { WHITEOUT_PREFIX } from '../layers/whiteouts.ts'
@@ -43,7 +43,7 @@ export async function storeLayer(
     else prepared = await layers.prepare(() => layerTar(source.upperDir), unpacking)
     const { digest, size } = await ingest.finish(undefined, lease.blob)
     prepared ??= await layers.prepare(() => content.open(digest), { diffId: digest, signal })
-    lease.chain(chainOf(parent, digest))
+    lease.chain(computeChain(parent, digest))
     await layers.add(prepared, parent, digest)
     return { diffId: digest, blob: { mediaType: MEDIA.ociLayer, digest, size }, isEmpty: prepared.isEmpty }
   } catch (error) {

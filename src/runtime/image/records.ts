@@ -14,7 +14,7 @@ import type { OciDescriptor } from '../../api-types/images.ts'
 import { checkedJson, parseCheckedJson } from '../../base/checked-file.ts'
 import { messageOf } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { chainsOf, digestHex } from '../layers/chain.ts'
+import { computeChains, digestHex } from '../layers/chain.ts'
 import { UNFINISHED, removeDurably, writeDurably } from '../../base/durable-file.ts'
 import type { ContentStore } from './content-store.ts'
 import { readImageDocument, type ImageDocument } from './manifest.ts'
@@ -137,7 +137,7 @@ export class ImageRecords {
     const { id, forms, parent, lastTagMs, ofTasks = false, stepKey = '' } = merged
     const written = { id, forms, parent, lastTagMs, ofTasks, stepKey }
     await writeDurably(this.#recordPath(id), checkedJson(written))
-    const stored = { ...written, document, chainIds: chainsOf(document.rootfs.diff_ids) }
+    const stored = { ...written, document, chainIds: computeChains(document.rootfs.diff_ids) }
     this.#images.set(id, stored)
     return stored
   }
@@ -206,7 +206,7 @@ export class ImageRecords {
       if (`${digestHex(record.id)}.json` !== name || record.forms.length === 0)
         throw new Error('the record does not match its file name')
       const document = readImageDocument(await this.#content.read(record.id))
-      this.#images.set(record.id, { ...record, document, chainIds: chainsOf(document.rootfs.diff_ids) })
+      this.#images.set(record.id, { ...record, document, chainIds: computeChains(document.rootfs.diff_ids) })
     } catch (error) {
       this.#logger.warn({ record: name, error: messageOf(error) }, 'removing a damaged image record')
       await unlink(path)

@@ -44,7 +44,7 @@ function selectImages(store: ImageStore, references: readonly string[]): readonl
     selected.set(key, entry)
   }
   for (const text of references) {
-    const named = nameOf(text)
+    const named = parseName(text)
     const tags =
       named === undefined || named.tag !== undefined || named.digest !== undefined ? [] : tagsOf(store, named)
     for (const { image, name } of tags) add(image, familiarString(name), [name])
@@ -58,7 +58,7 @@ function selectImages(store: ImageStore, references: readonly string[]): readonl
   return [...selected.values()]
 }
 
-function nameOf(text: string): ImageReference | undefined {
+function parseName(text: string): ImageReference | undefined {
   try {
     return parseReference(text)
   } catch {
@@ -83,7 +83,7 @@ function tagsOf(
 function blobsOf(image: StoredImage): readonly string[] {
   const form = image.forms[0]
   if (form === undefined) return [image.id]
-  const blobs = [entryOf(form), form.manifest, ...form.layers, ...wholeAttestations(form).flatMap(blobsOfAttestation)]
+  const blobs = [toEntry(form), form.manifest, ...form.layers, ...wholeAttestations(form).flatMap(blobsOfAttestation)]
   return [image.id, ...blobs.map(({ digest }) => digest)]
 }
 
@@ -91,7 +91,7 @@ function blobsOf(image: StoredImage): readonly string[] {
  * Returns what `index.json` points to. Only the image's index connects it with its attestations. As with containerd, that
  * index may list platforms that are not in the archive.
  */
-const entryOf = (form: ImageForm): OciDescriptor => (wholeAttestations(form).length > 0 ? form.target : form.manifest)
+const toEntry = (form: ImageForm): OciDescriptor => (wholeAttestations(form).length > 0 ? form.target : form.manifest)
 
 const FOLDER = 'folder'
 const BLOBS = 'blobs/sha256'
@@ -107,10 +107,10 @@ async function* write(store: ImageStore, selected: readonly SavedImage[]): Async
       yield* writeBlob(store, digest, Math.floor(createdMs(image) / 1000))
     }
   }
-  yield* writeDocument('index.json', indexOf(selected))
+  yield* writeDocument('index.json', toIndex(selected))
   yield* writeDocument('manifest.json', selected.map(dockerEntry))
   yield* writeDocument('oci-layout', { imageLayoutVersion: '1.0.0' })
-  const repositories = repositoriesOf(selected)
+  const repositories = toRepositories(selected)
   if (Object.keys(repositories).length > 0) yield* writeDocument('repositories', repositories)
   yield TAR_END
 }
@@ -130,11 +130,11 @@ function* writeDocument(path: string, value: unknown): Generator<Buffer> {
 }
 
 /** Returns an index with one entry per name, as containerd and Docker 28 write it. */
-function indexOf(selected: readonly SavedImage[]): object {
+function toIndex(selected: readonly SavedImage[]): object {
   const manifests = selected.flatMap(({ image, names }): readonly OciDescriptor[] => {
     const [form] = image.forms
     if (form === undefined) return []
-    const { mediaType, digest, size } = entryOf(form)
+    const { mediaType, digest, size } = toEntry(form)
     const plain =
       digest === form.manifest.digest ? descriptorWithPlatform(image, form.manifest) : { mediaType, digest, size }
     if (names.length === 0) return [plain]
@@ -157,7 +157,7 @@ function dockerEntry({ image, names }: SavedImage): object {
   }
 }
 
-function repositoriesOf(selected: readonly SavedImage[]): Readonly<Record<string, Record<string, string>>> {
+function toRepositories(selected: readonly SavedImage[]): Readonly<Record<string, Record<string, string>>> {
   const repositories: Record<string, Record<string, string>> = {}
   for (const { image, names } of selected) {
     for (const name of names) {

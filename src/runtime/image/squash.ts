@@ -6,8 +6,8 @@
  */
 import { closeSync, openSync } from 'node:fs'
 import { Readable } from 'node:stream'
-import { folderTar, whiteoutOf } from '../layers/archive.ts'
-import { entriesBelow, entriesOf, OPEN_FOLDER, openEntry, openFolderAt, openInRoot } from '../tree/index.ts'
+import { folderTar, toWhiteout } from '../layers/archive.ts'
+import { entriesBelow, readEntries, OPEN_FOLDER, openEntry, openFolderAt, openInRoot } from '../tree/index.ts'
 import type { ImageStore } from './image-store.ts'
 import { nowText, recordImage } from './make-image.ts'
 import type { ImageDocument } from './manifest.ts'
@@ -86,7 +86,7 @@ async function* whiteouts(before: number, after: number, prefix: string): AsyncG
   if (old === undefined) return
   stack.adopt(old, closeSync)
   const fresh = stack.adopt(openInRoot(after, Buffer.from(prefix, 'latin1'), OPEN_FOLDER), closeSync)
-  for await (const name of entriesOf(old)) if (!has(fresh, name) && has(old, name)) yield whiteoutOf(prefix + name)
+  for await (const name of readEntries(old)) if (!has(fresh, name) && has(old, name)) yield toWhiteout(prefix + name)
 }
 
 /** overlayfs may list a whiteout among the names of a folder, but it cannot be opened. */

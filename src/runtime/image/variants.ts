@@ -4,7 +4,7 @@
  */
 import { notFound } from '../../base/errors.ts'
 import type { ImageIdentity, ManifestSummary, OciDescriptor, OciPlatform } from '../../api-types/images.ts'
-import { attestedBy, blobsOfAttestation, entriesOf, wholeAttestations } from './attestations.ts'
+import { attestedBy, blobsOfAttestation, readEntries, wholeAttestations } from './attestations.ts'
 import type { ImageUser } from './contract.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA, platformOf } from './manifest.ts'
@@ -53,7 +53,7 @@ export interface IndexPart {
 /** Returns all manifests of a form's index. Returns undefined if it has no index, or if this node lacks a part of it. */
 export async function wholeIndex(store: ImageStore, form: ImageForm): Promise<readonly IndexPart[] | undefined> {
   if (form.target.digest === form.manifest.digest) return undefined
-  const entries = await entriesOf(store.content, form)
+  const entries = await readEntries(store.content, form)
   const present = variantsOf(store, form.target).flatMap(({ image, form: own }): readonly IndexPart[] => {
     const config = { mediaType: MEDIA.ociConfig, digest: image.id, size: store.content.size(image.id) ?? 0 }
     return [
@@ -85,7 +85,7 @@ export async function manifestSummaries(
     ),
   )
   // One index that is damaged or being removed must not break the list of all images.
-  const entries = await entriesOf(store.content, form).catch(() => [form.manifest])
+  const entries = await readEntries(store.content, form).catch(() => [form.manifest])
   return entries.map((entry) => {
     const For = attestedBy(entry)
     if (For === undefined)

@@ -9,7 +9,7 @@ import { Readable } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import {
   entriesBelow,
-  identityOf,
+  readIdentity,
   keptAttributes,
   OPEN_FOLDER,
   openContent,
@@ -143,7 +143,7 @@ class Packer {
     if (stats.isSocket()) return undefined
     if (this.#options.isLayer && isWhiteout(stats)) return whiteout(path)
     const first = this.#firstPath(entry)
-    const type = first === undefined ? typeOf(stats) : 'hardlink'
+    const type = first === undefined ? toType(stats) : 'hardlink'
     return {
       path,
       type,
@@ -160,7 +160,7 @@ class Packer {
   /** Returns the path under which the archive has this file already. */
   #firstPath({ path, fd, stats }: TreeEntry): string | undefined {
     if (stats.nlink < 2 || !stats.isFile()) return undefined
-    const identity = identityOf(fd)
+    const identity = readIdentity(fd)
     const first = this.#firstPaths.get(identity)
     if (first === undefined && this.#linkBytes < MAX_LINK_BYTES) {
       this.#firstPaths.set(identity, path)
@@ -202,9 +202,9 @@ function whiteout(path: string): TarMember {
 }
 
 /** Returns the entry of a layer that deletes a path, which is a byte string. */
-export const whiteoutOf = (path: string): Buffer => tarHeader(whiteout(path))
+export const toWhiteout = (path: string): Buffer => tarHeader(whiteout(path))
 
-function typeOf(stats: Stats): TarMember['type'] {
+function toType(stats: Stats): TarMember['type'] {
   if (stats.isFile()) return 'file'
   if (stats.isDirectory()) return 'folder'
   if (stats.isSymbolicLink()) return 'symlink'

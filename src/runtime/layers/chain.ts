@@ -7,14 +7,14 @@ export function sha256Digest(content: string | Uint8Array): string {
 }
 
 /** Returns the chain id of a layer on top of `parent`, which is '' for the lowest layer. */
-export function chainOf(parent: string, diffId: string): string {
+export function computeChain(parent: string, diffId: string): string {
   return parent === '' ? diffId : sha256Digest(`${parent} ${diffId}`)
 }
 
 /** Returns one chain id per layer, lowest layer first. */
-export function chainsOf(diffIds: readonly string[]): readonly string[] {
+export function computeChains(diffIds: readonly string[]): readonly string[] {
   const chains: string[] = []
-  for (const diffId of diffIds) chains.push(chainOf(chains.at(-1) ?? '', diffId))
+  for (const diffId of diffIds) chains.push(computeChain(chains.at(-1) ?? '', diffId))
   return chains
 }
 

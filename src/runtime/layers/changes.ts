@@ -10,7 +10,7 @@ import type { FilesystemChange } from '../../api-types/containers.ts'
 import {
   attributeNames,
   entriesBelow,
-  entriesOf,
+  readEntries,
   getAttribute,
   OPEN_FOLDER,
   openFolderAt,
@@ -99,7 +99,7 @@ class LowerFolders implements Disposable {
 
   /** Yields the names that the layers show, some of them several times. */
   async *names(): AsyncGenerator<string> {
-    for (const { fd } of this.#open) for await (const name of entriesOf(fd)) if (this.find(name).stats) yield name
+    for (const { fd } of this.#open) for await (const name of readEntries(fd)) if (this.find(name).stats) yield name
   }
 
   [Symbol.dispose](): void {

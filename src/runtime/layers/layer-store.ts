@@ -21,7 +21,7 @@ import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Readable } from 'node:stream'
 import { deleteTree } from '../tree/index.ts'
-import { chainOf, digestHex } from './chain.ts'
+import { computeChain, digestHex } from './chain.ts'
 import { syncFilesystem } from './linux/syscalls.ts'
 import { mountPointsBelow, unmountOverlay } from './overlay-mount.ts'
 import { unpackLayer, type UnpackRequest, type UnpackResult } from './unpack.ts'
@@ -141,7 +141,7 @@ export class LayerStore {
 
   /** Returns the layer and unpacks it if necessary. Calls for the same layer run one after the other. */
   async unpack({ parent, diffId, open, signal }: UnpackOptions): Promise<Layer> {
-    const chainId = chainOf(parent, diffId)
+    const chainId = computeChain(parent, diffId)
     return await this.#unpacking.run(
       chainId,
       async () =>
@@ -171,7 +171,7 @@ export class LayerStore {
 
   /** Makes a prepared layer visible. The caller has verified its digest and protects it from deletion. */
   async add({ folder, size }: PreparedLayer, parent: string, diffId: string): Promise<Layer> {
-    const chainId = chainOf(parent, diffId)
+    const chainId = computeChain(parent, diffId)
     try {
       // Another call may be adding the same layer.
       return await this.#registering.run(chainId, () => this.#register(folder, { chainId, diffId, parent, size }))

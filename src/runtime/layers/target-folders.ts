@@ -7,7 +7,7 @@
 import { closeSync, fstatSync, lchownSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, invalidArgument } from '../../base/errors.ts'
-import { identityOf, openEntry, toText, within, type Owner } from '../tree/index.ts'
+import { readIdentity, openEntry, toText, within, type Owner } from '../tree/index.ts'
 
 /** Maximum number of folders. They stay in memory until the end, some 500 bytes each. */
 const MAX_FOLDERS = 500_000
@@ -42,7 +42,7 @@ export class TargetFolders<Note> {
     this.#openPath = openPath
     this.#owner = owner
     const fd = openPath(path)
-    this.#target = { name: path, fd, known: { identity: identityOf(fd) } }
+    this.#target = { name: path, fd, known: { identity: readIdentity(fd) } }
   }
 
   get #current(): Opened<Note> {
@@ -116,7 +116,7 @@ export class TargetFolders<Note> {
       const path = posix.join(this.#target.name, ...this.#opened.map((each) => each.name), name)
       fd = this.#openPath(path)
     }
-    const identity = identityOf(fd)
+    const identity = readIdentity(fd)
     const known = before ?? { identity }
     this.#opened.push({ name, fd, known })
     if (known.identity !== identity) throw replaced(name)

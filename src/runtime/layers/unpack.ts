@@ -4,7 +4,7 @@ import type { Readable } from 'node:stream'
 import { invalidArgument } from '../../base/errors.ts'
 import { extract } from './extract.ts'
 import type { TarHeader } from './tar/parser.ts'
-import { applyWhiteouts, whiteoutOf, type Whiteout } from './whiteouts.ts'
+import { applyWhiteouts, parseWhiteout, type Whiteout } from './whiteouts.ts'
 
 export interface UnpackRequest {
   /** The layer's archive, compressed or not. */
@@ -77,7 +77,7 @@ class LayerScan {
 
   take({ path, type, size }: TarHeader): void {
     this.isEmpty = false
-    const whiteout = whiteoutOf(path)
+    const whiteout = parseWhiteout(path)
     if (whiteout === undefined) {
       if (type === 'file') this.size += size
       return

@@ -29,7 +29,7 @@ export interface Whiteout {
 }
 
 /** Returns what an archive entry deletes, or undefined when it is not a whiteout. */
-export function whiteoutOf(path: string): Whiteout | undefined {
+export function parseWhiteout(path: string): Whiteout | undefined {
   const slash = path.lastIndexOf('/')
   const base = path.slice(slash + 1)
   const folder = slash === -1 ? '' : path.slice(0, slash)

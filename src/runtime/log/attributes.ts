@@ -1,5 +1,5 @@
 /** Computes the attributes of log lines: selected labels and environment variables, and the tag. Pure. */
-import { patternOf, refuse, type Options } from './options.ts'
+import { parsePattern, refuse, type Options } from './options.ts'
 
 export interface LogSubject {
   readonly labels: Readonly<Record<string, string>>
@@ -33,8 +33,8 @@ export function chosenAttributes(options: Options, subject: LogSubject): Readonl
       .filter(([name]) => name !== ''),
   )
   return {
-    ...chosen(subject.labels, options['labels'], patternOf('labels-regex', options)),
-    ...chosen(env, options['env'], patternOf('env-regex', options)),
+    ...chosen(subject.labels, options['labels'], parsePattern('labels-regex', options)),
+    ...chosen(env, options['env'], parsePattern('env-regex', options)),
   }
 }
 

@@ -6,7 +6,7 @@
  */
 import { invalidArgument } from '../../base/errors.ts'
 import { fillTag } from './attributes.ts'
-import { bytesOf, filesOf, flagOf, patternOf, refuse, type Options } from './options.ts'
+import { parseBytes, parseFiles, parseFlag, parsePattern, refuse, type Options } from './options.ts'
 import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd.ts'
 import { GELF_OPTIONS, gelfPlan, type GelfPlan } from './targets/gelf.ts'
 import { SYSLOG_OPTIONS, syslogPlan, type SyslogPlan } from './targets/syslog-options.ts'
@@ -100,13 +100,13 @@ export function planLog(name: string, options: Options): LogPlan {
   checkMode(options)
   for (const option of Object.keys(options))
     if (!COMMON_OPTIONS.includes(option) && !driver.options.includes(option)) refuse(driver.unknown(option))
-  patternOf('labels-regex', options)
-  patternOf('env-regex', options)
+  parsePattern('labels-regex', options)
+  parsePattern('env-regex', options)
   fillTag(options['tag'] ?? '', {})
   const target = driver.target?.(options)
   // Docker reads logs from the journal itself, so `cache-disabled` has no effect on that driver.
   const readable =
-    !target || target.kind === 'journald' || !flagOf('cache-disabled', options['cache-disabled'] || 'false')
+    !target || target.kind === 'journald' || !parseFlag('cache-disabled', options['cache-disabled'] || 'false')
   return { kept: true, readable, ...retentionOf(driver, options), ...(target ? { target } : {}) }
 }
 
@@ -115,10 +115,10 @@ function retentionOf(
   options: Options,
 ): Pick<LogPlan, 'maxBytes' | 'maxFiles' | 'compress'> {
   const given = (option: string): string | undefined => options[`${prefix}${option}`]
-  const maxBytes = bytesOf(`${prefix}max-size`, given('max-size') ?? defaults['max-size'])
+  const maxBytes = parseBytes(`${prefix}max-size`, given('max-size') ?? defaults['max-size'])
   const defaultFiles = (given('max-size') === undefined ? undefined : filesOfGivenSize) ?? defaults['max-file'] ?? '1'
-  const maxFiles = filesOf(`${prefix}max-file`, given('max-file') ?? defaultFiles)
-  const compress = flagOf(`${prefix}compress`, given('compress') ?? defaults['compress'] ?? 'false')
+  const maxFiles = parseFiles(`${prefix}max-file`, given('max-file') ?? defaultFiles)
+  const compress = parseFlag(`${prefix}compress`, given('compress') ?? defaults['compress'] ?? 'false')
   if (given('compress') !== undefined && compress && (maxFiles < 2 || maxBytes === undefined))
     refuse(`${prefix}compress cannot be true when ${prefix}max-file is less than 2 or ${prefix}max-size is not set`)
   return { maxBytes, maxFiles, compress: compress && maxFiles > 1 }
@@ -134,5 +134,5 @@ function checkMode(options: Options): void {
   const buffer = options['max-buffer-size']
   if (buffer === undefined) return
   if (mode !== 'non-blocking') refuse(`logger: max-buffer-size option is only supported with 'mode=non-blocking'`)
-  bytesOf('max-buffer-size', buffer)
+  parseBytes('max-buffer-size', buffer)
 }

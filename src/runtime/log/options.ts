@@ -27,7 +27,7 @@ export function refuse(message: string): never {
 }
 
 /** Parses a size in bytes. Returns undefined for `-1`, which means no limit. */
-export function bytesOf(option: string, size: string | undefined): number | undefined {
+export function parseBytes(option: string, size: string | undefined): number | undefined {
   if (size === undefined || size === '-1') return undefined
   const match = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(size)
   const unit = UNITS[(match?.[2] ?? '').toLowerCase()]
@@ -36,20 +36,20 @@ export function bytesOf(option: string, size: string | undefined): number | unde
   return bytes > 0 ? bytes : refuse(`${option} must be a positive number`)
 }
 
-export function filesOf(option: string, text: string): number {
+export function parseFiles(option: string, text: string): number {
   if (!/^\d+$/.test(text)) return refuse(`invalid value for log option ${option}: "${text}"`)
   const files = Number(text)
   if (files < 1) return refuse(`${option} cannot be less than 1`)
   return files > MOST_FILES ? refuse(`${option} cannot be more than ${MOST_FILES}`) : files
 }
 
-export function flagOf(option: string, text: string): boolean {
+export function parseFlag(option: string, text: string): boolean {
   if (['1', 't', 'T', 'TRUE', 'true', 'True'].includes(text)) return true
   if (['0', 'f', 'F', 'FALSE', 'false', 'False'].includes(text)) return false
   return refuse(`invalid value for log option ${option}: "${text}"`)
 }
 
-export function patternOf(option: string, options: Options): RegExp | undefined {
+export function parsePattern(option: string, options: Options): RegExp | undefined {
   const text = options[option]
   if (!text) return undefined
   try {

@@ -159,7 +159,7 @@ async function beginningOf(history: History, count: number): Promise<Beginning> 
     if (file === undefined) break
     if (file.compressed) {
       // A compressed file can only be read from its start.
-      const found = await countOf(file, reader, wanted, signal)
+      const found = await countLines(file, reader, wanted, signal)
       if (found >= missing) return { file: index, offset: 0, skipped: found - missing }
       missing -= found
       continue
@@ -177,7 +177,7 @@ async function beginningOf(history: History, count: number): Promise<Beginning> 
   return signal.aborted ? nothing : { file: 0, offset: 0, skipped: 0 }
 }
 
-async function countOf(file: LogFile, reader: LineReader, wanted: Wanted, signal: AbortSignal): Promise<number> {
+async function countLines(file: LogFile, reader: LineReader, wanted: Wanted, signal: AbortSignal): Promise<number> {
   let found = 0
   for await (const lines of compressedLines(file.handle, reader)) {
     if (signal.aborted) break

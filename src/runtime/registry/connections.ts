@@ -11,7 +11,7 @@ import { RegistryClient } from './client.ts'
 import { Credentials } from './credentials.ts'
 import { requireLeastRate } from './least-rate.ts'
 import { pinned, refusePlainHttp, RegistryPolicy } from './destinations.ts'
-import { endpointsOf, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
+import { resolveEndpoints, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
 
 const USER_AGENT = 'essaim/0.1 (linux)'
 
@@ -53,7 +53,7 @@ export class RegistryConnections {
     signal?: AbortSignal,
   ): Promise<T> {
     let last: unknown
-    for (const endpoint of await endpointsOf(domain, this.#options, purpose)) {
+    for (const endpoint of await resolveEndpoints(domain, this.#options, purpose)) {
       try {
         return await action(await this.client(endpoint, endpoint.isMirror ? {} : auth))
       } catch (error) {

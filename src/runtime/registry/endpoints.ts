@@ -58,7 +58,7 @@ const DOCKER_HUB_HOST = 'registry-1.docker.io'
  * Returns the endpoints in the order in which they are tried. Mirrors come first. Plain HTTP comes last, and only for
  * insecure registries.
  */
-export async function endpointsOf(
+export async function resolveEndpoints(
   domain: string,
   options: RegistryOptions,
   purpose: 'pull' | 'push',
@@ -127,7 +127,7 @@ async function insecurityOf(
   for (const cidr of options.insecure.filter((entry) => entry.includes('/'))) addRange(ranges, cidr)
   const isListed = (address: string): boolean => ranges.check(address, isIP(address) === 6 ? 'ipv6' : 'ipv4')
   if (isIP(host) > 0) return isListed(host) ? {} : undefined
-  const addresses = (await addressesOf(host)).filter(isListed)
+  const addresses = (await resolveAddresses(host)).filter(isListed)
   return addresses.length > 0 ? { addresses } : undefined
 }
 
@@ -142,7 +142,7 @@ function addRange(ranges: BlockList, cidr: string): void {
     ranges.addSubnet(address, Number(bits), isIP(address) === 6 ? 'ipv6' : 'ipv4')
 }
 
-async function addressesOf(host: string): Promise<readonly string[]> {
+async function resolveAddresses(host: string): Promise<readonly string[]> {
   try {
     return (await lookup(host, { all: true })).map((entry) => entry.address)
   } catch {

@@ -9,8 +9,8 @@ import pLimit, { type LimitFunction } from 'p-limit'
 import type { OciDescriptor, OciPlatform } from '../../api-types/images.ts'
 import { dataLoss, hasCode, invalidArgument, notFound } from '../../base/errors.ts'
 import { allOrNone, KeyedQueue } from '../../base/lifecycle.ts'
-import { chainOf, chainsOf } from '../layers/chain.ts'
-import { attestedBy, entriesOf, withAttestations } from '../image/attestations.ts'
+import { computeChain, computeChains } from '../layers/chain.ts'
+import { attestedBy, readEntries, withAttestations } from '../image/attestations.ts'
 import type { Ingest } from '../image/content-store.ts'
 import type { ImageStore, Lease } from '../image/image-store.ts'
 import { checkLayerBlob, checkSize, describeLayers } from '../image/layer-blobs.ts'
@@ -86,7 +86,7 @@ export class ImageFetcher {
     try {
       const { target, manifest } = await this.#manifests(request, lease)
       const { config, layers } = readManifest(JSON.parse(manifest.content.toString('utf8')), manifest.mediaType)
-      const located = { target, manifest: descriptorOf(manifest), layers }
+      const located = { target, manifest: toDescriptor(manifest), layers }
       const found = this.#findSignature(request, located, search.signal)
       const document = await this.#config(request, config, lease)
       if (layers.length !== document.rootfs.diff_ids.length)
@@ -121,7 +121,7 @@ export class ImageFetcher {
     signal: AbortSignal,
   ): Promise<FetchedSignature | undefined> {
     if (findSignature === undefined || context.ofTask === true) return undefined
-    const entries = await entriesOf(this.#store.content, form).catch(() => [])
+    const entries = await readEntries(this.#store.content, form).catch(() => [])
     const attestation = entries.find((entry) => attestedBy(entry) === form.manifest.digest)
     return attestation && (await findSignature(attestation.digest, signal))
   }
@@ -180,7 +180,7 @@ export class ImageFetcher {
     await this.#store.content.put(target.content, lease.blob)
     const document: unknown = parseJson(target.content)
     if (manifestKind(document, target.mediaType) === 'manifest')
-      return { target: descriptorOf(target), manifest: target }
+      return { target: toDescriptor(target), manifest: target }
     const entry = selectManifest(readIndex(document).manifests, request.platform)
     if (entry === undefined)
       throw notFound(
@@ -195,7 +195,7 @@ export class ImageFetcher {
     if (manifestKind(parseJson(manifest.content), manifest.mediaType) !== 'manifest')
       throw invalidArgument('bad-manifest', 'nested image indexes are not supported')
     await this.#store.content.put(manifest.content, lease.blob)
-    return { target: descriptorOf(target), manifest }
+    return { target: toDescriptor(target), manifest }
   }
 
   async #config(request: FetchRequest, config: OciDescriptor, lease: Lease): Promise<ImageDocument> {
@@ -217,7 +217,7 @@ export class ImageFetcher {
     document: ImageDocument,
     lease: Lease,
   ): Promise<void> {
-    const chains = chainsOf(document.rootfs.diff_ids)
+    const chains = computeChains(document.rootfs.diff_ids)
     for (const chainId of chains) lease.chain(chainId)
     for (const { digest } of layers) lease.blob(digest)
     const unpacks = pLimit(UNPACKS_AT_ONCE)
@@ -230,7 +230,7 @@ export class ImageFetcher {
   async #layer(layer: LayerFetch): Promise<void> {
     const { content, layers } = this.#store
     const { blob, parent, diffId, signal } = layer
-    if (content.has(blob.digest) && layers.get(chainOf(parent, diffId)) !== undefined) {
+    if (content.has(blob.digest) && layers.get(computeChain(parent, diffId)) !== undefined) {
       await checkLayerBlob(this.#store, blob.digest, diffId, signal)
       reportStatus(layer, 'Already exists')
       return
@@ -299,7 +299,7 @@ function reportStatus({ request, blob }: LayerFetch, status: string): void {
   request.context.progress({ status, progressDetail: {}, id: shortDigest(blob.digest) })
 }
 
-function descriptorOf(manifest: FetchedManifest): OciDescriptor {
+function toDescriptor(manifest: FetchedManifest): OciDescriptor {
   const inside = (parseJson(manifest.content) as { readonly mediaType?: unknown }).mediaType
   const mediaType = typeof inside === 'string' && inside !== '' ? inside : manifest.mediaType
   return { mediaType, digest: manifest.digest, size: manifest.content.length }

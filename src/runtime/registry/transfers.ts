@@ -28,7 +28,7 @@ import type { FetchedManifest, RegistryClient } from './client.ts'
 import type { RegistryConnections } from './connections.ts'
 import { readText } from './credentials.ts'
 import { registryBlob } from './download.ts'
-import { endpointsOf, type RegistryOptions } from './endpoints.ts'
+import { resolveEndpoints, type RegistryOptions } from './endpoints.ts'
 import { ImageFetcher, type ImageSource } from './fetch-image.ts'
 import { fetchSignature, type FetchedSignature } from './fetch-signature.ts'
 import type { BlobSource } from './peer-contract.ts'
@@ -227,7 +227,7 @@ export class RegistryTransfers implements ImageTransfers {
   }
 
   async #askSearch(host: string, path: string, context: TransferContext): Promise<readonly ImageSearchResult[]> {
-    const endpoints = await endpointsOf(host, this.#registry, 'push')
+    const endpoints = await resolveEndpoints(host, this.#registry, 'push')
     let last: unknown
     for (const endpoint of endpoints) {
       try {

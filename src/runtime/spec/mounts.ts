@@ -44,7 +44,7 @@ const MAX_TERMINALS = 1_024
  */
 export function planMounts(plan: MountPlan): readonly OciMount[] {
   refuseNestingInSystemFolders(plan)
-  const own = plan.mounts.map((mount) => mountOf(mount, plan.recursiveReadOnly))
+  const own = plan.mounts.map((mount) => toMount(mount, plan.recursiveReadOnly))
   const taken = new Set(own.map((mount) => mount.destination))
   // The host's /dev has its own mounts. The runtime would create missing folders in it, or fail if it is read-only.
   const hasHostDevices = plan.mounts.some(
@@ -131,7 +131,7 @@ function baseMounts(plan: MountPlan): readonly OciMount[] {
   ]
 }
 
-function mountOf(mount: PlannedMount, recursiveReadOnly: boolean): OciMount {
+function toMount(mount: PlannedMount, recursiveReadOnly: boolean): OciMount {
   if (mount.kind === 'tmpfs') {
     return {
       destination: mount.destination,

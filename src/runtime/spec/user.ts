@@ -87,7 +87,7 @@ function numericId(text: string): number | undefined {
 }
 
 function parsePasswd(text: string): readonly PasswdEntry[] {
-  return entriesOf(text, 4).map((fields) => ({
+  return parseEntries(text, 4).map((fields) => ({
     name: fields[0] ?? '',
     uid: Number(fields[2]),
     gid: Number(fields[3]),
@@ -96,7 +96,7 @@ function parsePasswd(text: string): readonly PasswdEntry[] {
 }
 
 function parseGroup(text: string): readonly GroupEntry[] {
-  return entriesOf(text, 3).map((fields) => ({
+  return parseEntries(text, 3).map((fields) => ({
     name: fields[0] ?? '',
     gid: Number(fields[2]),
     members: fields[3] ?? '',
@@ -104,7 +104,7 @@ function parseGroup(text: string): readonly GroupEntry[] {
 }
 
 /** Skips lines with invalid ids. The runtimes cut ids to 32 bits, so that 4294967296 would be root. */
-function entriesOf(text: string, fieldCount: number): readonly (readonly string[])[] {
+function parseEntries(text: string, fieldCount: number): readonly (readonly string[])[] {
   return text
     .split('\n', MAX_LINES)
     .map((line) => line.trim().split(':', MAX_FIELDS))

@@ -56,7 +56,7 @@ export function keptAttributes(fd: number): readonly (readonly [string, string])
 }
 
 /** Returns a unique id of an open file. Uses bigint, because overlayfs' inode numbers need all 64 bits. */
-export function identityOf(fd: number): string {
+export function readIdentity(fd: number): string {
   const { dev, ino } = fstatSync(fd, { bigint: true })
   return `${dev}:${ino}`
 }

@@ -17,9 +17,9 @@ import {
   type Stats,
 } from 'node:fs'
 import { conflict, invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { copyAttributes, identityOf, type AttributeOptions } from './attributes.ts'
+import { copyAttributes, readIdentity, type AttributeOptions } from './attributes.ts'
 import { copyContent, openContent } from './content.ts'
-import { entriesOf, toBytes, toText, within } from './names.ts'
+import { readEntries, toBytes, toText, within } from './names.ts'
 import { removeEntry } from './remove.ts'
 import { linkFile, makeNode, openInRoot, OPEN_FOLDER, OPEN_PATH, readLink } from './syscalls.ts'
 
@@ -80,13 +80,13 @@ class TreeCopy {
   constructor(root: number, options: CopyOptions) {
     this.#root = root
     this.#options = options
-    this.#selection = options.only && selectionOf(options.only)
+    this.#selection = options.only && toSelection(options.only)
   }
 
   async copyEntries(from: number, to: number, below: string, depth: number): Promise<void> {
     if (depth > MAX_DEPTH)
       throw invalidArgument('tree-too-deep', `cannot copy folders that are nested more than ${MAX_DEPTH} levels deep`)
-    for await (const name of entriesOf(from)) await this.copyEntry(from, name, to, name, below, depth)
+    for await (const name of readEntries(from)) await this.copyEntry(from, name, to, name, below, depth)
   }
 
   async copyEntry(from: number, name: string, to: number, as: string, below: string, depth: number): Promise<void> {
@@ -152,7 +152,7 @@ class TreeCopy {
   }
 
   async #copyFile(source: number, facts: Stats, target: Buffer, path: string): Promise<void> {
-    const identity = facts.nlink > 1 ? identityOf(source) : undefined
+    const identity = facts.nlink > 1 ? readIdentity(source) : undefined
     if (identity !== undefined && this.#linkToFirstCopy(identity, target)) return
     const from = openContent(source)
     try {
@@ -161,7 +161,7 @@ class TreeCopy {
         await copyContent(from, to, facts.size, this.#options.signal)
         copyAttributes(from, to, facts, this.#options)
         if (identity !== undefined)
-          this.#firstCopies.set(identity, { path, identity: identityOf(to), remaining: facts.nlink - 1 })
+          this.#firstCopies.set(identity, { path, identity: readIdentity(to), remaining: facts.nlink - 1 })
       } finally {
         closeSync(to)
       }
@@ -183,7 +183,7 @@ class TreeCopy {
       return false
     }
     try {
-      if (identityOf(fd) !== first.identity) return false
+      if (readIdentity(fd) !== first.identity) return false
       linkFile(fd, target)
       return true
     } finally {
@@ -199,7 +199,7 @@ interface Selection {
   readonly leading: ReadonlySet<string>
 }
 
-function selectionOf(paths: readonly string[]): Selection {
+function toSelection(paths: readonly string[]): Selection {
   const chosen = new Set(paths)
   const leading = new Set<string>()
   for (const path of chosen)

@@ -11,10 +11,10 @@
  * open.
  */
 export { copyEntry, copyTree, type CopyOptions, type Owner } from './copy.ts'
-export { copyAttributes, identityOf, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
+export { copyAttributes, readIdentity, KEPT_ATTRIBUTE, keptAttributes, ON_FILE, ON_PATH } from './attributes.ts'
 export { FileWriter, openContent, readAt } from './content.ts'
 export { followLinks, type Trail } from './links.ts'
-export { ENTRIES_AT_ONCE, entriesOf, toBytes, toText, within } from './names.ts'
+export { ENTRIES_AT_ONCE, readEntries, toBytes, toText, within } from './names.ts'
 export { freeLater, removeEntry, removeWhere } from './remove.ts'
 export {
   attributeNames,
@@ -38,7 +38,7 @@ export {
   openFileInRoot,
   openFolderAt,
   openNewFolder,
-  openTopOf,
+  openTop,
   readAccounts,
   readAccountsOnMount,
   readTextInRoot,

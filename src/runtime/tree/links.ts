@@ -1,7 +1,7 @@
 /** Finds the links on a path. The kernel follows them without telling which ones there were. */
 import { closeSync, constants, fstatSync, type Stats } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { identityOf } from './attributes.ts'
+import { readIdentity } from './attributes.ts'
 import { OPEN_PATH, openInRoot, readLink, RESOLVE_NO_SYMLINKS } from './syscalls.ts'
 
 /** Maximum number of names on a path and in its links. Each is opened from the root. */
@@ -29,8 +29,8 @@ export interface Trail {
  */
 export function followLinks(rootFd: number, path: string, followsLast: boolean): Trail {
   const links: Stats[] = []
-  const way: Step[] = [{ path: '', stats: fstatSync(rootFd), identity: identityOf(rootFd) }]
-  const names = namesOf(path)
+  const way: Step[] = [{ path: '', stats: fstatSync(rootFd), identity: readIdentity(rootFd) }]
+  const names = splitNames(path)
   for (let name = names.shift(), steps = 0; name !== undefined; name = names.shift(), steps += 1) {
     if (steps === MAX_STEPS) throw invalidArgument('too-many-links', 'the links on the path are too long to be checked')
     if (name === '..') {
@@ -42,14 +42,14 @@ export function followLinks(rootFd: number, path: string, followsLast: boolean):
     if (found.target === undefined || (names.length === 0 && !followsLast)) way.push(found)
     else {
       links.push(found.stats)
-      names.unshift(...namesOf(found.target))
+      names.unshift(...splitNames(found.target))
       if (found.target.startsWith('/')) way.length = 1
     }
   }
   return { links, way }
 }
 
-const namesOf = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.')
+const splitNames = (path: string): string[] => path.split('/').filter((name) => name !== '' && name !== '.')
 
 function lookAt(rootFd: number, path: string): (Step & { readonly target: string | undefined }) | undefined {
   let fd: number
@@ -62,7 +62,7 @@ function lookAt(rootFd: number, path: string): (Step & { readonly target: string
   try {
     const stats = fstatSync(fd)
     const target = stats.isSymbolicLink() ? readLink(fd).toString('latin1') : undefined
-    return { path, stats, target, identity: identityOf(fd) }
+    return { path, stats, target, identity: readIdentity(fd) }
   } finally {
     closeSync(fd)
   }

@@ -25,7 +25,7 @@ export const within = (folder: number, name: string): Buffer => Buffer.from(`/pr
  * Yields the names in an open folder as byte strings. Reads them one by one and lets other work run in between, so that
  * a large folder neither fills the memory nor blocks the thread.
  */
-export async function* entriesOf(folder: number): AsyncGenerator<string> {
+export async function* readEntries(folder: number): AsyncGenerator<string> {
   const entries = opendirSync(`/proc/self/fd/${folder}`, { encoding: 'latin1' })
   try {
     for (let entry = entries.readSync(), count = 0; entry !== null; entry = entries.readSync(), count += 1) {

@@ -5,7 +5,7 @@ import { unlink } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import pLimit from 'p-limit'
 import { conflict, systemErrorCode } from '../../base/errors.ts'
-import { entriesOf, toText, within } from './names.ts'
+import { readEntries, toText, within } from './names.ts'
 import { OPEN_FOLDER, OPEN_PATH, openInRoot, RESOLVE_NO_XDEV } from './syscalls.ts'
 import { entriesBelow } from './walk.ts'
 
@@ -78,7 +78,7 @@ async function removeFolder(fd: number, target: Buffer, outer: Top | undefined, 
   const top = outer ?? { fd, hasNewEntries: false }
   do {
     if (!outer) top.hasNewEntries = false
-    for await (const entry of entriesOf(fd)) await removeBelow(fd, entry, top, depth + 1)
+    for await (const entry of readEntries(fd)) await removeBelow(fd, entry, top, depth + 1)
   } while (!outer && top.hasNewEntries)
   rmdirSync(target)
 }

@@ -47,7 +47,7 @@ export const sharedPathOf = (fd: number): string => `/proc/${process.pid}/fd/${f
  * @returns a descriptor (OPEN_FOLDER) that the caller closes
  * @throws the system's error
  */
-export function openTopOf(folder: string): number {
+export function openTop(folder: string): number {
   let fd = openSync(folder, OPEN_FOLDER)
   // The limit ends a race with a container that keeps moving the folder down.
   for (let level = 0; level < PATH_MAX; level += 1) {

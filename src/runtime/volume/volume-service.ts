@@ -46,7 +46,7 @@ export interface VolumeOptions {
   readonly logger: Logger
 }
 
-const stateOf = (record: VolumeRecord, isStored: boolean): VolumeState => ({
+const toState = (record: VolumeRecord, isStored: boolean): VolumeState => ({
   ...record,
   isStored,
   referrers: new Set(),
@@ -72,7 +72,7 @@ export class Volumes implements VolumeService {
 
   async start(): Promise<void> {
     for (const record of this.#folders.load())
-      if (!this.exists(record.name)) this.#volumes.set(record.name, stateOf(record, true))
+      if (!this.exists(record.name)) this.#volumes.set(record.name, toState(record, true))
   }
 
   stop(): Promise<void> {
@@ -99,7 +99,7 @@ export class Volumes implements VolumeService {
       if (!stored) {
         const record = { name, createdAt: this.#now(), labels, options, external }
         await this.#folders.make(record)
-        this.#volumes.set(name, stateOf(record, true))
+        this.#volumes.set(name, toState(record, true))
       }
       if (referrer !== undefined) this.refer(name, referrer)
       if (!stored) this.#emit('create', name, { driver })
@@ -143,7 +143,7 @@ export class Volumes implements VolumeService {
       const { name, driver } = external
       const known =
         this.#volumes.get(name) ??
-        stateOf({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
+        toState({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
       if (known.external?.driver === driver) this.#volumes.set(name, { ...known, external })
     }
   }

@@ -7,7 +7,7 @@ import { untilAborted } from '../../base/lifecycle.ts'
 import type { ContainerEngine, BriefInspect, CreateOptions } from '../../engine/contract.ts'
 import { memoryUsed, type ContainerInspect } from '../../api-types/containers.ts'
 import type { AuthConfig } from '../../api-types/images.ts'
-import { registryAuthOf } from '../../api-types/registry-auth.ts'
+import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
 import { parseReference } from '../../runtime/image/reference.ts'
 import { joinedLines } from '../../runtime/log/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
@@ -158,7 +158,7 @@ class ContainerController {
     await this.#components.registryAuthKnown(task.id, signal)
     // The credentials belong to the registry of the main image. No other registry may see them.
     const isSameRegistry = image === mainImage || parseReference(image).domain === parseReference(mainImage).domain
-    const auth = isSameRegistry ? registryAuthOf(containerSpec(this.#task()).registryAuth || registryAuth) : {}
+    const auth = isSameRegistry ? parseRegistryAuth(containerSpec(this.#task()).registryAuth || registryAuth) : {}
     try {
       await images.ensure(image, { policy: 'missing', peers: () => this.#components.peers(image), signal, auth })
     } catch (error) {

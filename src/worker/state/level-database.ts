@@ -9,7 +9,7 @@ import { dataLoss, messageOf, unavailable } from '../../base/errors.ts'
  * has no option that makes LevelDB verify its own. Earlier versions ignore these keys.
  */
 const CHECKSUM = 'crc:'
-const checksumOf = (value: Uint8Array): Buffer => Buffer.from(crc32(value).toString(36))
+const computeChecksum = (value: Uint8Array): Buffer => Buffer.from(crc32(value).toString(36))
 
 export class LevelDatabase implements AgentDatabase {
   readonly #folder: string
@@ -43,7 +43,7 @@ export class LevelDatabase implements AgentDatabase {
     for (const [key, checksum] of entries) {
       if (!key.startsWith(CHECKSUM)) continue
       const value = entries.get(key.slice(CHECKSUM.length))
-      if (value === undefined || !checksumOf(value).equals(checksum))
+      if (value === undefined || !computeChecksum(value).equals(checksum))
         throw dataLoss('wrong-checksum', `a value in ${this.#folder} does not match its checksum`)
       entries.delete(key)
     }
@@ -53,7 +53,9 @@ export class LevelDatabase implements AgentDatabase {
   batch(operations: Operation[], options: { readonly sync: boolean }): Promise<void> {
     const checksums = operations.map((operation): Operation => {
       const key = `${CHECKSUM}${operation.key}`
-      return operation.type === 'del' ? { type: 'del', key } : { type: 'put', key, value: checksumOf(operation.value) }
+      return operation.type === 'del'
+        ? { type: 'del', key }
+        : { type: 'put', key, value: computeChecksum(operation.value) }
     })
     return this.#level.batch([...operations, ...checksums], options)
   }

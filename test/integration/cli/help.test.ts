@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import { loadGroups, type Specs } from '../../../src/cli/groups.ts'
-import { flagOf } from '../../../src/cli/flags/index.ts'
-import { helpOf, locate } from '../../../src/cli/flags/locate.ts'
+import { toFlag } from '../../../src/cli/flags/index.ts'
+import { formatHelp, locate } from '../../../src/cli/flags/locate.ts'
 import { DOCKER, dockerIsMissing, run } from './command-line.ts'
 
 /** Commands that need client plugins, content trust or checkpoints, which are not supported. */
@@ -93,7 +93,7 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
     await t.test(name, () => {
       const located = locate('essaim', specs, name.split(' '))
       assert.equal(located?.path, `essaim ${name}`, 'there is no such command')
-      const own = helpOf('essaim', located)
+      const own = formatHelp('essaim', located)
       assert.equal(usageOf(own), usageOf(help))
       // Only essaim has `service tasks`, which early versions of Docker had.
       assert.deepEqual(name === 'service ps' ? [''] : aliasesOf(own), aliasesOf(help))
@@ -101,7 +101,7 @@ test('every docker command exists, with its flags, arguments and aliases', { ski
         'commands' in located.spec
           ? []
           : (located.spec.options ?? [])
-              .map(flagOf)
+              .map(toFlag)
               .map(({ long, short = '', kind }) => [long, { short, valued: kind === 'value' }]),
       )
       const theirs = flagsOf(help)

@@ -160,8 +160,12 @@ test('a login service decides about each request, and tells the application who 
   })
   assert.deepEqual([questions[0]?.method, questions[0]?.url], ['GET', '/check?rd=it%27s%20'])
   assert.partialDeepStrictEqual(questions[0]?.headers, {
-    ...{ host: 'login:9091', 'x-forwarded-host': 'app.test', 'x-forwarded-uri': '/b?c' },
-    ...{ 'x-forwarded-method': 'PUT', 'x-forwarded-proto': 'https', 'x-forwarded-for': '127.0.0.1' },
+    host: 'login:9091',
+    'x-forwarded-host': 'app.test',
+    'x-forwarded-uri': '/b?c',
+    'x-forwarded-method': 'PUT',
+    'x-forwarded-proto': 'https',
+    'x-forwarded-for': '127.0.0.1',
   })
   assert.equal(await statusOf('http://app.test/', { headers: { cookie: 'session=large' } }), 401)
 
@@ -289,9 +293,14 @@ test('headers are set literally, whatever they contain', async () => {
   const hostile = `it's "a" \\ %[env(PATH)] $PATH # if { }`
   await node.serve([
     withMiddleware('headers', {
-      ...{ 'customRequestHeaders.X-In': hostile, 'customResponseHeaders.X-Powered-By': '', frameDeny: 'true' },
-      ...{ stsSeconds: '60', stsPreload: 'true', 'sslProxyHeaders.X-Secure': 'yes' },
-      ...{ accessControlAllowOriginList: 'https://friend.test', accessControlAllowMethods: 'PUT' },
+      'customRequestHeaders.X-In': hostile,
+      'customResponseHeaders.X-Powered-By': '',
+      frameDeny: 'true',
+      stsSeconds: '60',
+      stsPreload: 'true',
+      'sslProxyHeaders.X-Secure': 'yes',
+      accessControlAllowOriginList: 'https://friend.test',
+      accessControlAllowMethods: 'PUT',
     }),
   ])
   assert.equal((await received('http://app.test/')).headers['x-in'], hostile)

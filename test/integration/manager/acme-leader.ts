@@ -61,7 +61,10 @@ export class AcmeLeader implements AsyncDisposable {
     await leader.store.update((view) => view.create('cluster', Cluster.create({ id: 'cluster' })))
     await leader.addSecret('binding', BINDING.key)
     await leader.enable({
-      ...{ email: 'you@example.org', eabKeyId: BINDING.keyId, eabSecret: 'binding', dnsResolver: '127.0.0.1' },
+      email: 'you@example.org',
+      eabKeyId: BINDING.keyId,
+      eabSecret: 'binding',
+      dnsResolver: '127.0.0.1',
       directoryUrl: `https://127.0.0.1:${(leader.#relay.address() as AddressInfo).port}/dir`,
       caPem: pebble.caPem,
     })

@@ -13,7 +13,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { bootstrapCluster, type Bootstrapped } from '../../../src/daemon/manager/bootstrap.ts'
 import { encodeSpec } from '../../../src/daemon/manager/configuration.ts'
 import { createRequest } from '../../../src/manager/ca/authority.ts'
-import { issuerOf, leadsTo, normalPem } from '../../../src/base/certificate-chain.ts'
+import { findIssuer, leadsTo, normalPem } from '../../../src/base/certificate-chain.ts'
 import { identityOfPem } from '../../../src/manager/ca/index.ts'
 import { issuingRoot } from '../../../src/manager/ca/issuance.ts'
 import { createCaHandlers } from '../../../src/manager/ca/service.ts'
@@ -166,7 +166,7 @@ describe('an external CA', () => {
     assert.equal(signer.requests.length, requests + 1)
     assert.equal(issued.rootCaPem, made.credentials.ca, 'the old root is what nodes trust')
     assert.equal(leadsTo(issued.certificatePem, made.credentials.ca), true)
-    assert.equal(issuerOf(issued.certificatePem, made.credentials.ca)?.subject.includes('Example Root'), true)
+    assert.equal(findIssuer(issued.certificatePem, made.credentials.ca)?.subject.includes('Example Root'), true)
   })
 
   test("cross-signs the new root in a rotation to the swarm's own CA", async () => {

@@ -227,13 +227,19 @@ export class TestNode {
     const parts = { clock: systemClock(), random: systemRandom, logger: silentLogger }
     const { dataRoot } = this
     const swarm = new SwarmNode(parts, {
-      ...{ dataRoot, execRoot: path.join(this.#dir, 'run'), logLevel: 'debug', defaultAdvertiseAddr: '' },
+      dataRoot,
+      execRoot: path.join(this.#dir, 'run'),
+      logLevel: 'debug',
+      defaultAdvertiseAddr: '',
     })
     if (!this.#withAgent) return swarm
     this.plane = new FakePlane()
     this.#agent = new ClusterWorker(
       {
-        ...{ ...parts, swarm, plane: this.plane, executor: () => this.executor },
+        ...parts,
+        swarm,
+        plane: this.plane,
+        executor: () => this.executor,
         blobs: { become: () => Promise.resolve() },
         describeNode: () =>
           Promise.resolve(

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { buildRequestOf, parametersOf, registryConfigOf } from '../../../src/api/convert/build.ts'
+import { toBuildRequest, parametersOf, parseRegistryConfig } from '../../../src/api/convert/build.ts'
 import { readFields, REQUESTS } from '../../../src/api/fields/index.ts'
 import { Query } from '../../../src/api/route.ts'
 import type { BuildRequest } from '../../../src/build/contract.ts'
 
 function read(query: string): BuildRequest {
   const { fields } = REQUESTS['POST /build']
-  return buildRequestOf(
+  return toBuildRequest(
     readFields('POST /build', parametersOf(new Query(new URLSearchParams(query)), fields), 50),
     'context',
     {},
@@ -67,8 +67,8 @@ for (const [query, message] of [
   test(`${query} is refused`, () => assert.throws(() => read(query), message))
 
 test('credentials are passed per registry', () => {
-  assert.deepEqual(registryConfigOf(Buffer.from('{"r:5000":{"username":"me"}}').toString('base64url')), {
+  assert.deepEqual(parseRegistryConfig(Buffer.from('{"r:5000":{"username":"me"}}').toString('base64url')), {
     'r:5000': { username: 'me' },
   })
-  assert.throws(() => registryConfigOf('%%%'), /invalid X-Registry-Config/)
+  assert.throws(() => parseRegistryConfig('%%%'), /invalid X-Registry-Config/)
 })

@@ -9,7 +9,7 @@ import { ClusterSpec, Cluster, NodeSpec } from '../../../proto/gen/objects.ts'
 import { engineApiDoc } from '../../../scripts/engine-api-doc.ts'
 import { configSpecFromJson, secretSpecFromJson } from '../../../src/api/convert/payloads.ts'
 import type { Field } from '../../../src/api-types/field.ts'
-import { nodeSpecOf } from '../../../src/api/convert/nodes.ts'
+import { toNodeSpec } from '../../../src/api/convert/nodes.ts'
 import { readFields, REQUESTS, type RequestTable } from '../../../src/api/fields/index.ts'
 import { swarmRoutes } from '../../../src/api/routes/swarm.ts'
 import { createApiServer } from '../../../src/api/server.ts'
@@ -238,7 +238,7 @@ test('a spec of the cluster and of a node uses every field of its table', async 
   })
   await eachFieldTells(
     REQUESTS['POST /nodes/{id}/update'].fields.filter(({ path }) => path !== 'Role'),
-    async (body) => nodeSpecOf(readFields('POST /nodes/{id}/update', body, 50)) satisfies NodeSpec,
+    async (body) => toNodeSpec(readFields('POST /nodes/{id}/update', body, 50)) satisfies NodeSpec,
     { Role: 'manager', Availability: 'active' },
   )
 })

@@ -1,7 +1,7 @@
 /** Converts the requests of buildx to builds. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { askedBuild, cacheSources, exportOf } from '../../../src/build/buildkit/request.ts'
+import { askedBuild, cacheSources, toExport } from '../../../src/build/buildkit/request.ts'
 
 test('frontend attributes become build options', () => {
   const asked = askedBuild(
@@ -65,17 +65,17 @@ for (const [attributes, message] of [
 
 test('an image stays in the engine, under its names, or its files go to the client', () => {
   const none = { exporter: '', exporterAttributes: {} }
-  assert.deepEqual(exportOf({ ...none, exporters: [{ type: 'moby', attributes: { name: 'a,b:1' } }] }), {
+  assert.deepEqual(toExport({ ...none, exporters: [{ type: 'moby', attributes: { name: 'a,b:1' } }] }), {
     tags: ['a', 'b:1'],
     files: undefined,
   })
-  assert.deepEqual(exportOf({ exporters: [], exporter: 'moby', exporterAttributes: { name: 'a' } }), {
+  assert.deepEqual(toExport({ exporters: [], exporter: 'moby', exporterAttributes: { name: 'a' } }), {
     tags: ['a'],
     files: undefined,
   })
-  assert.deepEqual(exportOf({ ...none, exporters: [{ type: 'local', attributes: {} }] }), { tags: [], files: 'local' })
+  assert.deepEqual(toExport({ ...none, exporters: [{ type: 'local', attributes: {} }] }), { tags: [], files: 'local' })
   assert.throws(
-    () => exportOf({ ...none, exporters: [{ type: 'oci', attributes: {} }] }),
+    () => toExport({ ...none, exporters: [{ type: 'oci', attributes: {} }] }),
     /^EssaimError: --output type=oci is not supported/,
   )
 })

@@ -7,7 +7,7 @@ import { after, describe, test } from 'node:test'
 import { interpolate } from '../../../src/compose/interpolate.ts'
 import { loadComposeFiles } from '../../../src/compose/load.ts'
 import { mergeTrees } from '../../../src/compose/merge.ts'
-import { stackOf, type Stack } from '../../../src/compose/stack.ts'
+import { toStack, type Stack } from '../../../src/compose/stack.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'essaim-compose-'))
 after(() => rmSync(folder, { recursive: true }))
@@ -33,7 +33,7 @@ function beside(files: Readonly<Record<string, string>>): string {
 }
 
 const loaded = (place: string, ...files: readonly string[]): Stack =>
-  stackOf(
+  toStack(
     loadComposeFiles(
       files.map((file) => join(place, file)),
       { environment: ENVIRONMENT },
@@ -42,7 +42,7 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
   )
 
 const stack = (text: string): Stack =>
-  stackOf(loadComposeFiles([written(text)], { environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
+  toStack(loadComposeFiles([written(text)], { environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
 
 /** Converts a file with one service that has these lines. */
 function service(lines: string, rest = ''): Record<string, unknown> {
@@ -739,7 +739,7 @@ describe('extends and include', () => {
     const file = written('services: { web: { image: x }, debug: { image: x, profiles: [dev, test] } }')
     const chosen = (profiles: string): readonly unknown[] =>
       names(
-        stackOf(loadComposeFiles([file], { environment: {} }), {
+        toStack(loadComposeFiles([file], { environment: {} }), {
           namespace: 's',
           environment: { COMPOSE_PROFILES: profiles },
         }),

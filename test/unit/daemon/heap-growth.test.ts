@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Task } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL } from '../../../src/daemon/process/heap-growth.ts'
-import { stateMachineOf } from '../../../src/manager/manager.ts'
+import { createStateMachine } from '../../../src/manager/manager.ts'
 import { batch, createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
 
@@ -35,7 +35,7 @@ test('the heap grows freely while a snapshot is restored, and as before after it
   const growth = new HeapGrowth((flag) => flags.push(flag))
   growth.follow(newStore())
   flags.length = 0
-  const machine = growth.restoringFast(stateMachineOf(newStore()))
+  const machine = growth.restoringFast(createStateMachine(newStore()))
   await machine.restore(newStore().snapshot().chunks, 1)
   assert.deepEqual(flags, [FAST, SMALL])
   await assert.rejects(

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { routeTable } from '../../../src/ingress/haproxy/matching.ts'
-import { profileOf } from '../../../src/ingress/haproxy/profile.ts'
+import { toProfile } from '../../../src/ingress/haproxy/profile.ts'
 import { percentile, RouteMeter } from '../../../src/ingress/meters.ts'
 import {
   linkRoutes,
@@ -179,7 +179,7 @@ test('no value of a label throws, or adds a line to the configuration', () => {
     fc.property(fc.constantFrom(...keys), value, (key, text) => {
       const routes = linkRoutes([source('app', { ...(key.startsWith('m') && uses), [`http.${key}`]: text })])
       const table = routeTable(routes.map((route) => ({ route, backend: 'b' })))
-      assert.doesNotMatch([...table.keys(), ...routes.flatMap((route) => profileOf(route).lines)].join(), /\p{Cc}/u)
+      assert.doesNotMatch([...table.keys(), ...routes.flatMap((route) => toProfile(route).lines)].join(), /\p{Cc}/u)
     }),
     { numRuns: 500 },
   )

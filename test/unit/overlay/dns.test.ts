@@ -8,7 +8,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { decode, encode, type DecodedPacket } from 'dns-packet'
 import { answerLocally, encodeAnswer, parseQuery, serverFailure } from '../../../src/overlay/dns/answer.ts'
 import { DnsServer } from '../../../src/overlay/dns/server.ts'
-import { Forwarder, frameOf, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
+import { Forwarder, toFrame, DnsFrameReader } from '../../../src/overlay/dns/forwarder.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
 import {
   parseResolvConf,
@@ -305,7 +305,7 @@ describe('the protocol', () => {
       }),
     )
     const queryFor = (name: string): Buffer =>
-      frameOf(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name }] }))
+      toFrame(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name }] }))
     const [attacker, other] = ports.map((port) => connect({ host: '127.0.0.1', port })) as [Socket, Socket]
     try {
       // 4 KB each: more than the kernel holds for a connection that nobody reads.
@@ -339,7 +339,7 @@ describe('the protocol', () => {
     await dns.attach(alice.containerId, { udp: udp.fd, tcp: tcp.fd })
     const client = connect({ host: '127.0.0.1', port: tcp.port })
     try {
-      client.write(frameOf(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'crowd' }] })))
+      client.write(toFrame(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'crowd' }] })))
       const reader = new DnsFrameReader()
       let frames: readonly Buffer[] = []
       while (frames.length === 0) frames = reader.push(((await once(client, 'data')) as [Buffer])[0])
@@ -375,7 +375,7 @@ describe('the protocol', () => {
   })
 
   it('parses framed messages that are split at any byte', () => {
-    const bytes = Buffer.concat([frameOf(Buffer.from('one')), frameOf(Buffer.from('two'))])
+    const bytes = Buffer.concat([toFrame(Buffer.from('one')), toFrame(Buffer.from('two'))])
     for (let cut = 0; cut <= bytes.length; cut += 1) {
       const reader = new DnsFrameReader()
       const frames = [...reader.push(bytes.subarray(0, cut)), ...reader.push(bytes.subarray(cut))]

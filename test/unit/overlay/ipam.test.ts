@@ -12,7 +12,7 @@ import {
   parseAddress,
   parseCidr,
   Prefix,
-  prefixOf,
+  toPrefix,
   type Cidr,
 } from '../../../src/overlay/ipam/index.ts'
 import { freeSubnet } from '../../../src/overlay/plan/subnets.ts'
@@ -51,7 +51,7 @@ describe('CIDR', () => {
   it('finds the same overlaps as a comparison of ranges', () => {
     const prefix = fc
       .tuple(fc.integer({ min: 0, max: 2 ** 32 - 1 }), fc.integer({ min: 0, max: 32 }))
-      .map(([address, length]) => prefixOf(address, length))
+      .map(([address, length]) => toPrefix(address, length))
     fc.assert(
       fc.property(prefix, prefix, (left, right) => {
         assert.equal(overlaps(left, right), left.base <= lastAddress(right) && right.base <= lastAddress(left))
@@ -91,7 +91,7 @@ describe('subnets from pools', () => {
     const taken = fc.array(fc.tuple(fc.integer({ min: 0, max: 65_535 }), fc.integer({ min: 14, max: 32 })))
     fc.assert(
       fc.property(taken, (pairs) => {
-        const avoid = pairs.map(([offset, length]) => prefixOf(pool.base.base + offset, length))
+        const avoid = pairs.map(([offset, length]) => toPrefix(pool.base.base + offset, length))
         const free = firstFreeSubnet([pool], avoid)
         const prefixes = avoid.map((each) => Prefix.parse(formatCidr(each))!)
         assert.equal(Prefix.parse('10.0.0.0/16')!.firstFree(24, prefixes)?.text, free && formatCidr(free))

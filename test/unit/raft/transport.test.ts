@@ -397,8 +397,13 @@ describe('a transport over TLS, when a node is removed,', () => {
     await a.start()
     const own = await ca.issue('node2', 'swarm-manager')
     const peer = connectTls({
-      ...{ host: '127.0.0.1', port: a.port, allowHalfOpen: true, checkServerIdentity: () => undefined },
-      ...{ ca: own.ca, cert: own.certificate, key: own.privateKey },
+      host: '127.0.0.1',
+      port: a.port,
+      allowHalfOpen: true,
+      checkServerIdentity: () => undefined,
+      ca: own.ca,
+      cert: own.certificate,
+      key: own.privateKey,
     })
     peer.on('error', () => undefined)
     return { a, peer, refusal: refusal.said }

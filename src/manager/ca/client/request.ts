@@ -13,7 +13,7 @@ import { CAService, type CertificateStatus } from '../../../../proto/gen/ca.ts'
 import type { NodeAvailability } from '../../../../proto/gen/objects.ts'
 import { callUnary, managerChannelOptions, openManagerChannel } from '../../rpc/client.ts'
 import type { NodeCredentials } from '../../rpc/credentials.ts'
-import { identityOf, type NodeIdentity } from '../../rpc/identity.ts'
+import { parseIdentity, type NodeIdentity } from '../../rpc/identity.ts'
 import { fromServiceError } from '../../rpc/status.ts'
 import { pinnedDigest, rootDigest } from '../tokens.ts'
 
@@ -173,7 +173,7 @@ async function issue(
  */
 export function identityOfPem(certificatePem: string): NodeIdentity {
   const legacy = new X509Certificate(certificatePem).toLegacyObject()
-  const identity = identityOf(legacy)
+  const identity = parseIdentity(legacy)
   if (!identity) throw invalidArgument('invalid-certificate', 'not a node certificate')
   return identity
 }

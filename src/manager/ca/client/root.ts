@@ -1,6 +1,6 @@
 /** Decides what a node does with a root certificate that it receives from a manager. Pure. */
 import type { NodeCredentials } from '../../rpc/credentials.ts'
-import { certificatesOf, leadsTo, samePem } from '../../../base/certificate-chain.ts'
+import { parseCertificates, leadsTo, samePem } from '../../../base/certificate-chain.ts'
 
 export type RootDecision =
   | 'keep'
@@ -20,8 +20,8 @@ export function decideRoot(credentials: NodeCredentials, offeredPem: string): Ro
  * may offer such roots.
  */
 function isPredecessor(offeredPem: string, { ca, certificate }: NodeCredentials): boolean {
-  const [trusted] = certificatesOf(ca)
-  const chain = certificatesOf(certificate)
+  const [trusted] = parseCertificates(ca)
+  const chain = parseCertificates(certificate)
   const at = chain.findIndex((each) => trusted?.publicKey.equals(each.publicKey))
   return at > 0 && leadsTo(chain.slice(at).join(''), offeredPem)
 }

@@ -9,7 +9,7 @@ import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
 import type { Network, Node, Service, Task } from '../../../../proto/gen/objects.ts'
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
 import { HttpChannel } from './http-channel.ts'
-import { isDown, meshPorts, networksOfService, peerOf, samePeer } from './items.ts'
+import { isDown, meshPorts, networksOfService, toPeer, samePeer } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
 
@@ -207,7 +207,7 @@ export class AssignmentBoard {
       this.#peers.delete(nodeId)
       for (const feed of this.#feeds.values()) feed.peerChanged(nodeId, undefined)
     } else {
-      const peer = peerOf(node, this.#ingressId)
+      const peer = toPeer(node, this.#ingressId)
       if (!samePeer(this.#peers.get(nodeId), peer)) {
         this.#peers.set(nodeId, peer)
         for (const feed of this.#feeds.values()) feed.peerChanged(nodeId, peer)

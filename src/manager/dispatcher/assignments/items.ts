@@ -90,7 +90,7 @@ export function taskName(task: Task): string {
  * Returns a task's endpoint on one network, or undefined if it has no address there. Endpoints on a node that is down
  * are removed until the node returns, so that connections to them fail at once.
  */
-export function endpointOf(task: Task, networkId: string, nodeDown: boolean): TaskEndpoint | undefined {
+export function toEndpoint(task: Task, networkId: string, nodeDown: boolean): TaskEndpoint | undefined {
   if (nodeDown || !isLive(task)) return undefined
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
@@ -123,7 +123,7 @@ export function meshPorts(service: Service): readonly PortConfig[] {
 }
 
 /** Returns a service's endpoint on one network, or undefined if it has neither an address nor tasks there. */
-export function serviceEndpointOf(service: Service, networkId: string, ingress: boolean): ServiceEndpoint | undefined {
+export function toServiceEndpoint(service: Service, networkId: string, ingress: boolean): ServiceEndpoint | undefined {
   const virtual = service.endpoint?.virtualIps.find((candidate) => candidate.networkId === networkId)
   const attachment = service.spec?.task?.networks.find((candidate) => candidate.target === networkId)
   const mode = service.endpoint?.spec?.mode ?? service.spec?.endpoint?.mode ?? ResolutionMode.VIP
@@ -143,7 +143,7 @@ export function serviceEndpointOf(service: Service, networkId: string, ingress: 
 }
 
 /** Returns the information about a node that the other nodes' data planes need. */
-export function peerOf(node: Node, ingressNetworkId: string | undefined): NodePeer {
+export function toPeer(node: Node, ingressNetworkId: string | undefined): NodePeer {
   const ingress = node.attachments.find((attachment) => attachment.networkId === ingressNetworkId)
   return {
     nodeId: node.id,

@@ -8,13 +8,13 @@ import type { AssignmentChange, ServiceEndpoint, TaskEndpoint } from '../../../.
 import type { Network, Service, Task } from '../../../../proto/gen/objects.ts'
 import {
   endpointKey,
-  endpointOf,
+  toEndpoint,
   networkKey,
   removedEndpoint,
   removedService,
   sameEndpoint,
   sameService,
-  serviceEndpointOf,
+  toServiceEndpoint,
   serviceKey,
   upsert,
 } from './items.ts'
@@ -67,7 +67,7 @@ export class NetworkChannel {
   /** Sets or removes (undefined) a service. */
   setService(serviceId: string, service: Service | undefined): void {
     const before = this.services.get(serviceId)
-    const after = service && serviceEndpointOf(service, this.id, this.ingress)
+    const after = service && toServiceEndpoint(service, this.id, this.ingress)
     if (sameService(before, after)) return
     const key = serviceKey(serviceId, this.id)
     if (after === undefined) {
@@ -82,8 +82,8 @@ export class NetworkChannel {
   /** Sets or removes (undefined) a task. */
   setTask(taskId: string, task: Task | undefined, nodeDown: boolean): void {
     const before = this.endpoints.get(taskId)
-    const after = task && endpointOf(task, this.id, nodeDown)
-    const known = this.#setOfDownNode(taskId, nodeDown ? task && endpointOf(task, this.id, false) : undefined)
+    const after = task && toEndpoint(task, this.id, nodeDown)
+    const known = this.#setOfDownNode(taskId, nodeDown ? task && toEndpoint(task, this.id, false) : undefined)
     const key = endpointKey(taskId, this.id)
     if (sameEndpoint(before, after)) {
       if (!known) this.#put(key, removedEndpoint(taskId, this.id))

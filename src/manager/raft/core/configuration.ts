@@ -41,7 +41,7 @@ export function votersOf(configuration: RaftConfiguration): readonly number[] {
   return configuration.filter((member) => !member.learner).map((member) => member.raftId)
 }
 
-export function memberOf(configuration: RaftConfiguration, raftId: number): CoreMember | undefined {
+export function findMember(configuration: RaftConfiguration, raftId: number): CoreMember | undefined {
   return configuration.find((member) => member.raftId === raftId)
 }
 

@@ -10,7 +10,7 @@ import {
   applyChange,
   decodeChange,
   encodeChange,
-  memberOf,
+  findMember,
   votersOf,
   type ConfigurationChange,
 } from './configuration.ts'
@@ -412,7 +412,7 @@ export class RaftCore {
     }
     maybeCommit(this)
     for (const [raftId, progress] of this.progress) if (progress.match === 0) sendAppend(this, raftId, false)
-    if (this.transferee !== 0 && memberOf(this.configuration, this.transferee)?.learner !== false) this.transferee = 0
+    if (this.transferee !== 0 && findMember(this.configuration, this.transferee)?.learner !== false) this.transferee = 0
     for (const round of this.reads.confirmed(() => false)) this.answerRead(round.from, round.context, round.index)
   }
 
@@ -420,7 +420,7 @@ export class RaftCore {
     this.configuration = configuration
     this.voters = votersOf(configuration)
     if (this.role !== 'leader') return
-    for (const raftId of this.progress.keys()) if (!memberOf(configuration, raftId)) this.progress.delete(raftId)
+    for (const raftId of this.progress.keys()) if (!findMember(configuration, raftId)) this.progress.delete(raftId)
     for (const member of configuration) {
       if (this.progress.has(member.raftId)) continue
       const progress = new Progress(this.log.lastIndex + 1)
@@ -918,7 +918,7 @@ function openRead(core: RaftCore, from: number, context: number): void {
  * Starts a leadership transfer: brings the target up to date, then tells it to start an election at once (thesis 3.10).
  */
 function onTransfer(core: RaftCore, to: number): void {
-  const target = memberOf(core.configuration, to)
+  const target = findMember(core.configuration, to)
   if (to === core.id || target === undefined || target.learner || core.transferee === to) return
   core.transferee = to
   core.hasHandedOver = false

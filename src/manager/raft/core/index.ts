@@ -60,7 +60,7 @@ export {
   applyChange,
   decodeChange,
   encodeChange,
-  memberOf,
+  findMember,
   votersOf,
   type ConfigurationChange,
 } from './configuration.ts'

@@ -33,7 +33,7 @@ import { Proposals } from './proposals.ts'
 import { Reads } from './reads.ts'
 import { RaftSnapshots } from './snapshots.ts'
 import { planStart } from './start.ts'
-import { leaderOf, statusOf, Watcher } from './status.ts'
+import { leaderOf, toStatus, Watcher } from './status.ts'
 import { Waits } from './waits.ts'
 
 export class RaftDriver implements RaftNode {
@@ -397,7 +397,7 @@ export class RaftDriver implements RaftNode {
   }
 
   status(): RaftStatus {
-    return statusOf(this.core, {
+    return toStatus(this.core, {
       peers: this.#peers.first,
       removed: this.#removed,
       isReachable: (raftId) => this.#peers.isReachable(raftId),

@@ -2,7 +2,7 @@
 import { hasCode } from '../../../base/errors.ts'
 import type { Member } from '../contract.ts'
 import {
-  memberOf,
+  findMember,
   votersOf,
   type ConfigurationChange,
   type Proposed,
@@ -53,7 +53,7 @@ export class MemberChanges {
   async addLearner(member: Member, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { configuration } = this.#host.core
-    const present = memberOf(configuration, member.raftId)
+    const present = findMember(configuration, member.raftId)
     if (present !== undefined) {
       if (present.nodeId !== member.nodeId) throw memberExists(present.nodeId)
       return this.updateMember(member, signal)
@@ -79,7 +79,7 @@ export class MemberChanges {
   async removeMember(raftId: number, signal?: AbortSignal): Promise<void> {
     this.#assertLeader()
     const { core } = this.#host
-    const member = memberOf(core.configuration, raftId)
+    const member = findMember(core.configuration, raftId)
     if (member === undefined) return
     const voters = votersOf(core.configuration)
     if (!member.learner && voters.length === 1) throw lastMember()
@@ -103,7 +103,7 @@ export class MemberChanges {
     const { core, waits, electionMs } = this.#host
     const target = to ?? core.bestSuccessor()
     if (target === undefined || target === core.id) return
-    const member = memberOf(core.configuration, target)
+    const member = findMember(core.configuration, target)
     if (member === undefined || member.learner) throw memberUnknown(target)
     core.transferLeadership(target)
     this.#host.schedule()
@@ -148,7 +148,7 @@ export class MemberChanges {
   /** Replicates the new address of a member. If that is not possible now, the next tick tries again. */
   async followAddress(member: Member): Promise<void> {
     try {
-      if (memberOf(this.#host.core.configuration, member.raftId) !== undefined) await this.updateMember(member)
+      if (findMember(this.#host.core.configuration, member.raftId) !== undefined) await this.updateMember(member)
     } catch (error) {
       if (!TEMPORARY_ERRORS.some((code) => hasCode(error, code))) throw error
     }
@@ -164,7 +164,7 @@ export class MemberChanges {
     readonly address: string
     readonly raftPort: number
   } {
-    const member = memberOf(this.#host.core.configuration, raftId)
+    const member = findMember(this.#host.core.configuration, raftId)
     if (member === undefined) throw memberUnknown(raftId)
     return member
   }

@@ -1,6 +1,6 @@
 /** Converts the core's state to the types of contract.ts. */
 import type { Member, MemberStatus, RaftStatus } from '../contract.ts'
-import { memberOf, type CoreMember, type RaftCore } from '../core/index.ts'
+import { findMember, type CoreMember, type RaftCore } from '../core/index.ts'
 
 export function memberFrom({ raftId, nodeId, address, raftPort }: CoreMember): Member {
   return { raftId, nodeId, address, raftPort }
@@ -8,7 +8,7 @@ export function memberFrom({ raftId, nodeId, address, raftPort }: CoreMember): M
 
 export function leaderOf(core: RaftCore, peers: readonly Member[]): Member | undefined {
   if (core.leader === 0) return undefined
-  const member = memberOf(core.configuration, core.leader)
+  const member = findMember(core.configuration, core.leader)
   // A node that has just joined has no configuration yet, only the peers that it was given.
   return member === undefined ? peers.find((peer) => peer.raftId === core.leader) : memberFrom(member)
 }
@@ -17,7 +17,7 @@ export function isLeaderReady(core: RaftCore): boolean {
   return core.role === 'leader' && core.log.termAt(core.log.applied) === core.term
 }
 
-export function statusOf(
+export function toStatus(
   core: RaftCore,
   facts: { readonly peers: readonly Member[]; readonly removed: boolean; isReachable(raftId: number): boolean },
 ): RaftStatus {

@@ -15,7 +15,7 @@ const IDLE_MS = 30_000
 const NOTHING = Buffer.alloc(0)
 
 /** Yields the bodies of a socket's frames. Reads only as fast as they are consumed. */
-async function* bodiesOf(socket: RaftSocket, first: readonly Buffer[], reader: FrameReader): AsyncGenerator<Buffer> {
+async function* readBodies(socket: RaftSocket, first: readonly Buffer[], reader: FrameReader): AsyncGenerator<Buffer> {
   yield* first
   for await (const chunk of socket) yield* reader.push(chunk as Buffer)
 }
@@ -43,7 +43,7 @@ export async function sendSnapshotOver(
       }).finish()
       if (!socket.write(framed(body))) await once(socket, 'drain', { signal })
     }
-    const answers = bodiesOf(socket, [], new FrameReader(1 << 20))
+    const answers = readBodies(socket, [], new FrameReader(1 << 20))
     await write({ message: toWire(message) })
     let offset = (await nextAck(answers)).offset
     for await (const chunk of open(offset)) {
@@ -67,7 +67,7 @@ async function nextAck(answers: AsyncGenerator<Buffer>): Promise<SnapshotAck> {
   return ack
 }
 
-function frameOf(body: Buffer): SnapshotFrame {
+function parseFrame(body: Buffer): SnapshotFrame {
   try {
     return SnapshotFrame.decode(body)
   } catch (error) {
@@ -91,8 +91,8 @@ export async function receiveSnapshotFrom(
   let sink: SnapshotSink | undefined
   let offset = 0
   try {
-    for await (const body of bodiesOf(socket, rest, reader)) {
-      const frame = frameOf(body)
+    for await (const body of readBodies(socket, rest, reader)) {
+      const frame = parseFrame(body)
       if (sink === undefined) {
         if (frame.message === undefined)
           throw invalidArgument('snapshot-malformed', 'the stream does not begin with a snapshot message')

@@ -1,7 +1,7 @@
 /** The transport over TLS, or over plain TCP on loopback for benchmarks and tests. */
 import type { X509Certificate } from 'node:crypto'
 import type { TLSSocket } from 'node:tls'
-import { certificatesOf, isIssuedBy } from '../../../base/certificate-chain.ts'
+import { parseCertificates, isIssuedBy } from '../../../base/certificate-chain.ts'
 import { invalidArgument, messageOf, unavailable } from '../../../base/errors.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/logger.ts'
@@ -102,7 +102,7 @@ class TcpTransport implements Transport {
     const hasNewRoot = credentials.ca !== this.#credentials?.ca
     this.#credentials = credentials
     this.#listener?.setCredentials(credentials)
-    if (hasNewRoot) this.#closeUntrusted(certificatesOf(credentials.ca))
+    if (hasNewRoot) this.#closeUntrusted(parseCertificates(credentials.ca))
   }
 
   /**

@@ -26,7 +26,7 @@ export interface TransactionOptions {
   readonly owned?: boolean
 }
 
-function transactionOf(changes: readonly TableChange[], owned: boolean): Transaction {
+function toTransaction(changes: readonly TableChange[], owned: boolean): Transaction {
   // Only the host's tables are owned. No other namespace gets their changes, so caching would not help.
   if (owned) return encodeTransaction(changes, true)
   const known = encoded.get(changes)
@@ -49,7 +49,7 @@ export function runTransaction(
   changes: readonly TableChange[],
   options: TransactionOptions = {},
 ): boolean {
-  const transaction = transactionOf(changes, options.owned === true)
+  const transaction = toTransaction(changes, options.owned === true)
   expectGeneration(transaction, options.generation ?? 0)
   const answers = socket.transact(transaction.data, transaction.last, 'nftables')
   const refusal = answers.find(({ errno }) => errno !== 0)

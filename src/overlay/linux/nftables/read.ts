@@ -106,7 +106,7 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
     })
   }
   visitAll(NFT_MSG_GETCHAIN, NFT_MSG_NEWCHAIN, (chain) => {
-    const shape = [NFTA_CHAIN_TYPE, NFTA_CHAIN_HOOK, NFTA_CHAIN_POLICY].map((each) => hexOf(chain.get(each)))
+    const shape = [NFTA_CHAIN_TYPE, NFTA_CHAIN_HOOK, NFTA_CHAIN_POLICY].map((each) => formatHex(chain.get(each)))
     lines.push(`chain ${attributeString(chain.get(NFTA_CHAIN_NAME))} ${shape.join(' ')}`)
   })
   visitAll(NFT_MSG_GETSET, NFT_MSG_NEWSET, (set) => {
@@ -114,7 +114,7 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
     // The elements of a dynamic set change with the traffic.
     if (((set.get(NFTA_SET_FLAGS)?.readUInt32BE(0) ?? 0) & NFT_SET_DYNAMIC) === 0) sets.push(name)
     lines.push(
-      `set ${stableName(name)} ${[NFTA_SET_FLAGS, NFTA_SET_KEY_LEN, NFTA_SET_DATA_LEN].map((each) => hexOf(set.get(each))).join(' ')}`,
+      `set ${stableName(name)} ${[NFTA_SET_FLAGS, NFTA_SET_KEY_LEN, NFTA_SET_DATA_LEN].map((each) => formatHex(set.get(each))).join(' ')}`,
     )
   })
   lines.push(...sets.flatMap((set) => elementLines(socket, family, table, set)))
@@ -138,7 +138,7 @@ function elementLines(socket: NetlinkSocket, family: number, table: string, set:
   socket.query(message, `list ${set}`, (type, payload) => {
     if (type !== messageType(NFT_MSG_NEWSETELEM)) return
     for (const element of parseList(attributesOf(payload).get(NFTA_SET_ELEM_LIST_ELEMENTS)))
-      lines.push(`element ${stableName(set)} ${hexOf(element)}`)
+      lines.push(`element ${stableName(set)} ${formatHex(element)}`)
   })
   return lines
 }
@@ -146,15 +146,15 @@ function elementLines(socket: NetlinkSocket, family: number, table: string, set:
 /** Removes the number from the name of an anonymous set. */
 const stableName = (set: string): string => set.replace(/^__(set|map)\d+$/, '__$1')
 
-const hexOf = (data: Buffer | undefined): string => data?.toString('hex') ?? '-'
+const formatHex = (data: Buffer | undefined): string => data?.toString('hex') ?? '-'
 
 function expressionText(expression: Buffer): string {
   const attributes = parseAttributes(expression)
   const name = attributeString(attributes.get(NFTA_EXPR_NAME))
   const data = attributes.get(NFTA_EXPR_DATA)
-  if (name !== 'lookup' || data === undefined) return `${name} ${hexOf(data)}`
+  if (name !== 'lookup' || data === undefined) return `${name} ${formatHex(data)}`
   const parts = [...parseAttributes(data)].map(([type, value]) =>
-    type === NFTA_LOOKUP_SET ? stableName(attributeString(value)) : hexOf(value),
+    type === NFTA_LOOKUP_SET ? stableName(attributeString(value)) : formatHex(value),
   )
   return `${name} ${parts.join(' ')}`
 }

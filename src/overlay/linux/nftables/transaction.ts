@@ -129,7 +129,7 @@ class Batch {
     const flags = this.#writer.written.readUInt16LE(this.#lastStart + 6)
     this.#writer.written.writeUInt16LE(flags | NLM_F_ACK, this.#lastStart + 6)
     this.#message(NFNL_MSG_BATCH_END, 0, last + 1, 0, () => undefined, NFNL_SUBSYS_NFTABLES)
-    return { data: this.#writer.written, last, commandOf: (sequence) => textOf(this.#sources[sequence]) }
+    return { data: this.#writer.written, last, commandOf: (sequence) => formatText(this.#sources[sequence]) }
   }
 
   /** Writes one message with its header (netlink(7), nfnetlink). */
@@ -177,7 +177,7 @@ class Batch {
   }
 }
 
-const textOf = (place: SourceCommand | undefined): string =>
+const formatText = (place: SourceCommand | undefined): string =>
   place === undefined ? '' : commandText(place.name, place.command)
 
 /**

@@ -60,8 +60,8 @@ function checkBundle(content: Buffer, signed: Buffer, trust: TrustMaterial): Sig
     if (entity.key.$case !== 'certificate') throw new Error('it is signed with a plain key, not with a certificate')
     new Verifier(trust, { ctlogThreshold: 1, tlogThreshold: 1, timestampThreshold: 1 }).verify(entity)
     checkSubject(bundle, sha256Digest(signed))
-    const Signer = signerOf(entity.key.certificate)
-    const Timestamps = entity.timestamps.flatMap((each) => timestampOf(each, trust) ?? [])
+    const Signer = toSigner(entity.key.certificate)
+    const Timestamps = entity.timestamps.flatMap((each) => toTimestamp(each, trust) ?? [])
     return { Name: signatureName(Signer), Timestamps, Signer, SignatureType: 'bundle-v0.3' }
   } catch (cause) {
     throw invalidArgument('bad-signature', `verifying bundle: ${messageOf(cause)}`, { cause })
@@ -80,7 +80,7 @@ function checkSubject({ content }: Bundle, digest: string): void {
     throw new Error(`the signed statement is not about ${digest}`)
 }
 
-function signerOf(certificate: Certificate): SignerIdentity {
+function toSigner(certificate: Certificate): SignerIdentity {
   const extension = (number: number) => certificate.extension(`${FULCIO_OID}.${number}`)
   const name = certificate.subjectAltName ?? certificate.extSubjectAltName?.otherName(`${FULCIO_OID}.${USER_NAME}`)
   if (name === undefined) throw new Error('the certificate has no subject alternative name')
@@ -99,7 +99,7 @@ function signerOf(certificate: Certificate): SignerIdentity {
 }
 
 /** Describes a verified time. Returns undefined for the time of a log entry that the log has not signed. */
-function timestampOf(time: SignedEntity['timestamps'][number], trust: TrustMaterial): SignatureTimestamp | undefined {
+function toTimestamp(time: SignedEntity['timestamps'][number], trust: TrustMaterial): SignatureTimestamp | undefined {
   if (time.$case === 'timestamp-authority') {
     const { signerSerialNumber, signerIssuer, signingTime } = time.timestamp
     const authority = trust.timestampAuthorities.find(

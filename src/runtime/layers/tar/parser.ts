@@ -202,7 +202,7 @@ export class TarParser {
     const header = this.#readHeader(block, typeFlag, size)
     this.#overrides = { others: new Map() }
     this.#remaining = header.size
-    this.#padding = paddingOf(header.size)
+    this.#padding = computePadding(header.size)
     events.push({ kind: 'entry', header })
     // Old GNU sparse files continue their map in further blocks.
     if (typeFlag === 'S' && block[482] !== 0) this.#state = 'sparse'
@@ -214,7 +214,7 @@ export class TarParser {
     this.#extensionKind = kind
     this.#extension = []
     this.#remaining = size
-    this.#padding = paddingOf(size)
+    this.#padding = computePadding(size)
     this.#state = 'extension'
     if (size === 0) this.#endContent([])
   }
@@ -247,7 +247,7 @@ export class TarParser {
       size: hasContent ? (overrides.size ?? size) : 0,
       linkPath,
       mode: numberField(block, 100, 8),
-      details: () => detailsOf(block, typeFlag, overrides.others),
+      details: () => parseDetails(block, typeFlag, overrides.others),
     }
   }
 }
@@ -256,7 +256,7 @@ function badArchive(why: string): Error {
   return invalidArgument('bad-archive', `archive/tar: invalid tar header: ${why}`)
 }
 
-function paddingOf(size: number): number {
+function computePadding(size: number): number {
   return (BLOCK - (size % BLOCK)) % BLOCK
 }
 
@@ -283,7 +283,7 @@ function cleanPath(path: string): string {
   return path.replace(/^(?:\.?\/)+/, '').replace(/(?<!\/)\/+$/, '')
 }
 
-function detailsOf(block: Buffer, typeFlag: string, records: ReadonlyMap<string, string>): TarDetails {
+function parseDetails(block: Buffer, typeFlag: string, records: ReadonlyMap<string, string>): TarDetails {
   const numberOf = (key: string, read: (value: string) => number, start: number, length: number): number => {
     const record = records.get(key)
     return record === undefined ? numberField(block, start, length) : read(record)

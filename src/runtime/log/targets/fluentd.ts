@@ -1,7 +1,7 @@
 /** Sends lines to Fluentd and Fluent Bit. Source: Forward Protocol Specification v1 (message mode), with Docker's fields. */
 import type { Clock } from '../../../base/clock.ts'
 import { newLocalId } from '../../../base/ids.ts'
-import { flagOf, parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
+import { parseFlag, parseServerAddress, refuse, type Options, type ServerAddress } from '../options.ts'
 import type { LogMessage, LogOrigin, LogTarget } from './contract.ts'
 import { openWire } from './wire.ts'
 
@@ -41,7 +41,7 @@ export function fluentdPlan(options: Options): FluentdPlan {
   const address = parseServerAddress(url, DEFAULT_PORT)
   if (address === undefined || address.transport === 'udp' || address.transport === 'unixgram')
     return refuse(`fluentd-address must be host:port, tcp://host:port, tls://host:port or unix:///path, got ${text}`)
-  const flag = (name: string): boolean => flagOf(name, options[name] || 'false')
+  const flag = (name: string): boolean => parseFlag(name, options[name] || 'false')
   return {
     address,
     connectsLater: flag('fluentd-async'),

@@ -61,9 +61,9 @@ const FORMATS: readonly SyslogFormat[] = ['rfc3164', 'rfc5424', 'rfc5424micro']
 export function syslogPlan(options: Options): SyslogPlan {
   const [ca, certificate, key] = [options['syslog-tls-ca-cert'], options['syslog-tls-cert'], options['syslog-tls-key']]
   return {
-    address: addressOf(options['syslog-address'] ?? ''),
-    facility: facilityOf(options['syslog-facility'] ?? ''),
-    format: formatOf(options['syslog-format'] ?? ''),
+    address: parseAddress(options['syslog-address'] ?? ''),
+    facility: parseFacility(options['syslog-facility'] ?? ''),
+    format: parseFormat(options['syslog-format'] ?? ''),
     tls: {
       ...(ca ? { ca } : {}),
       ...(certificate ? { certificate } : {}),
@@ -73,7 +73,7 @@ export function syslogPlan(options: Options): SyslogPlan {
   }
 }
 
-function addressOf(text: string): SyslogAddress {
+function parseAddress(text: string): SyslogAddress {
   if (text === '') return { transport: 'local' }
   return (
     parseServerAddress(text, DEFAULT_PORT) ??
@@ -83,7 +83,7 @@ function addressOf(text: string): SyslogAddress {
   )
 }
 
-function facilityOf(text: string): number {
+function parseFacility(text: string): number {
   if (text === '') return FACILITIES.indexOf('daemon')
   const facility = /^\d+$/.test(text) ? Number(text) : FACILITIES.indexOf(text)
   return facility >= 0 && facility < FACILITIES.length
@@ -93,7 +93,7 @@ function facilityOf(text: string): number {
       )
 }
 
-function formatOf(text: string): SyslogFormat {
+function parseFormat(text: string): SyslogFormat {
   if (text === '') return 'unix'
   return (
     FORMATS.find((format) => format === text) ??

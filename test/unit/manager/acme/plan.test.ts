@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AcmeAccount, AcmeCertificate, AcmeFailure, AcmeSettings } from '../../../../proto/gen/objects.ts'
-import { retryAfterMsOf } from '../../../../src/manager/acme/authority.ts'
+import { parseRetryAfterMs } from '../../../../src/manager/acme/authority.ts'
 import {
   chargeOrder,
   countFailure,
@@ -112,7 +112,7 @@ test('Retry-After is read as seconds or as a date, and limited to a week', () =>
   const date = 'Fri, 01 Jan 2027 00:00:00 GMT'
   const values = ['5', 'Fri, 01 Jan 2027 01:00:00 GMT', 'Thu, 01 Jan 2026 00:00:00 GMT', 'soon', '9'.repeat(400)]
   assert.deepEqual(
-    values.map((value) => retryAfterMsOf({ date, 'retry-after': value }, 0)),
+    values.map((value) => parseRetryAfterMs({ date, 'retry-after': value }, 0)),
     [5_000, HOUR_MS, 0, 0, 168 * HOUR_MS],
   )
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
-import { policiesOf } from '../../../../src/manager/automation/policy.ts'
+import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
 import { needOf } from '../../../../src/manager/automation/scale-plan.ts'
 import { BROKEN, image, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 
@@ -28,7 +28,7 @@ test('tasks are added at once, and removed when the quiet period has not needed 
 })
 
 test('a load that varies by a tenth never reverses a decision, however short the quiet period is', () => {
-  const policy = policiesOf(specOf({ ...BY_REQUESTS, 'essaim.scale.max': '1000' })).scale!
+  const policy = parsePolicies(specOf({ ...BY_REQUESTS, 'essaim.scale.max': '1000' })).scale!
   const percents = fc.array(fc.integer({ min: 100, max: 110 }), { minLength: 20 })
   fc.assert(
     fc.property(

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RestartCondition, TaskState } from '../../../../proto/gen/objects.ts'
-import { policiesOf } from '../../../../src/manager/automation/policy.ts'
+import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
 import { image, JOB, Leader, replicated, specOf, withImage } from './leader.ts'
 
 const DAY_MS = 86_400_000
@@ -104,7 +104,7 @@ test("swarm-cronjob's labels restart a service that runs all the time", async ()
 })
 
 test('a daily job runs once on the days when summer time begins and ends', () => {
-  const { times } = policiesOf(specOf({ 'essaim.schedule': 'CRON_TZ=Europe/Paris 30 2 * * *' }, JOB)).schedule!
+  const { times } = parsePolicies(specOf({ 'essaim.schedule': 'CRON_TZ=Europe/Paris 30 2 * * *' }, JOB)).schedule!
   const after = (time: string): string => new Date(times.after(Date.parse(time))).toISOString().slice(0, 16)
   assert.equal(after('2026-03-28T12:00Z'), '2026-03-29T01:00')
   assert.equal(after('2026-10-24T12:00Z'), '2026-10-25T00:30')

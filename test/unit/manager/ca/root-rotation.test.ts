@@ -18,7 +18,7 @@ import {
   rootSigner,
   type RootMaterial,
 } from '../../../../src/manager/ca/authority.ts'
-import { issuerOf, leadsTo, normalPem, publicKeyOf } from '../../../../src/base/certificate-chain.ts'
+import { findIssuer, leadsTo, normalPem, publicKeyOf } from '../../../../src/base/certificate-chain.ts'
 import { decideRoot } from '../../../../src/manager/ca/client/root.ts'
 import { issuingRoot, trustRoot } from '../../../../src/manager/ca/issuance.ts'
 import { changedRoot } from '../../../../src/manager/ca/root-change.ts'
@@ -130,7 +130,7 @@ describe('a cross-signed root', () => {
       assert.equal(leadsTo(chained.certificate, old.certificatePem), true)
       assert.equal(leadsTo(chained.certificate, next.certificatePem), true)
       assert.equal(leadsTo(leaf.certificate, old.certificatePem), false)
-      const issuer = issuerOf(chained.certificate, old.certificatePem)
+      const issuer = findIssuer(chained.certificate, old.certificatePem)
       assert.deepEqual(issuer && publicKeyOf(issuer), publicKeyOf(new X509Certificate(next.certificatePem)))
       assert.equal(issuer?.subject, new X509Certificate(next.certificatePem).subject)
     })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { kindOf, refusal, ruledPaths, ruleOf, type CallerKind } from '../../../../src/manager/rpc/authorisation.ts'
+import { toKind, refusal, ruledPaths, ruleOf, type CallerKind } from '../../../../src/manager/rpc/authorisation.ts'
 import type { Caller } from '../../../../src/manager/rpc/contract.ts'
 import { managerServices } from '../../../kit/rpc-services.ts'
 
@@ -58,7 +58,7 @@ describe('the authorisation table', () => {
     const control = '/essaim.v1.Control/CreateService'
     assert.equal(refusal(control, CALLERS.anonymous)?.class, 'unauthenticated')
     assert.equal(refusal(control, CALLERS.worker)?.class, 'permission-denied')
-    assert.equal(kindOf(CALLERS.manager), 'manager')
+    assert.equal(toKind(CALLERS.manager), 'manager')
     assert.equal(refusal(control, CALLERS.manager), undefined)
   })
 

@@ -8,7 +8,7 @@ import {
   neededStages,
   parseDockerfile,
   readMount,
-  targetOf,
+  findTarget,
 } from '../../../../src/runtime/dockerfile/index.ts'
 
 const shownOf = (text: string): readonly string[] =>
@@ -141,7 +141,7 @@ COPY --from=other:1 /a /a
 FROM x AS last
 COPY --from=4 /a /a`)
   const needed = (target: string): readonly number[] =>
-    neededStages(dockerfile, targetOf(dockerfile.stages, target), (name) => (name === 'BASE' ? 'tools' : undefined))
+    neededStages(dockerfile, findTarget(dockerfile.stages, target), (name) => (name === 'BASE' ? 'tools' : undefined))
   for (const [target, expected] of [
     ['', [0, 1, 3, 4, 5]],
     ['build', [0, 1]],
@@ -152,7 +152,7 @@ COPY --from=4 /a /a`)
       assert.deepEqual(needed(target), expected))
   }
   test('the error for an unknown target lists the stages', () => {
-    assert.throws(() => targetOf(dockerfile.stages, 'nosuch'), {
+    assert.throws(() => findTarget(dockerfile.stages, 'nosuch'), {
       message: 'target stage "nosuch" could not be found (there are: tools, build, unused, assets, last)',
     })
   })

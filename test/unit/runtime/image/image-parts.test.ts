@@ -10,18 +10,18 @@ import { manifestKind, readImageDocument } from '../../../../src/runtime/image/m
 import { parsePlatform, selectManifest } from '../../../../src/runtime/image/platform.ts'
 import { humanSize, progressBar } from '../../../../src/runtime/image/progress.ts'
 import { parseReference } from '../../../../src/runtime/image/reference.ts'
-import { chainsOf } from '../../../../src/runtime/layers/chain.ts'
+import { computeChains } from '../../../../src/runtime/layers/chain.ts'
 import { overlayOptions } from '../../../../src/runtime/layers/overlay-mount.ts'
 import { TarParser, type TarHeader } from '../../../../src/runtime/layers/tar/parser.ts'
 import { TAR_END, tarHeader, tarPadding } from '../../../../src/runtime/layers/tar/writer.ts'
-import { whiteoutOf } from '../../../../src/runtime/layers/whiteouts.ts'
+import { parseWhiteout } from '../../../../src/runtime/layers/whiteouts.ts'
 
 test('chain ids are those that Docker computes', () => {
   const sha = (text: string): string =>
     `sha256:${execFileSync('sha256sum', { input: text, encoding: 'utf8' }).slice(0, 64)}`
   const [a, b, c] = [sha('a'), sha('b'), sha('c')] as const
-  assert.deepEqual(chainsOf([a, b, c]), [a, sha(`${a} ${b}`), sha(`${sha(`${a} ${b}`)} ${c}`)])
-  assert.deepEqual(chainsOf([]), [])
+  assert.deepEqual(computeChains([a, b, c]), [a, sha(`${a} ${b}`), sha(`${sha(`${a} ${b}`)} ${c}`)])
+  assert.deepEqual(computeChains([]), [])
 })
 
 describe('whiteouts', () => {
@@ -33,9 +33,9 @@ describe('whiteouts', () => {
     ['a/wh.b', undefined],
     ['a.wh.b', undefined],
   ] as const)
-    test(path, () => assert.deepEqual(whiteoutOf(path), expected))
+    test(path, () => assert.deepEqual(parseWhiteout(path), expected))
   test('names that lead elsewhere are refused', () => {
-    for (const path of ['a/.wh.', 'a/.wh..', 'a/.wh...']) assert.throws(() => whiteoutOf(path), /invalid whiteout/)
+    for (const path of ['a/.wh.', 'a/.wh..', 'a/.wh...']) assert.throws(() => parseWhiteout(path), /invalid whiteout/)
   })
 })
 

@@ -89,8 +89,11 @@ function workflow(repository: string): SignerIdentity {
   return {
     CertificateIssuer: 'CN=sigstore-intermediate,O=sigstore.dev',
     Issuer: 'https://token.actions.githubusercontent.com',
-    ...{ SubjectAlternativeName: uri, BuildSignerURI: uri, RunnerEnvironment: 'github-hosted' },
-    ...{ SourceRepositoryURI: 'https://github.com/a/b', SourceRepositoryRef: 'refs/tags/v1' },
+    SubjectAlternativeName: uri,
+    BuildSignerURI: uri,
+    RunnerEnvironment: 'github-hosted',
+    SourceRepositoryURI: 'https://github.com/a/b',
+    SourceRepositoryRef: 'refs/tags/v1',
   }
 }
 const BUILDER = workflow('docker/github-builder')

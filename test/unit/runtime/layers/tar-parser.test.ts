@@ -3,7 +3,7 @@ import { describe, test } from 'node:test'
 import { EssaimError } from '../../../../src/base/errors.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { TarParser } from '../../../../src/runtime/layers/tar/parser.ts'
-import { whiteoutOf } from '../../../../src/runtime/layers/whiteouts.ts'
+import { parseWhiteout } from '../../../../src/runtime/layers/whiteouts.ts'
 import { mutated, RAW_END, rawMember, rawTar, type RawMember } from '../../../kit/raw-tar.ts'
 
 const MUTATIONS = 5_000
@@ -59,7 +59,7 @@ test(`${MUTATIONS} damaged archives are read to an end or refused, in pieces of 
         const step = 1 + random.below(1_500)
         for (const event of parser.feed(archive.subarray(at, at + step))) {
           if (event.kind === 'data') given += event.chunk.length
-          if (event.kind === 'entry') whiteoutOf(event.header.path)
+          if (event.kind === 'entry') parseWhiteout(event.header.path)
           if (event.kind === 'entry') assert.ok(event.header.size >= 0)
         }
         at += step

@@ -7,7 +7,7 @@ import { parseChallenges } from '../../../../src/runtime/registry/credentials.ts
 import {
   checkRegistryOptions,
   DEFAULT_REGISTRY_OPTIONS,
-  endpointsOf,
+  resolveEndpoints,
 } from '../../../../src/runtime/registry/endpoints.ts'
 import { pullError, registryError } from '../../../../src/runtime/registry/registry-error.ts'
 
@@ -50,7 +50,7 @@ describe('endpoints', () => {
     options = none,
     purpose: 'pull' | 'push' = 'pull',
   ): Promise<readonly (readonly [string, boolean])[]> =>
-    (await endpointsOf(domain, options, purpose)).map((endpoint) => [endpoint.url, endpoint.verify] as const)
+    (await resolveEndpoints(domain, options, purpose)).map((endpoint) => [endpoint.url, endpoint.verify] as const)
   test('loopback is tried without verification, then without encryption', async () => {
     assert.deepEqual(await urls('127.0.0.1:5000'), [
       ['https://127.0.0.1:5000', false],
