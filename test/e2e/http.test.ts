@@ -13,8 +13,14 @@ const COMPOSE = '/usr/local/lib/essaim-tests/cli-plugins/docker-compose'
 
 /** The images of the stacks, with their ports. */
 const STAND_INS = {
-  ...{ 'ghost:5': 2_368, 'mysql:8': 3_306, 'gitea/gitea:1': 3_000, 'adminer:5': 8_080 },
-  ...{ 'grafana/grafana:12': 3_000, 'prom/prometheus:3': 9_090, 'example/api:1': 8_000, 'example/api:2': 8_000 },
+  'ghost:5': 2_368,
+  'mysql:8': 3_306,
+  'gitea/gitea:1': 3_000,
+  'adminer:5': 8_080,
+  'grafana/grafana:12': 3_000,
+  'prom/prometheus:3': 9_090,
+  'example/api:1': 8_000,
+  'example/api:2': 8_000,
 }
 
 let cluster: TestCluster

@@ -86,7 +86,10 @@ export class SimNode {
   #membershipLoop(components: WorkerComponents, membership: NodeIdentityStore, queue: SerialQueue): MembershipLoop {
     const now = addressesOf(this.record)
     return new MembershipLoop({
-      ...{ ...components, membership, queue, supervisor: this.process },
+      ...components,
+      membership,
+      queue,
+      supervisor: this.process,
       addresses: { now, isOwn: true, hasMoved: async () => false, findTwin: async () => undefined },
       stopForRestart: () => this.process.stop(),
       requestRenewal: (addresses) => this.#requestRenewal(components.clock, addresses),

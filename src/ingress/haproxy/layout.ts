@@ -129,7 +129,10 @@ function toLayout(
       table.set(`${CHALLENGE_PATH}${token}?`, keyAuthorization)
   }
   return {
-    ...{ ...rest, role, listeners, table },
+    ...rest,
+    role,
+    listeners,
+    table,
     certificates: listeners.ports.https === 0 ? new Map() : certificates,
     backends: new Map(backends.map((backend) => [backend.backend, backend])),
   }

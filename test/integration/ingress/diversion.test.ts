@@ -17,7 +17,9 @@ const open = (name: string, rule: string, priority = 1): TestService =>
 /** Returns a service that answers 403. Each `version` needs another kind of backend. */
 function guarded(name: string, rule: string, version = 0): TestService {
   return routed(name, {
-    ...{ [`routers.${name}.rule`]: rule, [`routers.${name}.priority`]: '100', [`routers.${name}.middlewares`]: 'm' },
+    [`routers.${name}.rule`]: rule,
+    [`routers.${name}.priority`]: '100',
+    [`routers.${name}.middlewares`]: 'm',
     'middlewares.m.ipallowlist.sourcerange': `127.0.1.${version}`,
   })
 }

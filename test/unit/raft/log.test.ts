@@ -225,7 +225,8 @@ test('a wrong key is refused, and a previous key still works', async () => {
   bench.disk.kill()
   const key = new Uint8Array(32).fill(2)
   await assert.rejects(bench.open(2048, { current: key }), (error) => hasCode(error, 'raft-key-wrong'))
-  const { initial } = await bench.open(2048, { current: key, previous: KEYS.current })
+  const keys = { current: key, previous: KEYS.current }
+  const { initial } = await bench.open(2048, keys)
   assert.equal(initial?.entries.length, 6)
 })
 

@@ -396,7 +396,8 @@ describe('a transport over TLS, when a node is removed,', () => {
     open.push(a)
     await a.start()
     const own = await ca.issue('node2', 'swarm-manager')
-    const peer = connectTls({
+    // Not passed as a literal: the types of `tls.connect` lack `allowHalfOpen`.
+    const options = {
       host: '127.0.0.1',
       port: a.port,
       allowHalfOpen: true,
@@ -404,7 +405,8 @@ describe('a transport over TLS, when a node is removed,', () => {
       ca: own.ca,
       cert: own.certificate,
       key: own.privateKey,
-    })
+    }
+    const peer = connectTls(options)
     peer.on('error', () => undefined)
     return { a, peer, refusal: refusal.said }
   }
