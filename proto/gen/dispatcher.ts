@@ -28,6 +28,7 @@ import {
   Secret,
   Task,
   TaskStatus,
+  Volume,
 } from "./objects.ts";
 import { MeasuredServices, RelayUsage, UsageReport } from "./usage.ts";
 
@@ -163,6 +164,7 @@ export interface AssignmentChange {
     | { readonly $case: "httpService"; readonly value: HttpService }
     | { readonly $case: "httpCertificate"; readonly value: HttpCertificate }
     | { readonly $case: "httpChallenge"; readonly value: HttpChallenge }
+    | { readonly $case: "volume"; readonly value: Volume }
     | undefined;
 }
 
@@ -1508,6 +1510,9 @@ export const AssignmentChange = {
       case "httpChallenge":
         HttpChallenge.encode(message.item.value, writer.uint32(106).fork()).ldelim();
         break;
+      case "volume":
+        Volume.encode(message.item.value, writer.uint32(122).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -1610,6 +1615,13 @@ export const AssignmentChange = {
 
           message.item = { $case: "httpChallenge", value: HttpChallenge.decode(reader, reader.uint32()) };
           continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          message.item = { $case: "volume", value: Volume.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1660,6 +1672,9 @@ export const AssignmentChange = {
     }
     if (object.item?.$case === "httpChallenge" && object.item?.value !== undefined && object.item?.value !== null) {
       message.item = { $case: "httpChallenge", value: HttpChallenge.fromPartial(object.item.value) };
+    }
+    if (object.item?.$case === "volume" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "volume", value: Volume.fromPartial(object.item.value) };
     }
     return message;
   },

@@ -196,6 +196,23 @@ export namespace IssuanceState {
   export type ROTATE = typeof IssuanceState.ROTATE;
 }
 
+export const OperationPhase = {
+  /** PREPARING - The tasks still run. The working node fills a staged volume. */
+  PREPARING: 0,
+  /** STOPPING - The tasks are stopped, and the owner locks the volume. */
+  STOPPING: 1,
+  /** FINISHING - Nothing can write to the volume. The working node completes the staged volume. */
+  FINISHING: 2,
+} as const;
+
+export type OperationPhase = typeof OperationPhase[keyof typeof OperationPhase];
+
+export namespace OperationPhase {
+  export type PREPARING = typeof OperationPhase.PREPARING;
+  export type STOPPING = typeof OperationPhase.STOPPING;
+  export type FINISHING = typeof OperationPhase.FINISHING;
+}
+
 export const StoreActionKind = { UNKNOWN: 0, CREATE: 1, UPDATE: 2, REMOVE: 3 } as const;
 
 export type StoreActionKind = typeof StoreActionKind[keyof typeof StoreActionKind];
@@ -713,8 +730,12 @@ export interface Task {
   readonly startAfterMs: number;
   /** The desired state after draining: SHUTDOWN if the task is replaced, REMOVE if its slot is removed. */
   readonly drainTo: TaskState;
-  /** The node that holds the data of the slot's local volumes; "" while there is none. */
+  /** Until the task is assigned: the only node that can give it the data of its slot; "" if any node will do. */
   readonly volumeNodeId: string;
+  /** The volumes that the task must find on its node. Written when it is assigned. */
+  readonly volumeIds: readonly string[];
+  /** With start-first, the task may use its volumes while the previous task of its slot still runs. */
+  readonly mayOverlap: boolean;
 }
 
 export interface NodeSpec {
@@ -871,6 +892,108 @@ export interface Network {
   readonly allocationError: string;
   /** Only with `global_plugin`: the options that the plugin has chosen for all nodes. Tasks wait until this is set. */
   readonly driverState: Driver | undefined;
+}
+
+/**
+ * A named volume whose data is on a node. Several nodes may each have a volume of the same name. See
+ * docs/design/volumes.md.
+ */
+export interface Volume {
+  readonly id: string;
+  readonly meta: Meta | undefined;
+  readonly name: string;
+  readonly labels: { [key: string]: string };
+  readonly driver:
+    | Driver
+    | undefined;
+  /** The owner: the node on which tasks use the volume. It may have been removed from the cluster. */
+  readonly nodeId: string;
+  /** The owner's hostname, for messages after its removal. */
+  readonly hostname: string;
+  /**
+   * SHA-256 of the secret that is stored with the data, in hexadecimal. It identifies the current data: each operation
+   * creates a new one. "" until the owner has created the volume.
+   */
+  readonly secretHash: string;
+  /** Number of completed operations. */
+  readonly epoch: number;
+  /** The slots whose data this is. They are kept when a service is scaled down or removed. */
+  readonly claims: readonly VolumeClaim[];
+  /** As the owner last measured it; -1 before that. */
+  readonly sizeBytes: number;
+  /** The owner does not find the data, although nobody has removed the volume. */
+  readonly missing: boolean;
+  /** Containers outside services refer to the volume. */
+  readonly hasContainers: boolean;
+  /** A user has removed the volume. The object stays until the owner has deleted the data. */
+  readonly removing: boolean;
+  readonly operation:
+    | VolumeOperation
+    | undefined;
+  /** Earlier data that its nodes have not put away yet. */
+  readonly former: readonly FormerData[];
+  /** Operations that have failed or were cancelled since the last successful one: the newest for each node. */
+  readonly failures: readonly VolumeFailure[];
+  /** Why the volume stays on a node that its tasks must leave. "" if they need not leave, or if it can move. */
+  readonly unmovable: string;
+}
+
+export interface Volume_LabelsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface VolumeClaim {
+  /** The name, not the id, so that a stack that is removed and deployed again finds its data. */
+  readonly serviceName: string;
+  readonly slots: readonly number[];
+}
+
+/** Replaces the data of a volume by a staged volume, on the same node or on another one. */
+export interface VolumeOperation {
+  /** The same for all volumes that change together. They enter each phase in one transaction. */
+  readonly id: string;
+  /** The working node. It becomes the owner. */
+  readonly nodeId: string;
+  readonly phase: OperationPhase;
+  /** The node that acts in this phase has reported its end. */
+  readonly done: boolean;
+  readonly copiedBytes: number;
+  /** The hash of the staged volume's secret. Set at the end of FINISHING. */
+  readonly secretHash: string;
+  /** The driver that the volume has afterwards. */
+  readonly driver:
+    | Driver
+    | undefined;
+  /** The name under which the old data stays a volume. With "", it is hidden, and deleted after a day. */
+  readonly keepAs: string;
+  /** The owner is lost or has no data, so STOPPING does not wait for it. */
+  readonly fenced: boolean;
+  readonly kind?: { readonly $case: "move"; readonly value: VolumeOperation_Move } | undefined;
+}
+
+export interface VolumeOperation_Move {
+  /** The leader has started it because of a drain or a constraint. It ends when that reason is gone. */
+  readonly automatic: boolean;
+  /** A service that uses the volume has CAP_SYS_ADMIN, so its files may have `trusted.*` attributes. */
+  readonly privileged: boolean;
+}
+
+export interface FormerData {
+  readonly nodeId: string;
+  readonly secretHash: string;
+  /** As in VolumeOperation. */
+  readonly keepAs: string;
+  /** False until the new owner has reported the new data. The old data stays in place and locked for so long. */
+  readonly released: boolean;
+}
+
+export interface VolumeFailure {
+  readonly operationId: string;
+  /** The working node. */
+  readonly nodeId: string;
+  readonly reason: string;
+  readonly atMs: number;
 }
 
 export interface SecretSpec {
@@ -1129,6 +1252,7 @@ export interface StoreAction {
     | { readonly $case: "network"; readonly value: Network }
     | { readonly $case: "secret"; readonly value: Secret }
     | { readonly $case: "config"; readonly value: Config }
+    | { readonly $case: "volume"; readonly value: Volume }
     | { readonly $case: "acmeAccount"; readonly value: AcmeAccount }
     | { readonly $case: "acmeCertificate"; readonly value: AcmeCertificate }
     | undefined;
@@ -5980,6 +6104,8 @@ function createBaseTask(): Task {
     startAfterMs: 0,
     drainTo: 0,
     volumeNodeId: "",
+    volumeIds: [],
+    mayOverlap: false,
   };
 }
 
@@ -6047,6 +6173,12 @@ export const Task = {
     }
     if (message.volumeNodeId !== "") {
       writer.uint32(170).string(message.volumeNodeId);
+    }
+    for (const v of message.volumeIds) {
+      writer.uint32(178).string(v!);
+    }
+    if (message.mayOverlap !== false) {
+      writer.uint32(184).bool(message.mayOverlap);
     }
     return writer;
   },
@@ -6205,6 +6337,20 @@ export const Task = {
 
           message.volumeNodeId = reader.string();
           continue;
+        case 22:
+          if (tag !== 178) {
+            break;
+          }
+
+          message.volumeIds.push(reader.string());
+          continue;
+        case 23:
+          if (tag !== 184) {
+            break;
+          }
+
+          message.mayOverlap = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -6251,6 +6397,8 @@ export const Task = {
     message.startAfterMs = object.startAfterMs ?? 0;
     message.drainTo = object.drainTo ?? 0;
     message.volumeNodeId = object.volumeNodeId ?? "";
+    message.volumeIds = object.volumeIds?.map((e) => e) || [];
+    message.mayOverlap = object.mayOverlap ?? false;
     return message;
   },
 };
@@ -7683,6 +7831,766 @@ export const Network = {
     message.driverState = (object.driverState !== undefined && object.driverState !== null)
       ? Driver.fromPartial(object.driverState)
       : undefined;
+    return message;
+  },
+};
+
+function createBaseVolume(): Volume {
+  return {
+    id: "",
+    meta: undefined,
+    name: "",
+    labels: {},
+    driver: undefined,
+    nodeId: "",
+    hostname: "",
+    secretHash: "",
+    epoch: 0,
+    claims: [],
+    sizeBytes: 0,
+    missing: false,
+    hasContainers: false,
+    removing: false,
+    operation: undefined,
+    former: [],
+    failures: [],
+    unmovable: "",
+  };
+}
+
+export const Volume = {
+  encode(message: Volume, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.meta !== undefined) {
+      Meta.encode(message.meta, writer.uint32(18).fork()).ldelim();
+    }
+    if (message.name !== "") {
+      writer.uint32(26).string(message.name);
+    }
+    Object.entries(message.labels).forEach(([key, value]) => {
+      Volume_LabelsEntry.encode({ key: key as any, value }, writer.uint32(34).fork()).ldelim();
+    });
+    if (message.driver !== undefined) {
+      Driver.encode(message.driver, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(50).string(message.nodeId);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(58).string(message.hostname);
+    }
+    if (message.secretHash !== "") {
+      writer.uint32(66).string(message.secretHash);
+    }
+    if (message.epoch !== 0) {
+      writer.uint32(72).int64(message.epoch);
+    }
+    for (const v of message.claims) {
+      VolumeClaim.encode(v!, writer.uint32(82).fork()).ldelim();
+    }
+    if (message.sizeBytes !== 0) {
+      writer.uint32(88).int64(message.sizeBytes);
+    }
+    if (message.missing !== false) {
+      writer.uint32(96).bool(message.missing);
+    }
+    if (message.hasContainers !== false) {
+      writer.uint32(104).bool(message.hasContainers);
+    }
+    if (message.removing !== false) {
+      writer.uint32(112).bool(message.removing);
+    }
+    if (message.operation !== undefined) {
+      VolumeOperation.encode(message.operation, writer.uint32(122).fork()).ldelim();
+    }
+    for (const v of message.former) {
+      FormerData.encode(v!, writer.uint32(130).fork()).ldelim();
+    }
+    for (const v of message.failures) {
+      VolumeFailure.encode(v!, writer.uint32(138).fork()).ldelim();
+    }
+    if (message.unmovable !== "") {
+      writer.uint32(146).string(message.unmovable);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Volume {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolume() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.meta = Meta.decode(reader, reader.uint32());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          const entry4 = Volume_LabelsEntry.decode(reader, reader.uint32());
+          if (entry4.value !== undefined) {
+            message.labels[entry4.key] = entry4.value;
+          }
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.driver = Driver.decode(reader, reader.uint32());
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.secretHash = reader.string();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.epoch = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.claims.push(VolumeClaim.decode(reader, reader.uint32()));
+          continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.sizeBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 12:
+          if (tag !== 96) {
+            break;
+          }
+
+          message.missing = reader.bool();
+          continue;
+        case 13:
+          if (tag !== 104) {
+            break;
+          }
+
+          message.hasContainers = reader.bool();
+          continue;
+        case 14:
+          if (tag !== 112) {
+            break;
+          }
+
+          message.removing = reader.bool();
+          continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          message.operation = VolumeOperation.decode(reader, reader.uint32());
+          continue;
+        case 16:
+          if (tag !== 130) {
+            break;
+          }
+
+          message.former.push(FormerData.decode(reader, reader.uint32()));
+          continue;
+        case 17:
+          if (tag !== 138) {
+            break;
+          }
+
+          message.failures.push(VolumeFailure.decode(reader, reader.uint32()));
+          continue;
+        case 18:
+          if (tag !== 146) {
+            break;
+          }
+
+          message.unmovable = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Volume>): Volume {
+    return Volume.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Volume>): Volume {
+    const message = createBaseVolume() as any;
+    message.id = object.id ?? "";
+    message.meta = (object.meta !== undefined && object.meta !== null) ? Meta.fromPartial(object.meta) : undefined;
+    message.name = object.name ?? "";
+    message.labels = Object.entries(object.labels ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.driver = (object.driver !== undefined && object.driver !== null)
+      ? Driver.fromPartial(object.driver)
+      : undefined;
+    message.nodeId = object.nodeId ?? "";
+    message.hostname = object.hostname ?? "";
+    message.secretHash = object.secretHash ?? "";
+    message.epoch = object.epoch ?? 0;
+    message.claims = object.claims?.map((e) => VolumeClaim.fromPartial(e)) || [];
+    message.sizeBytes = object.sizeBytes ?? 0;
+    message.missing = object.missing ?? false;
+    message.hasContainers = object.hasContainers ?? false;
+    message.removing = object.removing ?? false;
+    message.operation = (object.operation !== undefined && object.operation !== null)
+      ? VolumeOperation.fromPartial(object.operation)
+      : undefined;
+    message.former = object.former?.map((e) => FormerData.fromPartial(e)) || [];
+    message.failures = object.failures?.map((e) => VolumeFailure.fromPartial(e)) || [];
+    message.unmovable = object.unmovable ?? "";
+    return message;
+  },
+};
+
+function createBaseVolume_LabelsEntry(): Volume_LabelsEntry {
+  return { key: "", value: "" };
+}
+
+export const Volume_LabelsEntry = {
+  encode(message: Volume_LabelsEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Volume_LabelsEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolume_LabelsEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Volume_LabelsEntry>): Volume_LabelsEntry {
+    return Volume_LabelsEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Volume_LabelsEntry>): Volume_LabelsEntry {
+    const message = createBaseVolume_LabelsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseVolumeClaim(): VolumeClaim {
+  return { serviceName: "", slots: [] };
+}
+
+export const VolumeClaim = {
+  encode(message: VolumeClaim, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.serviceName !== "") {
+      writer.uint32(10).string(message.serviceName);
+    }
+    writer.uint32(18).fork();
+    for (const v of message.slots) {
+      writer.int64(v);
+    }
+    writer.ldelim();
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeClaim {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeClaim() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.serviceName = reader.string();
+          continue;
+        case 2:
+          if (tag === 16) {
+            message.slots.push(safeInteger(reader.int64() as unknown as number));
+
+            continue;
+          }
+
+          if (tag === 18) {
+            const end2 = reader.uint32() + reader.pos;
+            while (reader.pos < end2) {
+              message.slots.push(safeInteger(reader.int64() as unknown as number));
+            }
+
+            continue;
+          }
+
+          break;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeClaim>): VolumeClaim {
+    return VolumeClaim.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeClaim>): VolumeClaim {
+    const message = createBaseVolumeClaim() as any;
+    message.serviceName = object.serviceName ?? "";
+    message.slots = object.slots?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseVolumeOperation(): VolumeOperation {
+  return {
+    id: "",
+    nodeId: "",
+    phase: 0,
+    done: false,
+    copiedBytes: 0,
+    secretHash: "",
+    driver: undefined,
+    keepAs: "",
+    fenced: false,
+    kind: undefined,
+  };
+}
+
+export const VolumeOperation = {
+  encode(message: VolumeOperation, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(18).string(message.nodeId);
+    }
+    if (message.phase !== 0) {
+      writer.uint32(24).int32(message.phase);
+    }
+    if (message.done !== false) {
+      writer.uint32(32).bool(message.done);
+    }
+    if (message.copiedBytes !== 0) {
+      writer.uint32(40).int64(message.copiedBytes);
+    }
+    if (message.secretHash !== "") {
+      writer.uint32(50).string(message.secretHash);
+    }
+    if (message.driver !== undefined) {
+      Driver.encode(message.driver, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.keepAs !== "") {
+      writer.uint32(66).string(message.keepAs);
+    }
+    if (message.fenced !== false) {
+      writer.uint32(72).bool(message.fenced);
+    }
+    switch (message.kind?.$case) {
+      case "move":
+        VolumeOperation_Move.encode(message.kind.value, writer.uint32(82).fork()).ldelim();
+        break;
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeOperation {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeOperation() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.id = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.phase = reader.int32() as any;
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.done = reader.bool();
+          continue;
+        case 5:
+          if (tag !== 40) {
+            break;
+          }
+
+          message.copiedBytes = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.secretHash = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.driver = Driver.decode(reader, reader.uint32());
+          continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.keepAs = reader.string();
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.fenced = reader.bool();
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.kind = { $case: "move", value: VolumeOperation_Move.decode(reader, reader.uint32()) };
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeOperation>): VolumeOperation {
+    return VolumeOperation.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeOperation>): VolumeOperation {
+    const message = createBaseVolumeOperation() as any;
+    message.id = object.id ?? "";
+    message.nodeId = object.nodeId ?? "";
+    message.phase = object.phase ?? 0;
+    message.done = object.done ?? false;
+    message.copiedBytes = object.copiedBytes ?? 0;
+    message.secretHash = object.secretHash ?? "";
+    message.driver = (object.driver !== undefined && object.driver !== null)
+      ? Driver.fromPartial(object.driver)
+      : undefined;
+    message.keepAs = object.keepAs ?? "";
+    message.fenced = object.fenced ?? false;
+    if (object.kind?.$case === "move" && object.kind?.value !== undefined && object.kind?.value !== null) {
+      message.kind = { $case: "move", value: VolumeOperation_Move.fromPartial(object.kind.value) };
+    }
+    return message;
+  },
+};
+
+function createBaseVolumeOperation_Move(): VolumeOperation_Move {
+  return { automatic: false, privileged: false };
+}
+
+export const VolumeOperation_Move = {
+  encode(message: VolumeOperation_Move, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.automatic !== false) {
+      writer.uint32(8).bool(message.automatic);
+    }
+    if (message.privileged !== false) {
+      writer.uint32(16).bool(message.privileged);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeOperation_Move {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeOperation_Move() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.automatic = reader.bool();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.privileged = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeOperation_Move>): VolumeOperation_Move {
+    return VolumeOperation_Move.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeOperation_Move>): VolumeOperation_Move {
+    const message = createBaseVolumeOperation_Move() as any;
+    message.automatic = object.automatic ?? false;
+    message.privileged = object.privileged ?? false;
+    return message;
+  },
+};
+
+function createBaseFormerData(): FormerData {
+  return { nodeId: "", secretHash: "", keepAs: "", released: false };
+}
+
+export const FormerData = {
+  encode(message: FormerData, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.secretHash !== "") {
+      writer.uint32(18).string(message.secretHash);
+    }
+    if (message.keepAs !== "") {
+      writer.uint32(26).string(message.keepAs);
+    }
+    if (message.released !== false) {
+      writer.uint32(32).bool(message.released);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): FormerData {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseFormerData() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.secretHash = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.keepAs = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.released = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<FormerData>): FormerData {
+    return FormerData.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FormerData>): FormerData {
+    const message = createBaseFormerData() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.secretHash = object.secretHash ?? "";
+    message.keepAs = object.keepAs ?? "";
+    message.released = object.released ?? false;
+    return message;
+  },
+};
+
+function createBaseVolumeFailure(): VolumeFailure {
+  return { operationId: "", nodeId: "", reason: "", atMs: 0 };
+}
+
+export const VolumeFailure = {
+  encode(message: VolumeFailure, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.operationId !== "") {
+      writer.uint32(10).string(message.operationId);
+    }
+    if (message.nodeId !== "") {
+      writer.uint32(18).string(message.nodeId);
+    }
+    if (message.reason !== "") {
+      writer.uint32(26).string(message.reason);
+    }
+    if (message.atMs !== 0) {
+      writer.uint32(32).int64(message.atMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): VolumeFailure {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseVolumeFailure() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.operationId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.reason = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<VolumeFailure>): VolumeFailure {
+    return VolumeFailure.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<VolumeFailure>): VolumeFailure {
+    const message = createBaseVolumeFailure() as any;
+    message.operationId = object.operationId ?? "";
+    message.nodeId = object.nodeId ?? "";
+    message.reason = object.reason ?? "";
+    message.atMs = object.atMs ?? 0;
     return message;
   },
 };
@@ -9935,6 +10843,9 @@ export const StoreAction = {
       case "config":
         Config.encode(message.target.value, writer.uint32(66).fork()).ldelim();
         break;
+      case "volume":
+        Volume.encode(message.target.value, writer.uint32(82).fork()).ldelim();
+        break;
       case "acmeAccount":
         AcmeAccount.encode(message.target.value, writer.uint32(162).fork()).ldelim();
         break;
@@ -10011,6 +10922,13 @@ export const StoreAction = {
 
           message.target = { $case: "config", value: Config.decode(reader, reader.uint32()) };
           continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.target = { $case: "volume", value: Volume.decode(reader, reader.uint32()) };
+          continue;
         case 20:
           if (tag !== 162) {
             break;
@@ -10067,6 +10985,9 @@ export const StoreAction = {
     }
     if (object.target?.$case === "config" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "config", value: Config.fromPartial(object.target.value) };
+    }
+    if (object.target?.$case === "volume" && object.target?.value !== undefined && object.target?.value !== null) {
+      message.target = { $case: "volume", value: Volume.fromPartial(object.target.value) };
     }
     if (object.target?.$case === "acmeAccount" && object.target?.value !== undefined && object.target?.value !== null) {
       message.target = { $case: "acmeAccount", value: AcmeAccount.fromPartial(object.target.value) };

@@ -45,6 +45,9 @@ export const GLOBAL_PLUGINS_LEVEL = 5
 /** Needed for networks with an IPAM plugin. An earlier build would assign their addresses itself. */
 export const IPAM_PLUGINS_LEVEL = 5
 
+/** Needed for `Volume` objects, which an earlier build cannot read, and for `Task.volume_ids` and `Task.may_overlap`. */
+export const VOLUMES_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -37,5 +37,7 @@ export const PROGRAMS: readonly Check[] = [
   program('nft', 'checking the kernel and inspecting the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
+  program('rsync', 'moving volumes to other nodes', 'rsync', limited),
+  program('bwrap', 'confining the programs that copy volumes', 'bubblewrap', limited),
   program('xz', 'layers compressed with xz', 'xz-utils', limited),
 ]

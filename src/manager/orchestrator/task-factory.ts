@@ -63,5 +63,7 @@ export function newTask(input: NewTask): Task {
     startAfterMs,
     drainTo: TaskState.NEW,
     volumeNodeId,
+    volumeIds: [],
+    mayOverlap: false,
   }
 }

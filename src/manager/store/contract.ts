@@ -17,6 +17,7 @@ import type {
   StoreAction,
   Task,
   TaskState,
+  Volume,
 } from '../../../proto/gen/objects.ts'
 
 export interface ObjectKinds {
@@ -27,6 +28,7 @@ export interface ObjectKinds {
   readonly network: Network
   readonly secret: Secret
   readonly config: Config
+  readonly volume: Volume
   readonly acmeAccount: AcmeAccount
   readonly acmeCertificate: AcmeCertificate
 }

@@ -32,6 +32,30 @@ function nodeNames(node: ObjectKinds['node']): readonly string[] {
   return hostname === name ? named(name) : [...named(name), ...named(hostname)]
 }
 
+/** Keys for `byName`. They cannot be names of volumes, which start with a letter or digit. */
+export const volumeKeys = {
+  /** Finds the volumes that a node owns, works on, or has former data of. */
+  node: (nodeId: string): string => `@${nodeId}`,
+  /** Finds the volumes that slots of the service claim. */
+  service: (serviceName: string): string => `#${serviceName}`,
+  operation: (operationId: string): string => `!${operationId}`,
+}
+
+/** Returns the nodes that receive the volume as an assignment. */
+export function concernedNodes({ nodeId, operation, former }: ObjectKinds['volume']): readonly string[] {
+  return [...new Set([nodeId, operation?.nodeId ?? nodeId, ...former.map((data) => data.nodeId)])]
+}
+
+function volumeNames(volume: ObjectKinds['volume']): readonly string[] {
+  const { name, claims, operation } = volume
+  return [
+    name,
+    ...concernedNodes(volume).map(volumeKeys.node),
+    ...claims.map(({ serviceName }) => volumeKeys.service(serviceName)),
+    ...(operation ? [volumeKeys.operation(operation.id)] : []),
+  ]
+}
+
 /** The rows are in the order of a snapshot: objects come after those that they refer to. */
 export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   cluster: { kind: 'cluster', noun: 'cluster', names: specName, uniqueName: false },
@@ -39,6 +63,7 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
   network: { kind: 'network', noun: 'network', names: specName, uniqueName: true },
   secret: { kind: 'secret', noun: 'secret', names: specName, uniqueName: true },
   config: { kind: 'config', noun: 'config', names: specName, uniqueName: true },
+  volume: { kind: 'volume', noun: 'volume', names: volumeNames, uniqueName: false },
   acmeAccount: { kind: 'acmeAccount', noun: 'ACME account', names: () => [], uniqueName: false },
   acmeCertificate: { kind: 'acmeCertificate', noun: 'certificate', names: () => [], uniqueName: false },
   service: { kind: 'service', noun: 'service', names: specName, uniqueName: true },

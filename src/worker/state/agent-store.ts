@@ -6,7 +6,7 @@
  * is repeated with the next write or by `retry`.
  */
 import { HttpListeners, ManagerList, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
-import { Config, Network, Task, TaskStatus } from '../../../proto/gen/objects.ts'
+import { Config, Network, Task, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
 
@@ -40,6 +40,7 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
   tasks: codec(Task),
   configs: codec(Config),
   networks: codec(Network),
+  volumes: codec(Volume),
   peers: codec(NodePeer),
   services: codec(ServiceEndpoint),
   endpoints: codec(TaskEndpoint),
@@ -222,6 +223,7 @@ async function keptState(
     tasks: new Map<string, Task>(),
     configs: new Map<string, Config>(),
     networks: new Map<string, Network>(),
+    volumes: new Map<string, Volume>(),
     peers: new Map<string, NodePeer>(),
     services: new Map<string, ServiceEndpoint>(),
     endpoints: new Map<string, TaskEndpoint>(),

@@ -14,13 +14,14 @@ import type {
   ServiceEndpoint,
   TaskEndpoint,
 } from '../../../proto/gen/dispatcher.ts'
-import type { Config, Network, Secret, Task } from '../../../proto/gen/objects.ts'
+import type { Config, Network, Secret, Task, Volume } from '../../../proto/gen/objects.ts'
 
 export interface AssignedItems {
   readonly tasks: ReadonlyMap<string, Task>
   readonly secrets: ReadonlyMap<string, Secret>
   readonly configs: ReadonlyMap<string, Config>
   readonly networks: ReadonlyMap<string, Network>
+  readonly volumes: ReadonlyMap<string, Volume>
   readonly peers: ReadonlyMap<string, NodePeer>
   /** By `<service id>/<network id>`. */
   readonly services: ReadonlyMap<string, ServiceEndpoint>
@@ -75,6 +76,7 @@ const emptyItems = (): MutableItems => ({
   secrets: new Map(),
   configs: new Map(),
   networks: new Map(),
+  volumes: new Map(),
   peers: new Map(),
   services: new Map(),
   endpoints: new Map(),
@@ -173,6 +175,9 @@ function applyChange(items: MutableItems, change: AssignmentChange, out: ItemCha
     case 'network':
       if (change.removed) removeNetworkItems(items, item.value.id, out)
       put('networks', items.networks, item.value.id, item.value)
+      return
+    case 'volume':
+      put('volumes', items.volumes, item.value.id, item.value)
       return
     case 'peer':
       put('peers', items.peers, item.value.nodeId, item.value)

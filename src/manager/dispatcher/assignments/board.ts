@@ -6,10 +6,11 @@
  * caller must pass every commit to `apply`, in order, and call `flush` before it sends frames.
  */
 import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
-import type { Network, Node, Service, Task } from '../../../../proto/gen/objects.ts'
+import type { Network, Node, Service, Task, Volume } from '../../../../proto/gen/objects.ts'
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
+import { concernedNodes, volumeKeys } from '../../store/index.ts'
 import { HttpChannel } from './http-channel.ts'
-import { isDown, meshPorts, networksOfService, toPeer, samePeer } from './items.ts'
+import { isDown, meshPorts, networksOfService, removedVolume, toPeer, samePeer, upsert, volumeKey } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
 
@@ -70,6 +71,8 @@ export class AssignmentBoard {
     this.#feeds.set(nodeId, feed)
     for (const managerId of this.#managers) feed.acquirePeer(managerId)
     this.#store.view((view) => {
+      for (const volume of view.byName('volume', volumeKeys.node(nodeId)))
+        feed.put(volumeKey(volume.id), upsert({ $case: 'volume', value: volume }))
       for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
@@ -150,6 +153,9 @@ export class AssignmentBoard {
       case 'node':
         this.#setNode(change.object.id, gone ? undefined : (change.object as Node))
         break
+      case 'volume':
+        this.#setVolume(change.object as Volume, change.previous as Volume | undefined, gone)
+        break
       case 'acmeAccount':
       case 'acmeCertificate':
       case 'cluster':
@@ -169,6 +175,14 @@ export class AssignmentBoard {
     for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, current, down)
     for (const attachment of previous?.networks ?? [])
       this.#channels.get(attachment.networkId)?.setTask(task.id, current, down)
+  }
+
+  #setVolume(volume: Volume, previous: Volume | undefined, gone: boolean): void {
+    const nodeIds = gone ? [] : concernedNodes(volume)
+    for (const nodeId of concernedNodes(previous ?? volume))
+      if (!nodeIds.includes(nodeId)) this.#feeds.get(nodeId)?.put(volumeKey(volume.id), removedVolume(volume.id))
+    for (const nodeId of nodeIds)
+      this.#feeds.get(nodeId)?.put(volumeKey(volume.id), upsert({ $case: 'volume', value: volume }))
   }
 
   #setService(service: Service, previous: Service | undefined, gone: boolean): void {

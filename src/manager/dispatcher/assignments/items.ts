@@ -14,6 +14,7 @@ import {
   Secret,
   Task,
   TaskState,
+  Volume,
   type ContainerSpec,
   type Node,
   type PortConfig,
@@ -201,6 +202,7 @@ function portsText(ports: readonly PortConfig[]): string {
 export const taskKey = (id: string): string => `t:${id}`
 export const secretKey = (id: string): string => `s:${id}`
 export const configKey = (id: string): string => `c:${id}`
+export const volumeKey = (id: string): string => `d:${id}`
 export const imageKey = (digest: string): string => `i:${digest}`
 export const networkKey = (id: string): string => `n:${id}`
 /** A separate key, so that the removal comes before the items of a new subscription: see NodeFeed.#unsubscribe. */
@@ -219,6 +221,8 @@ export const removedSecret = (id: string): AssignmentChange =>
   removal({ $case: 'secret', value: Secret.fromPartial({ id }) })
 export const removedConfig = (id: string): AssignmentChange =>
   removal({ $case: 'config', value: Config.fromPartial({ id }) })
+export const removedVolume = (id: string): AssignmentChange =>
+  removal({ $case: 'volume', value: Volume.fromPartial({ id }) })
 export const removedImage = (digest: string): AssignmentChange =>
   removal({ $case: 'image', value: { digest, ticket: '' } })
 export const removedNetwork = (id: string): AssignmentChange =>
@@ -248,5 +252,6 @@ export function estimateBytes(change: AssignmentChange): number {
   if (item?.$case === 'httpService' || item?.$case === 'httpCertificate') return JSON.stringify(item.value).length
   if (change.removed || item === undefined) return 64
   if (item.$case === 'secret' || item.$case === 'config') return 256 + (item.value.spec?.data.length ?? 0)
+  if (item.$case === 'volume') return Volume.encode(item.value).pos
   return item.$case === 'task' ? 2_048 : 256
 }
