@@ -23,7 +23,10 @@ export {
   type ContainerExecutorOptions,
 } from './executor/container-executor.ts'
 export type { Executor, TaskController, TaskFacts, TaskLogEntry } from './executor/contract.ts'
-export type { TrafficSource } from './usage-reporter.ts'
+export type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
+export { httpRoutes } from './features/http-routes.ts'
+export { taskLogs } from './features/log-publisher.ts'
+export { usageReports, type TrafficSource } from './features/usage-reporter.ts'
 export {
   createWorker,
   type ExecutorContext,

@@ -7,15 +7,14 @@ import { messageOf } from '../base/errors.ts'
 import type { Startable } from '../base/lifecycle.ts'
 import type { Logger } from '../base/logger.ts'
 import type { Random } from '../base/random.ts'
-import type { AssignedProxy } from '../ingress/contract.ts'
 import { Agent } from './agent/agent.ts'
 import { connectDispatcher, type ConnectDispatcher, type CredentialsProvider } from './agent/connection.ts'
 import { inlineHeartbeats, threadedHeartbeats, type Heartbeats } from './agent/heartbeats.ts'
 import { StatusReporter } from './agent/reporter.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { Executor } from './executor/contract.ts'
-import { LogPublisher } from './log-publisher.ts'
-import { httpAssignment, wakesService, type NodeNetworkFacts } from './network/cluster-state.ts'
+import type { CreateWorkerFeature, FeatureContext, WorkerFeature } from './features/contract.ts'
+import type { NodeNetworkFacts } from './network/cluster-state.ts'
 import { NetworkSync, type ClusterPlane } from './network/network-sync.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import type { AgentDatabase } from './state/level-database.ts'
@@ -23,7 +22,6 @@ import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { TaskSet } from './tasks/task-set.ts'
-import { UsageReporter, type TrafficSource } from './usage-reporter.ts'
 
 /** What an executor needs from the worker. */
 export interface ExecutorContext {
@@ -41,8 +39,8 @@ export interface WorkerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  /** The node's HTTP proxy. Simulations have none. */
-  readonly proxy?: AssignedProxy & TrafficSource
+  /** Logs, usage reports, HTTP routes and the like. Default: none. */
+  readonly features?: readonly CreateWorkerFeature[]
   /** Production uses `containerExecutor`. */
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */
@@ -138,8 +136,7 @@ class TaskWorker implements NodeWorker {
   readonly #reporter: StatusReporter
   readonly #keeper: StatusKeeper
   readonly #tasks: TaskSet
-  readonly #logs: LogPublisher
-  readonly #usage: UsageReporter
+  readonly #features: readonly WorkerFeature[]
   readonly #attachments = new AttachmentTasks()
   #set = new AssignmentSet()
   #agent: Agent | undefined
@@ -164,7 +161,7 @@ class TaskWorker implements NodeWorker {
       components.clock,
       Math.floor(components.clock.monotonicMs()),
       (sequence) => void this.#programmed(sequence),
-      () => void this.#assignProxy(),
+      () => this.#tell((feature) => feature.silentNodesChanged?.()),
     )
     this.#reporter = new StatusReporter(components.clock, options.statusMergeMs ?? DEFAULT_STATUS_MERGE_MS)
     const { clock, logger } = components
@@ -191,14 +188,24 @@ class TaskWorker implements NodeWorker {
       },
       executor,
     )
-    this.#logs = new LogPublisher(clock, options.nodeId, (taskId) => this.#tasks.runner(taskId))
-    this.#usage = new UsageReporter({
-      clock,
-      logger,
-      traffic: components.proxy,
-      runners: () => this.#tasks.runners(),
-      send: (report) => this.#agent?.reportUsage(report),
-    })
+    const context = this.#featureContext()
+    this.#features = (components.features ?? []).map((create) => create(context))
+  }
+
+  #featureContext(): FeatureContext {
+    return {
+      nodeId: this.#options.nodeId,
+      clock: this.#components.clock,
+      logger: this.#components.logger,
+      tasks: this.#tasks,
+      assigned: () => (this.#hasAllItems ? this.#set.items : undefined),
+      silentNodes: () => this.#network.silentNodes,
+      send: (frame) => this.#agent?.send(frame),
+    }
+  }
+
+  #tell(call: (feature: WorkerFeature) => void): void {
+    for (const feature of this.#features) call(feature)
   }
 
   async start(): Promise<void> {
@@ -217,7 +224,7 @@ class TaskWorker implements NodeWorker {
     this.#resume(kept)
     this.#agent = this.#makeAgent()
     this.#agent.start()
-    this.#usage.start()
+    this.#tell((feature) => feature.start?.())
   }
 
   /** Continues with the state of an earlier process, without waiting for a manager. */
@@ -257,10 +264,9 @@ class TaskWorker implements NodeWorker {
           this.#node = node
         },
         managersChanged: (managers) => this.#managersChanged(managers),
-        measure: (serviceIds) => this.#usage.measure(serviceIds),
-        logsWanted: (subscription, send) => this.#logs.subscribe(subscription, send),
+        received: (frame, reply) => this.#tell((feature) => feature.received?.(frame, reply)),
         leaderChanged: (hasLeader) => this.#network.setHasLeader(hasLeader),
-        sessionEnded: () => this.#logs.cancelAll(),
+        sessionEnded: () => this.#tell((feature) => feature.sessionEnded?.()),
         sessionFailed: (error, lastedMs) => this.#components.sessionFailed?.(error, lastedMs),
       },
       this.#managers,
@@ -270,7 +276,7 @@ class TaskWorker implements NodeWorker {
   async stop(): Promise<void> {
     if (!this.#started) return
     this.#started = false
-    this.#usage.stop()
+    this.#tell((feature) => feature.stop?.())
     await this.#agent?.stop()
     await this.#tasks.close()
     this.#network.close()
@@ -338,7 +344,7 @@ class TaskWorker implements NodeWorker {
   async leave(): Promise<void> {
     await this.#agent?.stop()
     this.#hasAllItems = false
-    await this.#components.proxy?.assign(undefined)
+    for (const feature of this.#features) await feature.leave?.()
     await this.#tasks.removeAll()
     this.#network.leave()
     this.#keeper.flush()
@@ -349,6 +355,7 @@ class TaskWorker implements NodeWorker {
     this.#set.sessionStarted()
     this.#sessionId = welcome.sessionId
     this.#network.sessionStarted()
+    this.#tell((feature) => feature.sessionStarted?.())
     this.#node = welcome.node
     this.#dataPathPort = welcome.dataPathPort
     this.#managersChanged(welcome.managers?.managers ?? [])
@@ -375,7 +382,7 @@ class TaskWorker implements NodeWorker {
     const items = this.#set.items
     this.#hasAllItems = true
     this.#dependencies.replace(items.secrets, items.configs)
-    if (wakesService(items, taken.changes)) void this.#assignProxy()
+    this.#tell((feature) => feature.assigned?.(taken.changes))
     // Continue even if the disk is full: removing tasks may free space.
     await this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex))
     this.#network.apply(items, this.#networkFacts(), frame.sequence, taken.networkChanged)
@@ -400,18 +407,13 @@ class TaskWorker implements NodeWorker {
   }
 
   /**
-   * Gives the proxy the assignments that the kernel now has, and then tells the manager. The leader waits for this before
+   * Gives the features the assignments that the kernel now has, and then tells the manager. The leader waits for this before
    * it stops a task, so a task gets no request after its stop signal.
    */
   async #programmed(sequence: number): Promise<void> {
     const sessionId = this.#sessionId
-    if (this.#components.proxy !== undefined) await this.#assignProxy()
+    for (const feature of this.#features) if (feature.programmed !== undefined) await feature.programmed()
     if (this.#sessionId === sessionId) this.#agent?.programmed(sequence)
-  }
-
-  async #assignProxy(): Promise<void> {
-    if (this.#hasAllItems)
-      await this.#components.proxy?.assign(httpAssignment(this.#set.items, this.#network.silentNodes))
   }
 
   #report(taskId: string, status: TaskStatus): void {

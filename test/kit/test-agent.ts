@@ -6,7 +6,7 @@ import { NodeDescription } from '../../proto/gen/objects.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { systemRandom } from '../../src/base/ids.ts'
 import { silentLogger } from '../../src/base/logger.ts'
-import { createWorker, type NodeWorker } from '../../src/worker/index.ts'
+import { createWorker, taskLogs, type NodeWorker } from '../../src/worker/index.ts'
 import { FakeExecutor, type FakeBehaviour } from './fake-executor.ts'
 import { FakePlane } from './fake-plane.ts'
 import type { ManagerGroup } from './manager-group.ts'
@@ -55,6 +55,7 @@ export class TestAgent implements AsyncDisposable {
           random: systemRandom,
           logger: silentLogger,
           executor: () => executor,
+          features: [taskLogs],
           describeNode: () =>
             Promise.resolve(
               NodeDescription.fromPartial({

@@ -69,7 +69,10 @@ export class SimNode {
       noticeRival: () => undefined,
       dialAddress: (address) => address,
     }
-    new ClusterWorker({ ...components, swarm, blobs: { become: () => Promise.resolve() } }, OPTIONS).follow()
+    new ClusterWorker(
+      { ...components, features: () => [], swarm, blobs: { become: () => Promise.resolve() } },
+      OPTIONS,
+    ).follow()
     await queue.run(async () => {
       await membership.readRecord()
       await loop.resume()

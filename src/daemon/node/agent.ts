@@ -7,7 +7,13 @@ import { hasCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
-import type { ExecutorContext, Executor, NodeWorker, WorkerComponents } from '../../worker/index.ts'
+import type {
+  CreateWorkerFeature,
+  ExecutorContext,
+  Executor,
+  NodeWorker,
+  WorkerComponents,
+} from '../../worker/index.ts'
 import { createWorker } from '../../worker/index.ts'
 import type { BlobExchange } from './exchange.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
@@ -43,7 +49,8 @@ export interface ClusterWorkerComponents {
     'onIdentity' | 'noticeManagers' | 'noticeCertificate' | 'noticeRemoval' | 'noticeRival' | 'dialAddress'
   >
   readonly plane: WorkerComponents['plane']
-  readonly proxy?: WorkerComponents['proxy']
+  /** Returns the features of each new worker. */
+  readonly features?: () => readonly CreateWorkerFeature[]
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
@@ -207,11 +214,11 @@ export class ClusterWorker {
   }
 
   #create(identity: SwarmIdentity): NodeWorker {
-    const { swarm, plane, proxy, clock, random, logger, executor, describeNode } = this.#components
+    const { swarm, plane, features, clock, random, logger, executor, describeNode } = this.#components
     return createWorker(
       {
         plane,
-        ...(proxy && { proxy }),
+        features: features?.() ?? [],
         clock,
         random,
         logger: logger.child({ part: 'worker' }),

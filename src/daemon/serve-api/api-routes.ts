@@ -71,6 +71,8 @@ export interface RouteParts {
   readonly swarm: SwarmNode
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
+  /** Returns the warnings of the node's features. */
+  readonly warnings: () => readonly string[]
   /** Called after a successful action on a container. */
   readonly recordAction: (action: 'commit', seconds: number) => void
 }
@@ -197,6 +199,7 @@ function systemDeps(parts: RouteParts): SystemDeps {
         eventListeners: () => bus.listeners(),
         swarm: () => swarmInfo(swarm, agent.failure),
         notices: () => [
+          ...parts.warnings().map((message) => `WARNING: ${message}`),
           ...plane.notices().map(({ message }) => `WARNING: ${message}`),
           ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),
         ],

@@ -39,7 +39,7 @@ export interface ApiListeners {
 
 /** Checks the settings without changing anything: invalid combinations of flags, unreadable files, an unknown group. */
 export function checkListeners(options: ListenerOptions): void {
-  for (const host of options.hosts) planPlans(host, options)
+  for (const host of options.hosts) planListeners(host, options)
   if (options.group !== '') groupId(options.group)
 }
 
@@ -51,7 +51,7 @@ export async function openListeners(options: ListenerOptions, api: ApiServer, lo
   }
   try {
     for (const host of options.hosts) {
-      for (const plan of planPlans(host, options)) {
+      for (const plan of planListeners(host, options)) {
         // TCP keep-alive detects clients whose machine has disappeared.
         const server =
           plan.tls === undefined
@@ -94,7 +94,7 @@ interface ListenPlan {
   readonly socketPath?: string
 }
 
-function planPlans(host: string, options: ListenerOptions): readonly ListenPlan[] {
+function planListeners(host: string, options: ListenerOptions): readonly ListenPlan[] {
   const path = /^unix:\/\/(.+)$/.exec(host)?.[1]
   if (path !== undefined) return [{ listen: { path }, socketPath: path }]
   if (host.startsWith('fd:')) return passedFileDescriptors().map((fd) => passedPlan(fd, options.tls))

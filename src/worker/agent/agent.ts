@@ -13,19 +13,17 @@ import type {
   AgentHello,
   Assignments,
   DispatcherFrame,
-  LogBatch,
-  LogSubscription,
   ManagerAddress,
   Welcome,
   HeartbeatReply,
 } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription } from '../../../proto/gen/objects.ts'
-import type { UsageReport } from '../../../proto/gen/usage.ts'
 import { sleep, type Clock, type Timer } from '../../base/clock.ts'
 import { messageOf } from '../../base/errors.ts'
 import { FEATURE_LEVEL } from '../../base/feature-level.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Random } from '../../base/random.ts'
+import type { FrameFromManager, FrameToManager, ReplyToManager } from '../features/contract.ts'
 import type { ConnectDispatcher, CredentialsProvider, AgentCredentials } from './connection.ts'
 import type { Heartbeats } from './heartbeats.ts'
 import { ManagerPicker } from './managers.ts'
@@ -54,9 +52,8 @@ export interface AgentWorker {
   assigned(frame: Assignments): Promise<boolean>
   nodeChanged(node: Node): void
   managersChanged(managers: readonly ManagerAddress[]): void
-  /** Sets the services whose tasks are measured. */
-  measure(serviceIds: readonly string[]): void
-  logsWanted(subscription: LogSubscription, send: (batch: LogBatch) => Promise<boolean>): void
+  /** Receives the frames that the agent does not handle itself. */
+  received(frame: FrameFromManager, reply: ReplyToManager): void
   /** Reports whether the managers have a leader, as far as this node can see. The same value may be reported again. */
   leaderChanged(hasLeader: boolean): void
   /** Called when the session has ended. Its subscriptions end too. */
@@ -169,8 +166,9 @@ export class Agent {
     this.#session?.send({ $case: 'description', value: description })
   }
 
-  reportUsage(report: UsageReport): void {
-    this.#session?.send({ $case: 'usage', value: report })
+  /** Drops the frame if there is no session. */
+  send(frame: FrameToManager): void {
+    this.#session?.send(frame)
   }
 
   /** Delays the next session by this time. The current one continues. */
@@ -264,7 +262,6 @@ export class Agent {
     // The role or the root CA may have changed while there was no session.
     if (welcome.node) credentials.renew({ rootCaPem: welcome.rootCaPem, role: welcome.node.role, renewNow: false })
     this.#worker.sessionStarted(welcome)
-    this.#worker.measure([])
     reporter.attach((batch) => session.send({ $case: 'statuses', value: batch }))
   }
 
@@ -293,9 +290,6 @@ export class Agent {
       case 'node':
         this.#worker.nodeChanged(frame.value)
         break
-      case 'logSubscription':
-        this.#worker.logsWanted(frame.value, (batch) => session.sendPaced({ $case: 'logs', value: batch }))
-        break
       case 'certificate':
         this.#components.credentials.renew({
           rootCaPem: frame.value.rootCaPem,
@@ -303,11 +297,10 @@ export class Agent {
           renewNow: frame.value.renewNow,
         })
         break
-      case 'measured':
-        this.#worker.measure(frame.value.serviceIds)
-        break
       case 'welcome':
         break
+      default:
+        this.#worker.received(frame, (reply) => session.sendPaced(reply))
     }
   }
 

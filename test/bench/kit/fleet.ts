@@ -141,12 +141,8 @@ class SimulatedNode implements AgentWorker {
     // The agent keeps its own list of managers.
   }
 
-  logsWanted(): void {
-    // Simulated tasks have no logs.
-  }
-
-  measure(): void {
-    // Simulated tasks use nothing.
+  received(): void {
+    // Simulated tasks have no logs, and use nothing.
   }
 
   leaderChanged(): void {

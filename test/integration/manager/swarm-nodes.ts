@@ -10,6 +10,7 @@ import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { createControlClient, type ControlClient } from '../../../src/api/control-client.ts'
 import { systemClock } from '../../../src/base/clock.ts'
+import { taskLogs } from '../../../src/worker/index.ts'
 import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
@@ -240,6 +241,7 @@ export class TestNode {
         swarm,
         plane: this.plane,
         executor: () => this.executor,
+        features: () => [taskLogs],
         blobs: { become: () => Promise.resolve() },
         describeNode: () =>
           Promise.resolve(

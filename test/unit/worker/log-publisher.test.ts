@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LogBatch } from '../../../proto/gen/dispatcher.ts'
 import { systemClock } from '../../../src/base/clock.ts'
-import { LogPublisher, type LogSource } from '../../../src/worker/log-publisher.ts'
+import { LogPublisher, type LogSource } from '../../../src/worker/features/log-publisher.ts'
 import { FakeExecutor } from '../../kit/fake-executor.ts'
 
 test("every line has the attributes from the task's log options", async () => {

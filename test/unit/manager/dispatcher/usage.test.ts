@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { UsageReport, type ServiceTraffic } from '../../../../proto/gen/usage.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { isPlausible, UsageTable } from '../../../../src/manager/dispatcher/usage.ts'
-import { UsageReporter } from '../../../../src/worker/usage-reporter.ts'
+import { UsageReporter } from '../../../../src/worker/features/usage-reporter.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const WAITING: ServiceTraffic = { serviceId: 'web', requestsPerSecond: 0, active: 0, waiting: 1 }

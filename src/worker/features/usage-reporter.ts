@@ -1,10 +1,11 @@
 /** Measures this node's HTTP traffic and its autoscaled tasks, and reports them to the leader every second. */
-import { TaskState } from '../../proto/gen/objects.ts'
-import type { ServiceTraffic, TaskUsage, UsageReport } from '../../proto/gen/usage.ts'
-import type { Clock, Timer } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
-import type { Logger } from '../base/logger.ts'
-import type { TaskRunner } from './tasks/runner.ts'
+import { TaskState } from '../../../proto/gen/objects.ts'
+import type { ServiceTraffic, TaskUsage, UsageReport } from '../../../proto/gen/usage.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import type { TaskRunner } from '../tasks/runner.ts'
+import type { CreateWorkerFeature } from './contract.ts'
 
 /** The node's HTTP proxy. */
 export interface TrafficSource {
@@ -30,6 +31,26 @@ const WARM_UP_PERIODS = 5
 const AVERAGE_PERIODS = 5
 /** Shortest pause between two reports, so that a flood of waiting requests does not become a flood of reports. */
 const MIN_PAUSE_MS = 20
+
+export function usageReports(traffic: TrafficSource): CreateWorkerFeature {
+  return ({ clock, logger, tasks, send }) => {
+    const reporter = new UsageReporter({
+      clock,
+      logger,
+      traffic,
+      runners: () => tasks.runners(),
+      send: (value) => send({ $case: 'usage', value }),
+    })
+    return {
+      start: () => reporter.start(),
+      stop: () => reporter.stop(),
+      sessionStarted: () => reporter.measure([]),
+      received(frame) {
+        if (frame.$case === 'measured') reporter.measure(frame.value.serviceIds)
+      },
+    }
+  }
+}
 
 export class UsageReporter {
   readonly #components: UsageReporterComponents

@@ -2,11 +2,12 @@
  * Sends log lines of tasks to the manager that subscribed. Lines are combined for a short time. If the reader is slow,
  * reading the log waits. Each task of a subscription is finally reported as finished, also if it is not on this node.
  */
-import type { LogBatch, LogLine, LogSubscription } from '../../proto/gen/dispatcher.ts'
-import type { Task } from '../../proto/gen/objects.ts'
-import type { Clock, Timer } from '../base/clock.ts'
-import { messageOf } from '../base/errors.ts'
-import type { TaskController } from './executor/contract.ts'
+import type { LogBatch, LogLine, LogSubscription } from '../../../proto/gen/dispatcher.ts'
+import type { Task } from '../../../proto/gen/objects.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { messageOf } from '../../base/errors.ts'
+import type { TaskController } from '../executor/contract.ts'
+import type { CreateWorkerFeature } from './contract.ts'
 
 export interface LogSource {
   readonly task: Task
@@ -27,6 +28,17 @@ const MAX_LINES = 500
 const MAX_BYTES = 256 * 1_024
 /** Limit for subscriptions of one session. Further ones are refused. */
 const MAX_SUBSCRIPTIONS = 200
+
+export const taskLogs: CreateWorkerFeature = ({ clock, nodeId, tasks }) => {
+  const publisher = new LogPublisher(clock, nodeId, (taskId) => tasks.runner(taskId))
+  return {
+    received(frame, reply) {
+      if (frame.$case === 'logSubscription')
+        publisher.subscribe(frame.value, (value) => reply({ $case: 'logs', value }))
+    },
+    sessionEnded: () => publisher.cancelAll(),
+  }
+}
 
 export class LogPublisher {
   readonly #clock: Clock

@@ -1,0 +1,49 @@
+/** What a part of the node daemon can contribute, and how the list of parts is started and stopped. */
+import type { ApiRoute } from '../api/route.ts'
+import type { Clock } from '../base/clock.ts'
+import type { Logger } from '../base/logger.ts'
+import type { CreateWorkerFeature } from '../worker/index.ts'
+import type { Configuration } from './config/configuration.ts'
+
+/** What every part may use. */
+export interface Basics {
+  /** The current configuration. SIGHUP replaces it. */
+  configuration: Configuration
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+export interface DaemonStop {
+  /** True if the machine shuts down. Otherwise containers keep running for the next process. */
+  readonly withMachine: boolean
+}
+
+export interface NodePart {
+  /** Continues with what an earlier process has left. A rejection ends the daemon. */
+  start?(): Promise<void> | void
+  stop?(options: DaemonStop): Promise<void> | void
+  /** Routes that the part adds to the Engine API. */
+  readonly routes?: readonly ApiRoute[]
+  /** Returns sentences for the warnings of `docker info`. */
+  warnings?(): readonly string[]
+  /** Follows the node's assignments and session while the node is in a swarm. */
+  readonly workerFeature?: CreateWorkerFeature
+}
+
+/** Parts in the order of their start. A stage may use the stages before it, also while it stops. */
+export type Stages = readonly (readonly NodePart[])[]
+
+/** Starts one part after another. */
+export async function startParts(stages: Stages): Promise<void> {
+  for (const part of stages.flat()) await part.start?.()
+}
+
+/** Stops the last stage first. The parts of one stage stop at the same time, because systemd limits the total time. */
+export async function stopParts(stages: Stages, options: DaemonStop): Promise<void> {
+  for (const stage of stages.toReversed()) await Promise.all(stage.map(async (part) => part.stop?.(options)))
+}
+
+/** Returns a part that runs a loop for as long as the daemon runs. */
+export function loopPart(loop: { kick(): void; stop(): Promise<void> }): NodePart {
+  return { start: () => loop.kick(), stop: () => loop.stop() }
+}

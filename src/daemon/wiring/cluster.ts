@@ -1,0 +1,299 @@
+/** Creates the parts that make this machine a node of a swarm. */
+import { WebhooksService } from '../../../proto/gen/control.ts'
+import type { NodeDescription } from '../../../proto/gen/objects.ts'
+import { createControlClient, type ControlClient } from '../../api/control-client.ts'
+import { nodeHttpRoutes } from '../../api/routes/http.ts'
+import { servedToManagers } from '../../api/routes/remote-containers.ts'
+import { createApiServer } from '../../api/server.ts'
+import { systemRandom } from '../../base/ids.ts'
+import type { ReconcileLoop } from '../../base/reconcile-loop.ts'
+import { mountMemory } from '../../engine/files/volumes.ts'
+import type { ContainerEngine } from '../../engine/index.ts'
+import { HttpProxy } from '../../ingress/index.ts'
+import { fromServiceError } from '../../manager/rpc/index.ts'
+import type { NetworkPlane } from '../../overlay/index.ts'
+import { answerIpamQuery } from '../../plugins/index.ts'
+import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
+import { detachMount } from '../../runtime/container/index.ts'
+import { LOG_DRIVERS } from '../../runtime/log/index.ts'
+import type { Volumes } from '../../runtime/volume/index.ts'
+import { containerExecutor, describeNode, type NodeWorker } from '../../worker/index.ts'
+import type { DiskCollection } from '../disk/collection.ts'
+import type { DiskWatch } from '../disk/watch.ts'
+import { ClusterEvents } from '../events/cluster-events.ts'
+import type { EventBus } from '../events/event-bus.ts'
+import { MetricsServer } from '../metrics/server.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import { ClusterWorker, type ClusterWorkerComponents } from '../node/agent.ts'
+import { callManager } from '../node/call-manager.ts'
+import type { SwarmIdentity } from '../node/contract.ts'
+import { BlobExchange, memberCheck } from '../node/exchange.ts'
+import { NetworkAttachments } from '../node/network-attachments.ts'
+import { SwarmNode } from '../node/swarm.ts'
+import { nodeTlsInfo } from '../node/tls-info.ts'
+import { concernsPlugins, globalNetworks } from '../plugins/global-networks.ts'
+import type { NodePlugins } from '../plugins/node-plugins.ts'
+import { answerLoop } from '../queries/answer-loop.ts'
+import { tagAnswers } from '../queries/tag-answers.ts'
+import { ownContainerRoutes } from '../serve-api/api-routes.ts'
+import { ownImageRoute } from '../serve-api/image-resolver.ts'
+import type { Describe, NodeImages } from './engine.ts'
+import type { MachineFacts } from './machine.ts'
+
+/** The node's place in its swarm. Both functions return undefined outside a swarm. */
+export interface NodeAccess {
+  identity(): SwarmIdentity | undefined
+  worker(): NodeWorker | undefined
+}
+
+/** Time limit for ending the manager process. The agent stops first, and uses the rest of the daemon's stop time. */
+const MANAGER_END_MS = 1_500
+
+export function createAttachments(
+  { clock, logger }: Basics,
+  { node, engine }: { node: NodeAccess; engine: () => ContainerEngine },
+): NetworkAttachments {
+  return new NetworkAttachments({
+    ...node,
+    clock,
+    logger: logger.child({ part: 'attachments' }),
+    isHeld: (containerId, taskId) => engine().holdsAttachment(containerId, taskId),
+  })
+}
+
+export function createProxy(
+  { configuration, clock, logger }: Basics,
+  needs: { node: NodeAccess; engine: ContainerEngine; images: NodeImages; describe: Describe },
+): HttpProxy {
+  const { node, engine, images, describe } = needs
+  return new HttpProxy(
+    {
+      clock,
+      logger: logger.child({ part: 'http' }),
+      engine,
+      memory: { mount: mountMemory, unmount: detachMount },
+      imageLabels: (imageId) => images.inspect(imageId).Config?.Labels ?? {},
+      domainsChanged: describe,
+      triggerWebhook: (webhook, signal) => callManager(node, WebhooksService.trigger, webhook, signal),
+    },
+    configuration,
+  )
+}
+
+export function createSwarm(
+  { configuration, clock, logger }: Basics,
+  needs: Pick<ConstructorParameters<typeof SwarmNode>[0], 'findsTwin' | 'settled'>,
+): SwarmNode {
+  const { dataRoot, execRoot, logLevel, defaultAdvertiseAddress } = configuration
+  return new SwarmNode(
+    { ...needs, clock, random: systemRandom, logger: logger.child({ part: 'swarm' }) },
+    { dataRoot, execRoot, logLevel, defaultAdvertiseAddr: defaultAdvertiseAddress },
+  )
+}
+
+export function createControl({ clock }: Basics, { swarm }: { swarm: SwarmNode }): ControlClient {
+  return createControlClient({
+    channel: () => swarm.controlChannel(),
+    ready: (signal) => swarm.ready(signal),
+    errorOf: fromServiceError,
+    clock,
+  })
+}
+
+interface BlobNeeds {
+  readonly machine: MachineFacts
+  readonly node: NodeAccess
+  readonly images: NodeImages
+  readonly engine: ContainerEngine
+  readonly proxy: HttpProxy
+  readonly swarm: SwarmNode
+  readonly control: ControlClient
+}
+
+export function createBlobs({ configuration, clock, logger }: Basics, needs: BlobNeeds): BlobExchange {
+  const { machine, node, images, engine, proxy, swarm, control } = needs
+  return new BlobExchange(
+    {
+      images,
+      clock,
+      logger: logger.child({ part: 'blobs' }),
+      isMember: memberCheck({ control: () => control, isManager: () => swarm.status().manager, worker: node.worker }),
+      containers: () =>
+        createApiServer(
+          {
+            routes: [
+              ...servedToManagers(ownContainerRoutes(engine, clock), engine),
+              ...nodeHttpRoutes(proxy),
+              ownImageRoute(images),
+            ],
+            logger: logger.child({ part: 'managers' }),
+          },
+          { version: machine.version.product },
+        ),
+    },
+    { port: configuration.nodePort },
+  )
+}
+
+interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features'> {
+  readonly images: NodeImages
+  readonly engine: ContainerEngine
+  readonly plane: NetworkPlane
+  readonly collection: DiskCollection
+  readonly swarm: SwarmNode
+  readonly blobs: BlobExchange
+}
+
+export function createAgent(
+  { configuration: { dataRoot }, clock, logger }: Basics,
+  { images, engine, collection, ...needs }: AgentNeeds,
+): ClusterWorker {
+  return new ClusterWorker(
+    {
+      ...needs,
+      clock,
+      random: systemRandom,
+      logger,
+      executor: containerExecutor({
+        engine,
+        images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
+        peers: (nodes, ticket) => needs.blobs.sources(nodes, ticket),
+      }),
+      onLeave: () => engine.leaveClusterNetworks(),
+    },
+    { dataRoot },
+  )
+}
+
+/** Starts and stops the agent and the manager. */
+export function membershipPart(needs: { agent: ClusterWorker; swarm: SwarmNode; proxy: HttpProxy }): NodePart {
+  const { agent, swarm, proxy } = needs
+  return {
+    async start() {
+      agent.follow()
+      await swarm.start()
+      // An earlier process may have ended while the node was leaving the swarm.
+      if (swarm.status().state === 'inactive') await proxy.assign(undefined)
+    },
+    async stop({ withMachine }) {
+      await agent.stop({ returning: !withMachine })
+      await swarm.stop({ keepManager: false, withinMs: MANAGER_END_MS })
+    },
+  }
+}
+
+interface DescriptionNeeds {
+  readonly machine: MachineFacts
+  readonly plane: NetworkPlane
+  readonly plugins: NodePlugins
+  readonly volumes: Volumes
+  readonly devices: DeviceCatalog
+  readonly disk: DiskWatch
+  readonly proxy: HttpProxy
+  readonly swarm: SwarmNode
+  readonly blobs: BlobExchange
+}
+
+export function describeThisNode({ configuration }: Basics, needs: DescriptionNeeds): Promise<NodeDescription> {
+  const { machine, plane, plugins, volumes, devices, disk, proxy, swarm, blobs } = needs
+  return describeNode(
+    {
+      dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
+      peerAddress: () => blobs.address,
+      localSubnets: () => plane.localSubnets(),
+      tunnelKey: () => plane.tunnelKey(),
+      tls: () => nodeTlsInfo(swarm.identity()?.credentials),
+      volumes: () => volumes.ownData(),
+      devices: async () => (await devices.list()).devices,
+      diskNearlyFull: () => disk.isNearlyFull,
+      httpDomains: () => proxy.containerDomains(),
+    },
+    {
+      engineVersion: machine.version.product,
+      engineLabels: Object.fromEntries(
+        configuration.labels.map((label) => label.split(/=(.*)/s, 2) as [string, string]),
+      ),
+      genericResources: configuration.genericResources,
+      plugins: [
+        { type: 'Network', name: 'overlay' },
+        { type: 'Network', name: 'bridge' },
+        { type: 'Volume', name: 'local' },
+        ...plugins.described(),
+        ...LOG_DRIVERS.map((name) => ({ type: 'Log', name })),
+      ],
+    },
+  )
+}
+
+export function createMetrics(
+  { configuration, clock, logger }: Basics,
+  { machine, bus, engine, swarm }: { machine: MachineFacts; bus: EventBus; engine: ContainerEngine; swarm: SwarmNode },
+): MetricsServer {
+  const { id, hostInfo, version } = machine
+  return new MetricsServer(
+    {
+      id,
+      hostInfo,
+      version,
+      clock,
+      logger: logger.child({ part: 'metrics' }),
+      containers: () => engine.counts(),
+      probes: () => engine.probeCounts(),
+      events: () => ({ listeners: bus.listeners(), published: bus.published() }),
+      swarm: () => ({
+        nodeId: swarm.identity()?.nodeId ?? '',
+        clusterId: swarm.identity()?.clusterId ?? '',
+        manager: swarm.status().manager,
+      }),
+      manager: () => swarm.managerMetrics(),
+    },
+    { address: configuration.metricsAddress },
+  )
+}
+
+export function createGlobalNetworks(
+  { clock, logger }: Basics,
+  { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
+): ReconcileLoop {
+  const isLeader = (): boolean | undefined => (swarm.status().manager ? swarm.status().managerState?.leader : undefined)
+  const loop = globalNetworks({ clock, logger, control, drivers: plugins.globalDrivers, isLeader })
+  swarm.onManagerState(() => loop.kick())
+  return loop
+}
+
+export function createTagAnswers(
+  { clock, logger }: Basics,
+  { control, images, swarm }: { control: ControlClient; images: NodeImages; swarm: SwarmNode },
+): ReconcileLoop {
+  return tagAnswers({ clock, logger, control, images, isManager: () => swarm.status().manager })
+}
+
+export function createIpamAnswers(
+  { clock, logger }: Basics,
+  { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
+): ReconcileLoop {
+  return answerLoop(
+    { clock, logger, isManager: () => swarm.status().manager },
+    {
+      name: 'IPAM queries',
+      watch: (signal) => control.watchIpamQueries({}, signal),
+      answer: async (query, signal) => control.answerIpamQuery(await answerIpamQuery(plugins.directory, query), signal),
+    },
+  )
+}
+
+export function createClusterEvents(
+  { clock, logger }: Basics,
+  needs: { bus: EventBus; control: ControlClient; swarm: SwarmNode; globalNetworks: ReconcileLoop },
+): ClusterEvents {
+  return new ClusterEvents({
+    clock,
+    logger: logger.child({ part: 'events' }),
+    bus: needs.bus,
+    control: needs.control,
+    isManager: () => needs.swarm.status().manager,
+    onChange: (event) => {
+      if (concernsPlugins(event)) needs.globalNetworks.kick()
+    },
+  })
+}

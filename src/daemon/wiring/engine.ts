@@ -1,0 +1,196 @@
+/** Creates the parts that run the node's own containers. They work without a swarm. */
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { Buildkit } from '../../build/buildkit/index.ts'
+import type { Builder } from '../../build/index.ts'
+import { createContainerEngine, type ContainerEngine, type EngineOptions } from '../../engine/index.ts'
+import { createNetworkPlane, type NetworkPlane } from '../../overlay/index.ts'
+import { volumePlugins, withNetworkPlugins } from '../../plugins/index.ts'
+import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
+import { createImages } from '../../runtime/image/index.ts'
+import type { Remapping } from '../../runtime/userns/index.ts'
+import { Volumes } from '../../runtime/volume/index.ts'
+import { engineSettings, networkSettings, registryOptions } from '../config/part-settings.ts'
+import { DiskCollection, percentInUse } from '../disk/collection.ts'
+import { DiskWatch, diskSpace } from '../disk/watch.ts'
+import type { EventBus } from '../events/event-bus.ts'
+import type { Basics, NodePart } from '../node-part.ts'
+import type { NetworkAttachments } from '../node/network-attachments.ts'
+import { programFile } from '../paths.ts'
+import { NodePlugins } from '../plugins/node-plugins.ts'
+import type { MachineFacts } from './machine.ts'
+
+type ImageStores = ReturnType<typeof createImages>
+export type NodeImages = ImageStores['images']
+
+/** Sends the node's current description to the managers. */
+export type Describe = () => void
+
+export function createPlugins(
+  basics: Basics,
+  needs: { bus: EventBus; describe: Describe; engine(): ContainerEngine; volumes(): Volumes; plane(): NetworkPlane },
+): NodePlugins {
+  const { dataRoot, execRoot } = basics.configuration
+  return new NodePlugins({
+    dataRoot,
+    execRoot,
+    clock: basics.clock,
+    bus: needs.bus,
+    logger: basics.logger.child({ part: 'plugins' }),
+    registry: registryOptions(basics),
+    host: () => needs.engine().host(join(execRoot, 'plugins', 'runtime')),
+    volumes: needs.volumes,
+    networks: () => needs.plane().networks(),
+    authorizers: () => basics.configuration.authorizationPlugins,
+    onChange: needs.describe,
+  })
+}
+
+export function createVolumes({ configuration, clock, logger }: Basics, needs: { plugins: NodePlugins }): Volumes {
+  return new Volumes({
+    dataRoot: configuration.dataRoot,
+    clock,
+    logger: logger.child({ part: 'volumes' }),
+    plugins: volumePlugins(needs.plugins.directory),
+  })
+}
+
+export function createPlane({ configuration, clock, logger }: Basics, needs: { plugins: NodePlugins }): NetworkPlane {
+  const { dataRoot, execRoot } = configuration
+  const plane = createNetworkPlane({
+    execRoot,
+    stateDir: join(dataRoot, 'network'),
+    clock,
+    logger: logger.child({ part: 'network' }),
+    threadUrl: pathToFileURL(programFile('overlay-thread.js', '../overlay/thread.ts')),
+    ...networkSettings(configuration),
+  })
+  return withNetworkPlugins(
+    { plane, clock, logger: logger.child({ part: 'plugins' }), directory: () => needs.plugins.directory },
+    join(dataRoot, 'network-plugins'),
+  )
+}
+
+export function createImageStores(
+  basics: Basics,
+  { remapping, usersOf }: { remapping: Remapping | undefined } & Pick<Parameters<typeof createImages>[0], 'usersOf'>,
+): ImageStores {
+  return createImages({
+    dataRoot: basics.configuration.dataRoot,
+    clock: basics.clock,
+    logger: basics.logger.child({ part: 'images' }),
+    usersOf,
+    registry: registryOptions(basics),
+    trustedRoot: basics.configuration.sigstoreTrustedRoot,
+    ...(remapping && { place: (path: string) => remapping.mapped(path) }),
+  })
+}
+
+interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
+  readonly machine: MachineFacts
+  readonly remapping: Remapping | undefined
+  readonly volumes: Volumes
+  readonly plane: NetworkPlane
+  readonly devices: DeviceCatalog
+  readonly attachments: NetworkAttachments
+  readonly onAction: NonNullable<EngineOptions['onAction']>
+}
+
+export function createEngine(
+  basics: Basics,
+  { machine, remapping, attachments, ...needs }: EngineNeeds,
+): ContainerEngine {
+  const { configuration, clock, logger } = basics
+  return createContainerEngine({
+    ...needs,
+    dataRoot: configuration.dataRoot,
+    execRoot: configuration.execRoot,
+    clusterNetworks: attachments,
+    ...(remapping && { remapping }),
+    clock,
+    logger: logger.child({ part: 'engine' }),
+    runtimes: Object.fromEntries(machine.runtimes),
+    ...engineSettings(configuration),
+    apparmor: machine.hostInfo.apparmor,
+    get defaultRuntime() {
+      return basics.configuration.defaultRuntime
+    },
+  })
+}
+
+export function enginePart(basics: Basics, { engine }: { engine: ContainerEngine }): NodePart {
+  return {
+    start: () => engine.start(),
+    async stop({ withMachine }) {
+      if (withMachine) await engine.endContainers(basics.configuration.shutdownTimeoutSeconds * 1000)
+      await engine.stop()
+    },
+  }
+}
+
+export function createBuildkit(
+  { configuration, clock, logger }: Basics,
+  { machine, builder }: { machine: MachineFacts; builder: Builder },
+): Buildkit {
+  return new Buildkit({
+    builder,
+    clock,
+    logger: logger.child({ part: 'buildkit' }),
+    historyFolder: join(configuration.dataRoot, 'build', 'history'),
+    version: machine.version.product,
+  })
+}
+
+export function createCollection(
+  { configuration, clock, logger }: Basics,
+  needs: { engine: ContainerEngine; images: NodeImages },
+): DiskCollection {
+  const usage = (): ReturnType<typeof percentInUse> => percentInUse(configuration.dataRoot)
+  return new DiskCollection(
+    { ...needs, usage, clock, logger: logger.child({ part: 'collection' }) },
+    configuration.collectAt,
+  )
+}
+
+export function createDiskWatch(
+  { configuration: { dataRoot }, clock, logger }: Basics,
+  { machine, bus, describe }: { machine: MachineFacts; bus: EventBus; describe: Describe },
+): DiskWatch {
+  return new DiskWatch({
+    space: () => diskSpace(dataRoot),
+    clock,
+    logger: logger.child({ part: 'disk' }),
+    onChange(isNearlyFull, { freeBytes }) {
+      logger.warn({ dataRoot, freeBytes }, isNearlyFull ? 'the disk is nearly full' : 'the disk has free space again')
+      bus.emit('daemon', isNearlyFull ? 'disk_nearly_full' : 'disk_has_room', machine.id, {
+        path: dataRoot,
+        freeBytes: String(freeBytes),
+      })
+      describe()
+    },
+  })
+}
+
+/** Publishes the events of containers, images and volumes for `docker events`. */
+export function forwardEvents(needs: {
+  bus: EventBus
+  engine: ContainerEngine
+  images: NodeImages
+  volumes: Volumes
+  describe: Describe
+}): NodePart {
+  const { bus, engine, images, volumes, describe } = needs
+  const subscriptions = [
+    engine.events((event) => bus.publish(event)),
+    images.onEvent((event) => bus.emit('image', event.action, event.id, event.attributes)),
+    volumes.onEvent((event) => {
+      bus.emit('volume', event.action, event.id, event.attributes)
+      if (event.action === 'create' || event.action === 'destroy') describe()
+    }),
+  ]
+  return {
+    stop() {
+      for (const unsubscribe of subscriptions) unsubscribe()
+    },
+  }
+}
