@@ -37,8 +37,9 @@ const FOLDERS = Object.keys(ALLOWED)
 const MANAGER_ALLOWED = {
   raft: [],
   store: [],
-  orchestrator: ['store'],
-  scheduler: ['store'],
+  placement: ['store'],
+  orchestrator: ['store', 'placement'],
+  scheduler: ['store', 'placement'],
   automation: ['store', 'rpc'],
   allocator: ['store'],
   acme: ['store'],
@@ -60,6 +61,7 @@ const OVERLAY_ALLOWED = {
 /** Code without clock, randomness or I/O. */
 const PURE = [
   'src/ingress/routes/**/*.ts',
+  'src/manager/{constraint,placement}/*.ts',
   'src/manager/raft/core/**/*.ts',
   'src/manager/scheduler/!(loop).ts',
   'src/service-spec/*.ts',
@@ -153,7 +155,8 @@ function restrictManager(folder) {
     .concat(['control', 'membership'])
     .filter((other) => other !== folder && !allowed.includes(other))
     .map((other) => `**/../${other}/**`)
-  const outside = ['worker', 'runtime', 'engine', 'api', 'cli', 'daemon'].map((other) => `**/../${other}/**`)
+  // A later rule replaces an earlier one, so the patterns of the whole folder are repeated.
+  const [, { patterns }] = restrictImports('manager').rules['no-restricted-imports']
   return {
     files: [`src/manager/${folder}/**/*.ts`],
     rules: {
@@ -161,7 +164,7 @@ function restrictManager(folder) {
         'error',
         {
           patterns: [
-            { group: outside, message: 'The manager shares only proto/ and pure folders with the rest of the node.' },
+            ...patterns,
             {
               group,
               message: `src/manager/${folder} may import within the manager: ${allowed.join(', ') || 'nothing else'}. Loops communicate through the store.`,

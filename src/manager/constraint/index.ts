@@ -5,8 +5,7 @@
  * malformed `node.ip` values, which swarm accepts but never satisfies. Values are compared without regard to case,
  * label keys with regard to case. A missing label is the empty string.
  *
- * The control API validates specs with `parseConstraints`. The scheduler filters nodes with `matchesConstraint`. The
- * constraint enforcer rejects tasks with `nodeMatches`.
+ * The control API validates specs with `parseConstraints`. `../placement` filters nodes with `matchesConstraint`.
  */
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../base/errors.ts'
@@ -54,11 +53,6 @@ export function parseConstraint(expression: string): Constraint {
 
 export function parseConstraints(expressions: readonly string[]): readonly Constraint[] {
   return expressions.map(parseConstraint)
-}
-
-/** Returns true if the node satisfies all constraints. */
-export function nodeMatches(constraints: readonly Constraint[], node: Node): boolean {
-  return constraints.every((constraint) => matchesConstraint(constraint, node))
 }
 
 export function matchesConstraint(constraint: Constraint, node: Node): boolean {

@@ -3,12 +3,12 @@ import {
   NodeState,
   TaskState,
   type Node,
-  type Placement,
   type Resources,
   type Service,
   type Task,
+  type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { nodeMatches, parseConstraints } from '../constraint/index.ts'
+import { belongsOn } from '../placement/index.ts'
 import type { LeaderLoop, ReadView } from '../store/index.ts'
 import { isRelevant } from './eligibility.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
@@ -29,7 +29,7 @@ export function decideEviction(node: Node, tasks: readonly PlacedTask[], nowMs: 
   for (const { task, service } of tasks) {
     if (!isWanted(task) || !mayRun(task)) continue
     const needs = task.spec?.resources?.reservations
-    const fits = satisfies(node, placementOf(task, service)) && hasRoom(left, needs)
+    const fits = belongsOn(currentSpec(task, service), node) && hasRoom(left, needs)
     if (!fits) evicted.push(reject(task, nowMs))
     else {
       left.nanoCpus -= needs?.nanoCpus ?? 0
@@ -50,13 +50,9 @@ function hasRoom(left: Room, needs: Resources | undefined): boolean {
   return (needs?.nanoCpus ?? 0) <= left.nanoCpus && (needs?.memoryBytes ?? 0) <= left.memoryBytes
 }
 
-/** Returns the service's current placement. A task that was kept when the placement changed still has the old one. */
-function placementOf(task: Task, service: Service | undefined): Placement | undefined {
-  return service === undefined ? task.spec?.placement : service.spec?.task?.placement
-}
-
-function satisfies(node: Node, placement: Placement | undefined): boolean {
-  return nodeMatches(parseConstraints(placement?.constraints ?? []), node)
+/** Returns the service's current spec. A task that was kept when the placement changed still has the old one. */
+function currentSpec(task: Task, service: Service | undefined): TaskSpec | undefined {
+  return service === undefined ? task.spec : service.spec?.task
 }
 
 function reject(task: Task, nowMs: number): StoreStep {

@@ -7,13 +7,12 @@ import {
   type Task,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
-import { nodeMatches, parseConstraints } from '../constraint/index.ts'
+import { belongsOn } from '../placement/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
- * affect tasks are unchanged. It may also stay if only the placement changed and its node satisfies the new
- * constraints. The scheduler's other filters are not checked.
+ * affect tasks are unchanged. It may also stay if only the placement changed and it still belongs on its node.
  */
 export function isTaskDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (isOutOfProxyReach(service, task)) return true
@@ -21,7 +20,7 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   const wanted = service.spec?.task
   if (hasOtherEndpoint(service, task)) return true
   if (isSameTask(wanted, task.spec)) return false
-  return !(differsInPlacementAlone(wanted, task.spec) && fits(wanted, node))
+  return !(differsInPlacementAlone(wanted, task.spec) && node !== undefined && belongsOn(wanted, node))
 }
 
 /** Returns true if the task is not on the ingress network, because its service got HTTP routes only later. */
@@ -37,8 +36,4 @@ function hasOtherEndpoint(service: Service, task: Task): boolean {
 function differsInPlacementAlone(wanted: TaskSpec | undefined, actual: TaskSpec | undefined): boolean {
   if (wanted === undefined || actual === undefined) return false
   return isSameTask({ ...wanted, placement: undefined }, { ...actual, placement: undefined })
-}
-
-function fits(wanted: TaskSpec | undefined, node: Node | undefined): boolean {
-  return node !== undefined && nodeMatches(parseConstraints(wanted?.placement?.constraints ?? []), node)
 }

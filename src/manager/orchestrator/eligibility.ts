@@ -1,9 +1,9 @@
 /** Decides which nodes may run tasks of global services, and removes tasks from the others. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { nodeMatches, parseConstraints } from '../constraint/index.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDrained, isLost, isWanted, takesTasks } from './task-life.ts'
+import { isDrained, isLost, isWanted } from './task-life.ts'
 
 export type Eligibility =
   /** New tasks are created there. */
@@ -18,8 +18,7 @@ export type Eligibility =
 /** Returns whether a global service may run on the node. */
 export function eligibility(service: Service, node: Node | undefined): Eligibility {
   if (node === undefined || isLost(node)) return 'lost'
-  if (isDrained(node) || !nodeMatches(parseConstraints(service.spec?.task?.placement?.constraints ?? []), node))
-    return 'excludes'
+  if (isDrained(node) || !belongsOn(service.spec?.task, node)) return 'excludes'
   return takesTasks(node) ? 'takes' : 'keeps'
 }
 

@@ -1,5 +1,6 @@
 /** Global services: one task on every eligible node. The slot key is the node's id. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
@@ -64,6 +65,7 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
     job: false,
     nodeOf: () => node,
     isDirty: (task) => isTaskDirty(service, task, node),
+    refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
 }

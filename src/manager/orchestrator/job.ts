@@ -1,5 +1,6 @@
 /** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility, isRelevant, leaveNode } from './eligibility.ts'
@@ -111,6 +112,7 @@ function jobSlot({ view, service, nowMs, make }: ModeContext, key: SlotKey): Slo
     job: true,
     nodeOf: (task: Task) => view.get('node', task.nodeId),
     isDirty: () => false,
+    refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
 }
@@ -161,6 +163,7 @@ function jobInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): Sl
     job: true,
     nodeOf: () => node,
     isDirty: () => false,
+    refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
 }

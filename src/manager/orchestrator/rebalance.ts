@@ -9,13 +9,14 @@
  */
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
-import { nodeAttribute, nodeMatches, parseConstraints } from '../constraint/index.ts'
+import { nodeAttribute } from '../constraint/index.ts'
 import { mayMoveEmpty, usesLocalVolumes } from '../local-volumes.ts'
+import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { newTask } from './task-factory.ts'
-import { isStuck, isWanted, nsToMs, stateOf, takesTasks } from './task-life.ts'
+import { isStuck, isWanted, nsToMs, stateOf } from './task-life.ts'
 import { isPaused, isStartFirst, isUpdating, updateConfigOf } from './update-status.ts'
 
 /** Minimum time between two moves of a service. The update delay is used if it is longer. */
@@ -46,9 +47,8 @@ export function decideBalance(service: Service, tasks: readonly Task[], nodes: r
 
 function planMove(service: Service, running: readonly Task[], nodes: readonly Node[]): Balance {
   const placement = service.spec?.task?.placement
-  const constraints = parseConstraints(placement?.constraints ?? [])
   const slots = new Map<string, number[]>()
-  for (const node of nodes) if (takesTasks(node) && nodeMatches(constraints, node)) slots.set(node.id, [])
+  for (const node of nodes) if (takesTasks(node) && belongsOn(service.spec?.task, node)) slots.set(node.id, [])
   for (const task of running) slots.get(task.nodeId)?.push(task.slot)
   const branchOf = branches(
     nodes,

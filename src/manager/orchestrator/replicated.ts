@@ -1,5 +1,6 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { refusalOn } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { isTaskDirty } from './dirty.ts'
@@ -58,6 +59,7 @@ function slotInput({ view, service, nowMs, make }: ModeContext, key: SlotKey): S
     job: false,
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
+    refusal: (task, on, without) => refusalOn(view, task, on, without),
     make: (desiredState, startAfterMs) => make(key, desiredState, startAfterMs),
   }
 }

@@ -9,16 +9,15 @@
  *    and the old one may hold the resources that it needs.
  * 3. The new task starts.
  *
- * With start-first, the old task stops when the new one runs, or when it holds the only possible place. If the
+ * With start-first, the old task stops when the new one runs, or when it is the only obstacle on its node. If the
  * preparation of the new task fails, the old task keeps running.
  */
-import { PublishMode, TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
-import { nodeMatches, parseConstraints } from '../constraint/index.ts'
-import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
+import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
+import type { NodeCheck } from '../placement/index.ts'
 import { OLD_TASK_WAIT_MS, restartDelayMs, shouldRestart } from './restart.ts'
 import type { SlotState } from './scale.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf, takesTasks } from './task-life.ts'
+import { isDead, isDrained, isLost, isStuck, isWanted, mayRun, newestFirst, stateOf } from './task-life.ts'
 
 export interface SlotInput {
   /** All tasks of the slot. */
@@ -29,6 +28,8 @@ export interface SlotInput {
   readonly job: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
+  /** Returns why the node refuses the task, if `without` had ended. See `refusalOn`. */
+  refusal(task: Task, node: Node, without?: Task): NodeCheck | undefined
   /** Creates a task for the slot. */
   make(desiredState: TaskState, startAfterMs: number): Task
 }
@@ -59,6 +60,9 @@ interface Classes {
   /** Failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
 }
+
+/** Other tasks can come and go without a change of the slot, and make the old task the only obstacle. */
+const OBSTACLE_RECHECK_MS = 5_000
 
 export function decideSlot(input: SlotInput): SlotDecision {
   const classes = classify(input)
@@ -156,13 +160,14 @@ function decideKept(input: SlotInput, classes: Classes, kept: Task, stops: reado
     .filter((task) => mayRetire(task, kept, input))
     .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
   const { step, wakeAtMs } = decideStart(input, kept)
+  const isBlocked = input.startFirst && isStuck(kept) && retirements.length < outgoing.length
   return {
     steps: [...stops, ...retirements, ...step],
     occupied: true,
     outdated: input.isDirty(kept),
     incomingId: isIncoming(input, kept) ? kept.id : undefined,
     place: placeOf(classes, kept),
-    wakeAtMs,
+    wakeAtMs: wakeAtMs ?? (isBlocked ? input.nowMs + OBSTACLE_RECHECK_MS : undefined),
   }
 }
 
@@ -177,44 +182,26 @@ function isIncoming({ tasks, isDirty }: SlotInput, kept: Task): boolean {
 }
 
 /** Returns true if the old task may stop in favour of the task that stays. */
-function mayRetire(old: Task, kept: Task, { startFirst, nodeOf }: SlotInput): boolean {
-  if (stateOf(kept) >= (startFirst ? TaskState.RUNNING : TaskState.READY)) return true
-  if (!isStuck(kept)) return false
-  const node = nodeOf(old)
-  return mayMakeRoom(old, node, kept) && (!startFirst || (isAllowedOn(node, kept) && holdsPlaceOf(old, kept)))
+function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
+  if (stateOf(kept) >= (input.startFirst ? TaskState.RUNNING : TaskState.READY)) return true
+  return isStuck(kept) && mayMakeRoom(old, kept, input)
 }
 
 /**
  * Returns true if the new task may find a place when the old one stops. Otherwise the old task must keep running,
  * because stopping it would leave the slot without a running task.
  */
-function mayMakeRoom(old: Task, node: Node | undefined, kept: Task): boolean {
+function mayMakeRoom(old: Task, kept: Task, { startFirst, nodeOf, refusal }: SlotInput): boolean {
   // rebalance.ts created the new task for another node. Stopping the old task frees nothing there.
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
+  const node = nodeOf(old)
   // The old task has no node either, or the user wants its node to become empty.
   if (node === undefined || isDrained(node)) return true
-  if (!takesTasks(node) || (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId)) return false
-  // The scheduler ignores a nearly full disk if the task can only run there.
-  const isBound = kept.nodeId !== '' || kept.volumeNodeId !== ''
-  return isBound || node.description?.diskNearlyFull !== true
-}
-
-function isAllowedOn(node: Node | undefined, { spec }: Task): boolean {
-  return node === undefined || nodeMatches(parseConstraints(spec?.placement?.constraints ?? []), node)
-}
-
-/** Returns true if the scheduler cannot place the new task because of the old one. Waiting would never end. */
-function holdsPlaceOf(old: Task, kept: Task): boolean {
-  const reason = kept.status?.error ?? ''
-  const ports = hostPortsOf(old)
-  const sharesPort = hostPortsOf(kept).some((port) => ports.includes(port))
-  return reason.includes(MAX_REPLICAS_REACHED) || (sharesPort && reason.includes(HOST_PORT_IN_USE))
-}
-
-function hostPortsOf({ endpoint }: Task): readonly string[] {
-  return (endpoint?.spec?.ports ?? [])
-    .filter(({ mode, publishedPort }) => mode === PublishMode.HOST && publishedPort !== 0)
-    .map(({ protocol, publishedPort }) => `${protocol}/${publishedPort}`)
+  if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false
+  const remaining = refusal(kept, node, old)?.kind
+  if (startFirst) return remaining === undefined && refusal(kept, node) !== undefined
+  // With stop-first, the old tasks of several slots may have to stop before the first new one fits.
+  return remaining !== 'unavailable' && remaining !== 'disk'
 }
 
 function decideStart(

@@ -54,11 +54,6 @@ export function isDrained(node: Node | undefined): boolean {
   return node?.spec?.availability === NodeAvailability.DRAIN
 }
 
-/** Returns true if the scheduler may place new tasks on the node. */
-export function takesTasks(node: Node): boolean {
-  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
-}
-
 export function createdAtMs(task: Task): number {
   return task.meta?.createdAtMs ?? 0
 }

@@ -8,10 +8,16 @@
  */
 import { nodeAttribute } from '../constraint/index.ts'
 import { Branch } from './branches.ts'
-import { checksFor, explainRefusals, type NodeCheck, type ClusterFacts } from './filters.ts'
+import {
+  checksFor,
+  explainRefusals,
+  firstRefusal,
+  type ClusterFacts,
+  type NodeCheck,
+  type Requirement,
+} from '../placement/index.ts'
 import type { IndexedHeap } from './heap.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
-import type { Requirement } from './requirement.ts'
 import { scanNodes } from './scan.ts'
 import type { ServiceFacts, Strategy } from './strategies.ts'
 import { ACCEPTED, Verdicts } from './verdicts.ts'
@@ -185,7 +191,7 @@ export class Candidates {
   /** Returns why a node that was already chosen is refused; undefined if it can run the task. */
   explainNode(entry: NodeEntry): string | undefined {
     const tasks = this.#tasksOn(entry)
-    const refusedBy = this.#checks.findIndex((check) => check.skipsBoundTasks !== true && !check.passes(entry, tasks))
+    const refusedBy = firstRefusal(this.#checks, entry, tasks, true)
     if (refusedBy === -1) return undefined
     return explainRefusals(
       this.#checks,
@@ -297,10 +303,7 @@ export class Candidates {
   }
 
   #refusedBy(entry: NodeEntry, tasks: number): number {
-    for (let index = 0; index < this.#checks.length; index += 1) {
-      if (this.#checks[index]?.passes(entry, tasks) === false) return index
-    }
-    return ACCEPTED
+    return firstRefusal(this.#checks, entry, tasks, false)
   }
 
   #leafOf(entry: NodeEntry): Branch {

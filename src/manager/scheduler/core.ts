@@ -12,16 +12,23 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { networkPluginOf } from '../../base/plugin-names.ts'
 import { effectiveMode } from '../service-state.ts'
 import { mayMoveEmpty } from '../local-volumes.ts'
 import { Candidates } from './candidates.ts'
 import { FailureLog } from './failures.ts'
-import type { ClusterFacts } from './filters.ts'
-import { claim, demandOn } from './generic-resources.ts'
+import {
+  claim,
+  computeGroupKey,
+  demandOn,
+  GroupKeys,
+  toNetworkFacts,
+  toRequirement,
+  type ClusterFacts,
+  type NetworkFacts,
+  type Requirement,
+} from '../placement/index.ts'
 import { NodeTable, type NodeEntry } from './node-table.ts'
 import { TaskGroup, TaskPlacement } from './placement.ts'
-import { GroupKeys, computeGroupKey, toRequirement, type Requirement } from './requirement.ts'
 import { strategyNamed } from './strategies.ts'
 import { explainBound, isFree, targetOf, type BoundTask } from './volumes.ts'
 
@@ -82,7 +89,7 @@ export class SchedulerCore {
   #candidateCount = 0
   readonly #replicas = new Map<string, number>()
   readonly #keys = new GroupKeys()
-  readonly #networks = new Map<string, { readonly subnets: readonly string[]; readonly plugin: string | undefined }>()
+  readonly #networks = new Map<string, NetworkFacts>()
   #clusterStrategy = ''
   readonly #cluster: ClusterFacts = {
     subnetsOf: (networkId) => this.#networks.get(networkId)?.subnets ?? [],
@@ -128,10 +135,7 @@ export class SchedulerCore {
   }
 
   setNetwork(network: Network): void {
-    // A plugin may give the host an address in its own subnet. That is no conflict.
-    const configs = network.spec?.globalPlugin === true ? [] : (network.ipam?.configs ?? [])
-    const subnets = configs.map((config) => config.subnet)
-    const plugin = networkPluginOf(network.spec?.driver?.name)
+    const { subnets, plugin } = toNetworkFacts(network)
     if (subnets.join() === this.#cluster.subnetsOf(network.id).join() && plugin === this.#cluster.pluginOf(network.id))
       return
     this.#networks.set(network.id, { subnets, plugin })

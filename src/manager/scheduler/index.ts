@@ -2,7 +2,7 @@
  * The scheduler: moves tasks from PENDING to ASSIGNED.
  *
  * `core.ts` makes the decisions, without a clock or I/O. `loop.ts` runs on the leader, reads the store and writes the
- * decisions. `filters.ts` refuses nodes and gives the reason. `strategies.ts` ranks the remaining nodes.
+ * decisions. `../placement` refuses nodes and gives the reason. `strategies.ts` ranks the remaining nodes.
  *
  * Large numbers of tasks need no full pass over the nodes per task: each service version has a sorted list of candidate
  * nodes (`candidates.ts`). Small services with the same requirements share one list. Tasks without a node are tried

@@ -4,12 +4,18 @@
  * Each node has a row: a small number that stays the same while the node exists. A journal records every change of a
  * node. The candidate lists read from it which nodes to check again.
  */
-import { NodeAvailability, NodeState, type GenericResource, type Node } from '../../../proto/gen/objects.ts'
-import { NO_FREE_RESOURCES, computeFreeResources, type FreeResources } from './generic-resources.ts'
-import type { Requirement } from './requirement.ts'
+import type { GenericResource, Node } from '../../../proto/gen/objects.ts'
+import {
+  computeFreeResources,
+  NO_FREE_RESOURCES,
+  takesTasks,
+  type FreeResources,
+  type NodeRoom,
+  type Requirement,
+} from '../placement/index.ts'
 import type { NodeLoad } from './strategies.ts'
 
-export class NodeEntry implements NodeLoad {
+export class NodeEntry implements NodeLoad, NodeRoom {
   readonly row: number
   node: Node
   /** The node is up and accepts tasks. */
@@ -115,7 +121,7 @@ export class NodeTable {
     const reservedMemory = entry.totalMemory - entry.freeMemory
     const resources = node.description?.resources
     entry.node = node
-    entry.ready = node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
+    entry.ready = takesTasks(node)
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
     entry.totalCpu = resources?.nanoCpus ?? 0

@@ -1,7 +1,7 @@
 /** Tasks in the scheduler: first in a group that waits for nodes, then on a node. */
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { NodeEntry } from './node-table.ts'
-import type { Requirement } from './requirement.ts'
+import type { Requirement } from '../placement/index.ts'
 
 const NO_GENERIC: readonly GenericResource[] = []
 

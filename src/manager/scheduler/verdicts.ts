@@ -6,7 +6,7 @@
  */
 import { NOWHERE, type Places } from './heap.ts'
 
-/** Value in `refusedBy` if the node can run the task. */
+/** Value in `refusedBy` if the node can run the task, as `firstRefusal` returns it. */
 export const ACCEPTED = -1
 
 export class Verdicts {

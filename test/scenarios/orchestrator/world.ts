@@ -18,7 +18,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { seededRandom } from '../../../src/base/random.ts'
-import { nodeMatches, parseConstraints } from '../../../src/manager/constraint/index.ts'
+import { meetsConstraints } from '../../kit/constraints.ts'
 import { createOrchestration } from '../../../src/manager/orchestrator/index.ts'
 import {
   createStore,
@@ -232,13 +232,13 @@ export class World {
 
   #schedule(view: WriteView, task: Task): Task | undefined {
     if (task.desiredState > TaskState.COMPLETE) return undefined
-    const constraints = parseConstraints(task.spec?.placement?.constraints ?? [])
+    const constraints = task.spec?.placement?.constraints ?? []
     const ready = [...view.list('node')].filter(
       (node) =>
         (task.nodeId === '' || task.nodeId === node.id) &&
         node.status?.state === NodeState.READY &&
         node.spec?.availability === NodeAvailability.ACTIVE &&
-        nodeMatches(constraints, node),
+        meetsConstraints(constraints, node),
     )
     const load = (node: Node): number =>
       [...view.tasks({ nodeId: node.id })].filter((other) => (other.status?.state ?? 0) <= TaskState.RUNNING).length

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Node, NodeRole } from '../../../../proto/gen/objects.ts'
-import { nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
+import { meetsConstraints } from '../../../kit/constraints.ts'
 
 const NODE = Node.fromPartial({
   id: 'abc1',
@@ -41,11 +41,11 @@ const CASES: readonly (readonly [expression: string, matches: boolean])[] = [
 
 for (const [expression, matches] of CASES) {
   test(`${expression} ${matches ? 'holds' : 'does not hold'}`, () => {
-    assert.equal(nodeMatches(parseConstraints([expression]), NODE), matches)
+    assert.equal(meetsConstraints([expression], NODE), matches)
   })
 }
 
 test('all constraints have to hold', () => {
-  assert.equal(nodeMatches(parseConstraints(['node.labels.disk==ssd', 'node.labels.Zone==north']), NODE), true)
-  assert.equal(nodeMatches(parseConstraints(['node.labels.disk==ssd', 'node.labels.Zone==south']), NODE), false)
+  assert.equal(meetsConstraints(['node.labels.disk==ssd', 'node.labels.Zone==north'], NODE), true)
+  assert.equal(meetsConstraints(['node.labels.disk==ssd', 'node.labels.Zone==south'], NODE), false)
 })

@@ -19,7 +19,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { seededRandom } from '../../../../src/base/random.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
-import { nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
+import { meetsConstraints } from '../../../kit/constraints.ts'
 import {
   channelPair,
   createDispatcher,
@@ -628,7 +628,7 @@ test("a worker is believed about its hostname, engine labels, resources and addr
   assert.partialDeepStrictEqual(node.description, claims)
   const constraints = ['node.hostname==vault', 'engine.labels.safe==yes', 'node.labels.safe==yes']
   assert.deepEqual(
-    constraints.map((each) => nodeMatches(parseConstraints([each]), node)),
+    constraints.map((each) => meetsConstraints([each], node)),
     [true, true, false],
   )
   await group.close()

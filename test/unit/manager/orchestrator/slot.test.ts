@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   PortProtocol,
+  NodeDescription,
   PublishMode,
   RestartCondition,
   TaskState,
@@ -11,6 +12,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
+import { refusalAmong } from '../../../../src/manager/placement/index.ts'
 import { node, NOW_MS, task } from './builders.ts'
 
 const { NEW, PENDING, READY, RUNNING, COMPLETE, SHUTDOWN, FAILED, REMOVE } = TaskState
@@ -20,7 +22,15 @@ const newer = { meta: { createdAtMs: NOW_MS - 1_000, updatedAtMs: NOW_MS - 1_000
 const FULL = 'no suitable node (max replicas per node limit exceed)'
 const PORT_IN_USE = 'no suitable node (1 node not available for new tasks, host-mode port already in use on 1 node)'
 const publishing = {
-  endpoint: { spec: { ports: [{ mode: PublishMode.HOST, protocol: PortProtocol.TCP, publishedPort: 80 }] } },
+  endpoint: { ports: [{ mode: PublishMode.HOST, protocol: PortProtocol.TCP, publishedPort: 80 }] },
+}
+const onePerNode = { spec: { placement: { maxReplicasPerNode: 1 } } }
+const reserving = (gibibytes: number): DeepPartial<Task> => ({
+  spec: { resources: { reservations: { memoryBytes: gibibytes * 2 ** 30 } } },
+})
+const SMALL_NODE: Node = {
+  ...node('n1'),
+  description: NodeDescription.fromPartial({ resources: { memoryBytes: 4 * 2 ** 30 } }),
 }
 /** A replacement that the scheduler refuses. */
 const refused = (error: string, more: DeepPartial<Task> = {}): Task =>
@@ -31,6 +41,8 @@ interface Case {
   readonly tasks: readonly Task[]
   /** Node n1 unless told otherwise. */
   readonly nodes?: readonly Node[]
+  /** Tasks of other slots. */
+  readonly neighbours?: readonly Task[]
   readonly startFirst?: boolean
   /** Ids of tasks with an outdated spec. */
   readonly dirty?: readonly string[]
@@ -224,8 +236,43 @@ const cases: readonly Case[] = [
   },
   {
     name: 'start-first: the old task goes first when it holds the only place',
-    tasks: [task('a', RUNNING), task('b', PENDING, { ...newer, nodeId: '', status: { error: FULL } })],
+    tasks: [task('a', RUNNING), refused(FULL, onePerNode)],
     dirty: ['a'],
+    startFirst: true,
+    steps: ['a → SHUTDOWN'],
+  },
+  {
+    name: 'start-first: the old task stops first when its memory reservation fits only once',
+    tasks: [task('a', RUNNING, reserving(3)), refused('no suitable node', reserving(3))],
+    nodes: [SMALL_NODE],
+    dirty: ['a'],
+    startFirst: true,
+    steps: ['a → SHUTDOWN'],
+  },
+  {
+    name: 'start-first: the old task keeps running when the new one would not fit without it either',
+    tasks: [task('a', RUNNING, reserving(1)), refused('no suitable node', reserving(3))],
+    neighbours: [task('other', RUNNING, reserving(2))],
+    nodes: [SMALL_NODE],
+    dirty: ['a'],
+    startFirst: true,
+    steps: [],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'start-first: the old task keeps running when a stopping task is about to make room',
+    tasks: [task('a', RUNNING, reserving(2)), refused('no suitable node', reserving(2))],
+    neighbours: [task('other', RUNNING, { ...reserving(2), desiredState: SHUTDOWN })],
+    nodes: [SMALL_NODE],
+    dirty: ['a'],
+    startFirst: true,
+    steps: [],
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'start-first: the old task leaves a drained node even if the new one has no place',
+    tasks: [task('a', RUNNING), refused('no suitable node')],
+    nodes: [node('n1', { drained: true })],
     startFirst: true,
     steps: ['a → SHUTDOWN'],
   },
@@ -235,13 +282,14 @@ const cases: readonly Case[] = [
     dirty: ['a'],
     startFirst: true,
     steps: [],
+    wakeInMs: 5_000,
   },
   {
     name: 'start-first: the old task goes first when it holds the port',
     tasks: [task('a', RUNNING, publishing), refused(PORT_IN_USE, publishing)],
     dirty: ['a'],
     startFirst: true,
-    steps: ['a → SHUTDOWN'],
+    steps: ['a drains to SHUTDOWN'],
   },
   {
     name: 'start-first: it stays when the port is in use on the only node that the new one may use',
@@ -253,6 +301,7 @@ const cases: readonly Case[] = [
     dirty: ['a'],
     startFirst: true,
     steps: [],
+    wakeInMs: 5_000,
   },
   {
     name: 'start-first: it stays when the new one was made for another node and is refused there',
@@ -260,6 +309,7 @@ const cases: readonly Case[] = [
     nodes: [node('n1'), node('n2')],
     startFirst: true,
     steps: [],
+    wakeInMs: 5_000,
   },
   {
     name: 'start-first: it stays on a paused node, which refuses the new one anyway',
@@ -268,6 +318,7 @@ const cases: readonly Case[] = [
     dirty: ['a'],
     startFirst: true,
     steps: [],
+    wakeInMs: 5_000,
   },
   {
     name: 'start-first: the old task goes when the new one runs',
@@ -318,6 +369,7 @@ for (const {
   nodes = [node('n1')],
   startFirst = false,
   dirty = [],
+  neighbours = [],
   steps,
   occupied = true,
   outdated,
@@ -331,6 +383,10 @@ for (const {
       job: false,
       nodeOf: ({ nodeId }) => nodes.find(({ id }) => id === nodeId),
       isDirty: ({ id }) => dirty.includes(id),
+      refusal(candidate, on, without) {
+        const others = [...tasks, ...neighbours].filter((other) => other.nodeId === on.id && other !== without)
+        return refusalAmong(others, candidate, on, { subnetsOf: () => [], pluginOf: () => undefined })
+      },
       make: (desiredState, startAfterMs) => task('new', NEW, { desiredState, startAfterMs }),
     }
     const decision = decideSlot(input)

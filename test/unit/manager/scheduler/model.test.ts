@@ -4,7 +4,8 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
-import { nodeAttribute, nodeMatches, parseConstraints } from '../../../../src/manager/constraint/index.ts'
+import { nodeAttribute } from '../../../../src/manager/constraint/index.ts'
+import { meetsConstraints } from '../../../kit/constraints.ts'
 import { strategyNamed, type NodeLoad } from '../../../../src/manager/scheduler/strategies.ts'
 import { makeNode, makeService, makeTask, type NodeOptions, type TaskOptions } from './builders.ts'
 
@@ -69,7 +70,7 @@ class Model {
       node.status?.state === 2 &&
       hasRoom(facts.freeCpu, wants?.nanoCpus) &&
       hasRoom(facts.freeMemory, wants?.memoryBytes) &&
-      nodeMatches(parseConstraints(placement?.constraints ?? []), node) &&
+      meetsConstraints(placement?.constraints ?? [], node) &&
       (max === 0 || this.#tasksOf(task.serviceId, node) < max) &&
       !clash
     )

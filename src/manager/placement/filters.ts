@@ -1,20 +1,46 @@
 /**
  * Placement filters. Each refuses the nodes that cannot run a task, and explains why. To add one, write a `Filter` and
- * list it in `FILTERS`. Filters apply only to tasks that wait for a node: they never stop a running task.
+ * list it in `FILTERS`. Filters never stop a running task, except those that are also listed in `LASTING`.
  */
+import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requestText, selectDevices } from '../../base/device-requests.ts'
 import { hasPlugin } from '../../base/plugin-names.ts'
 import { cidrTextsOverlap } from '../../overlay/ipam/index.ts'
 import { matchesConstraint } from '../constraint/index.ts'
-import { HOST_PORT_IN_USE, MAX_REPLICAS_REACHED } from '../refusal-reasons.ts'
-import { availableOf, demandOn, devicesAmong } from './generic-resources.ts'
-import type { NodeEntry } from './node-table.ts'
-import type { Requirement } from './requirement.ts'
+import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
+import { toRequirement, type Requirement } from './requirement.ts'
+
+/** A node, and what its tasks leave free. */
+export interface NodeRoom {
+  readonly node: Node
+  /** The node is up and accepts tasks. */
+  readonly ready: boolean
+  /** In billionths of a processor. */
+  readonly freeCpu: number
+  /** In bytes. */
+  readonly freeMemory: number
+  readonly freeGeneric: FreeResources
+  /** Fixed host-mode ports in use, in the form of `Requirement.hostPorts`. */
+  readonly hostPorts: { has(port: string): boolean } | undefined
+}
+
+export type RefusalKind =
+  | 'unavailable'
+  | 'disk'
+  | 'resources'
+  | 'device'
+  | 'plugin'
+  | 'constraint'
+  | 'platform'
+  | 'host-port'
+  | 'max-replicas'
+  | 'subnet'
 
 /** One possible reason to refuse a node. */
 export interface NodeCheck {
+  readonly kind: RefusalKind
   /** Returns true if the node can run the task. `tasksOfService` is the number of tasks of the service on the node. */
-  passes(entry: NodeEntry, tasksOfService: number): boolean
+  passes(room: NodeRoom, tasksOfService: number): boolean
   /** Returns the text for the task's status. */
   explain(nodes: number): string
   /** True if the check does not apply when the node was already chosen, by the orchestrator or by the task's data. */
@@ -39,6 +65,7 @@ function onNodes(nodes: number): string {
 /** Refuses nodes that are not ready or not active. */
 const ready: Filter = () => [
   {
+    kind: 'unavailable',
     passes: (entry) => entry.ready,
     explain: (nodes) =>
       nodes === 1 ? '1 node not available for new tasks' : `${nodes} nodes not available for new tasks`,
@@ -48,6 +75,7 @@ const ready: Filter = () => [
 /** Refuses nodes whose disk is nearly full. Does not apply if the task can only run on that node. */
 const disk: Filter = () => [
   {
+    kind: 'disk',
     passes: ({ node }) => node.description?.diskNearlyFull !== true,
     explain: (nodes) => `disk nearly full ${onNodes(nodes)}`,
     skipsBoundTasks: true,
@@ -58,15 +86,21 @@ const disk: Filter = () => [
 const resources: Filter = ({ cpu, memory, generic }) => {
   const checks: NodeCheck[] = []
   if (cpu > 0)
-    checks.push({ passes: (entry) => entry.freeCpu >= cpu, explain: (nodes) => `insufficient CPU ${onNodes(nodes)}` })
+    checks.push({
+      kind: 'resources',
+      passes: (entry) => entry.freeCpu >= cpu,
+      explain: (nodes) => `insufficient CPU ${onNodes(nodes)}`,
+    })
   if (memory > 0) {
     checks.push({
+      kind: 'resources',
       passes: (entry) => entry.freeMemory >= memory,
       explain: (nodes) => `insufficient memory ${onNodes(nodes)}`,
     })
   }
   for (const { kind, discrete = 1 } of generic) {
     checks.push({
+      kind: 'resources',
       passes: (entry) => availableOf(entry.freeGeneric, kind) >= discrete,
       explain: (nodes) => `insufficient generic resource ${kind} ${onNodes(nodes)}`,
     })
@@ -78,11 +112,13 @@ const resources: Filter = ({ cpu, memory, generic }) => {
 const devices: Filter = (requirement) => {
   if (requirement.devices.length === 0) return []
   const present = requirement.devices.map((request): NodeCheck => ({
+    kind: 'device',
     passes: ({ node }) =>
       selectDevices(request, devicesAmong(node.description?.resources?.generic ?? [])) !== undefined,
     explain: (nodes) => `missing device ${requestText(request)} ${onNodes(nodes)}`,
   }))
   const free: NodeCheck = {
+    kind: 'resources',
     passes: ({ freeGeneric }) =>
       demandOn(freeGeneric, requirement).every(({ kind, discrete = 1 }) => availableOf(freeGeneric, kind) >= discrete),
     explain: (nodes) => `insufficient free devices ${onNodes(nodes)}`,
@@ -99,6 +135,7 @@ const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
   const needs =
     (type: 'Volume' | 'Network') =>
     (driver: string): NodeCheck => ({
+      kind: 'plugin',
       passes: ({ node }) => hasPlugin(node.description?.engine?.plugins, type, driver),
       explain: explain(driver),
     })
@@ -106,6 +143,7 @@ const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
   const checks = [...volumeDrivers.map(needs('Volume')), ...networkDrivers.map(needs('Network'))]
   if (logDriver !== '' && logDriver !== 'none') {
     checks.push({
+      kind: 'plugin',
       passes: (entry) => {
         const names = namesOf(entry, 'Log')
         return names.length === 0 || names.includes(logDriver)
@@ -116,7 +154,7 @@ const plugins: Filter = ({ volumeDrivers, networkIds, logDriver }, cluster) => {
   return checks
 }
 
-function namesOf(entry: NodeEntry, type: string): readonly string[] {
+function namesOf(entry: NodeRoom, type: string): readonly string[] {
   return (entry.node.description?.engine?.plugins ?? [])
     .filter((plugin) => plugin.type === type)
     .map((plugin) => plugin.name)
@@ -124,6 +162,7 @@ function namesOf(entry: NodeEntry, type: string): readonly string[] {
 
 const constraints: Filter = (requirement) =>
   requirement.constraints.map((constraint) => ({
+    kind: 'constraint',
     passes: (entry) => matchesConstraint(constraint, entry.node),
     explain: (nodes) => `constraint ${constraint.text} not satisfied ${onNodes(nodes)}`,
   }))
@@ -140,6 +179,7 @@ const platform: Filter = ({ platforms }) =>
     ? []
     : [
         {
+          kind: 'platform',
           passes: ({ node }) => {
             const has = node.description?.platform
             if (has === undefined) return false
@@ -160,8 +200,9 @@ const hostPorts: Filter = ({ hostPorts: wanted }) =>
     ? []
     : [
         {
+          kind: 'host-port',
           passes: (entry) => !wanted.some((port) => entry.hostPorts?.has(port) ?? false),
-          explain: (nodes) => `${HOST_PORT_IN_USE} ${onNodes(nodes)}`,
+          explain: (nodes) => `host-mode port already in use ${onNodes(nodes)}`,
         },
       ]
 
@@ -170,8 +211,9 @@ const maxReplicas: Filter = ({ maxReplicasPerNode }) =>
     ? []
     : [
         {
+          kind: 'max-replicas',
           passes: (_entry, tasksOfService) => tasksOfService < maxReplicasPerNode,
-          explain: () => MAX_REPLICAS_REACHED,
+          explain: () => 'max replicas per node limit exceed',
         },
       ]
 
@@ -184,6 +226,7 @@ const networks: Filter = ({ networkIds }, cluster) => {
   if (subnets.length === 0) return []
   return [
     {
+      kind: 'subnet',
       passes: ({ node }) => {
         const local = node.description?.localSubnets ?? []
         return !local.some((held) => subnets.some((subnet) => cidrTextsOverlap(held, subnet)))
@@ -207,8 +250,49 @@ const FILTERS: readonly Filter[] = [
   networks,
 ]
 
+/**
+ * The filters that also apply to running tasks. A task leaves a node that fails one, and a global service gets no task
+ * there. They may read only the task's spec and the stored node.
+ */
+const LASTING: readonly Filter[] = [constraints]
+
 export function checksFor(requirement: Requirement, cluster: ClusterFacts): readonly NodeCheck[] {
   return FILTERS.flatMap((filter) => filter(requirement, cluster))
+}
+
+/**
+ * Returns the index of the first check that refuses the node; -1 if the task can run there.
+ * @param isBound the node was already chosen, by the orchestrator or by the task's data
+ */
+export function firstRefusal(
+  checks: readonly NodeCheck[],
+  room: NodeRoom,
+  tasksOfService: number,
+  isBound: boolean,
+): number {
+  // The scheduler calls this for every node of a large cluster, so it creates no closure.
+  for (let index = 0; index < checks.length; index += 1) {
+    const check = checks[index] as NodeCheck
+    if (!(isBound && check.skipsBoundTasks === true) && !check.passes(room, tasksOfService)) return index
+  }
+  return -1
+}
+
+const NO_NETWORKS: ClusterFacts = { subnetsOf: () => [], pluginOf: () => undefined }
+/** All tasks of a service version share one spec object. */
+const lastingChecks = new WeakMap<TaskSpec, readonly NodeCheck[]>()
+
+/** Returns true if tasks with this spec may run on the node for good, whatever else runs there. */
+export function belongsOn(spec: TaskSpec | undefined, node: Node): boolean {
+  if (spec === undefined) return true
+  let checks = lastingChecks.get(spec)
+  if (checks === undefined) {
+    const requirement = toRequirement({ serviceId: '', spec, endpoint: undefined, networks: [] })
+    checks = LASTING.flatMap((filter) => filter(requirement, NO_NETWORKS))
+    lastingChecks.set(spec, checks)
+  }
+  const room = { node, ready: true, freeCpu: 0, freeMemory: 0, freeGeneric: NO_FREE_RESOURCES, hostPorts: undefined }
+  return firstRefusal(checks, room, 0, false) === -1
 }
 
 /**

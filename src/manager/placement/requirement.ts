@@ -50,7 +50,7 @@ export class GroupKeys {
   }
 }
 
-export function toRequirement(task: Task): Requirement {
+export function toRequirement(task: Pick<Task, 'serviceId' | 'spec' | 'endpoint' | 'networks'>): Requirement {
   const spec = task.spec
   const placement = spec?.placement
   const reservations = spec?.resources?.reservations

@@ -1,0 +1,19 @@
+/**
+ * Answers one question for all loops: can this task run on this node, and if not, why?
+ *
+ * Pure. `filters.ts` has every rule once. The scheduler applies them to its table of nodes, and the orchestrator to the
+ * store (`refusalOn`). A refusal has a `kind` for code and a text for people. No code reads the text.
+ */
+export {
+  belongsOn,
+  checksFor,
+  explainRefusals,
+  firstRefusal,
+  type ClusterFacts,
+  type NodeCheck,
+  type NodeRoom,
+  type RefusalKind,
+} from './filters.ts'
+export { claim, computeFreeResources, demandOn, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
+export { computeGroupKey, GroupKeys, toRequirement, type Requirement } from './requirement.ts'
+export { refusalAmong, refusalOn, takesTasks, toNetworkFacts, type NetworkFacts } from './stored.ts'

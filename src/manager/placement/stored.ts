@@ -1,0 +1,83 @@
+/** Applies the filters to objects of the store, for loops that have no table of nodes. */
+import {
+  NodeAvailability,
+  NodeState,
+  TaskState,
+  type Network,
+  type Node,
+  type Task,
+} from '../../../proto/gen/objects.ts'
+import { networkPluginOf } from '../../base/plugin-names.ts'
+import type { ReadView } from '../store/index.ts'
+import { checksFor, firstRefusal, type ClusterFacts, type NodeCheck, type NodeRoom } from './filters.ts'
+import { computeFreeResources } from './generic-resources.ts'
+import { toRequirement } from './requirement.ts'
+
+/** Returns true if the node is up and accepts new tasks. */
+export function takesTasks(node: Node): boolean {
+  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
+}
+
+/** What filters need to know about a network. */
+export interface NetworkFacts {
+  readonly subnets: readonly string[]
+  readonly plugin: string | undefined
+}
+
+export function toNetworkFacts({ spec, ipam }: Network): NetworkFacts {
+  // A plugin may give the host an address in its own subnet. That is no conflict.
+  const configs = spec?.globalPlugin === true ? [] : (ipam?.configs ?? [])
+  return { subnets: configs.map(({ subnet }) => subnet), plugin: networkPluginOf(spec?.driver?.name) }
+}
+
+/**
+ * Returns why the node refuses the task, once the tasks that are stopping there have ended. Returns undefined if it can
+ * run the task.
+ * @param without a task of the node to treat as ended too
+ */
+export function refusalOn(view: ReadView, task: Task, node: Node, without?: Task): NodeCheck | undefined {
+  const facts = (networkId: string): NetworkFacts | undefined => {
+    const network = view.get('network', networkId)
+    return network && toNetworkFacts(network)
+  }
+  const others = [...view.tasks({ nodeId: node.id })].filter(({ id }) => id !== without?.id)
+  return refusalAmong(others, task, node, {
+    subnetsOf: (networkId) => facts(networkId)?.subnets ?? [],
+    pluginOf: (networkId) => facts(networkId)?.plugin,
+  })
+}
+
+/** Like `refusalOn`, with the node's tasks as a list. */
+export function refusalAmong(
+  tasks: readonly Task[],
+  task: Task,
+  node: Node,
+  cluster: ClusterFacts,
+): NodeCheck | undefined {
+  const staying = tasks.filter((other) => other.id !== task.id && holdsRoom(other))
+  const ofService = staying.filter(({ serviceId }) => serviceId === task.serviceId).length
+  const checks = checksFor(toRequirement(task), cluster)
+  const isBound = task.nodeId !== '' || task.volumeNodeId !== ''
+  return checks[firstRefusal(checks, toRoom(node, staying), ofService, isBound)]
+}
+
+function holdsRoom({ status, desiredState, draining }: Task): boolean {
+  const state = status?.state ?? TaskState.NEW
+  return state >= TaskState.ASSIGNED && state <= TaskState.RUNNING && desiredState <= TaskState.COMPLETE && !draining
+}
+
+function toRoom(node: Node, tasks: readonly Task[]): NodeRoom {
+  const { nanoCpus = 0, memoryBytes = 0, generic = [] } = node.description?.resources ?? {}
+  const held = tasks.map(toRequirement)
+  return {
+    node,
+    ready: takesTasks(node),
+    freeCpu: held.reduce((free, { cpu }) => free - cpu, nanoCpus),
+    freeMemory: held.reduce((free, { memory }) => free - memory, memoryBytes),
+    freeGeneric: computeFreeResources(
+      generic,
+      tasks.map(({ assignedGenericResources }) => assignedGenericResources),
+    ),
+    hostPorts: new Set(held.flatMap(({ hostPorts }) => hostPorts)),
+  }
+}
