@@ -30,6 +30,10 @@ export class Container {
   restarts = 0
   /** True while the container waits for an address from the cluster, which is not in its record yet. */
   attaching = false
+  /** Number of times that the container was frozen or paused. */
+  freezes = 0
+  /** Set during `whileFrozen`. Resolves at its end. */
+  thawed: Promise<undefined> | undefined
   /** Delay of the last automatic restart. */
   lastRestartDelayMs = 0
   restartTimer: { clear(): void } | undefined

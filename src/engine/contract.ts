@@ -152,6 +152,14 @@ export interface ContainerEngine {
   kill(reference: string, signal: string): Promise<void>
   pause(reference: string): Promise<void>
   unpause(reference: string): Promise<void>
+  /**
+   * Runs `work` while the containers cannot write: running ones are frozen, and stopped ones cannot start. Health checks
+   * and `exec` wait. If the daemon is killed, the next one resumes the containers. `work` must limit its own time, and
+   * must not call the engine for these containers. Unknown ids are ignored.
+   *
+   * @throws conflict `pause-interrupted` if a signal has resumed a container; the result of `work` is then invalid
+   */
+  whileFrozen<T>(ids: readonly string[], work: () => Promise<T>): Promise<T>
   rename(reference: string, name: string): Promise<void>
   /** Turns a temporary container into a normal one. */
   keep(reference: string): Promise<void>

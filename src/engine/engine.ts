@@ -72,7 +72,7 @@ import { Listing, prune, type ContainerQuery } from './queries/listing.ts'
 import { readKernelFeatures } from './create/kernel-features.ts'
 import { networkKind } from './network/networks.ts'
 import { attach, LogRotation, openLog } from './io/output.ts'
-import { pause, unpause } from './lifecycle/pausing.ts'
+import { pause, unpause, whileFrozen } from './lifecycle/pausing.ts'
 import { RecordStore } from './record.ts'
 import { recover } from './lifecycle/recovery.ts'
 import { listProcesses } from './queries/top.ts'
@@ -271,6 +271,11 @@ export class Engine implements ContainerEngine {
 
   async unpause(reference: string): Promise<void> {
     return unpause(this.#context, this.#get(reference))
+  }
+
+  async whileFrozen<T>(ids: readonly string[], work: () => Promise<T>): Promise<T> {
+    const containers = ids.flatMap((id) => this.#context.directory.find(id) ?? [])
+    return whileFrozen(this.#context, containers, work)
   }
 
   async rename(reference: string, name: string): Promise<void> {

@@ -162,6 +162,7 @@ export class ExecTable {
     let release = (): void => undefined
     try {
       const spec = this.#process(exec, options, await accountsOf(this.#context, container, options.deadline))
+      while (container.thawed) await container.thawed
       mkdirSync(folder, { recursive: true, mode: 0o700 })
       writeFileSync(specPath, specJson(spec), { mode: 0o600 })
       const launch = this.#context.runtime(container.facts.hostConfig.Runtime).exec({

@@ -83,15 +83,18 @@ export class HealthMonitor {
   }
 
   async #probe(container: Container, watch: Watch): Promise<void> {
-    if (container.progress.paused) {
+    if (container.progress.paused || container.thawed) {
       this.#schedule(container, watch)
       return
     }
     const start = formatTimestampNs(nowNs(this.#context))
+    const { freezes } = container
     const outcome = await this.#run(container, watch)
     this.counts.run += 1
     if (outcome.exitCode !== 0) this.counts.failed += 1
     if (this.#watches.get(container.id) !== watch) return
+    // A probe that was frozen with its container says nothing about the container's health.
+    if (outcome.exitCode !== 0 && container.freezes !== freezes) return this.#schedule(container, watch)
     const result: HealthcheckResult = {
       Start: start,
       End: formatTimestampNs(nowNs(this.#context)),

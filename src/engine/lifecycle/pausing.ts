@@ -1,9 +1,12 @@
 /** Pauses and unpauses containers. All processes of a paused container are frozen. */
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { sleep } from '../../base/clock.ts'
 import { conflict, internalError } from '../../base/errors.ts'
+import { allOrNone } from '../../base/lifecycle.ts'
 import type { FreezerState } from '../../runtime/container/index.ts'
 import type { Container } from '../container.ts'
-import { cgroupOf, type EngineContext } from '../context.ts'
+import { bundleFolder, cgroupOf, type EngineContext } from '../context.ts'
 
 /** A process freezes when it next returns from the kernel. This is at once, unless it is blocked in a device driver. */
 const FREEZE_TIMEOUT_MS = 5_000
@@ -14,23 +17,31 @@ export function pause(context: EngineContext, container: Container): Promise<voi
   return container.queue.run(async () => {
     if (!container.running) throw conflict('container-not-running', `container ${container.id} is not running`)
     if (container.progress.paused) throw conflict('container-paused', `container ${container.id} is already paused`)
-    const cgroup = cgroupOf(context, container)
-    context.cgroups.freeze(cgroup, true)
-    const state = await awaitFreeze(context, cgroup)
-    // Signals do not wait in the container's queue, and each one resumes the container.
-    if (state === 'none')
-      throw conflict('pause-interrupted', `cannot pause container ${container.id}: it has ended or received a signal`)
-    if (state === 'partly') {
-      context.cgroups.freeze(cgroup, false)
-      throw internalError(
-        'still-running',
-        `cannot pause container ${container.id}: not all of its processes could be stopped`,
-      )
-    }
+    await freeze(context, container)
     container.progress.paused = true
     context.records.note(container.record)
     context.events.container(container, 'pause')
   })
+}
+
+async function freeze(context: EngineContext, container: Container): Promise<void> {
+  const cgroup = cgroupOf(context, container)
+  container.freezes += 1
+  context.cgroups.freeze(cgroup, true)
+  const state = await awaitFreeze(context, cgroup)
+  if (state === 'none') throw interrupted(container)
+  if (state === 'partly') {
+    context.cgroups.freeze(cgroup, false)
+    throw internalError(
+      'still-running',
+      `cannot pause container ${container.id}: not all of its processes could be stopped`,
+    )
+  }
+}
+
+/** Signals do not wait in the container's queue, and each one resumes the container. */
+function interrupted(container: Container): Error {
+  return conflict('pause-interrupted', `cannot pause container ${container.id}: it has ended or received a signal`)
 }
 
 /** Returns the outcome of a freeze; `partly` after the time limit. It polls, because the kernel does not notify. */
@@ -53,4 +64,46 @@ export function unpause(context: EngineContext, container: Container): Promise<v
     context.events.container(container, 'unpause')
     return Promise.resolve()
   })
+}
+
+/** See `ContainerEngine.whileFrozen`. Queues are entered in the order of the ids, so two calls cannot deadlock. */
+export function whileFrozen<T>(context: EngineContext, containers: readonly Container[], work: () => Promise<T>) {
+  const sorted = [...new Set(containers)].sort((left, right) => left.id.localeCompare(right.id))
+  const hold = ([first, ...rest]: readonly Container[]): Promise<T> =>
+    first === undefined ? freezeDuring(context, sorted, work) : first.queue.run(() => hold(rest))
+  return hold(sorted)
+}
+
+async function freezeDuring<T>(context: EngineContext, containers: readonly Container[], work: () => Promise<T>) {
+  const running = containers.filter((container) => container.running)
+  const active = running.filter(({ progress }) => !progress.paused)
+  const thawed = Promise.withResolvers<undefined>()
+  try {
+    for (const container of active) {
+      writeFileSync(markerOf(context, container), '')
+      container.thawed = thawed.promise
+    }
+    await allOrNone(active, undefined, (container) => freeze(context, container))
+    const result = await work()
+    const resumed = running.find((container) => !context.cgroups.isFrozen(cgroupOf(context, container)))
+    if (resumed) throw interrupted(resumed)
+    return result
+  } finally {
+    thawed.resolve(undefined)
+    for (const container of active) endFreeze(context, container)
+  }
+}
+
+/** Ends a freeze of `whileFrozen`, also one that a killed daemon has left. A pause by a user stays. */
+export function endFreeze(context: EngineContext, container: Container): void {
+  container.thawed = undefined
+  const marker = markerOf(context, container)
+  if (!existsSync(marker)) return
+  const cgroup = cgroupOf(context, container)
+  if (context.cgroups.isFrozen(cgroup)) context.cgroups.freeze(cgroup, false)
+  rmSync(marker, { force: true })
+}
+
+function markerOf(context: EngineContext, container: Container): string {
+  return join(bundleFolder(context, container.id), 'frozen')
 }

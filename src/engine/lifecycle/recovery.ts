@@ -12,6 +12,7 @@ import { EXIT_UNKNOWN } from './end-watch.ts'
 import type { HealthMonitor } from './health-monitor.ts'
 import { containerOfSnapshot } from '../files/image-mounts.ts'
 import type { Lifecycle } from './lifecycle.ts'
+import { endFreeze } from './pausing.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
 import type { ContainerRecord } from '../record.ts'
 import { removeLeftParts } from '../files/volume-parts.ts'
@@ -168,6 +169,7 @@ async function resume(context: EngineContext, health: HealthMonitor, container: 
           'container is already running',
         )
     })
+  endFreeze(context, container)
   container.progress.paused = context.cgroups.isFrozen(cgroupOf(context, container))
   const sources = new Map<string, string>()
   for (const mount of container.mounts) {

@@ -319,6 +319,33 @@ test('a paused container does not run until it is unpaused', async () => {
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test('a freeze that outlasts the time limit of a health check leaves the container healthy', async () => {
+  const Healthcheck = { Test: ['CMD', 'sleep', '0.3'], Interval: 1e6, Timeout: 4e9, Retries: 1 }
+  const id = await node.create({ Cmd: ['sleep', '1000'], Healthcheck })
+  await node.startContainer(id)
+  const probes = async () => (await node.inspect(id)).State.Health?.Log ?? []
+  await eventually('a probe to run', async () => (await probes()).length > 0 && (await node.inspect(id)).ExecIDs)
+  await node.call('POST', `/freeze/${id}?ms=4200`)
+  assert.equal((await node.exec(id, ['true'])).code, 0, 'an exec waits for the end of the freeze')
+  const last = (await probes()).at(-1)?.End
+  await eventually('the next probe', async () => (await probes()).at(-1)?.End !== last)
+  assert.deepEqual(new Set((await probes()).map(({ ExitCode }) => ExitCode)), new Set([0]))
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('the next engine ends a freeze that a killed one has left, but not a pause', async () => {
+  const ids = [await node.create({ Cmd: ['sleep', '1000'] }), await node.create({ Cmd: ['sleep', '1000'] })]
+  const [frozen = '', paused = ''] = ids
+  for (const id of ids) await node.startContainer(id)
+  await node.call('POST', `/containers/${paused}/pause`)
+  for (const id of ids) await node.call('POST', `/freeze/${id}?ms=600000`)
+  await node.end('SIGKILL')
+  await node.start()
+  assert.equal((await node.exec(frozen, ['true'])).code, 0)
+  assert.equal((await node.inspect(paused)).State.Status, 'paused')
+  for (const id of ids) await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
 test('names are unique, and a running container is not removed without force', async () => {
   const id = await node.create({ Cmd: ['sleep', '1000'] }, 'taken')
   const again = await node.call('POST', '/containers/create?name=taken', { Image: 'busybox', Cmd: ['true'] })

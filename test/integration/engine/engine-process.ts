@@ -103,6 +103,16 @@ const task: ApiRoute = {
     })
   },
 }
+/** Answers when the container is frozen, and resumes it after `ms`. */
+const freeze: ApiRoute = {
+  method: 'POST',
+  path: '/freeze/{id}',
+  handle: (ctx) =>
+    served.whileFrozen([ctx.params['id'] ?? ''], () => {
+      ctx.empty(204)
+      return sleep(clock, ctx.query.integer('ms') ?? 0)
+    }),
+}
 /** Creates an endpoint without a container, like one whose release has failed. */
 const staleEndpoint: ApiRoute = {
   method: 'POST',
@@ -141,6 +151,7 @@ const routes = [
   importRoute,
   task,
   staleEndpoint,
+  freeze,
   ping,
   ...networks,
   headPing,
