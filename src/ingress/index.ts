@@ -8,7 +8,6 @@
  * first assignment, because private keys are never stored on a node's disk.
  */
 import { join } from 'node:path'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { ServiceTraffic } from '../../proto/gen/usage.ts'
 import type { Clock } from '../base/clock.ts'
 import { failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
@@ -115,7 +114,7 @@ export class HttpProxy implements AssignedProxy {
     await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
     this.#applied?.resolve()
     this.#webhooks.close()
-    if (withMachine) this.#haproxy.remove()
+    if (withMachine) await this.#haproxy.remove()
     else this.#haproxy.disconnect()
   }
 
@@ -193,16 +192,13 @@ export class HttpProxy implements AssignedProxy {
     } finally {
       applied?.resolve()
     }
-    // Let the callers of `assign` continue first, because starting a standby process takes time.
-    await nextTurn()
-    this.#haproxy.prepare()
   }
 
   async #apply(): Promise<void> {
     this.#isStale = false
     if (this.#assignment === undefined) {
       this.#webhooks.close()
-      this.#haproxy.remove()
+      await this.#haproxy.remove()
       return
     }
     const routes = linkRoutes(this.#sources()).map((route) => {

@@ -132,35 +132,23 @@ async function changes(): Promise<Row[]> {
   })
   const memory = pssOf([node.pid])
   const addWith = (name: string, labels: Record<string, string>) => add(routed(name, labels))
-  /** Lets a new main process take over, so that each kind of change starts from the same state. */
-  const settle = (): Promise<void> => {
-    node.skippedMs += 60_000
-    return node.serve(all, { certificates })
-  }
-  const middleware = await medianMs(11, (round) =>
+  const middleware = await medianMs(5, (round) =>
     addWith(`m${round}`, { [`routers.m${round}.middlewares`]: 'm', 'middlewares.m.addprefix.prefix': `/${round}` }),
   )
-  await settle()
-  const rule = await medianMs(11, (round) =>
-    addWith(`r${round}`, { [`routers.r${round}.rule`]: `Host(\`r${round}.test\`) && !PathRegexp(\`^/a+\`)` }),
-  )
-  await eventually('the replaced processes to end', async () => haproxyPids().length === 3)
-  const bothMemory = pssOf(haproxyPids())
-  await settle()
-  const peakMemory = pssOf(haproxyPids())
-  const anyHost = await medianMs(3, (round) =>
+  const anyHost = await medianMs(5, (round) =>
     addWith(`h${round}`, { [`routers.h${round}.rule`]: `HostRegexp(\`^h${round}[.]\`)` }),
   )
+  await eventually('the replaced processes to end', async () => haproxyPids().length === 1)
+  await addWith('last', { 'routers.last.rule': 'Method(`PUT`)' })
+  const peakMemory = pssOf(haproxyPids())
   assert.deepEqual(node.warnings, [])
   return [
     row('1,000 routes and certificates: add one of each', route, 'ms'),
     row('the same: replace a task', task, 'ms'),
     row('the same: add a route with a new middleware', middleware, 'ms'),
-    row('the same: add a route with a complex rule', rule, 'ms'),
     row('the same: add a rule without a host', anyHost, 'ms'),
     row('the same: memory of HAProxy', memory, 'MB'),
-    row('the same: with the interim and standby processes', bothMemory, 'MB'),
-    row('the same: while the main process is replaced', peakMemory, 'MB'),
+    row('the same: while the process is replaced', peakMemory, 'MB'),
   ]
 }
 

@@ -1,6 +1,6 @@
 /** A node's HTTP proxy with the real HAProxy, without a cluster. Its tasks are servers on loopback addresses. */
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { request as plainRequest, type IncomingHttpHeaders } from 'node:http'
 import { request as tlsRequest, type RequestOptions } from 'node:https'
 import { tmpdir } from 'node:os'
@@ -13,7 +13,6 @@ import { mountMemory } from '../../src/engine/files/volumes.ts'
 import type { HttpAssignment } from '../../src/ingress/contract.ts'
 import { HttpProxy } from '../../src/ingress/index.ts'
 import { detachMount } from '../../src/runtime/container/index.ts'
-import { eventually } from './cluster.ts'
 
 export const TASK_PORT = 8_000
 
@@ -36,22 +35,16 @@ export function routed(
   }
 }
 
-const OTHER_SERVICES = Array.from({ length: 50 }, (_, at) => routed(`unused${at}`))
-
 export class TestProxy implements AsyncDisposable {
-  /** Adds so many routes that the proxy uses an interim process. */
-  static hasManyRoutes = false
   readonly folder = mkdtempSync(join(tmpdir(), 'proxy-'))
   /** What the proxy has logged as a warning. */
   readonly warnings: unknown[] = []
-  /** How far the proxy's clock is ahead. */
-  skippedMs = 0
   proxy = this.#create()
 
   #create(): HttpProxy {
     return new HttpProxy(
       {
-        clock: { ...systemClock(), monotonicMs: () => performance.now() + this.skippedMs },
+        clock: systemClock(),
         logger: { ...silentLogger, warn: (facts: unknown) => void this.warnings.push(facts) },
         engine: { list: async () => [], events: () => () => undefined },
         memory: { mount: mountMemory, unmount: detachMount },
@@ -63,8 +56,7 @@ export class TestProxy implements AsyncDisposable {
     )
   }
 
-  serve(own: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
-    const services = TestProxy.hasManyRoutes ? [...own, ...OTHER_SERVICES] : own
+  serve(services: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
     return this.proxy.assign({
       listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [] },
       endpoints: new Map(
@@ -83,27 +75,15 @@ export class TestProxy implements AsyncDisposable {
     this.proxy = this.#create()
   }
 
-  /** The pid of the newest main process of HAProxy. */
+  /** The pid of the newest process of HAProxy. */
   get pid(): number {
-    return this.#newestPid('.pid')
-  }
-
-  /** The pid of the newest interim process, or 0. */
-  get interimPid(): number {
-    return this.#newestPid('.interim-pid')
-  }
-
-  #newestPid(ending: string): number {
-    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith(ending))
+    const files = readdirSync(join(this.folder, 'http')).filter((file) => file.endsWith('.pid'))
     const newest = files.sort((a, b) => parseInt(b) - parseInt(a))[0]
     return newest === undefined ? 0 : Number(readFileSync(join(this.folder, 'http', newest), 'utf8'))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    const pid = existsSync(join(this.folder, 'http')) ? this.pid : 0
     await this.proxy.stop({ withMachine: true })
-    // A killed process keeps its ports until its last thread has ended, and the next test needs them.
-    await eventually('HAProxy to end', async () => !existsSync(`/proc/${pid}`))
     rmSync(this.folder, { recursive: true })
   }
 }

@@ -4,12 +4,12 @@
  * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
-import { CERTIFICATE_LIST, socketFile, type ProcessRole } from './frontends.ts'
+import { CERTIFICATE_LIST, socketFile } from './frontends.ts'
 import { listEntry, formatPem, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
 
-export const configurationFile = (role: ProcessRole): string => `../${role}.cfg`
+export const CONFIGURATION_FILE = '../haproxy.cfg'
 export const SELF_SIGNED_FILE = '../self-signed.pem'
 const SCRIPT_FILE = '../essaim.lua'
 
@@ -74,8 +74,8 @@ export function renderFiles(layout: Layout, adminSocket: string): ReadonlyMap<st
   ]
   const certificates = [...layout.certificates]
   return new Map([
-    [configurationFile(layout.role), `${sections.join('\n\n')}\n`],
-    [SCRIPT_FILE, script(socketFile(layout.role, 'internal'))],
+    [CONFIGURATION_FILE, `${sections.join('\n\n')}\n`],
+    [SCRIPT_FILE, script(socketFile('internal'))],
     [TABLE_FILE, [...layout.table].map(([key, value]) => `${key} ${value}\n`).join('')],
     // The first certificate is the default for unknown names.
     [CERTIFICATE_LIST, `${SELF_SIGNED_FILE}\n${certificates.map((entry) => listEntry(...entry)).join('')}`],

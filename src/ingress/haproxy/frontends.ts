@@ -1,7 +1,7 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
-import { ambiguityRules, interimBackend, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { ambiguityRules, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { matches, word } from './syntax.ts'
 
@@ -16,10 +16,7 @@ export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 export const WEBHOOK_SOCKET = 'webhooks.sock'
 
-/** The main process has the ports. An interim process gets requests only from it; see layout.ts. */
-export type ProcessRole = 'main' | 'interim'
-
-export const socketFile = (role: ProcessRole, name: string): string => `${name}.${role === 'main' ? 'sock' : role}`
+export const socketFile = (name: string): string => `${name}.sock`
 
 /** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
 const NORMALISATION = [
@@ -67,24 +64,19 @@ const ANSWER_CHALLENGE = [
 
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
-export function frontendSections(
-  role: ProcessRole,
-  listeners: Listeners,
-  routes: readonly PlacedRoute[],
-): readonly string[] {
+export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
   const matching = { http: matchingRules(routes, 'http'), https: matchingRules(routes, 'https') }
   const hasHttpsRoute = '!{ var(txn.route) -m beg unrouted }'
   const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
   return [
     ...SCHEMES.flatMap((scheme) => [
       `frontend ${scheme}`,
-      ...(role === 'main' ? bindPort(scheme, listeners) : []),
-      `bind unix@${socketFile(role, scheme)} mode 666 accept-proxy`,
+      ...bindPort(scheme, listeners),
+      `bind unix@${socketFile(scheme)} mode 666 accept-proxy`,
       ...frontendRules(scheme, listeners, routes),
       // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests on.
-      ...passingBackend(`successor-${scheme}`, socketFile('main', scheme)),
-      ...passingBackend(interimBackend(scheme), socketFile('interim', scheme)),
-      ...tracer(role, scheme, matching[scheme]),
+      ...successorBackend(scheme),
+      ...tracer(scheme, matching[scheme]),
       `backend unrouted-${scheme}`,
       'http-request set-log-level silent',
       ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
@@ -96,7 +88,7 @@ export function frontendSections(
     `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
     // The script fetches error pages and asks login services here.
     'frontend internal',
-    `bind unix@${socketFile(role, 'internal')} mode 666`,
+    `bind unix@${socketFile('internal')} mode 666`,
     `http-request set-var(txn.backend) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
     'http-request del-header essaim-route',
     'use_backend %[var(txn.backend)]',
@@ -163,10 +155,11 @@ function forwardingHeaders(scheme: Scheme, { ports, trustedProxies }: Listeners)
   ]
 }
 
-/** Returns a backend that passes requests to another process, with the address of their connection (PROXY protocol). */
-function passingBackend(name: string, socket: string): readonly string[] {
+/** Returns a backend that passes requests to the newest process, with the address of their connection (PROXY protocol). */
+function successorBackend(scheme: Scheme): readonly string[] {
+  const socket = socketFile(scheme)
   return [
-    `backend ${name}`,
+    `backend successor-${scheme}`,
     'http-request set-log-level silent',
     // Undo the `set-src` of `forwardingHeaders`. The other process must see that the peer is a trusted proxy, or it
     // would remove the `X-Forwarded-*` headers.
@@ -180,10 +173,10 @@ function passingBackend(name: string, socket: string): readonly string[] {
 }
 
 /** Returns a frontend that answers with the name of the request's backend, for `essaim http trace`. */
-function tracer(role: ProcessRole, scheme: Scheme, matching: readonly string[]): readonly string[] {
+function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] {
   return [
     `frontend trace-${scheme}`,
-    `bind unix@${socketFile(role, `trace-${scheme}`)} mode 600 accept-proxy`,
+    `bind unix@${socketFile(`trace-${scheme}`)} mode 600 accept-proxy`,
     ...NORMALISATION,
     ...matching,
     'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',

@@ -5,16 +5,18 @@
  * at any moment. A new process takes over the listening sockets of the old one, so that no connection is
  * refused or lost. Source: HAProxy 2.6 management guide, section 4.
  */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
-import { systemErrorCode } from '../../base/errors.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import { failedPrecondition, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId, shortId } from '../../base/ids.ts'
-import { identify, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
-import { configurationFile, renderFiles, SELF_SIGNED_FILE } from './files.ts'
-import type { ProcessRole } from './frontends.ts'
+import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../base/process-identity.ts'
+import { CONFIGURATION_FILE, renderFiles, SELF_SIGNED_FILE } from './files.ts'
 import type { Layout } from './layout.ts'
-import { ERROR_LINE, StandbyProcess } from './standby.ts'
+import { isFree, listensOn } from './ports.ts'
+import { RuntimeApi } from './runtime-api.ts'
 
 /** Mounts and unmounts a folder whose files never reach a disk or swap space. */
 export interface MemoryFolders {
@@ -22,28 +24,27 @@ export interface MemoryFolders {
   unmount(folder: string): void
 }
 
-export type Launch =
-  | { readonly adminSocket: string }
-  /** `refusedLines` has the lines of the configuration that HAProxy names in its errors. */
-  | { readonly error: string; readonly refusedLines: readonly string[]; readonly refusedPorts: readonly number[] }
+export type Launch = { readonly adminSocket: string } | { readonly error: string }
 
 interface Found {
   /** `<generation>-<random>`, the name of its pid file and its admin socket. */
   readonly name: string
+  readonly pidFile: string
   readonly generation: number
   readonly identity: ProcessIdentity
 }
 
-interface Successor {
-  readonly name: string
-  /** The process whose sockets it takes over. */
-  readonly previous: Found | undefined
-  readonly process: StandbyProcess
-}
-
-const PID_ENDINGS: Readonly<Record<ProcessRole, string>> = { main: '.pid', interim: '.interim-pid' }
-/** Replaced processes keep their open connections. Beyond this number in one role, the oldest one is ended. */
+/** Builds before feature level 6 also ran processes without ports, with `.interim-pid`. They are replaced like others. */
+const PID_FILE = /^(.+)\.(?:interim-)?pid$/
+/** Replaced processes keep their open connections. Beyond this number, the oldest one is ended. */
 const REPLACED_LIMIT = 16
+/** A start with a thousand certificates takes some seconds. */
+const START_TIMEOUT_MS = 60_000
+/** A killed process keeps its ports until its last thread has ended. After this time, the launcher goes on anyway. */
+const END_TIMEOUT_MS = 10_000
+const END_POLL_MS = 5
+/** Only the start of HAProxy's error output is kept. */
+const ERROR_LIMIT = 16_384
 
 export class Launcher {
   readonly #folder: string
@@ -51,8 +52,6 @@ export class Launcher {
   readonly #clock: Clock
   /** Names of the processes that were told to stop accepting. */
   readonly #replaced = new Set<string>()
-  /** The next interim process. */
-  #standby: Successor | undefined
 
   constructor(folder: string, memory: MemoryFolders, clock: Clock) {
     this.#clock = clock
@@ -66,54 +65,49 @@ export class Launcher {
   }
 
   /**
-   * Starts a process, which replaces the earlier one in its role. If the start fails, the earlier process continues.
+   * Starts a process, which replaces the earlier one. If the start fails, the earlier process continues.
    * @throws failed-precondition `haproxy-missing`
    */
   async start(layout: Layout): Promise<Launch> {
     await this.#prepareFolder()
-    const { role } = layout
-    const earlier = this.#running(role)
-    const { name, previous, process } = this.#takeSuccessor(role, earlier)
-    const files = renderFiles(layout, `${name}.sock`)
-    try {
-      for (const [file, content] of files) writeFileSync(this.path(file), content, { mode: 0o600 })
-    } catch (error) {
-      process.kill()
-      throw error
+    const earlier = this.#running()
+    const previous = this.#accepting(earlier)
+    const name = `${(earlier.at(-1)?.generation ?? 0) + 1}-${shortId(newLocalId())}`
+    const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
+    const error = await this.#run(layout, name, ['-D', '-p', `../${name}.pid`, ...takeOver])
+    if (error !== undefined) {
+      this.#forget({ name, pidFile: `${name}.pid` })
+      return { error }
     }
-    const errors = await process.run(configurationFile(role), this.#clock)
-    for (const file of layout.certificates.keys()) rmSync(this.path(file))
-    if (errors === undefined) {
-      this.#replace(earlier)
-      return { adminSocket: this.path(`${name}.sock`) }
-    }
-    this.#forget(name, role)
-    // The earlier process hangs or has closed its sockets. Killing it is the only sure way to free the ports.
-    if (previous !== undefined && errors.includes('sockets from the old')) signalProcess(previous.identity, 'SIGKILL')
-    return failureOf(errors, files.get(configurationFile(role)) ?? '')
+    this.#replace(earlier)
+    return { adminSocket: this.path(`${name}.sock`) }
   }
 
-  /** Makes sure that a standby process waits, so that the next interim process starts sooner. */
-  keepStandby(): void {
-    if (existsSync(this.#folder)) this.#standby = this.#takeSuccessor('interim', this.#running('interim'))
+  /** Lets HAProxy check the configuration. Returns its message if it refuses it. */
+  check(layout: Layout): Promise<string | undefined> {
+    return this.#run(layout, 'check', ['-c'])
   }
 
-  dropStandby(): void {
-    this.#standby?.process.kill()
-    this.#standby = undefined
+  /** Kills the process that has the ports if it does not answer. It could not hand over its sockets. */
+  async endIfSilent(): Promise<void> {
+    const process = this.#accepting(this.#running())
+    if (process === undefined) return
+    const api = new RuntimeApi(this.path(`${process.name}.sock`), this.#clock, () => undefined)
+    await api.ask('show info').catch(() => this.#kill([process]))
+    api.close()
   }
 
-  /** Tells the interim process to stop accepting. It ends after its last connection. */
-  retireInterim(): void {
-    if (existsSync(this.#folder)) this.#replace(this.#running('interim'))
+  /** Returns whether a new process could neither bind the port nor take it over. */
+  async isTakenByOthers(port: number): Promise<boolean> {
+    if (await isFree(port)) return false
+    const process = this.#accepting(this.#running())
+    return process === undefined || !(await listensOn(process.identity.pid, port))
   }
 
   /** Ends all processes with their connections, and removes their files. */
-  removeAll(): void {
-    this.dropStandby()
+  async removeAll(): Promise<void> {
     if (!existsSync(this.#folder)) return
-    for (const { identity } of [...this.#running('main'), ...this.#running('interim')])
-      signalProcess(identity, 'SIGKILL')
+    await this.#kill(this.#running())
     this.#replaced.clear()
     this.#memory.unmount(this.#folder)
     rmSync(this.#folder, { recursive: true, force: true })
@@ -121,7 +115,7 @@ export class Launcher {
 
   async #prepareFolder(): Promise<void> {
     if (existsSync(this.path(SELF_SIGNED_FILE))) return
-    this.removeAll()
+    await this.removeAll()
     this.#memory.mount(this.#folder)
     // Only root may enter. The sockets accept the PROXY protocol, with which a local user could claim any client
     // address.
@@ -132,23 +126,19 @@ export class Launcher {
     writeFileSync(this.path(SELF_SIGNED_FILE), await selfSignedPem(), { mode: 0o600 })
   }
 
-  /**
-   * Returns a process that can follow the `earlier` ones. For an interim process, it reuses the standby process, unless
-   * the interim processes have changed since the standby was started.
-   */
-  #takeSuccessor(role: ProcessRole, earlier: readonly Found[]): Successor {
-    const previous = earlier.findLast(({ name }) => !this.#replaced.has(name))
-    const generation = (earlier.at(-1)?.generation ?? 0) + 1
-    if (role === 'interim' && this.#standby !== undefined) {
-      const standby = this.#standby
-      this.#standby = undefined
-      if (standby.previous?.name === previous?.name && parseInt(standby.name) >= generation) return standby
-      standby.process.kill()
+  /** Writes the files of the layout, and runs HAProxy on them. Returns its message if it fails. */
+  async #run(layout: Layout, name: string, args: readonly string[]): Promise<string | undefined> {
+    try {
+      for (const [file, content] of renderFiles(layout, `${name}.sock`))
+        writeFileSync(this.path(file), content, { mode: 0o600 })
+      return await runHaproxy(['-f', CONFIGURATION_FILE, ...args], this.path('.'), this.#clock)
+    } finally {
+      for (const file of layout.certificates.keys()) rmSync(this.path(file), { force: true })
     }
-    const name = `${generation}-${shortId(newLocalId())}`
-    const takeOver = previous === undefined ? [] : ['-x', `${previous.name}.sock`]
-    const args = ['-D', '-p', `../${name}${PID_ENDINGS[role]}`, ...takeOver]
-    return { name, previous, process: new StandbyProcess(args, this.path('.')) }
+  }
+
+  #accepting(processes: readonly Found[]): Found | undefined {
+    return processes.findLast(({ name, pidFile }) => pidFile === `${name}.pid` && !this.#replaced.has(name))
   }
 
   #replace(earlier: readonly Found[]): void {
@@ -159,24 +149,53 @@ export class Launcher {
     }
   }
 
+  async #kill(processes: readonly Found[]): Promise<void> {
+    for (const { identity } of processes) signalProcess(identity, 'SIGKILL')
+    const endMs = this.#clock.monotonicMs() + END_TIMEOUT_MS
+    while (processes.some(({ identity }) => isAlive(identity)) && this.#clock.monotonicMs() < endMs)
+      await sleep(this.#clock, END_POLL_MS)
+  }
+
   /** Returns the running processes, oldest first. Removes the files of those that have ended. */
-  #running(role: ProcessRole): readonly Found[] {
-    const found = readdirSync(this.#folder).flatMap((file) => {
-      if (!file.endsWith(PID_ENDINGS[role])) return []
-      const name = file.slice(0, -PID_ENDINGS[role].length)
-      const identity = identify(Number(readFileSync(join(this.#folder, file), 'utf8')))
-      if (identity !== undefined && readCommandLine(identity.pid).includes(file))
-        return { name, identity, generation: parseInt(name) }
-      this.#forget(name, role)
+  #running(): readonly Found[] {
+    const found = readdirSync(this.#folder).flatMap((pidFile) => {
+      const name = PID_FILE.exec(pidFile)?.[1]
+      if (name === undefined) return []
+      const identity = identify(Number(readFileSync(join(this.#folder, pidFile), 'utf8')))
+      if (identity !== undefined && readCommandLine(identity.pid).includes(pidFile))
+        return { name, pidFile, identity, generation: parseInt(name) }
+      this.#forget({ name, pidFile })
       return []
     })
     return found.sort((a, b) => a.generation - b.generation)
   }
 
-  #forget(name: string, role: ProcessRole): void {
-    for (const file of [`../${name}${PID_ENDINGS[role]}`, `${name}.sock`]) rmSync(this.path(file), { force: true })
+  #forget({ name, pidFile }: Pick<Found, 'name' | 'pidFile'>): void {
+    for (const file of [`../${pidFile}`, `${name}.sock`]) rmSync(this.path(file), { force: true })
     this.#replaced.delete(name)
   }
+}
+
+/**
+ * Runs HAProxy until it ends or goes to the background. If it fails, returns its first alert, which is only for people.
+ * @throws failed-precondition `haproxy-missing`
+ */
+async function runHaproxy(args: readonly string[], cwd: string, clock: Clock): Promise<string | undefined> {
+  const env = { PATH: `${process.env['PATH'] ?? ''}:/usr/sbin:/usr/bin:/bin` }
+  const child = spawn('haproxy', args, { cwd, env, stdio: ['ignore', 'ignore', 'pipe'] })
+  let errors = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (errors = (errors + text).slice(0, ERROR_LIMIT)))
+  const late = clock.after(START_TIMEOUT_MS, () => child.kill('SIGKILL'))
+  try {
+    await once(child, 'close')
+  } catch (error) {
+    if (systemErrorCode(error) !== 'ENOENT') throw error
+    throw failedPrecondition('haproxy-missing', 'HAProxy is not installed: run "apt-get install haproxy"')
+  } finally {
+    late.clear()
+  }
+  if (child.exitCode === 0) return undefined
+  return /^\[ALERT].*? : (.*)/m.exec(errors)?.[1] ?? 'it has ended without a message'
 }
 
 /** Returns '' if the process has ended. */
@@ -186,16 +205,5 @@ function readCommandLine(pid: number): string {
   } catch (error) {
     if (['ENOENT', 'ESRCH'].includes(systemErrorCode(error) ?? '')) return ''
     throw error
-  }
-}
-
-function failureOf(errors: string, configuration: string): Launch {
-  const alerts = errors.split('\n').filter((line) => line.startsWith('[ALERT]'))
-  const numbers = (pattern: RegExp): number[] => alerts.flatMap((alert) => Number(pattern.exec(alert)?.[1]) || [])
-  const lines = configuration.split('\n')
-  return {
-    error: alerts[0]?.replace(/^.*? : /, '') ?? 'it has ended without a message',
-    refusedLines: numbers(ERROR_LINE).map((number) => lines[number - 1] ?? ''),
-    refusedPorts: numbers(/cannot bind socket.*:(\d+)\]\.?$/),
   }
 }

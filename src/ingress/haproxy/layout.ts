@@ -4,18 +4,11 @@
  * A new process costs time and memory, so most changes use HAProxy's runtime API: tasks, certificates, and entries of the
  * route table. That API cannot add backends, so each process starts with spare ones. A backend serves only one route in
  * its life, so another route never gets its counters or its waiting requests.
- *
- * The API cannot add rules either. If a route needs new rules, its hosts are diverted: the main process still ends TLS
- * for them, and passes their requests to an interim process. That process has only the routes of these hosts and no
- * certificates, so it starts quickly. The next main process serves all hosts itself again.
- *
- * A rule that names no host always needs a new main process. It competes with the routes of every host, so two processes
- * would have to agree on one request while they change one after the other. In between, a request could pass a protected
- * route. With whole hosts, exactly one process decides.
+ * The API cannot add rules either, so a route with new rules needs a new process.
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
-import { hostsOf, isExactHost, type Condition, type Route } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners, type ProcessRole } from './frontends.ts'
+import type { Route } from '../routes/index.ts'
+import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 
@@ -27,7 +20,6 @@ export interface WantedRoute {
 }
 
 export interface Wanted {
-  readonly role: ProcessRole
   readonly listeners: Listeners
   readonly routes: readonly WantedRoute[]
   /** The keys are file names. A name changes with the file's content. */
@@ -39,10 +31,8 @@ export interface Backend extends WantedRoute {
   readonly backend: string
 }
 
-export interface Layout extends Pick<Wanted, 'role' | 'listeners' | 'certificates'> {
+export interface Layout extends Pick<Wanted, 'listeners' | 'certificates'> {
   readonly frontends: string
-  /** The hosts whose requests go to the interim process. */
-  readonly diverted: ReadonlySet<string>
   /** The backends that serve a route, by name. */
   readonly backends: ReadonlyMap<string, Backend>
   readonly spares: readonly Pick<Backend, 'backend' | 'profile'>[]
@@ -56,44 +46,24 @@ export interface Command {
 }
 
 /** Spare backends for routes without options. Every profile in use also gets one for every four routes. */
-const PLAIN_SPARES: Readonly<Record<ProcessRole, number>> = { main: 32, interim: 2 }
+const PLAIN_SPARES = 32
 
 /** Plans a new process. */
 export function planStart(wanted: Wanted): Layout {
   const backends = wanted.routes.map((route, index) => ({ ...route, backend: `b${index}` }))
   const groups = Map.groupBy(backends, ({ profile }) => profile.key).values()
   const profiles = [
-    ...Array.from({ length: PLAIN_SPARES[wanted.role] }, () => PLAIN_PROFILE),
+    ...Array.from({ length: PLAIN_SPARES }, () => PLAIN_PROFILE),
     ...groups.flatMap((group) => group.slice(0, Math.round(group.length / 4)).map(({ profile }) => profile)),
   ]
   const spares = profiles.map((profile, index) => ({ profile, backend: `b${backends.length + index}` }))
-  const frontends = frontendSections(wanted.role, wanted.listeners, backends).join('\n')
-  return toLayout(wanted, backends, { frontends, spares, diverted: new Set() })
+  const frontends = frontendSections(wanted.listeners, backends).join('\n')
+  return toLayout(wanted, backends, { frontends, spares })
 }
 
-/** Plans a change of the running process. Returns undefined if diverting hosts is not enough for the change. */
+/** Plans a change of the running process. Returns undefined if the change needs a new process. */
 export function planChange(current: Layout, wanted: Wanted): Layout | undefined {
   if (JSON.stringify(wanted.listeners) !== JSON.stringify(current.listeners)) return undefined
-  const { backends, spares, misfits } = place(current, wanted.routes)
-  if (!misfits.every(namesItsHosts)) return undefined
-  const diverted = current.diverted.union(new Set(misfits.flatMap(({ router }) => hostsOf(router.terms))))
-  return toLayout(wanted, backends, { frontends: current.frontends, spares, diverted })
-}
-
-/** Returns the state that the interim process needs to serve the hosts. */
-export function interimPart(wanted: Wanted, hosts: ReadonlySet<string>): Wanted {
-  const isDiverted = (condition: Condition): boolean => isExactHost(condition) && hosts.has(condition.value)
-  const mayMatch = ({ route }: WantedRoute): boolean =>
-    !namesItsHosts(route) || route.router.terms.some((term) => term.some(isDiverted))
-  return { ...wanted, role: 'interim', routes: wanted.routes.filter(mayMatch), certificates: new Map() }
-}
-
-/** Is false for an internal route, which has no terms: it works for other routes, whatever their hosts. */
-const namesItsHosts = ({ router: { terms } }: Route): boolean =>
-  terms.length > 0 && terms.every((term) => term.some(isExactHost))
-
-/** Finds a backend for each route. `misfits` are the routes for which the process lacks rules or has outdated ones. */
-function place(current: Layout, routes: readonly WantedRoute[]) {
   const earlier = new Map(current.backends.values().map((backend) => [backend.route.id, backend]))
   const spares = [...current.spares]
   const choose = ({ route, profile }: WantedRoute): string | undefined => {
@@ -106,23 +76,22 @@ function place(current: Layout, routes: readonly WantedRoute[]) {
     return at < 0 ? undefined : spares.splice(at, 1)[0]?.backend
   }
   const backends: Backend[] = []
-  const misfits: Route[] = []
-  for (const wanted of routes) {
-    const { route, profile, servers } = wanted
-    const backend = choose(wanted)
-    if (backend === undefined) misfits.push(route)
-    else backends.push({ route, profile, servers, backend })
+  for (const each of wanted.routes) {
+    const backend = choose(each)
+    if (backend === undefined) return undefined
+    backends.push({ route: each.route, profile: each.profile, servers: each.servers, backend })
   }
-  for (const { route } of earlier.values()) if (conditionsKey(route) !== '') misfits.push(route)
-  return { backends, spares, misfits }
+  // The conditions of a removed route would stay in the process.
+  if (earlier.values().some(({ route }) => conditionsKey(route) !== '')) return undefined
+  return toLayout(wanted, backends, { frontends: current.frontends, spares })
 }
 
 function toLayout(
-  { role, listeners, certificates, challenges }: Wanted,
+  { listeners, certificates, challenges }: Wanted,
   backends: readonly Backend[],
-  rest: Pick<Layout, 'frontends' | 'spares' | 'diverted'>,
+  rest: Pick<Layout, 'frontends' | 'spares'>,
 ): Layout {
-  const table = routeTable(backends, rest.diverted)
+  const table = routeTable(backends)
   for (const { token, keyAuthorization } of challenges) {
     // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
     if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))
@@ -130,7 +99,6 @@ function toLayout(
   }
   return {
     ...rest,
-    role,
     listeners,
     table,
     certificates: listeners.ports.https === 0 ? new Map() : certificates,

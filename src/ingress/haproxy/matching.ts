@@ -31,9 +31,6 @@ export const ROUTED_HOST = 'var(txn.key),field(2,:)'
 
 export const waitsForTasks = (route: Route): boolean => route.targets.some((target) => target.scalesToZero)
 
-/** Names the backend that passes requests to the interim process. */
-export const interimBackend = (scheme: Scheme): string => `interim-${scheme}`
-
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
 /** One way to read the path of a request. `key` and `result` are the variables for its lookup in the table. */
@@ -100,6 +97,8 @@ function valueOf({ route, backend }: PlacedRoute): string {
   return `${backend}:${route.router.priority}${flags}`
 }
 
+export const fitsTable = (term: Term): boolean => tableKey(term) !== undefined
+
 /** Returns the host and the path's part of the key, or undefined if the term does not fit into the table. */
 function tableKey(term: Term): { readonly host: string; readonly path: string } | undefined {
   const host = term.find(isExactHost)
@@ -110,8 +109,7 @@ function tableKey(term: Term): { readonly host: string; readonly path: string } 
   return { host: host.value, path: path.test === 'equals' ? `${path.value}?` : path.value }
 }
 
-/** All requests for the `diverted` hosts go to the interim process, because no route has a higher priority. */
-export function routeTable(routes: readonly PlacedRoute[], diverted: Iterable<string> = []): Map<string, string> {
+export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {
   const table = new Map<string, string>()
   const keysOfSite = new Map<string, string[]>()
   const add = ({ site, key }: DividedRule['entries'][number], value: string): void => {
@@ -122,8 +120,6 @@ export function routeTable(routes: readonly PlacedRoute[], diverted: Iterable<st
     else keys.push(key)
     table.set(key, value)
   }
-  for (const host of diverted)
-    for (const scheme of SCHEMES) add(tableEntry(scheme, host, ''), `${interimBackend(scheme)}:${PRIORITY_LIMIT}`)
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
     const { id, router } = placed.route
     if (router.terms.length === 0) table.set(`internal:${fingerprint(id)}`, placed.backend)

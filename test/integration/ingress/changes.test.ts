@@ -1,7 +1,8 @@
 /** The real HAProxy while routes, tasks and certificates change, and while processes fail. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync, statSync } from 'node:fs'
+import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:https'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -172,12 +173,7 @@ test('a busy port is reported and taken when it is free, and a killed process is
   await eventually('a new process', async () => node.pid !== pid && received('http://app.test/'))
   await node.restart()
   await node.proxy.assign(undefined)
-  await eventually('the port to close', () =>
-    visit('http://app.test/').then(
-      () => false,
-      () => true,
-    ),
-  )
+  await using _next = await startApplication(80)
 })
 
 test('a process that hangs is replaced', async () => {
@@ -185,7 +181,8 @@ test('a process that hangs is replaced', async () => {
   await node.serve([routed('app')])
   const { pid } = node
   process.kill(pid, 'SIGSTOP')
-  await eventually('a new process', async () => node.pid !== pid && received('http://app.test/'))
+  await node.serve([routed('app'), needsProcess(1)])
+  assert.deepEqual([identify(pid), await statusOf('http://app.test/')], [undefined, 200])
 })
 
 test('a client that never finishes its headers is disconnected', async () => {
@@ -194,4 +191,55 @@ test('a client that never finishes its headers is disconnected', async () => {
   const socket = connect(80, '127.0.0.1')
   socket.write('GET / HTTP/1.1\r\nHost: app.test\r\n')
   assert.match(await text(socket), /^HTTP\/1.1 408/)
+})
+
+/** Repeats each request while `change` runs, and returns the different statuses of the answers. */
+async function statusesDuring(requests: readonly (() => Promise<number>)[], change: () => Promise<void>) {
+  const statuses = new Set<number>()
+  let isOver = false
+  const clients = requests.map(async (request) => {
+    while (!isOver) statuses.add(await request())
+  })
+  const results = await Promise.allSettled([...clients, change().finally(() => (isOver = true))])
+  for (const result of results) if (result.status === 'rejected') throw result.reason
+  return [...statuses]
+}
+
+test('a protected path stays protected while its rule and its middleware change', async () => {
+  await using node = new TestProxy()
+  const serve = (round: number) => {
+    const rule = `${round % 2 === 0 ? 'Host(`app.test`) && ' : ''}PathPrefix(\`/admin\`)`
+    const guard = { 'routers.admin.middlewares': 'm', 'middlewares.m.ipallowlist.sourcerange': `127.0.1.${round >> 2}` }
+    return node.serve([routed('app'), routed('admin', { 'routers.admin.rule': rule, ...guard })])
+  }
+  await serve(0)
+  const agent = new Agent({ keepAlive: true })
+  const requests = Array.from({ length: 4 }, () => () => statusOf('https://app.test/admin', { agent }))
+  const statuses = await statusesDuring(requests, async () => {
+    for (let round = 1; round <= 12; round += 1) await serve(round)
+  })
+  assert.deepEqual([statuses, node.warnings], [[403], []])
+})
+
+test('a process without ports from the previous build is ended by the first replacement', async () => {
+  await using node = new TestProxy()
+  await node.serve([routed('app')])
+  const pidFile = `${node.folder}/http/9-old.interim-pid`
+  writeFileSync(`${node.folder}/old.cfg`, 'global\nmaxconn 9\nfrontend old\nbind 127.0.0.1:8009\n')
+  execFileSync('haproxy', ['-D', '-f', `${node.folder}/old.cfg`, '-p', pidFile], { stdio: 'ignore' })
+  const pid = Number(readFileSync(pidFile, 'utf8'))
+  await node.restart()
+  await node.serve([routed('app')])
+  await eventually('its end', async () => identify(pid) === undefined)
+  assert.deepEqual([await statusOf('http://app.test/'), node.warnings], [200, []])
+})
+
+test('without HAProxy, the report says how to install it', () => {
+  const script = `await using node = new (await import('${import.meta.resolve('../../kit/http-proxy.ts')}')).TestProxy()
+    await node.serve([])
+    await new Promise(setImmediate)
+    console.log((await node.proxy.report()).Problem)`
+  const hidden = 'mount -t tmpfs none /usr/sbin && PATH=/usr/bin exec "$0" --input-type=module -e "$1"'
+  const output = execFileSync('unshare', ['--mount', 'sh', '-c', hidden, process.execPath, script])
+  assert.match(String(output), /HAProxy is not installed: run/)
 })

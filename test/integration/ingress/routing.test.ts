@@ -379,9 +379,9 @@ test('responses are compressed, while events, uploads and WebSockets stream', as
   const response = await once(session.request({ ...tunnel, 'sec-websocket-version': '13' }), 'response')
   assert.partialDeepStrictEqual(response[0], { ':status': 200 }, 'a WebSocket over HTTP/2 (RFC 8441)')
   session.destroy()
-  const before = [node.pid, node.interimPid]
+  const before = node.pid
   await node.serve([withMiddleware('addprefix', { prefix: '/needs-a-new-process' })])
-  assert.notDeepEqual([node.pid, node.interimPid], before)
+  assert.notEqual(node.pid, before)
   socket.send('still here')
   assert.equal(String((await once(socket, 'message'))[0]), 'still here')
   socket.terminate()
@@ -442,5 +442,5 @@ test('an invalid regular expression affects only its own route', async () => {
   const badHost = routed('wild', { 'routers.wild.rule': 'HostRegexp(`(`)' })
   await node.serve([badMiddleware, badRule, unclosed, badHost, routed('good')])
   assert.deepEqual([await statusOf('http://app.test/'), await statusOf('http://good.test/')], [503, 200])
-  assert.match((await node.proxy.report()).Warnings.join(), /app: .*refuses a middleware.*rule: .*refuses the rule/)
+  assert.match((await node.proxy.report()).Warnings.join(), /app: router app serves no .*rule: .*regex/)
 })
