@@ -27,8 +27,9 @@ const ALLOWED = {
     'runtime',
     'service-spec',
   ],
-  compose: ['api-types', 'cli'],
-  cli: ['api-types', 'compose', 'preflight'],
+  syntax: [],
+  compose: ['api-types', 'syntax'],
+  cli: ['api-types', 'compose', 'preflight', 'syntax'],
   preflight: [],
 }
 const FOLDERS = Object.keys(ALLOWED)
@@ -60,6 +61,7 @@ const OVERLAY_ALLOWED = {
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
+  'src/{compose,syntax}/*.ts',
   'src/ingress/routes/**/*.ts',
   'src/manager/{constraint,placement}/*.ts',
   'src/manager/raft/core/**/*.ts',

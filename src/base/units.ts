@@ -19,3 +19,17 @@ export function sizeBytes(text: string): number | undefined {
   const unit = UNIT_BYTES[(found?.[2] ?? '').toLowerCase()]
   return found?.[1] === undefined || unit === undefined ? undefined : Math.floor(Number(found[1]) * unit)
 }
+
+/** Formats nanoseconds like Go's durations: `1m30s`. */
+export function formatDuration(nanoseconds: number): string {
+  if (nanoseconds === 0) return '0s'
+  if (nanoseconds < 1e3) return `${nanoseconds}ns`
+  if (nanoseconds < 1e6) return `${nanoseconds / 1e3}µs`
+  if (nanoseconds < 1e9) return `${nanoseconds / 1e6}ms`
+  const seconds = nanoseconds / 1e9
+  const hours = Math.floor(seconds / 3_600)
+  const minutes = Math.floor((seconds % 3_600) / 60)
+  const rest = `${Number((seconds % 60).toFixed(9))}s`
+  return `${hours > 0 ? `${hours}h` : ''}${hours > 0 || minutes > 0 ? `${minutes}m` : ''}${rest}`
+}
+

@@ -1,5 +1,6 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
 import type { ServiceAutomation } from '../api-types/swarm.ts'
+import type { PortConfigObject } from '../syntax/ports.ts'
 
 export interface Versioned {
   readonly ID: string
@@ -32,14 +33,6 @@ export interface NodeObject extends Versioned {
   }
   readonly Status: { readonly State: string; readonly Message?: string; readonly Addr?: string }
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string; readonly Addr: string }
-}
-
-export interface PortConfigObject {
-  readonly Name?: string
-  readonly Protocol?: string
-  readonly TargetPort?: number
-  readonly PublishedPort?: number
-  readonly PublishMode?: string
 }
 
 export interface TaskObject extends Versioned {

@@ -2,10 +2,10 @@
  * Reads one compose file: parses the YAML with its anchors, interpolates variables and checks the structure. Errors
  * name the file and line.
  */
-import { readFileSync } from 'node:fs'
 import { isMap, isNode, isPair, isScalar, isSeq, LineCounter, parseDocument, visit } from 'yaml'
 import type { Document, Node, ScalarTag } from 'yaml'
-import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { readText, type ComposeFolder } from './files.ts'
 import { interpolateTree, type Environment, type Path } from './interpolate.ts'
 import { withoutPath, type Tree } from './merge.ts'
 import { checkShape, isRecord } from './schema.ts'
@@ -19,6 +19,7 @@ export interface ComposeDocument {
 }
 
 export interface DocumentOptions {
+  readonly folder: ComposeFolder
   readonly environment: Environment
   /** Content of standard input, which is read when the file is `-`. */
   readonly stdin?: string
@@ -42,7 +43,7 @@ const LEGACY_OCTAL: ScalarTag = {
 
 export function readDocument(file: string, options: DocumentOptions): ComposeDocument {
   const lines = new LineCounter()
-  const document = parseDocument(file === '-' ? (options.stdin ?? '') : read(file), {
+  const document = parseDocument(file === '-' ? (options.stdin ?? '') : readText(options.folder, file), {
     merge: true,
     prettyErrors: true,
     // Do not warn about unknown tags. `!reset` and `!override` are read below.
@@ -63,16 +64,6 @@ export function readDocument(file: string, options: DocumentOptions): ComposeDoc
   )
   checkShape(withoutMarked(tree, marks.reset), where)
   return { tree, ...marks }
-}
-
-function read(file: string): string {
-  try {
-    return readFileSync(file, 'utf8')
-  } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT')
-      throw invalidArgument('compose-file', `open ${file}: no such file or directory`)
-    throw error
-  }
 }
 
 /** Finds the node of each alias in one pass. The library would search the whole file for each. */

@@ -4,11 +4,10 @@
  *
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
-import { dirname, isAbsolute, join, resolve } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import { invalidArgument } from '../base/errors.ts'
-import { readEnvFile } from '../cli/service/values.ts'
+import { parseEnvFile } from '../syntax/entries.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
+import { dirname, isAbsolute, readText, resolve, type ComposeFolder } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import { mergeTrees, withoutPath, type Tree } from './merge.ts'
 import { isRecord } from './schema.ts'
@@ -16,7 +15,7 @@ import { parseList, parseText, tree } from './values.ts'
 
 export interface ComposeFile {
   /** The folder of the first file. Relative paths start there. */
-  readonly workingDir: string
+  readonly folder: ComposeFolder
   readonly tree: Tree
 }
 
@@ -28,8 +27,10 @@ const MAX_DEPTH = 30
 export function loadComposeFiles(files: readonly string[], options: ComposeLoadOptions): ComposeFile {
   const [first] = files
   if (first === undefined) throw invalidArgument('compose-file', 'Specify a Compose file (with --compose-file)')
-  const workingDir = first === '-' ? process.cwd() : dirname(resolve(first))
-  return { workingDir, tree: withoutIncludes(loadTogether(files, { ...options, workingDir, depth: 0 })) }
+  const start = options.folder.workingDir
+  const workingDir = first === '-' ? start : dirname(resolve(start, first))
+  const whole = withoutIncludes(loadTogether(files, { ...options, workingDir, depth: 0 }))
+  return { folder: { ...options.folder, workingDir }, tree: whole }
 }
 
 interface Loading extends ComposeLoadOptions {
@@ -124,9 +125,9 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
 }
 
 /** Returns the environment for an included file. The client's variables take precedence over those of `env_file`. */
-function includedEnvironment(entry: Tree, { environment, workingDir }: Loading): Environment {
+function includedEnvironment(entry: Tree, { environment, folder, workingDir }: Loading): Environment {
   const fromFiles = (parseList(entry['env_file']) ?? [])
-    .flatMap((path) => readEnvFile(resolve(workingDir, path), environment))
+    .flatMap((path) => parseEnvFile(readText(folder, resolve(workingDir, path)), environment))
     .map((line) => line.split(/=(.*)/s, 2) as [string, string])
   return { ...Object.fromEntries(fromFiles), ...environment }
 }
@@ -138,12 +139,19 @@ function joined(file: string, base: Tree, over: Tree): Tree {
   for (const kind of RESOURCES) {
     const [before, after] = [tree(base[kind]), tree(over[kind])]
     for (const [name, value] of Object.entries(after)) {
-      if (name in before && !isDeepStrictEqual(before[name], value))
+      if (name in before && !isSame(before[name], value))
         throw invalidArgument('compose-file', `${file}: ${kind}.${name} conflicts with an imported resource`)
     }
     if (kind in base || kind in over) merged[kind] = { ...before, ...after }
   }
   return merged
+}
+
+/** Compares two parsed values. The order of keys does not count. */
+function isSame(left: unknown, right: unknown): boolean {
+  const sorted = (_key: string, value: unknown): unknown =>
+    isRecord(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value
+  return JSON.stringify(left, sorted) === JSON.stringify(right, sorted)
 }
 
 function withoutIncludes(whole: Tree): Tree {
@@ -188,7 +196,7 @@ function serviceFrom(folder: string, service: Tree): Tree {
  * unchanged.
  */
 function volumeFrom(folder: string, entry: unknown): unknown {
-  if (!isRecord(entry)) return /^\.{1,2}(\/|:|$)/.test(String(entry)) ? join(folder, String(entry)) : entry
+  if (!isRecord(entry)) return /^\.{1,2}(\/|:|$)/.test(String(entry)) ? resolve(folder, String(entry)) : entry
   const { type, source } = entry
   return type === 'bind' && typeof source === 'string' && !isAbsolute(source) && !source.startsWith('~')
     ? { ...entry, source: resolve(folder, source) }

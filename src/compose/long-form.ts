@@ -2,9 +2,9 @@
  * Converts a compose file to its long form, as `docker stack config` prints it. Short forms are expanded, keys are in
  * Docker's order, and empty values are omitted. Follows docker/cli, cli/compose/types.
  */
-import { resolve } from 'node:path'
-import { splitWords } from '../cli/parse/words.ts'
-import { formatDuration } from '../cli/values.ts'
+import { splitWords } from '../syntax/words.ts'
+import { formatDuration } from '../base/units.ts'
+import { resolve, type ComposeFolder } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { parseHosts, parsePairs } from './merge.ts'
@@ -21,12 +21,12 @@ type Change = (value: unknown, place: string) => unknown
  *
  * @param environment the client's variables, for variables that a service names without a value
  */
-export function longForm({ tree: whole, workingDir }: ComposeFile, environment: Environment): Tree {
-  const file: Change = (value) => resolve(workingDir, String(value))
+export function longForm({ tree: whole, folder }: ComposeFile, environment: Environment): Tree {
+  const file: Change = (value) => resolve(folder.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
       name,
-      serviceForm(withVariables(tree(service), workingDir, environment), `services.${name}`, workingDir),
+      serviceForm(withVariables(tree(service), folder, environment), `services.${name}`, folder),
     ]),
   )
   const resources = (kind: string, keys: readonly string[], changes: Readonly<Record<string, Change>>): unknown =>
@@ -68,9 +68,9 @@ function withExternal(name: string, value: Tree): Tree {
 }
 
 /** Merges all variables of a service into its `environment`, including those of `env_file`. */
-function withVariables(service: Tree, workingDir: string, client: Environment): Tree {
+function withVariables(service: Tree, folder: ComposeFolder, client: Environment): Tree {
   if (service['environment'] === undefined && service['env_file'] === undefined) return service
-  return { ...service, environment: Object.fromEntries(readVariables(service, workingDir, client)) }
+  return { ...service, environment: Object.fromEntries(readVariables(service, folder, client)) }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
@@ -159,10 +159,10 @@ function ports(value: unknown, place: string): unknown {
   })
 }
 
-function serviceForm(service: Tree, place: string, workingDir: string): unknown {
+function serviceForm(service: Tree, place: string, folder: ComposeFolder): unknown {
   const volume: Change = (entry, at) =>
     part(['type', 'source', 'target', 'read_only', 'consistency', 'bind', 'volume', 'tmpfs'])(
-      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry), workingDir), at, workingDir),
+      volumeForm(isRecord(entry) ? entry : shortVolume(String(entry), folder), at, folder),
       at,
     )
   return part([], {
@@ -198,12 +198,12 @@ function serviceForm(service: Tree, place: string, workingDir: string): unknown 
   })(service, place)
 }
 
-function volumeForm(entry: Tree, place: string, workingDir: string): Tree {
+function volumeForm(entry: Tree, place: string, folder: ComposeFolder): Tree {
   const { source, tmpfs } = entry
   const size = tree(tmpfs)['size']
   return {
     ...entry,
-    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, workingDir) } : {}),
+    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, folder) } : {}),
     ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(`${place}.tmpfs.size`, size) } }),
   }
 }

@@ -2,8 +2,8 @@
  * Converts `volumes` and `tmpfs` of a service to mounts of the Engine API. Follows docker/cli,
  * cli/compose/convert/volume.go.
  */
-import { resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
+import { resolve, type ComposeFolder } from './files.ts'
 import { isRecord } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
 import {
@@ -21,7 +21,7 @@ import {
 
 export interface MountContext {
   readonly namespace: string
-  readonly workingDir: string
+  readonly folder: ComposeFolder
   /** The volumes that the file declares. */
   readonly volumes: Tree
 }
@@ -39,14 +39,14 @@ export function mounts(
   if (volumes.length === 0 && tmpfs.length === 0) return undefined
   return [
     ...volumes.map((entry) =>
-      mount(`${place}.volumes`, isRecord(entry) ? entry : shortVolume(String(entry), context.workingDir), context),
+      mount(`${place}.volumes`, isRecord(entry) ? entry : shortVolume(String(entry), context.folder), context),
     ),
     ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
   ]
 }
 
 /** Parses the short form: `name:/path[:ro]`, `./folder:/path` or `/path`. */
-export function shortVolume(text: string, workingDir: string): Tree {
+export function shortVolume(text: string, folder: ComposeFolder): Tree {
   const parts = text.split(':')
   if (parts.length === 1) return { type: 'volume', target: text }
   const [source = '', target, options = ''] = parts
@@ -55,7 +55,7 @@ export function shortVolume(text: string, workingDir: string): Tree {
   const local = /^[./~]/.test(source)
   return given({
     type: local ? 'bind' : 'volume',
-    source: local ? hostPath(source, workingDir) : source,
+    source: local ? hostPath(source, folder) : source,
     target,
     read_only: flags.includes('ro') ? true : undefined,
     bind: propagation === undefined ? undefined : { propagation },
@@ -63,8 +63,8 @@ export function shortVolume(text: string, workingDir: string): Tree {
   })
 }
 
-export function hostPath(source: string, workingDir: string): string {
-  return resolve(workingDir, source.replace(/^~/, process.env['HOME'] ?? '~'))
+export function hostPath(source: string, folder: ComposeFolder): string {
+  return resolve(folder.workingDir, source.replace(/^~/, () => folder.home))
 }
 
 /** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */
@@ -110,7 +110,7 @@ function mount(place: string, entry: Tree, context: MountContext): Record<string
     case 'bind':
       return {
         ...common,
-        Source: hostPath(source ?? '', context.workingDir),
+        Source: hostPath(source ?? '', context.folder),
         ...given({ BindOptions: filled({ Propagation: parseText(options['propagation']) }) }),
       }
     case 'tmpfs':

@@ -4,12 +4,12 @@
  */
 import { ALL_DEVICES, isDeviceName } from '../base/device-requests.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { taggedImage } from '../cli/image/reference.ts'
-import { capabilities } from '../cli/parse/capabilities.ts'
-import { parseServicePort } from '../cli/parse/ports.ts'
-import { splitWords } from '../cli/parse/words.ts'
-import { hostEntry } from '../cli/service/values.ts'
-import type { PortConfigObject } from '../cli/swarm-types.ts'
+import { taggedImage } from '../syntax/image-reference.ts'
+import { capabilities } from '../syntax/capabilities.ts'
+import { parseServicePort } from '../syntax/ports.ts'
+import { splitWords } from '../syntax/words.ts'
+import { hostEntry } from '../syntax/entries.ts'
+import type { PortConfigObject } from '../syntax/ports.ts'
 import type { Environment } from './interpolate.ts'
 import { parseHosts } from './merge.ts'
 import { mounts, type MountContext } from './mounts.ts'
@@ -206,7 +206,7 @@ const credentials = (value: Tree): Record<string, unknown> | undefined =>
 
 /** Returns the variables sorted by name. A name without a value removes the image's variable. */
 function environment(service: Tree, context: ServiceContext): readonly string[] | undefined {
-  const variables = readVariables(service, context.workingDir, context.environment)
+  const variables = readVariables(service, context.folder, context.environment)
   return variables.size === 0
     ? undefined
     : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()

@@ -1,7 +1,6 @@
 /** Converts a compose file to the objects of a stack. Follows docker/cli, cli/compose/convert. */
-import { readFileSync } from 'node:fs'
-import { resolve } from 'node:path'
-import { invalidArgument, systemErrorCode } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { readBytes, resolve } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { serviceSpec } from './service.ts'
@@ -58,7 +57,7 @@ export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
   const context = {
     namespace: options.namespace,
     environment: options.environment,
-    workingDir: file.workingDir,
+    folder: file.folder,
     networks,
     secrets,
     configs,
@@ -197,7 +196,7 @@ function fileObject(
     Name: parseText(value['driver']),
     Options: value['driver_opts'] === undefined ? undefined : parseLabels(value['driver_opts']),
   })
-  const data = driver === undefined ? payload(kind, key, value, file, options).toString('base64') : ''
+  const data = driver === undefined ? toBase64(payload(kind, key, value, file, options)) : ''
   return {
     name,
     external,
@@ -212,25 +211,22 @@ function payload(
   kind: string,
   key: string,
   value: Tree,
-  { workingDir }: ComposeFile,
+  { folder }: ComposeFile,
   { environment }: ConvertOptions,
-): Buffer {
+): Uint8Array {
   const { file, content, environment: variable } = value
-  if (typeof content === 'string') return Buffer.from(content)
+  if (typeof content === 'string') return new TextEncoder().encode(content)
   if (typeof variable === 'string') {
     const found = environment[variable]
     if (found === undefined)
       throw invalidArgument('compose-file', `${kind}.${key}: the environment variable ${variable} is not set`)
-    return Buffer.from(found)
+    return new TextEncoder().encode(found)
   }
   if (typeof file !== 'string')
     throw invalidArgument('compose-file', `${kind}.${key} needs one of file, content, environment or external`)
-  try {
-    return readFileSync(resolve(workingDir, file))
-  } catch (error) {
-    throw invalidArgument(
-      'compose-file',
-      `${kind}.${key}: open ${resolve(workingDir, file)}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
-    )
-  }
+  return readBytes(folder, resolve(folder.workingDir, file), `${kind}.${key}`)
+}
+
+function toBase64(bytes: Uint8Array): string {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''))
 }

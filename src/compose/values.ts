@@ -1,6 +1,6 @@
 /** Converts values of compose files to those of the Engine API. */
 import { invalidArgument } from '../base/errors.ts'
-import { parseDuration, parseSize } from '../cli/values.ts'
+import { durationNs, sizeBytes } from '../base/units.ts'
 import { parsePairs, type Tree } from './merge.ts'
 
 export type { Tree }
@@ -29,20 +29,16 @@ export function parseMode(place: string, value: unknown): number | undefined {
 
 export function durationOf(place: string, value: unknown): number | undefined {
   const text = parseText(value)
-  return text === undefined ? undefined : withPlace(place, () => parseDuration('duration', text))
+  return text === undefined ? undefined : (durationNs(text) ?? refuse(place))
 }
 
 export function parseBytes(place: string, value: unknown): number | undefined {
   const text = parseText(value)
-  return text === undefined ? undefined : withPlace(place, () => parseSize('size', text))
+  return text === undefined ? undefined : (sizeBytes(text) ?? refuse(place))
 }
 
-function withPlace<T>(place: string, parse: () => T): T {
-  try {
-    return parse()
-  } catch {
-    throw invalidArgument('compose-file', `${place} is not valid: use a value such as 64m, 1.5g, 10s or 1m30s`)
-  }
+function refuse(place: string): never {
+  throw invalidArgument('compose-file', `${place} is not valid: use a value such as 64m, 1.5g, 10s or 1m30s`)
 }
 
 export function nanoCpus(value: unknown): number | undefined {

@@ -2,9 +2,8 @@
  * Collects the environment variables of a service. `environment` takes precedence over `env_file`. Follows docker/cli,
  * cli/compose/loader.
  */
-import { existsSync } from 'node:fs'
-import { resolve } from 'node:path'
-import { readEnvFile } from '../cli/service/values.ts'
+import { parseEnvFile } from '../syntax/entries.ts'
+import { readText, resolve, type ComposeFolder } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import { parsePairs } from './merge.ts'
 import { isRecord } from './schema.ts'
@@ -16,15 +15,15 @@ import { parseBool, type Tree } from './values.ts'
  */
 export function readVariables(
   { environment, env_file: files }: Tree,
-  workingDir: string,
+  folder: ComposeFolder,
   client: Environment,
 ): ReadonlyMap<string, string | null> {
   const listed: readonly unknown[] = Array.isArray(files) ? files : files === undefined || files === null ? [] : [files]
   const fromFiles = listed.flatMap((entry) => {
-    const path = resolve(workingDir, String(isRecord(entry) ? entry['path'] : entry))
-    return isRecord(entry) && parseBool(entry['required']) === false && !existsSync(path)
+    const path = resolve(folder.workingDir, String(isRecord(entry) ? entry['path'] : entry))
+    return isRecord(entry) && parseBool(entry['required']) === false && folder.read(path) === undefined
       ? []
-      : readEnvFile(path, client)
+      : parseEnvFile(readText(folder, path), client)
   })
   const all = [...Object.entries(parsePairs(fromFiles)), ...Object.entries(parsePairs(environment))]
   return new Map(all.map(([name, value]) => [name, value === null || value === '' ? (client[name] ?? value) : value]))

@@ -30,7 +30,7 @@ import {
 import { resolveEndpoint, parseHost } from '../endpoint.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
-import { splitCsv } from '../parse/csv.ts'
+import { splitCsv } from '../../syntax/csv.ts'
 import { readConfigFile } from '../config-file.ts'
 import { compileTemplate } from '../template/index.ts'
 

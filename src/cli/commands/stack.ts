@@ -3,6 +3,7 @@ import { text as readText } from 'node:stream/consumers'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
+import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { toStack, type Dependency, type Stack } from '../../compose/stack.ts'
 import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
@@ -78,6 +79,7 @@ const deploy: CommandSpec = {
       throw invalidArgument('flag', `Invalid option ${resolve} for flag --resolve-image`)
     const files = (options['composeFile'] as string[] | undefined) ?? []
     const loaded = loadComposeFiles(files, {
+      folder: currentFolder(),
       environment: cli.env,
       stdin: await readStdin(cli, files),
     })
@@ -405,6 +407,7 @@ const config: CommandSpec = {
     const [{ stringify }, { longForm }] = await Promise.all([import('yaml'), import('../../compose/long-form.ts')])
     const files = (options['composeFile'] as string[] | undefined) ?? []
     const loaded = loadComposeFiles(files, {
+      folder: currentFolder(),
       environment: cli.env,
       stdin: await readStdin(cli, files),
       skipInterpolation: options['skipInterpolation'] === true,

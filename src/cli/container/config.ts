@@ -8,12 +8,13 @@ import { resolve } from 'node:path'
 import { isDeviceName } from '../../base/device-requests.ts'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { OptionValues } from '../command.ts'
-import { flagError } from '../parse/csv.ts'
+import { flagError } from '../../syntax/csv.ts'
 import { parseMount } from '../parse/mount.ts'
-import { parseCapabilities } from '../parse/capabilities.ts'
-import { parseContainerPorts, publishedShort } from '../parse/ports.ts'
+import { capabilities } from '../../syntax/capabilities.ts'
+import { parseContainerPorts, publishedShort } from '../../syntax/ports.ts'
 import { parseUlimit } from '../parse/references.ts'
-import { checkEnv, envEntry, parseHealth, readEnvFile } from '../service/values.ts'
+import { checkEnv, parseHealth, readEnvFile } from '../service/values.ts'
+import { envEntry } from '../../syntax/entries.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import { deviceRequests, parseDevice, throttled, weighted } from './devices.ts'
@@ -246,7 +247,7 @@ function isolationOf(flags: Flags): Json {
   const unmasked = security?.includes('systempaths=unconfined') === true
   const sysctls = flags.list('sysctl')
   return {
-    ...parseCapabilities(flags),
+    ...capabilities(flags.list('cap-add'), flags.list('cap-drop')),
     CgroupParent: flags.text('cgroup-parent'),
     CgroupnsMode: flags.text('cgroupns'),
     GroupAdd: flags.list('group-add'),

@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { ContainerCreateResponse } from '../../api-types/containers.ts'
 import type { OptionValues, Cli } from '../command.ts'
-import { checkReference, splitReference } from '../image/reference.ts'
+import { checkReference, splitReference } from '../../syntax/image-reference.ts'
 import { pullImage } from '../image/transfer.ts'
 import type { Json } from '../parse/given-flags.ts'
 

@@ -4,7 +4,7 @@
  */
 import { isDeviceName } from '../../base/device-requests.ts'
 import { invalidArgument } from '../../base/errors.ts'
-import { csvFields, flagError, splitCsv } from '../parse/csv.ts'
+import { csvFields, flagError, splitCsv } from '../../syntax/csv.ts'
 import { parseSize } from '../values.ts'
 
 export interface Device {

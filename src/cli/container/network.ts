@@ -3,7 +3,7 @@
  * docker/cli, opts/network.go.
  */
 import { invalidArgument } from '../../base/errors.ts'
-import { csvFields, flagError } from '../parse/csv.ts'
+import { csvFields, flagError } from '../../syntax/csv.ts'
 import { givenOrNone, given, Flags, type Json } from '../parse/given-flags.ts'
 
 interface Attachment {

@@ -7,7 +7,7 @@ import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from 
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
-import { platformQuery, splitReference } from './reference.ts'
+import { platformQuery, splitReference } from '../../syntax/image-reference.ts'
 
 function fileStream(file: string): Readable {
   const stream = createReadStream(file)

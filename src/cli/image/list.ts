@@ -4,7 +4,7 @@ import { goTime } from '../output/container-rows.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { humanDuration, humanSize } from '../output/units.ts'
 import { parseFilters } from '../values.ts'
-import { imagePath, platformQuery, splitReference } from './reference.ts'
+import { imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
 
 interface ImageSummary {
   readonly Id: string

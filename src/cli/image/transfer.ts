@@ -3,7 +3,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { canonical, checkReference, imagePath, platformQuery, splitReference } from './reference.ts'
+import { canonical, checkReference, imagePath, platformQuery, splitReference } from '../../syntax/image-reference.ts'
 
 export const pull: CommandSpec = {
   name: 'pull',

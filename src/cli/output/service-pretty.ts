@@ -1,6 +1,6 @@
 /** Output of `service inspect --pretty`. Follows docker/cli, cli/command/service/formatter.go. */
 import type { ServiceObject } from '../swarm-types.ts'
-import { formatDuration } from '../values.ts'
+import { formatDuration } from '../../base/units.ts'
 import { binarySize, humanDuration } from './units.ts'
 
 type Json = Readonly<Record<string, unknown>>

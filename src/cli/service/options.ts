@@ -9,15 +9,16 @@
  * The flags follow docker/cli, cli/command/service/opts.go and update.go.
  */
 import type { OptionSpec } from '../command.ts'
-import { taggedImage } from '../image/reference.ts'
-import { withCapabilities } from '../parse/capabilities.ts'
+import { taggedImage } from '../../syntax/image-reference.ts'
+import { withCapabilities } from '../../syntax/capabilities.ts'
 import { parseMount } from '../parse/mount.ts'
-import { parseServicePort } from '../parse/ports.ts'
+import { parseServicePort } from '../../syntax/ports.ts'
 import { parseFileReference, parseGenericResource, parseServiceNetwork, parseUlimit } from '../parse/references.ts'
 import { securityOption } from '../parse/security-option.ts'
 import { parseDevice, parseGpus } from '../container/devices.ts'
-import { splitWords } from '../parse/words.ts'
-import type { PortConfigObject, ServiceSpecObject } from '../swarm-types.ts'
+import { splitWords } from '../../syntax/words.ts'
+import type { ServiceSpecObject } from '../swarm-types.ts'
+import type { PortConfigObject } from '../../syntax/ports.ts'
 import { Flags, type Json } from '../parse/given-flags.ts'
 import {
   computed,
@@ -32,19 +33,8 @@ import {
   type Items,
   type OptionRow,
 } from './option-rows.ts'
-import {
-  changedHealth,
-  changedLogDriver,
-  changedMode,
-  checkEnv,
-  parseCredentialSpec,
-  envEntry,
-  hostEntry,
-  parseMode,
-  parsePreference,
-  readEnvFile,
-  withoutHost,
-} from './values.ts'
+import { changedHealth, changedLogDriver, changedMode, checkEnv, parseCredentialSpec, parseMode, parsePreference, readEnvFile, withoutHost } from './values.ts'
+import { hostEntry, envEntry } from '../../syntax/entries.ts'
 import { ROUTES } from './routes.ts'
 
 const ENV: Items<string> = {

@@ -1,7 +1,8 @@
-/** Parses the values of service flags. `run` and stack files use some of them too. */
+/** Parses the values of service flags. `run` uses some of them too. */
 import { readFileSync } from 'node:fs'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
-import { flagError } from '../parse/csv.ts'
+import { flagError } from '../../syntax/csv.ts'
+import { hostEntry, parseEnvFile } from '../../syntax/entries.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
 import { Flags, given, type Json } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
@@ -22,29 +23,7 @@ export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly stri
       `open ${file}: ${systemErrorCode(error) === 'ENOENT' ? 'no such file or directory' : String(error)}`,
     )
   }
-  return text
-    .split(/\r?\n/)
-    .map((line) => line.trimStart())
-    .filter((line) => line !== '' && !line.startsWith('#'))
-    .flatMap((line) => (line.includes('=') || env[line] !== undefined ? envEntry(line, env) : []))
-}
-
-/**
- * Converts an `--env` value. `NAME` without a value is read from the client's environment. If it is not set there,
- * `NAME` alone removes the image's variable.
- */
-export function envEntry(entry: string, env: NodeJS.ProcessEnv): readonly string[] {
-  if (entry.includes('=')) return [entry]
-  const value = env[entry]
-  return [value === undefined ? entry : `${entry}=${value}`]
-}
-
-/** Converts `host:1.2.3.4` or `host=1.2.3.4` to `1.2.3.4 host`, the format of /etc/hosts. */
-export function hostEntry(entry: string): string {
-  const found = /^([^:=]+)[:=](.+)$/.exec(entry)
-  if (found?.[1] === undefined || found[2] === undefined)
-    throw flagError('host', entry, `bad format for add-host: "${entry}"`)
-  return `${found[2].replace(/^\[|\]$/g, '')} ${found[1]}`
+  return parseEnvFile(text, env)
 }
 
 /** Removes `host`, or `host:1.2.3.4` with this address only, from lines of /etc/hosts. A line can have several names. */

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { parse } from 'yaml'
+import { currentFolder } from '../../../src/cli/stack/folder.ts'
 import { loadComposeFiles } from '../../../src/compose/load.ts'
 import { longForm } from '../../../src/compose/long-form.ts'
 import { DOCKER, runCommand } from '../../kit/cluster.ts'
@@ -81,7 +82,7 @@ test('every documented syntax has the same meaning as in docker', async () => {
   assert.equal(docker.status, 0, docker.stderr)
   const [wanted, given] = [
     parse(docker.stdout),
-    longForm(loadComposeFiles([file], { environment: {}, stdin: '' }), {}),
+    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}),
   ].map((whole) => (whole as { services: Record<string, unknown> }).services)
   Object.keys(MORE_FORMS).forEach((what, at) => assert.deepEqual(given?.[`s${at}`], wanted?.[`s${at}`], what))
 })
@@ -94,5 +95,5 @@ test('a file in its long form is as docker prints it', async () => {
     env: { DOCKER_CONFIG: '/nonexistent' },
   })
   assert.equal(docker.status, 0, docker.stderr)
-  assert.deepEqual(longForm(loadComposeFiles([file], { environment: {}, stdin: '' }), {}), parse(docker.stdout))
+  assert.deepEqual(longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}), parse(docker.stdout))
 })

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { interpolate } from '../../../src/compose/interpolate.ts'
+import { currentFolder } from '../../../src/cli/stack/folder.ts'
 import { loadComposeFiles } from '../../../src/compose/load.ts'
 import { mergeTrees } from '../../../src/compose/merge.ts'
 import { toStack, type Stack } from '../../../src/compose/stack.ts'
@@ -36,13 +37,13 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
   toStack(
     loadComposeFiles(
       files.map((file) => join(place, file)),
-      { environment: ENVIRONMENT },
+      { folder: currentFolder(), environment: ENVIRONMENT },
     ),
     { namespace: 's', environment: ENVIRONMENT },
   )
 
 const stack = (text: string): Stack =>
-  toStack(loadComposeFiles([written(text)], { environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
+  toStack(loadComposeFiles([written(text)], { folder: currentFolder(), environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
 
 /** Converts a file with one service that has these lines. */
 function service(lines: string, rest = ''): Record<string, unknown> {
@@ -582,7 +583,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
     test(what, () => assert.throws(() => stack(text), message))
   test('a file that does not exist', () =>
     assert.throws(
-      () => loadComposeFiles(['/nonexistent'], { environment: {} }),
+      () => loadComposeFiles(['/nonexistent'], { folder: currentFolder(), environment: {} }),
       /open \/nonexistent: no such file or directory/,
     ))
 })
@@ -739,7 +740,7 @@ describe('extends and include', () => {
     const file = written('services: { web: { image: x }, debug: { image: x, profiles: [dev, test] } }')
     const chosen = (profiles: string): readonly unknown[] =>
       names(
-        toStack(loadComposeFiles([file], { environment: {} }), {
+        toStack(loadComposeFiles([file], { folder: currentFolder(), environment: {} }), {
           namespace: 's',
           environment: { COMPOSE_PROFILES: profiles },
         }),

@@ -1,5 +1,5 @@
 /** Parses image references as users write them. The grammar is in github.com/distribution/reference. */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 
 /** Returns the Engine API's path for an image. */
 export const imagePath = (reference: string): string =>

@@ -2,9 +2,16 @@
  * Parses `--publish` of services and containers, in the short and the long form. Follows docker/cli, opts/port.go, and
  * docker/go-connections, nat.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { csvFields, flagError } from './csv.ts'
-import type { PortConfigObject } from '../swarm-types.ts'
+
+export interface PortConfigObject {
+  readonly Name?: string
+  readonly Protocol?: string
+  readonly TargetPort?: number
+  readonly PublishedPort?: number
+  readonly PublishMode?: string
+}
 
 const PROTOCOLS = ['tcp', 'udp', 'sctp']
 

@@ -2,7 +2,7 @@
  * Parses the long form of --mount, --publish, --secret, --config and --network: `type=bind,source=/a,readonly`. A field
  * can be quoted as in CSV.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
 
 export function splitCsv(text: string): readonly string[] {
   const fields: string[] = []

@@ -2,7 +2,6 @@
  * Parses `--cap-add` and `--cap-drop`. The result has the kernel's names, sorted and without duplicates. Follows
  * docker/cli, opts/capabilities.go.
  */
-import type { Flags } from './given-flags.ts'
 
 function normalised(name: string): string {
   const upper = name.trim().toUpperCase()
@@ -12,10 +11,6 @@ function normalised(name: string): string {
 export interface Capabilities {
   readonly CapAdd: readonly string[] | undefined
   readonly CapDrop: readonly string[] | undefined
-}
-
-export function parseCapabilities(flags: Flags): Capabilities {
-  return capabilities(flags.list('cap-add'), flags.list('cap-drop'))
 }
 
 /** Returns the capabilities to add and to drop. A capability in both lists is added. */
