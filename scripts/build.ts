@@ -85,7 +85,7 @@ async function buildDaemons(): Promise<void> {
     splitting: true,
     format: 'esm',
     // Native modules look for their binaries in their own folder.
-    external: ['koffi', 'classic-level'],
+    external: ['koffi', 'level'],
     plugins: [LAZY_HTTP],
     // Bundled CommonJS modules call `require` for Node's own modules.
     banner: {

@@ -13,7 +13,7 @@ export const isArchitecture = (text: string): text is Architecture =>
 /** Maps Debian's names of architectures to Node's. */
 const NODE_ARCH: Readonly<Record<Architecture, 'x64' | 'arm64'>> = { amd64: 'x64', arm64: 'arm64' }
 /** Modules that are not bundled, because they look for their native code in their own folder. */
-const NATIVE = ['koffi', 'classic-level']
+const NATIVE = ['koffi', 'level']
 /** Modules that are only needed for compiling. */
 const BUILD_ONLY = ['napi-macros']
 const STRIP: Readonly<Record<Architecture, string>> = {

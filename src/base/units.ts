@@ -1,4 +1,4 @@
-/** Parses durations and sizes as Docker writes them. */
+/** Parses durations, times and sizes as Docker writes them. */
 
 const UNIT_NS: Readonly<Record<string, number>> = { ns: 1, us: 1e3, µs: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3_600e9 }
 const UNIT_BYTES: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
@@ -11,6 +11,19 @@ export function durationNs(text: string): number | undefined {
   for (const [, value, unit] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
     total += Number(value) * (UNIT_NS[unit ?? ''] ?? 0)
   return Math.round(text.startsWith('-') ? -total : total)
+}
+
+/**
+ * Parses a time as filters give it: seconds since the epoch, a date in RFC 3339 (UTC if it has no zone), or a duration
+ * before `nowMs`. Returns milliseconds since the epoch; undefined for any other text.
+ */
+export function instantMs(text: string, nowMs: number): number | undefined {
+  if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1_000
+  const agoNs = durationNs(text)
+  if (agoNs !== undefined) return nowMs - agoNs / 1e6
+  if (!/^\d{4}-\d\d-\d\d/.test(text)) return undefined
+  const ms = Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text)
+  return Number.isNaN(ms) ? undefined : ms
 }
 
 /** Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns undefined for any other text. */

@@ -47,10 +47,8 @@ export function parseFilters(filters: readonly string[] | undefined): Record<str
 export function parseInstant(text: string | undefined, nowMs: number): string | undefined {
   if (text === undefined || text === '' || text === '0') return undefined
   if (/^\d+(\.\d+)?$/.test(text)) return text
-  if (/^-?(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) {
-    const ago = parseDuration('since', text.replace(/^-/, '')) / 1e9
-    return String(Math.floor(nowMs / 1000 - (text.startsWith('-') ? -ago : ago)))
-  }
+  const agoNs = durationNs(text)
+  if (agoNs !== undefined) return String(Math.floor(nowMs / 1000 - agoNs / 1e9))
   const found =
     /^(\d{4}-\d{2}-\d{2})(?:T(\d{2})(?::?(\d{2}))?(?::?(\d{2}))?(?:\.(\d{1,9}))?)?(Z|[+-]\d{2}:\d{2})?$/.exec(text)
   if (found?.[1] === undefined)

@@ -10,6 +10,7 @@ import {
   messageOf,
   notFound,
 } from '../../base/errors.ts'
+import { untilMs } from '../../runtime/image/filters.ts'
 import { ipamPluginOf, networkPluginOf } from '../../base/plugin-names.ts'
 import type { EngineEvent } from '../../api-types/events.ts'
 import type {
@@ -273,7 +274,7 @@ async function removeOne(ctx: RouteContext, deps: NetworkRouteDeps, network: Net
 async function prune(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, PRUNE_FILTERS)
-  const before = pruneBefore(filters.get('until') ?? [], deps.now())
+  const before = untilMs(filters, deps.now()) ?? Number.POSITIVE_INFINITY
   const used = new Set(
     deps.plane.sandboxes().flatMap((sandbox) => sandbox.endpoints.map((endpoint) => endpoint.networkId)),
   )
@@ -293,20 +294,6 @@ async function prune(ctx: RouteContext, deps: NetworkRouteDeps): Promise<void> {
   }
   deps.emit(networkEvent(deps, 'prune', { id: '', reclaimed: '0' }))
   ctx.json(200, { NetworksDeleted: deleted })
-}
-
-/** Parses `until=24h` or a time. Networks that were created later are kept. */
-function pruneBefore(values: readonly string[], nowMs: number): number {
-  const [text] = values
-  if (text === undefined) return Number.POSITIVE_INFINITY
-  const duration = /^(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?$/.exec(text)
-  if (text !== '' && duration !== null) {
-    const [hours = 0, minutes = 0, seconds = 0] = duration.slice(1).map((part: string | undefined) => Number(part ?? 0))
-    return nowMs - (hours * 3_600 + minutes * 60 + seconds) * 1_000
-  }
-  const time = /^\d+(\.\d+)?$/.test(text) ? Number(text) * 1_000 : Date.parse(text)
-  if (Number.isNaN(time)) throw invalidArgument('bad-filter', `invalid filter 'until=${text}'`)
-  return time
 }
 
 function networkEvent(

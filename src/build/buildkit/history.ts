@@ -20,6 +20,7 @@ import {
 } from '../../../proto/gen/buildkit.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../../base/durable-file.ts'
 import { failedPrecondition, messageOf, notFound, notImplemented } from '../../base/errors.ts'
+import { withoutCredentials } from '../../base/urls.ts'
 import { streamed, unary, type BuildkitParts } from './calls.ts'
 import type { FrontendAttributes } from './request.ts'
 import type { Trace } from './trace.ts'
@@ -172,9 +173,6 @@ function readRecord(path: string): BuildHistoryRecord | undefined {
     return undefined
   }
 }
-
-/** Removes the user and the password from each URL in a text. */
-const withoutCredentials = (text: string): string => text.replaceAll(/:\/\/[^/\s]*@/g, '://')
 
 /** Misses a URL that a command has written in several parts. */
 function progressWithoutCredentials({ vertexes, logs, ...rest }: StatusResponse): StatusResponse {

@@ -6,6 +6,8 @@
 import type { GenericResource } from '../../../proto/gen/objects.ts'
 import type { NetworkDefaults } from '../../api/convert/networks.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { sizeBytes } from '../../base/units.ts'
+import { withoutCredentials } from '../../base/urls.ts'
 import type { BridgeSettings, LocalPool } from '../../overlay/index.ts'
 import { checkInsecureRegistry } from '../../runtime/registry/endpoints.ts'
 import { planUlimits } from '../../runtime/spec/index.ts'
@@ -166,9 +168,6 @@ function parsePairs(entry: unknown): readonly string[] {
     ? Object.entries(entry).map(([key, value]) => `${key}=${String(value)}`)
     : []
 }
-
-/** Hides the user and password of a URL, in Docker's form. */
-export const withoutCredentials = (url: string): string => url.replace(/\/\/[^/]*@/, '//xxxxx:xxxxx@')
 
 /** Merges both sources. A setting that both have is an error. */
 export function mergeSettings(flags: Settings, file: Settings): Settings {
@@ -376,15 +375,12 @@ function parseUlimit(entry: string): DefaultUlimit {
   return { name, soft, hard }
 }
 
-const UNITS: Readonly<Record<string, number>> = { '': 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
 
 /** Converts `64m`, `1GiB` or `4096` to bytes. */
 function parseBytes(name: string, textValue: string): number {
-  const found = /^(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?$/i.exec(textValue.trim())
-  const unit = UNITS[(found?.[2] ?? '').toLowerCase()]
-  if (found?.[1] === undefined || unit === undefined)
-    throw configurationError(`--${name}: "${textValue}" is not a size such as 64m`)
-  return Math.floor(Number(found[1]) * unit)
+  const bytes = sizeBytes(textValue)
+  if (bytes === undefined) throw configurationError(`--${name}: "${textValue}" is not a size such as 64m`)
+  return bytes
 }
 
 /** As in dockerd, an empty list or `--cdi-spec-dir=""` turns CDI off. */

@@ -2,9 +2,9 @@
 import pLimit from 'p-limit'
 import { EssaimError, invalidArgument } from '../../base/errors.ts'
 import type { ContainerSummary } from '../../api-types/containers.ts'
-import { parseTimestampNs } from '../../runtime/log/index.ts'
+import { untilMs } from '../../runtime/image/filters.ts'
 import type { Container } from '../container.ts'
-import { nowNs, type EngineContext } from '../context.ts'
+import type { EngineContext } from '../context.ts'
 import type { Filters } from '../contract.ts'
 import { statusOf, summarise } from './inspect.ts'
 import { linkNames } from '../network/links.ts'
@@ -99,32 +99,14 @@ export async function prune(
   return { deleted, spaceReclaimed }
 }
 
-const UNITS_NS: Readonly<Record<string, number>> = { ms: 1e6, s: 1e9, m: 60e9, h: 3600e9 }
-
 /** Returns the test for the filters of `docker container prune`. @throws invalid-argument `bad-filter` */
 function pruneTest(context: EngineContext, filters: Filters): (container: Container) => boolean {
   for (const key of filters.keys())
     if (!['label', 'label!', 'until'].includes(key)) throw invalidArgument('bad-filter', `invalid filter '${key}'`)
-  const limitsNs = (filters.get('until') ?? []).map((text) => untilNs(text, nowNs(context)))
+  const limitMs = untilMs(filters, context.options.clock.wallMs()) ?? Number.POSITIVE_INFINITY
   const [labels, notLabels] = [filters.get('label') ?? [], filters.get('label!') ?? []]
   return ({ facts }) =>
-    limitsNs.every((until) => BigInt(facts.createdNs) < until) &&
+    Number(facts.createdNs) / 1e6 < limitMs &&
     labels.every((label) => matchesLabel(facts.config.Labels, label)) &&
     !notLabels.some((label) => matchesLabel(facts.config.Labels, label))
-}
-
-/** Parses `10m`, `1h30m`, Unix seconds or an RFC 3339 time. */
-function untilNs(text: string, now: bigint): bigint {
-  const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|s|m|h)/g)]
-  if (parts.length > 0 && parts.map(([whole]) => whole).join('') === text) {
-    return (
-      now -
-      parts.reduce((sum, [, value, unit = 's']) => sum + BigInt(Math.round(Number(value) * (UNITS_NS[unit] ?? 0))), 0n)
-    )
-  }
-  if (/^\d+(\.\d+)?$/.test(text)) return BigInt(Math.round(Number(text) * 1000)) * 1_000_000n
-  const time = parseTimestampNs(/[Zz]|[+-]\d\d:\d\d$/.test(text) ? text : `${text}Z`)
-  if (time === undefined)
-    throw invalidArgument('bad-filter', `invalid filter 'until=${text}': failed to parse value as time or duration`)
-  return time
 }

@@ -1,4 +1,5 @@
 /** Reads labels such as `traefik.http.routers.web.rule` as a tree, and tracks the unread labels. */
+import { durationNs } from '../../base/units.ts'
 import ipaddr from 'ipaddr.js'
 import { hasCode, invalidArgument } from '../../base/errors.ts'
 
@@ -12,7 +13,6 @@ export const HEADER_NAME = /^\w[\w.-]*$/
 /** Longer values are refused. The proxy's buffers could not hold a header that is made from them. */
 const VALUE_LIMIT = 8_192
 
-const UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, '': 1_000, m: 60_000, h: 3_600_000 }
 
 export const badLabel = (message: string): Error => invalidArgument('http-label', message)
 
@@ -144,10 +144,9 @@ export class LabelTree {
   /** Reads a duration such as `1m30s`. A number without a unit means seconds. */
   durationMs(key: string): number | undefined {
     const value = this.text(key, /^(\d{1,5}|(\d{1,5}(\.\d+)?(ms|s|m|h))+)$/, 'a duration such as 500ms, 10s or 1m')
-    const ms = value
-      ?.matchAll(/([\d.]+)([a-z]*)/g)
-      .reduce((sum, [, count, unit = '']) => sum + Math.ceil(Number(count) * (UNITS_MS[unit] ?? 0)), 0)
-    if (ms !== undefined && ms > 24 * 3_600_000) throw this.invalid(key, 'must be at most 24h')
+    if (value === undefined) return undefined
+    const ms = Math.ceil((durationNs(/^\d+$/.test(value) ? `${value}s` : value) ?? 0) / 1e6)
+    if (ms > 24 * 3_600_000) throw this.invalid(key, 'must be at most 24h')
     return ms
   }
 }

@@ -1,4 +1,5 @@
 /** Parses the instructions of a Dockerfile, one at a time. Source: Dockerfile reference. */
+import { durationNs } from '../../base/units.ts'
 import { distance } from 'fastest-levenshtein'
 import { invalidArgument } from '../../base/errors.ts'
 import type { HealthConfig } from '../../api-types/containers.ts'
@@ -45,18 +46,13 @@ function readHealthcheck(text: string, flags: InstructionFlags): HealthConfig {
   }
 }
 
-const UNITS: Readonly<Record<string, number>> = { ns: 1, us: 1e3, µs: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3_600e9 }
 /** Minimum duration, as in Docker. */
 const SHORTEST_NS = 1e6
 
 /** Parses a Go duration such as `1h30m` or `500ms`. */
 function nanoseconds(name: string, text: string): number {
-  if (text === '0') return 0
-  if (!/^(?:\d+(?:\.\d+)?(?:ns|us|µs|ms|s|m|h))+$/.test(text))
-    throw bad(`time: invalid duration "${text}" of --${name}`)
-  let total = 0
-  for (const [, number = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
-    total += Number(number) * (UNITS[unit] ?? 0)
+  const total = durationNs(text)
+  if (total === undefined || total < 0) throw bad(`time: invalid duration "${text}" of --${name}`)
   if (total > 0 && total < SHORTEST_NS) throw bad(`Interval "${name}" cannot be less than 1ms`)
   return total
 }

@@ -1,4 +1,5 @@
 /** Parses and validates `RUN --mount=type=…`. */
+import { sizeBytes } from '../../base/units.ts'
 import { invalidArgument, notImplemented } from '../../base/errors.ts'
 
 export interface RunMount {
@@ -104,7 +105,7 @@ function numeric(given: ReadonlyMap<string, string>, name: string, fallback: str
 }
 
 function parseSize(text: string): number {
-  const [, number = '', unit = ''] = /^(\d+)([kmg]?)b?$/i.exec(text) ?? []
-  if (number === '') throw bad(`invalid value ${text} for size of a mount (example: 64m)`)
-  return Number(number) * 1024 ** ['', 'k', 'm', 'g'].indexOf(unit.toLowerCase())
+  const bytes = sizeBytes(text)
+  if (bytes === undefined) throw bad(`invalid value ${text} for size of a mount (example: 64m)`)
+  return bytes
 }

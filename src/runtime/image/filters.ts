@@ -1,5 +1,6 @@
 /** Evaluates the filters of image and volume lists: labels, references, times. Pure. */
 import { invalidArgument } from '../../base/errors.ts'
+import { instantMs } from '../../base/units.ts'
 import { familiarName, familiarString, type ImageReference } from './reference.ts'
 
 export type FilterValues = ReadonlyMap<string, readonly string[]>
@@ -68,7 +69,6 @@ function globExpression(pattern: string): RegExp {
   }
 }
 
-const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1e3, m: 60e3, h: 3_600e3 }
 
 /**
  * Parses the `until` filter: seconds since the epoch, a date, or a Go duration before now. Returns milliseconds since
@@ -80,16 +80,7 @@ export function untilMs(filters: FilterValues, nowMs: number): number | undefine
 }
 
 function timeMs(text: string, nowMs: number): number {
-  if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text) * 1000
-  if (/^-?(?:\d+(?:\.\d+)?(?:ns|us|µs|ms|s|m|h))+$/.test(text)) return nowMs - goDurationMs(text)
-  const parsed = Date.parse(/^\d{4}-\d\d-\d\dT[\d:.]+$/.test(text) ? `${text}Z` : text)
-  if (Number.isNaN(parsed)) throw invalidArgument('bad-filter', `invalid value "${text}" for filter until`)
-  return parsed
-}
-
-function goDurationMs(text: string): number {
-  let total = 0
-  for (const [, number = '', unit = ''] of text.matchAll(/(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/g))
-    total += Number(number) * (UNIT_MS[unit] ?? 0)
-  return text.startsWith('-') ? -total : total
+  const ms = instantMs(text, nowMs)
+  if (ms !== undefined) return ms
+  throw invalidArgument('bad-filter', `invalid filter 'until=${text}': failed to parse value as time or duration`)
 }

@@ -1,22 +1,10 @@
 /** Parses the values of log options, with Docker's error messages. Pure. */
 import { isIPv6 } from 'node:net'
 import { invalidArgument } from '../../base/errors.ts'
+import { sizeBytes } from '../../base/units.ts'
 
 export type Options = Readonly<Record<string, string>>
 
-const UNITS: Readonly<Record<string, number>> = {
-  '': 1,
-  b: 1,
-  k: 1024,
-  kb: 1024,
-  kib: 1024,
-  m: 1024 ** 2,
-  mb: 1024 ** 2,
-  mib: 1024 ** 2,
-  g: 1024 ** 3,
-  gb: 1024 ** 3,
-  gib: 1024 ** 3,
-}
 
 /** Limit for `max-file`: reading a log looks for each of its files. */
 const MOST_FILES = 9999
@@ -29,10 +17,8 @@ export function refuse(message: string): never {
 /** Parses a size in bytes. Returns undefined for `-1`, which means no limit. */
 export function parseBytes(option: string, size: string | undefined): number | undefined {
   if (size === undefined || size === '-1') return undefined
-  const match = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(size)
-  const unit = UNITS[(match?.[2] ?? '').toLowerCase()]
-  if (!match || unit === undefined) return refuse(`invalid size for log option ${option}: "${size}"`)
-  const bytes = Math.floor(Number(match[1]) * unit)
+  const bytes = sizeBytes(size)
+  if (bytes === undefined) return refuse(`invalid size for log option ${option}: "${size}"`)
   return bytes > 0 ? bytes : refuse(`${option} must be a positive number`)
 }
 

@@ -1,11 +1,11 @@
 /** Stores the agent's database on the disk with LevelDB. */
 import { chmod, rm } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import { ClassicLevel } from 'classic-level'
+import { Level } from 'level'
 import { dataLoss, messageOf, unavailable } from '../../base/errors.ts'
 
 /**
- * Prefix of the key that holds the checksum of another key's value. These checksums are needed because classic-level
+ * Prefix of the key that holds the checksum of another key's value. These checksums are needed because `level`
  * has no option that makes LevelDB verify its own. Earlier versions ignore these keys.
  */
 const CHECKSUM = 'crc:'
@@ -13,12 +13,12 @@ const computeChecksum = (value: Uint8Array): Buffer => Buffer.from(crc32(value).
 
 export class LevelDatabase implements AgentDatabase {
   readonly #folder: string
-  readonly #level: ClassicLevel<string, Uint8Array>
+  readonly #level: Level<string, Uint8Array>
 
   /** @param folder created if missing; it must contain nothing else */
   constructor(folder: string) {
     this.#folder = folder
-    this.#level = new ClassicLevel<string, Uint8Array>(folder, { valueEncoding: 'view' })
+    this.#level = new Level<string, Uint8Array>(folder, { valueEncoding: 'view' })
   }
 
   /** @throws `agent-database`, with LevelDB's error as its cause */
