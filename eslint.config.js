@@ -126,6 +126,7 @@ function restrictImports(folder) {
         'error',
         {
           patterns: [
+            { group: ['koffi'], message: 'Declare functions of the C library in src/base/libc.ts.' },
             {
               group,
               message: `src/${folder} may import src/base, proto/ and: ${allowed.join(', ') || 'nothing else'}. Compose in src/daemon.`,
@@ -205,6 +206,7 @@ export default tseslint.config(
     },
   },
   ...FOLDERS.map(restrictImports),
+  { files: ['src/base/libc.ts'], rules: { 'no-restricted-imports': 'off' } },
   ...Object.keys(MANAGER_ALLOWED).map(restrictManager),
   ...Object.keys(OVERLAY_ALLOWED).map(restrictOverlay),
   HOSTILE_TREES,

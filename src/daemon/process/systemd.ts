@@ -4,7 +4,7 @@
  */
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import koffi from 'koffi'
+import { libc } from '../../base/libc.ts'
 
 const AF_UNIX = 1
 const SOCK_DGRAM = 2
@@ -16,26 +16,16 @@ const PATH_BYTES = 108
 export function notifySystemd(state: string): void {
   const path = process.env['NOTIFY_SOCKET']
   if (path === undefined || Buffer.byteLength(path) >= PATH_BYTES) return
-  const libc = koffi.load('libc.so.6')
-  const socket = libc.func('int socket(int domain, int type, int protocol)') as (
-    domain: number,
-    type: number,
-    protocol: number,
-  ) => number
-  const sendto = libc.func(
-    'intptr_t sendto(int fd, const void *data, size_t size, int flags, const void *to, uint32_t to_size)',
-  ) as (fd: number, data: Buffer, size: number, flags: number, to: Buffer, toSize: number) => number
-  const close = libc.func('int close(int fd)') as (fd: number) => number
   const address = Buffer.alloc(2 + Buffer.byteLength(path))
   address.writeUInt16LE(AF_UNIX, 0)
   address.write(path, 2)
   // A leading @ marks an abstract socket.
   if (path.startsWith('@')) address[2] = 0
-  const fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0)
+  const fd = libc.socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0)
   if (fd < 0) return
   const data = Buffer.from(state)
-  sendto(fd, data, data.length, 0, address, address.length)
-  close(fd)
+  libc.sendto(fd, data, data.length, 0, address, address.length)
+  libc.close(fd)
 }
 
 /** Time limit for systemd's answer. Without one, the machine counts as not shutting down. */

@@ -4,7 +4,7 @@ import { createServer as createHttpServer, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import { connect, type ListenOptions, type Socket } from 'node:net'
 import { dirname } from 'node:path'
-import koffi from 'koffi'
+import { libc } from '../../base/libc.ts'
 import type { ApiServer } from '../../api/server.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -109,9 +109,8 @@ function passedPlan(fd: number, tls: TlsSettings): ListenPlan {
 
 /** Asks the kernel, because Node reports a descriptor's family only after a server listens on it. */
 function isUnixSocket(fd: number): boolean {
-  const getsockname = koffi.load('libc.so.6').func('int getsockname(int fd, void *address, void *size)')
   const family = new Uint16Array(1)
-  return getsockname(fd, family, Uint32Array.of(family.byteLength)) === 0 && family[0] === AF_UNIX
+  return libc.getsockname(fd, family, Uint32Array.of(family.byteLength)) === 0 && family[0] === AF_UNIX
 }
 
 function tcpPlan(host: string, tls: TlsSettings): ListenPlan {

@@ -5,8 +5,9 @@
  * its window with an acknowledgement (RFC 9293, 3.10.7.4). This acknowledgement passes through this host on its way to
  * the dead address.
  */
+import { libc } from '../../base/libc.ts'
 import { addressBytes } from './addresses.ts'
-import { AF_INET, check, IPPROTO_RAW, libc, SO_MARK, SOCK_CLOEXEC, SOCK_RAW, SOL_SOCKET } from './libc.ts'
+import { AF_INET, check, IPPROTO_RAW,  SO_MARK, SOCK_CLOEXEC, SOCK_RAW, SOL_SOCKET } from './libc.ts'
 
 const IP_HEADER_BYTES = 20
 const TCP_HEADER_BYTES = 20

@@ -2,12 +2,12 @@
  * Stores open files in the queue of a socket pair, as messages with descriptors (unix(7), SCM_RIGHTS) that are never
  * received. A process that keeps both ends of the pair open also keeps these files open, without running any code.
  */
-import koffi from 'koffi'
+import { addressOf, libc } from '../../base/libc.ts'
 import {
   AF_UNIX,
   check,
   lastErrno,
-  libc,
+  
   SOCK_CLOEXEC,
   SOCK_NONBLOCK,
   SO_SNDBUFFORCE,
@@ -53,12 +53,12 @@ class Message {
   constructor(data: Buffer, control: Buffer) {
     this.data = data
     this.control = control
-    this.#vector.writeBigUInt64LE(koffi.address(data), 0)
+    this.#vector.writeBigUInt64LE(addressOf(data), 0)
     this.#vector.writeBigUInt64LE(BigInt(data.length), 8)
-    this.header.writeBigUInt64LE(koffi.address(this.#vector), 16)
+    this.header.writeBigUInt64LE(addressOf(this.#vector), 16)
     this.header.writeBigUInt64LE(1n, 24)
     if (control.length === 0) return
-    this.header.writeBigUInt64LE(koffi.address(control), 32)
+    this.header.writeBigUInt64LE(addressOf(control), 32)
     this.header.writeBigUInt64LE(BigInt(control.length), 40)
   }
 

@@ -1,59 +1,7 @@
-/** Provides libc calls that Node lacks. They are synchronous, and only the kernel thread calls them. */
-import koffi from 'koffi'
+/** Constants and errors of the kernel thread's system calls. */
 import { getSystemErrorMap } from 'node:util'
+import { errno, libc } from '../../base/libc.ts'
 import { EssaimError, type ErrorClass } from '../../base/errors.ts'
-
-const lib = koffi.load('libc.so.6')
-
-type Call<Arguments extends readonly unknown[]> = (...args: Arguments) => number
-
-/** Declares a libc call. koffi does not know `ssize_t`, so such results are declared as `intptr_t`. */
-const declare = <Arguments extends readonly unknown[]>(prototype: string): Call<Arguments> => lib.func(prototype)
-
-export const libc = {
-  setns: declare<[fd: number, kind: number]>('int setns(int fd, int nstype)'),
-  unshare: declare<[flags: number]>('int unshare(int flags)'),
-  mount: declare<[source: string | null, target: string, type: string | null, flags: number, data: string | null]>(
-    'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)',
-  ),
-  umount2: declare<[target: string, flags: number]>('int umount2(const char *target, int flags)'),
-  socket: declare<[family: number, type: number, protocol: number]>('int socket(int domain, int type, int protocol)'),
-  bind: declare<[fd: number, address: Uint8Array, length: number]>(
-    'int bind(int fd, const uint8_t *addr, unsigned int len)',
-  ),
-  listen: declare<[fd: number, backlog: number]>('int listen(int fd, int backlog)'),
-  setsockopt: declare<[fd: number, level: number, name: number, value: Uint8Array, length: number]>(
-    'int setsockopt(int fd, int level, int name, const uint8_t *value, unsigned int len)',
-  ),
-  getsockname: declare<[fd: number, address: Uint8Array, length: Uint8Array]>(
-    'int getsockname(int fd, uint8_t *addr, uint8_t *len)',
-  ),
-  send: declare<[fd: number, data: Uint8Array, length: number, flags: number]>(
-    'intptr_t send(int fd, const uint8_t *data, size_t len, int flags)',
-  ),
-  sendto: declare<
-    [fd: number, data: Uint8Array, length: number, flags: number, address: Uint8Array, addressLength: number]
-  >('intptr_t sendto(int fd, const uint8_t *data, size_t len, int flags, const uint8_t *addr, unsigned int addrlen)'),
-  recv: declare<[fd: number, data: Uint8Array, length: number, flags: number]>(
-    'intptr_t recv(int fd, uint8_t *data, size_t len, int flags)',
-  ),
-  close: declare<[fd: number]>('int close(int fd)'),
-  socketpair: declare<[family: number, type: number, protocol: number, fds: Uint8Array]>(
-    'int socketpair(int domain, int type, int protocol, uint8_t *fds)',
-  ),
-  sendmsg: declare<[fd: number, header: Uint8Array, flags: number]>(
-    'intptr_t sendmsg(int fd, const uint8_t *msg, int flags)',
-  ),
-  recvmsg: declare<[fd: number, header: Uint8Array, flags: number]>(
-    'intptr_t recvmsg(int fd, uint8_t *msg, int flags)',
-  ),
-  syscall: declare<[number: number, first: number, second: number, third: number]>(
-    'long syscall(long number, long a, long b, long c)',
-  ),
-  pthreadSigmask: declare<[how: number, set: Uint8Array, old: null]>(
-    'int pthread_sigmask(int how, const uint8_t *set, uint8_t *old)',
-  ),
-}
 
 const SIG_SETMASK = 2
 /** Size of sigset_t. */
@@ -140,11 +88,11 @@ export function kernelError(action: string, errno: number, detail?: string): Ess
 
 /** Returns the result of a call. Throws its error when the result is negative. */
 export function check(result: number, action: string): number {
-  if (result < 0) throw kernelError(action, koffi.errno())
+  if (result < 0) throw kernelError(action, errno())
   return result
 }
 
 /** Returns the errno of the last call. */
 export function lastErrno(): number {
-  return koffi.errno()
+  return errno()
 }

@@ -2,9 +2,10 @@
  * Encodes and decodes netlink messages, and provides a socket for one namespace and protocol. All supported machines
  * are little endian.
  */
+import { libc } from '../../base/libc.ts'
 import {
   kernelError,
-  libc,
+  
   check,
   lastErrno,
   AF_NETLINK,

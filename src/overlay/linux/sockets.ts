@@ -2,6 +2,7 @@
  * Creates sockets in a namespace and returns their descriptors. Any thread can use them with `dgram.bind({fd})` and
  * `server.listen({fd})`.
  */
+import { libc } from '../../base/libc.ts'
 import type { OpenedSocket } from '../model/steps.ts'
 import { addressBytes, familyOf } from './addresses.ts'
 import {
@@ -10,7 +11,7 @@ import {
   IPPROTO_IPV6,
   IPPROTO_SCTP,
   IPV6_V6ONLY,
-  libc,
+  
   SO_REUSEADDR,
   SOCK_CLOEXEC,
   SOCK_DGRAM,

@@ -6,31 +6,9 @@
  * thread of libuv's pool.
  */
 import { closeSync } from 'node:fs'
-import { getSystemErrorName } from 'node:util'
-import koffi from 'koffi'
 import pLimit from 'p-limit'
+import { libc, systemError } from '../../base/libc.ts'
 
-const libc = koffi.load(null)
-const cSpawn = libc.func(
-  'int posix_spawn(_Out_ int *pid, const char *path, void *actions, void *attributes, const char **argv, const char **envp)',
-)
-const cActionsInit = libc.func('int posix_spawn_file_actions_init(void *actions)')
-const cActionsDestroy = libc.func('int posix_spawn_file_actions_destroy(void *actions)')
-const cActionsDup2 = libc.func('int posix_spawn_file_actions_adddup2(void *actions, int from, int to)')
-const cActionsChdir = libc.func('int posix_spawn_file_actions_addchdir_np(void *actions, const char *path)')
-const cWaitpid = libc.func('int waitpid(int pid, _Out_ int *status, int options)')
-const cPipe2 = libc.func('int pipe2(_Out_ int *fds, int flags)')
-const cSocket = libc.func('int socket(int domain, int type, int protocol)')
-const cSocketpair = libc.func('int socketpair(int domain, int type, int protocol, _Out_ int *fds)')
-const cConnect = libc.func('int connect(int fd, const void *address, unsigned int length)')
-const cSend = libc.func('intptr_t send(int fd, const void *data, size_t length, int flags)')
-const cDup3 = libc.func('int dup3(int from, int to, int flags)')
-const cMemfdCreate = libc.func('int memfd_create(const char *name, unsigned int flags)')
-const cFcntl = libc.func('int fcntl(int fd, int command, ...)')
-const cMount = libc.func(
-  'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)',
-)
-const cUmount2 = libc.func('int umount2(const char *target, int flags)')
 
 const O_CLOEXEC = 0o2000000
 const SOCK_NONBLOCK = 0o4000
@@ -40,6 +18,7 @@ const SOCK_DGRAM = 2
 /** MSG_DONTWAIT and MSG_NOSIGNAL: do not wait for a full receiver, and do not raise SIGPIPE. */
 const SEND_FLAGS = 0x40 | 0x4000
 const AF_UNIX = 1
+const ENAMETOOLONG = 36
 const WNOHANG = 1
 const MNT_DETACH = 2
 const MFD_CLOEXEC = 1
@@ -52,17 +31,8 @@ const ALL_SEALS = 0xf
 /** Size of the buffer for posix_spawn_file_actions_t: 80 bytes in glibc on 64-bit machines, less in musl. */
 const FILE_ACTIONS_BYTES = 256
 
-function failure(syscall: string, errno: number): NodeJS.ErrnoException {
-  const code = getSystemErrorName(-errno)
-  const error: NodeJS.ErrnoException = new Error(`${syscall}: ${code}`)
-  error.code = code
-  error.errno = -errno
-  error.syscall = syscall
-  return error
-}
-
 function checked(syscall: string, result: number): number {
-  if (result < 0) throw failure(syscall, koffi.errno())
+  if (result < 0) throw systemError(syscall)
   return result
 }
 
@@ -84,51 +54,43 @@ export function spawnProcess(request: SpawnRequest): Promise<number> {
   return spawns(() => spawn(request))
 }
 
-function spawn(request: SpawnRequest): Promise<number> {
+async function spawn(request: SpawnRequest): Promise<number> {
   const actions = Buffer.alloc(FILE_ACTIONS_BYTES)
-  cActionsInit(actions)
-  for (const [from, to] of request.descriptors) cActionsDup2(actions, from, to)
-  cActionsChdir(actions, request.cwd)
+  libc.spawnActionsInit(actions)
+  for (const [from, to] of request.descriptors) libc.spawnActionsDup2(actions, from, to)
+  libc.spawnActionsChdir(actions, request.cwd)
   const pid: [number] = [0]
-  return new Promise((resolve, reject) => {
-    cSpawn.async(
-      pid,
-      request.path,
-      actions,
-      null,
-      [request.path, ...request.args, null],
-      [...request.env, null],
-      (thrown: unknown, error: number) => {
-        cActionsDestroy(actions)
-        if (thrown instanceof Error) reject(thrown)
-        else if (error !== 0) reject(failure(`posix_spawn ${request.path}`, error))
-        else resolve(pid[0])
-      },
-    )
-  })
+  const { path, args, env } = request
+  try {
+    const error = await libc.posixSpawn(pid, path, actions, null, [path, ...args, null], [...env, null])
+    if (error !== 0) throw systemError('posix_spawn', path, error)
+    return pid[0]
+  } finally {
+    libc.spawnActionsDestroy(actions)
+  }
 }
 
 /** Returns true once the child has ended and is reaped. Never waits. */
 export function reap(pid: number): boolean {
   const status: [number] = [0]
-  return (cWaitpid(pid, status, WNOHANG) as number) !== 0
+  return (libc.waitpid(pid, status, WNOHANG)) !== 0
 }
 
 /** Creates a pipe whose two ends are closed in child processes. */
 export function makePipe(): { readonly readEnd: number; readonly writeEnd: number } {
   const fds: [number, number] = [-1, -1]
-  checked('pipe2', cPipe2(fds, O_CLOEXEC) as number)
+  checked('pipe2', libc.pipe2(fds, O_CLOEXEC))
   return { readEnd: fds[0], writeEnd: fds[1] }
 }
 
 function connectUnix(type: number, path: string): number {
-  const fd = checked('socket', cSocket(AF_UNIX, type | SOCK_NONBLOCK | O_CLOEXEC, 0) as number)
+  const fd = checked('socket', libc.socket(AF_UNIX, type | SOCK_NONBLOCK | O_CLOEXEC, 0))
   try {
     const address = Buffer.alloc(110)
     address.writeUInt16LE(AF_UNIX, 0)
-    if (Buffer.byteLength(path) > 107) throw failure(`connect ${path}`, 36)
+    if (Buffer.byteLength(path) > 107) throw systemError('connect', path, ENAMETOOLONG)
     address.write(path, 2)
-    checked(`connect ${path}`, cConnect(fd, address, 2 + Buffer.byteLength(path) + 1) as number)
+    checked(`connect ${path}`, libc.connect(fd, address, 2 + Buffer.byteLength(path) + 1))
     return fd
   } catch (error) {
     closeSync(fd)
@@ -151,7 +113,7 @@ export function connectDatagram(path: string): number {
  * @throws the system's error; EAGAIN when the receiver's queue is full
  */
 export function sendDatagram(fd: number, data: Buffer): void {
-  checked('send', Number(cSend(fd, data, data.length, SEND_FLAGS)))
+  checked('send', libc.send(fd, data, data.length, SEND_FLAGS))
 }
 
 /**
@@ -166,10 +128,10 @@ export function sendDatagram(fd: number, data: Buffer): void {
 export function connectSeqpacket<T>(path: string, adopt: (reading: number, writing: number) => T): T {
   const packetSocket = connectUnix(SOCK_SEQPACKET, path)
   try {
-    const pair: [number, number] = [-1, -1]
-    checked('socketpair', cSocketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | O_CLOEXEC, 0, pair) as number)
-    const handles = adopt(...pair)
-    for (const fd of pair) checked('dup3', cDup3(packetSocket, fd, O_CLOEXEC) as number)
+    const pair = new Int32Array(2)
+    checked('socketpair', libc.socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | O_CLOEXEC, 0, pair))
+    const handles = adopt(pair[0] as number, pair[1] as number)
+    for (const fd of pair) checked('dup3', libc.dup3(packetSocket, fd, O_CLOEXEC))
     return handles
   } finally {
     closeSync(packetSocket)
@@ -179,20 +141,20 @@ export function connectSeqpacket<T>(path: string, adopt: (reading: number, writi
 /** Creates an empty file in memory that can be executed and sealed. The name only appears in process listings. */
 export function makeMemoryFile(name: string): number {
   const flags = MFD_CLOEXEC | MFD_ALLOW_SEALING
-  const fd = cMemfdCreate(name, flags | MFD_EXEC) as number
-  return fd >= 0 ? fd : checked('memfd_create', cMemfdCreate(name, flags) as number)
+  const fd = libc.memfdCreate(name, flags | MFD_EXEC)
+  return fd >= 0 ? fd : checked('memfd_create', libc.memfdCreate(name, flags))
 }
 
 /** Makes the file permanently read-only. */
 export function sealFile(fd: number): void {
-  checked('fcntl F_ADD_SEALS', cFcntl(fd, F_ADD_SEALS, 'int', ALL_SEALS) as number)
+  checked('fcntl F_ADD_SEALS', libc.fcntl(fd, F_ADD_SEALS, 'int', ALL_SEALS))
 }
 
 export function mountFilesystem(source: string, target: string, type: string, flags: number, data: string): void {
-  checked(`mount ${target}`, cMount(source, target, type, flags, data) as number)
+  checked(`mount ${target}`, libc.mount(source, target, type, flags, data))
 }
 
 /** Unmounts lazily. Does nothing when `target` is not mounted. */
 export function detachMount(target: string): void {
-  cUmount2(target, MNT_DETACH)
+  libc.umount2(target, MNT_DETACH)
 }

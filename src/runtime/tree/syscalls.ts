@@ -1,31 +1,8 @@
 /** Provides system calls that Node lacks and that take descriptors instead of paths. Short ones are synchronous. */
 import { constants } from 'node:fs'
-import { getSystemErrorName, promisify } from 'node:util'
-import koffi from 'koffi'
+import { libc, systemError } from '../../base/libc.ts'
 
-const libc = koffi.load(null)
-const cSyscall = libc.func('long syscall(long number, int folder, const void *path, void *how, size_t size)')
-const cLinkat = libc.func('int linkat(int from, const char *source, int to, const void *target, int flags)')
-const cReadlinkat = libc.func('intptr_t readlinkat(int fd, const char *path, _Out_ uint8_t *target, size_t size)')
-const cMknod = libc.func('int mknod(const void *path, unsigned int mode, unsigned long device)')
-const cUtimensat = libc.func('int utimensat(int folder, const char *path, const int64_t *times, int flags)')
-const cFutimens = libc.func('int futimens(int fd, const int64_t *times)')
-const cFlistxattr = libc.func('intptr_t flistxattr(int fd, void *names, size_t size)')
-const cLseek = libc.func('int64_t lseek(int fd, int64_t offset, int whence)')
-const cListxattr = libc.func('intptr_t listxattr(const char *path, _Out_ uint8_t *names, size_t size)')
-const cGetxattr = libc.func('intptr_t getxattr(const char *path, const void *name, _Out_ uint8_t *value, size_t size)')
-const cSetxattr = libc.func(
-  'int setxattr(const char *path, const void *name, const uint8_t *value, size_t size, int flags)',
-)
 
-/** Declares a function that runs on libuv's pool. Its `errno` is lost with the other thread. */
-const onPool = (declaration: string): ((...values: unknown[]) => Promise<number>) =>
-  promisify(libc.func(declaration).async) as (...values: unknown[]) => Promise<number>
-const cCopyFileRange = onPool(
-  'intptr_t copy_file_range(int from, int64_t *fromOffset, int to, int64_t *toOffset, size_t size, unsigned int flags)',
-)
-const cSendfile = onPool('intptr_t sendfile(int to, int from, int64_t *offset, size_t size)')
-const cSyncFileRange = onPool('int sync_file_range(int fd, int64_t offset, int64_t size, unsigned int flags)')
 
 /** The number is the same on every architecture. */
 const SYS_OPENAT2 = 437
@@ -55,12 +32,6 @@ export const OPEN_PATH = O_PATH
 /** O_DIRECTORY comes from Node, because its value differs between amd64 and arm64. */
 export const OPEN_FOLDER = O_PATH | constants.O_DIRECTORY
 
-function failure(syscall: string, subject: string): NodeJS.ErrnoException {
-  const errno = koffi.errno()
-  const code = getSystemErrorName(-errno)
-  return Object.assign(new Error(`${syscall} ${subject}: ${code}`), { code, errno: -errno, syscall })
-}
-
 const terminated = (path: Buffer): Buffer => Buffer.concat([path, Buffer.alloc(1)])
 
 /**
@@ -81,9 +52,9 @@ export function openInRoot(rootFd: number, path: string | Buffer, flags: number,
   // The kernel returns EAGAIN when a file is renamed at the same time. A few retries are enough, except against an
   // attacker.
   for (let attempt = 0; ; attempt += 1) {
-    const fd = Number(cSyscall(SYS_OPENAT2, rootFd, name, how, how.length))
+    const fd = libc.openat2(SYS_OPENAT2, rootFd, name, how, how.length)
     if (fd >= 0) return fd
-    const error = failure('openat2', path.toString())
+    const error = systemError('openat2', path.toString())
     if (error.code !== 'EAGAIN' || attempt >= 10) throw error
   }
 }
@@ -94,8 +65,8 @@ export function openInRoot(rootFd: number, path: string | Buffer, flags: number,
  * @throws the system's error
  */
 export function linkFile(fd: number, target: Buffer): void {
-  if (cLinkat(AT_FDCWD, `/proc/self/fd/${fd}`, AT_FDCWD, terminated(target), AT_SYMLINK_FOLLOW) !== 0)
-    throw failure('linkat', target.toString())
+  if (libc.linkat(AT_FDCWD, `/proc/self/fd/${fd}`, AT_FDCWD, terminated(target), AT_SYMLINK_FOLLOW) !== 0)
+    throw systemError('linkat', target.toString())
 }
 
 /**
@@ -105,8 +76,8 @@ export function linkFile(fd: number, target: Buffer): void {
  */
 export function readLink(fd: number): Buffer {
   const target = Buffer.alloc(PATH_MAX)
-  const length = Number(cReadlinkat(fd, '', target, target.length))
-  if (length < 0) throw failure('readlinkat', `descriptor ${fd}`)
+  const length = libc.readlinkat(fd, '', target, target.length)
+  if (length < 0) throw systemError('readlinkat', `descriptor ${fd}`)
   return target.subarray(0, length)
 }
 
@@ -116,7 +87,7 @@ export function readLink(fd: number): Buffer {
  * @throws the system's error
  */
 export function makeNode(path: Buffer, mode: number, device: number): void {
-  if (cMknod(terminated(path), mode, device) !== 0) throw failure('mknod', path.toString())
+  if (libc.mknod(terminated(path), mode, device) !== 0) throw systemError('mknod', path.toString())
 }
 
 /**
@@ -130,8 +101,8 @@ export function setTimes(fd: number, accessedNs: bigint, changedNs: bigint): voi
     return [(ns - rest) / SECOND_NS, rest]
   })
   // The first call is faster, but refuses descriptors that were opened with OPEN_PATH.
-  if (cFutimens(fd, times) !== 0 && cUtimensat(AT_FDCWD, `/proc/self/fd/${fd}`, times, 0) !== 0)
-    throw failure('utimensat', `descriptor ${fd}`)
+  if (libc.futimens(fd, times) !== 0 && libc.utimensat(AT_FDCWD, `/proc/self/fd/${fd}`, times, 0) !== 0)
+    throw systemError('utimensat', `descriptor ${fd}`)
 }
 
 /**
@@ -140,13 +111,13 @@ export function setTimes(fd: number, accessedNs: bigint, changedNs: bigint): voi
  * @throws the system's error
  */
 export function nextData(fd: number, offset: number): { readonly start: number; readonly end: number } | undefined {
-  const start = Number(cLseek(fd, offset, SEEK_DATA))
+  const start = libc.lseek(fd, offset, SEEK_DATA)
   if (start < 0) {
-    const error = failure('lseek', `descriptor ${fd}`)
+    const error = systemError('lseek', `descriptor ${fd}`)
     if (error.code === 'ENXIO') return undefined
     throw error
   }
-  return { start, end: Number(cLseek(fd, start, SEEK_HOLE)) }
+  return { start, end: libc.lseek(fd, start, SEEK_HOLE) }
 }
 
 /**
@@ -156,24 +127,24 @@ export function nextData(fd: number, offset: number): { readonly start: number; 
  * @returns the number of bytes; 0 after any error. The caller then reads and writes, which reports a real error.
  */
 export async function copyRange(from: number, to: number, offset: number, size: number): Promise<number> {
-  const copied = await cCopyFileRange(from, [offset], to, [offset], size, 0)
+  const copied = await libc.copyFileRange(from, [offset], to, [offset], size, 0)
   if (copied > 0) return copied
   // Between different kinds of filesystems, only sendfile(2) works.
-  return Number(cLseek(to, offset, SEEK_SET)) < 0 ? 0 : Math.max(0, await cSendfile(to, from, [offset], size))
+  return libc.lseek(to, offset, SEEK_SET) < 0 ? 0 : Math.max(0, await libc.sendfile(to, from, [offset], size))
 }
 
 /** Starts to write a part of a file to the disk, so that a later sync is shorter. Only that sync reports errors. */
 export async function startWriteback(fd: number, offset: number, size: number): Promise<void> {
-  await cSyncFileRange(fd, offset, size, SYNC_FILE_RANGE_WRITE)
+  await libc.syncFileRange(fd, offset, size, SYNC_FILE_RANGE_WRITE)
 }
 
 /** Returns the names of an open file's extended attributes as byte strings; none if the filesystem has no support. */
 export function attributeNames(fd: number): readonly string[] {
   const path = `/proc/self/fd/${fd}`
   // Most files have no attributes. These checks need no buffer. The first is faster, but fails with OPEN_PATH.
-  if (cFlistxattr(fd, null, 0) === 0 || Number(cListxattr(path, null, 0)) <= 0) return []
+  if (libc.flistxattr(fd, null, 0) === 0 || libc.listxattr(path, null, 0) <= 0) return []
   const names = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
-  const length = Number(cListxattr(path, names, names.length))
+  const length = libc.listxattr(path, names, names.length)
   return length <= 0 ? [] : names.toString('latin1', 0, length - 1).split('\0')
 }
 
@@ -186,14 +157,14 @@ export function attributeNames(fd: number): readonly string[] {
  */
 export function setAttribute(fd: number, name: string, value: string): void {
   const bytes = Buffer.from(value, 'latin1')
-  if (cSetxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), bytes, bytes.length, 0) === 0) return
-  const error = failure('setxattr', name)
+  if (libc.setxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), bytes, bytes.length, 0) === 0) return
+  const error = systemError('setxattr', name)
   if (error.code !== 'ENOTSUP' && error.code !== 'EOPNOTSUPP') throw error
 }
 
 /** Returns an extended attribute of an open file as a byte string, or undefined when there is none. */
 export function getAttribute(fd: number, name: string): string | undefined {
   const value = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
-  const length = Number(cGetxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), value, value.length))
+  const length = Number(libc.getxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), value, value.length))
   return length < 0 ? undefined : value.toString('latin1', 0, length)
 }

@@ -6,12 +6,11 @@
  * copies and unpacks nothing, and `--userns=host` can use the same images and volumes. All containers share one user
  * namespace, which owns their network namespaces.
  */
-import koffi from 'koffi'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, closeSync, existsSync, mkdirSync, openSync, realpathSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { getSystemErrorName } from 'node:util'
+import { libc, systemError } from '../../base/libc.ts'
 import { failedPrecondition, messageOf } from '../../base/errors.ts'
 import { mountFilesystem } from '../container/index.ts'
 import { mountPointsBelow } from '../layers/index.ts'
@@ -185,32 +184,19 @@ const ATTRIBUTES_BYTES = 32
  * @throws the system's error
  */
 function mountWithOwners(source: string, target: string, namespaceFd: number): void {
-  // These functions need glibc 2.36. They are loaded here, so that other machines can run the program.
-  const libc = koffi.load(null)
-  const openTree = libc.func('int open_tree(int folder, const char *path, unsigned int flags)') as (
-    folder: number,
-    path: string,
-    flags: number,
-  ) => number
-  const setAttributes = libc.func(
-    'int mount_setattr(int folder, const char *path, unsigned int flags, void *attributes, size_t size)',
-  ) as (folder: number, path: string, flags: number, attributes: Buffer, size: number) => number
-  const moveMount = libc.func(
-    'int move_mount(int from, const char *path, int to, const char *target, unsigned int flags)',
-  ) as (from: number, path: string, to: number, target: string, flags: number) => number
   const checked = (what: string, result: number): number => {
-    if (result < 0) throw new Error(`${what} ${source}: ${getSystemErrorName(-koffi.errno())}`)
+    if (result < 0) throw systemError(what, source)
     return result
   }
-  const tree = checked('open_tree', openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC))
+  const tree = checked('open_tree', libc.openTree(AT_FDCWD, source, OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC))
   try {
     const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
     attributes.writeBigUInt64LE(MOUNT_ATTR_IDMAP, 0)
     // Private: otherwise later mounts below `source` would also appear at `target`.
     attributes.writeBigUInt64LE(MS_PRIVATE, 16)
     attributes.writeBigUInt64LE(BigInt(namespaceFd), 24)
-    checked('mount_setattr', setAttributes(tree, '', AT_EMPTY_PATH, attributes, ATTRIBUTES_BYTES))
-    checked('move_mount', moveMount(tree, '', AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH))
+    checked('mount_setattr', libc.mountSetattr(tree, '', AT_EMPTY_PATH, attributes, ATTRIBUTES_BYTES))
+    checked('move_mount', libc.moveMount(tree, '', AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH))
   } finally {
     closeSync(tree)
   }

@@ -1,8 +1,7 @@
 /** Spreads the subfolders of a folder over the disk. */
 import { closeSync, openSync } from 'node:fs'
-import koffi from 'koffi'
+import { libc } from '../../../base/libc.ts'
 
-const cIoctl = koffi.load(null).func('int ioctl(int fd, unsigned long request, uint8_t *argument)')
 /** _IOR('f', 1, long) and _IOW('f', 2, long) on 64-bit machines. The argument is nevertheless an int. */
 const FS_IOC_GETFLAGS = 0x8008_6601
 const FS_IOC_SETFLAGS = 0x4008_6602
@@ -21,11 +20,11 @@ export function spreadSubfolders(folder: string): void {
   const fd = openSync(folder, 'r')
   try {
     const flags = Buffer.alloc(8)
-    if (cIoctl(fd, FS_IOC_GETFLAGS, flags) !== 0) return
+    if (libc.ioctl(fd, FS_IOC_GETFLAGS, flags) !== 0) return
     const before = flags.readUInt32LE(0)
     if ((before & FS_TOPDIR_FL) !== 0) return
     flags.writeUInt32LE((before | FS_TOPDIR_FL) >>> 0, 0)
-    cIoctl(fd, FS_IOC_SETFLAGS, flags)
+    libc.ioctl(fd, FS_IOC_SETFLAGS, flags)
   } finally {
     closeSync(fd)
   }

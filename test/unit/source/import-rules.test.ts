@@ -1,0 +1,53 @@
+/** The rules of eslint.config.js report forbidden imports. A rule that a later one replaces would pass silently. */
+import assert from 'node:assert/strict'
+import { join, posix } from 'node:path'
+import { test } from 'node:test'
+import { ESLint } from 'eslint'
+import tseslint from 'typescript-eslint'
+
+const ROOT = join(import.meta.dirname, '../../..')
+/** Without type information, a file need not exist, and a check takes milliseconds. */
+const eslint = new ESLint({ cwd: ROOT, overrideConfig: tseslint.configs.disableTypeChecked })
+
+async function isReported(folder: string, module: string): Promise<boolean> {
+  const specifier = module.endsWith('.ts') ? posix.relative(folder, module) : module
+  const [result] = await eslint.lintText(`import '${specifier}'\n`, { filePath: join(ROOT, 'src', folder, 'new.ts') })
+  const rules = result?.messages.map(({ ruleId }) => ruleId) ?? []
+  assert.ok(!rules.includes(null), 'ESLint cannot read the file')
+  return rules.some((rule) => rule === 'no-restricted-imports' || rule === 'no-restricted-syntax')
+}
+
+const MANAGER = ['raft', 'store', 'placement', 'orchestrator', 'scheduler', 'automation', 'allocator', 'acme']
+  .concat(['dispatcher', 'logs', 'ca', 'rpc', 'control', 'membership'])
+  .map((folder) => `manager/${folder}`)
+
+const FORBIDDEN: readonly (readonly [folders: readonly string[], module: string])[] = [
+  [MANAGER, 'overlay/linux/netlink.ts'],
+  [MANAGER, 'ingress/haproxy/index.ts'],
+  [MANAGER, 'build/index.ts'],
+  [[...MANAGER, 'worker', 'api', 'cli', 'base'], 'daemon/parts.ts'],
+  [['manager/orchestrator', 'manager/allocator'], 'manager/scheduler/index.ts'],
+  [['worker', 'runtime', 'overlay', 'overlay/plan', 'cli'], 'manager/store/index.ts'],
+  [['overlay', 'overlay/linux'], 'runtime/image/index.ts'],
+  [['overlay/plan'], 'overlay/linux/netlink.ts'],
+  [['compose', 'syntax'], 'cli/values.ts'],
+  [['compose', 'syntax', 'manager/placement', 'manager/raft/core'], 'node:fs'],
+  [['runtime/tree', 'overlay/linux', 'manager/store'], 'koffi'],
+]
+
+for (const [folders, module] of FORBIDDEN) {
+  test(`ESLint reports an import of ${module} in the folders that must not use it`, async () => {
+    for (const folder of folders) assert.ok(await isReported(folder, module), `src/${folder}`)
+  })
+}
+
+for (const [folder, module] of [
+  ['manager/allocator', 'overlay/ipam/index.ts'],
+  ['manager/dispatcher', 'ingress/routes/index.ts'],
+  ['manager/orchestrator', 'manager/placement/index.ts'],
+  ['cli', 'compose/load.ts'],
+] as const) {
+  test(`ESLint allows an import of ${module} in src/${folder}`, async () => {
+    assert.equal(await isReported(folder, module), false)
+  })
+}
