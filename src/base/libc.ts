@@ -30,7 +30,8 @@ function onPool<Arguments extends readonly unknown[]>(prototype: string): (...va
 }
 
 type MountArguments = [source: string | null, target: string, type: string | null, flags: number, data: string | null]
-const MOUNT = 'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)'
+const MOUNT =
+  'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)'
 
 export const libc = {
   // Processes.
@@ -39,8 +40,12 @@ export const libc = {
   ),
   spawnActionsInit: declare<[Bytes]>('int posix_spawn_file_actions_init(void *actions)'),
   spawnActionsDestroy: declare<[Bytes]>('int posix_spawn_file_actions_destroy(void *actions)'),
-  spawnActionsDup2: declare<[Bytes, number, number]>('int posix_spawn_file_actions_adddup2(void *actions, int from, int to)'),
-  spawnActionsChdir: declare<[Bytes, string]>('int posix_spawn_file_actions_addchdir_np(void *actions, const char *path)'),
+  spawnActionsDup2: declare<[Bytes, number, number]>(
+    'int posix_spawn_file_actions_adddup2(void *actions, int from, int to)',
+  ),
+  spawnActionsChdir: declare<[Bytes, string]>(
+    'int posix_spawn_file_actions_addchdir_np(void *actions, const char *path)',
+  ),
   waitpid: declare<[number, status: [number], number]>('int waitpid(int pid, _Out_ int *status, int options)'),
   pthreadSigmask: declare<[number, Bytes, null]>('int pthread_sigmask(int how, const void *set, void *old)'),
   setns: declare<Numbers<2>>('int setns(int fd, int kind)'),
@@ -63,7 +68,9 @@ export const libc = {
   linkat: declare<[number, string, number, Path, number]>(
     'int linkat(int from, const char *source, int to, const void *target, int flags)',
   ),
-  readlinkat: declare<[number, string, Bytes, number]>('intptr_t readlinkat(int fd, const char *path, void *target, size_t size)'),
+  readlinkat: declare<[number, string, Bytes, number]>(
+    'intptr_t readlinkat(int fd, const char *path, void *target, size_t size)',
+  ),
   mknod: declare<[Path, number, number]>('int mknod(const char *path, unsigned int mode, unsigned long device)'),
   utimensat: declare<[number, string, bigint[], number]>(
     'int utimensat(int folder, const char *path, const int64_t *times, int flags)',
@@ -84,7 +91,9 @@ export const libc = {
   copyFileRange: onPool<[number, Offset, number, Offset, number, number]>(
     'intptr_t copy_file_range(int from, int64_t *fromOffset, int to, int64_t *toOffset, size_t size, unsigned int flags)',
   ),
-  sendfile: onPool<[number, number, Offset, number]>('intptr_t sendfile(int to, int from, int64_t *offset, size_t size)'),
+  sendfile: onPool<[number, number, Offset, number]>(
+    'intptr_t sendfile(int to, int from, int64_t *offset, size_t size)',
+  ),
   syncFileRange: onPool<Numbers<4>>('int sync_file_range(int fd, int64_t offset, int64_t size, unsigned int flags)'),
   syncfs: onPool<[number]>('int syncfs(int fd)'),
 

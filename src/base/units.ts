@@ -45,4 +45,3 @@ export function formatDuration(nanoseconds: number): string {
   const rest = `${Number((seconds % 60).toFixed(9))}s`
   return `${hours > 0 ? `${hours}h` : ''}${hours > 0 || minutes > 0 ? `${minutes}m` : ''}${rest}`
 }
-

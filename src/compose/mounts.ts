@@ -64,7 +64,10 @@ export function shortVolume(text: string, folder: ComposeFolder): Tree {
 }
 
 export function hostPath(source: string, folder: ComposeFolder): string {
-  return resolve(folder.workingDir, source.replace(/^~/, () => folder.home))
+  return resolve(
+    folder.workingDir,
+    source.replace(/^~/, () => folder.home),
+  )
 }
 
 /** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */

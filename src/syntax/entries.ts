@@ -29,4 +29,3 @@ export function hostEntry(entry: string): string {
     throw flagError('host', entry, `bad format for add-host: "${entry}"`)
   return `${found[2].replace(/^\[|\]$/g, '')} ${found[1]}`
 }
-

@@ -33,7 +33,17 @@ import {
   type Items,
   type OptionRow,
 } from './option-rows.ts'
-import { changedHealth, changedLogDriver, changedMode, checkEnv, parseCredentialSpec, parseMode, parsePreference, readEnvFile, withoutHost } from './values.ts'
+import {
+  changedHealth,
+  changedLogDriver,
+  changedMode,
+  checkEnv,
+  parseCredentialSpec,
+  parseMode,
+  parsePreference,
+  readEnvFile,
+  withoutHost,
+} from './values.ts'
 import { hostEntry, envEntry } from '../../syntax/entries.ts'
 import { ROUTES } from './routes.ts'
 

@@ -375,7 +375,6 @@ function parseUlimit(entry: string): DefaultUlimit {
   return { name, soft, hard }
 }
 
-
 /** Converts `64m`, `1GiB` or `4096` to bytes. */
 function parseBytes(name: string, textValue: string): number {
   const bytes = sizeBytes(textValue)

@@ -13,7 +13,6 @@ export const HEADER_NAME = /^\w[\w.-]*$/
 /** Longer values are refused. The proxy's buffers could not hold a header that is made from them. */
 const VALUE_LIMIT = 8_192
 
-
 export const badLabel = (message: string): Error => invalidArgument('http-label', message)
 
 export function isAddressRange(text: string): boolean {

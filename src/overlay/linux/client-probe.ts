@@ -7,7 +7,7 @@
  */
 import { libc } from '../../base/libc.ts'
 import { addressBytes } from './addresses.ts'
-import { AF_INET, check, IPPROTO_RAW,  SO_MARK, SOCK_CLOEXEC, SOCK_RAW, SOL_SOCKET } from './libc.ts'
+import { AF_INET, check, IPPROTO_RAW, SO_MARK, SOCK_CLOEXEC, SOCK_RAW, SOL_SOCKET } from './libc.ts'
 
 const IP_HEADER_BYTES = 20
 const TCP_HEADER_BYTES = 20

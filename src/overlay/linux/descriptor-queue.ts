@@ -7,7 +7,6 @@ import {
   AF_UNIX,
   check,
   lastErrno,
-  
   SOCK_CLOEXEC,
   SOCK_NONBLOCK,
   SO_SNDBUFFORCE,

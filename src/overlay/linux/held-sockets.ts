@@ -7,7 +7,7 @@ import type { HeldSockets } from '../model/steps.ts'
 import { notFound } from '../../base/errors.ts'
 import { isAlive, type ProcessIdentity } from '../../base/process-identity.ts'
 import { DescriptorQueue, type Parked } from './descriptor-queue.ts'
-import { check,  SYS_PIDFD_GETFD, SYS_PIDFD_OPEN } from './libc.ts'
+import { check, SYS_PIDFD_GETFD, SYS_PIDFD_OPEN } from './libc.ts'
 
 /**
  * Number of queues. With 200 containers, removing an entry then visits 50 entries. Each queue has two descriptors in

@@ -11,7 +11,7 @@ import { dirname } from 'node:path'
 import { libc } from '../../base/libc.ts'
 import { HeldSocketQueues } from './held-sockets.ts'
 import { EssaimError } from '../../base/errors.ts'
-import { check, CLONE_NEWNET,  MNT_DETACH, MS_BIND } from './libc.ts'
+import { check, CLONE_NEWNET, MNT_DETACH, MS_BIND } from './libc.ts'
 import { NETLINK_GENERIC, NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_SOCK_DIAG, NetlinkSocket } from './netlink.ts'
 import { planFresh, type Ruleset, type TableChange } from '../model/ruleset.ts'
 import {

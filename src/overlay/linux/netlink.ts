@@ -5,7 +5,6 @@
 import { libc } from '../../base/libc.ts'
 import {
   kernelError,
-  
   check,
   lastErrno,
   AF_NETLINK,

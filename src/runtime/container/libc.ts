@@ -9,7 +9,6 @@ import { closeSync } from 'node:fs'
 import pLimit from 'p-limit'
 import { libc, systemError } from '../../base/libc.ts'
 
-
 const O_CLOEXEC = 0o2000000
 const SOCK_NONBLOCK = 0o4000
 const SOCK_SEQPACKET = 5
@@ -73,7 +72,7 @@ async function spawn(request: SpawnRequest): Promise<number> {
 /** Returns true once the child has ended and is reaped. Never waits. */
 export function reap(pid: number): boolean {
   const status: [number] = [0]
-  return (libc.waitpid(pid, status, WNOHANG)) !== 0
+  return libc.waitpid(pid, status, WNOHANG) !== 0
 }
 
 /** Creates a pipe whose two ends are closed in child processes. */

@@ -69,7 +69,6 @@ function globExpression(pattern: string): RegExp {
   }
 }
 
-
 /**
  * Parses the `until` filter: seconds since the epoch, a date, or a Go duration before now. Returns milliseconds since
  * the epoch; undefined when the filter is absent. Of several values, the earliest counts.

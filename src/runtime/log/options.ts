@@ -5,7 +5,6 @@ import { sizeBytes } from '../../base/units.ts'
 
 export type Options = Readonly<Record<string, string>>
 
-
 /** Limit for `max-file`: reading a log looks for each of its files. */
 const MOST_FILES = 9999
 

@@ -2,8 +2,6 @@
 import { constants } from 'node:fs'
 import { libc, systemError } from '../../base/libc.ts'
 
-
-
 /** The number is the same on every architecture. */
 const SYS_OPENAT2 = 437
 const RESOLVE_IN_ROOT = 0x10
@@ -157,7 +155,8 @@ export function attributeNames(fd: number): readonly string[] {
  */
 export function setAttribute(fd: number, name: string, value: string): void {
   const bytes = Buffer.from(value, 'latin1')
-  if (libc.setxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), bytes, bytes.length, 0) === 0) return
+  if (libc.setxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), bytes, bytes.length, 0) === 0)
+    return
   const error = systemError('setxattr', name)
   if (error.code !== 'ENOTSUP' && error.code !== 'EOPNOTSUPP') throw error
 }
@@ -165,6 +164,8 @@ export function setAttribute(fd: number, name: string, value: string): void {
 /** Returns an extended attribute of an open file as a byte string, or undefined when there is none. */
 export function getAttribute(fd: number, name: string): string | undefined {
   const value = Buffer.allocUnsafe(MAX_ATTRIBUTE_BYTES)
-  const length = Number(libc.getxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), value, value.length))
+  const length = Number(
+    libc.getxattr(`/proc/self/fd/${fd}`, terminated(Buffer.from(name, 'latin1')), value, value.length),
+  )
   return length < 0 ? undefined : value.toString('latin1', 0, length)
 }

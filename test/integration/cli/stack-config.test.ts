@@ -95,5 +95,8 @@ test('a file in its long form is as docker prints it', async () => {
     env: { DOCKER_CONFIG: '/nonexistent' },
   })
   assert.equal(docker.status, 0, docker.stderr)
-  assert.deepEqual(longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}), parse(docker.stdout))
+  assert.deepEqual(
+    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}),
+    parse(docker.stdout),
+  )
 })

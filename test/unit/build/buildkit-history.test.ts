@@ -37,7 +37,8 @@ test('the password of a URL is not stored with a step, its output or its error',
   await assert.rejects(failed)
   const stored = Buffer.concat(files().map((file) => readFileSync(file))).toString()
   assert.doesNotMatch(stored, /secret/)
-  for (const part of ['output', 'name', 'error']) assert.ok(stored.includes(`${part} https://xxxxx:xxxxx@a.test/é`), part)
+  for (const part of ['output', 'name', 'error'])
+    assert.ok(stored.includes(`${part} https://xxxxx:xxxxx@a.test/é`), part)
 })
 
 test('only the last 50 builds are kept', async (t) => {

@@ -43,7 +43,10 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
   )
 
 const stack = (text: string): Stack =>
-  toStack(loadComposeFiles([written(text)], { folder: currentFolder(), environment: ENVIRONMENT }), { namespace: 's', environment: ENVIRONMENT })
+  toStack(loadComposeFiles([written(text)], { folder: currentFolder(), environment: ENVIRONMENT }), {
+    namespace: 's',
+    environment: ENVIRONMENT,
+  })
 
 /** Converts a file with one service that has these lines. */
 function service(lines: string, rest = ''): Record<string, unknown> {

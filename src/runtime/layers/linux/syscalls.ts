@@ -25,7 +25,6 @@ const SOCK_CLOEXEC = 0o2000000
 const SOL_SOCKET = 1
 const SO_SNDBUFFORCE = 32
 
-
 /** Calls mount(2). `data` has at most 4,095 bytes, because the kernel copies one page. */
 export function mount(source: string, target: string, type: string, flags: number, data: string): void {
   if (libc.mount(source, target, type, flags, data) !== 0) throw systemError('mount', target)
