@@ -1,5 +1,5 @@
 /** Applies the edits of CDI files to an OCI spec. Pure. */
-import type { OciDevice, OciDeviceRule, OciMount, OciSpec, OciUser } from '../oci/runtime-spec.ts'
+import type { OciDevice, OciDeviceRule, OciHook, OciMount, OciSpec, OciUser } from '../oci/runtime-spec.ts'
 import type { HostDevice } from '../spec/index.ts'
 import { inMountOrder } from '../spec/mounts.ts'
 import type { ContainerEdits, DeviceMount, DeviceNode } from './spec-file.ts'
@@ -7,6 +7,7 @@ import type { ContainerEdits, DeviceMount, DeviceNode } from './spec-file.ts'
 /** Returns the host's device node at a path, or throws. */
 type FindDevice = (path: string) => HostDevice
 
+const HOOK_PATH = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 const PERMISSION_BITS = 0o777
 const DEFAULT_MODE = 0o666
 
@@ -21,7 +22,7 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
   const gids = edits.flatMap((each) => each.additionalGids ?? []).filter((gid) => gid !== 0)
   const hooks = { ...spec.hooks }
   for (const { hookName, ...hook } of edits.flatMap((each) => each.hooks ?? []))
-    hooks[hookName] = [...(hooks[hookName] ?? []), hook]
+    hooks[hookName] = [...(hooks[hookName] ?? []), hookName === 'startContainer' ? hook : isolate(hook)]
   return {
     ...spec,
     process: {
@@ -40,6 +41,18 @@ export function applyEdits(spec: OciSpec, edits: readonly ContainerEdits[], find
       },
     },
   }
+}
+
+/**
+ * Makes a hook that runs on the host independent of the container. runc would start it in the container's root folder,
+ * and with the container's variables if it has none of its own. An image could then run its code on the host with
+ * `LD_PRELOAD` (CVE-2025-23266). Only `startContainer` hooks run inside the container.
+ */
+function isolate({ path, args: [name = path, ...args] = [], env = [], ...rest }: OciHook): OciHook {
+  // The hook's variables apply only after the folder has changed. bash is there to pass on the hook's `args[0]`.
+  const clean = ['env', '--chdir=/', '--ignore-environment', '--', HOOK_PATH, ...env]
+  const named = ['/bin/bash', '--norc', '-c', 'exec -a "$0" "$@"', name, path]
+  return { ...rest, path: '/usr/bin/env', args: [...clean, ...named, ...args], env: [HOOK_PATH] }
 }
 
 function lastOfEach<T>(items: readonly T[], keyOf: (item: T) => unknown): readonly T[] {
