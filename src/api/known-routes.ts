@@ -123,6 +123,7 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'GET /configs/{id}',
   'POST /configs/{id}/update',
   'DELETE /configs/{id}',
+  'POST /images/check',
   'GET /http',
   'POST /http/enable',
   'POST /http/disable',

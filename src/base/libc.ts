@@ -85,7 +85,7 @@ export const libc = {
   setxattr: declare<[string, Path, Bytes, number, number]>(
     'int setxattr(const char *path, const void *name, const void *value, size_t size, int flags)',
   ),
-  lsetxattr: declare<[string, string, string, number, number]>(
+  lsetxattr: declare<[Path, string, string, number, number]>(
     'int lsetxattr(const char *path, const char *name, const char *value, size_t size, int flags)',
   ),
   copyFileRange: onPool<[number, Offset, number, Offset, number, number]>(

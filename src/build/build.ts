@@ -311,7 +311,11 @@ class Build {
 
   /** Returns the folder from which an instruction reads: the context, another stage or an image. */
   async #treeOf(from: string, running: Running, forContainer: boolean): Promise<string> {
-    if (from === '') return await (this.#allFiles ?? this.#namedFiles ?? this.#wholeContext())
+    if (from === '') {
+      const folder = await (this.#allFiles ?? this.#namedFiles ?? this.#wholeContext())
+      if (forContainer) this.#context.expose(folder)
+      return folder
+    }
     const earlier = stageNamed(this.#dockerfile.stages, from, running.index, true)
     if (earlier !== undefined && !this.#results.has(earlier)) {
       // Only an ONBUILD instruction names this stage, so it was not among the needed stages.

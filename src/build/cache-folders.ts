@@ -6,9 +6,19 @@
  * <root>/<hash of id>/cache.json  id, times, number of uses
  */
 import { createHash } from 'node:crypto'
-import { chmodSync, chownSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
+import { newLocalId } from '../base/ids.ts'
 import { KeyedQueue } from '../base/lifecycle.ts'
 import type { BuildCacheRecord } from '../api-types/system.ts'
 import { treeSize } from '../runtime/layers/index.ts'
@@ -32,6 +42,8 @@ interface CacheFacts {
   readonly createdMs: number
   readonly usedMs: number
   readonly uses: number
+  /** Set by `retire`. */
+  readonly isRetired?: true
 }
 
 /**
@@ -78,6 +90,7 @@ export class CacheFolders {
       unlock()
     }
     try {
+      if (request.holds === 'context' && !this.#isReusable(name)) await this.#remove(name)
       this.#recordUse(name, id, request)
       if (request.holds === 'context') await this.#removeOldContexts()
     } catch (error) {
@@ -85,6 +98,20 @@ export class CacheFolders {
       throw error
     }
     return { folder: join(this.#root, name, 'data'), release }
+  }
+
+  /**
+   * Makes sure that a taken context's folder is never filled again. Call it before a process gets to see the folder. The
+   * process can pass a descriptor of it to one that outlives the build, and that would then read later contexts.
+   */
+  retire(folder: string): void {
+    const name = basename(dirname(folder))
+    writeFileSync(join(this.#root, name, 'cache.json'), JSON.stringify({ ...this.#facts(name), isRetired: true }))
+  }
+
+  #isReusable(name: string): boolean {
+    const facts = this.#facts(name)
+    return facts !== undefined && facts.isRetired !== true
   }
 
   /** Waits for the lock. @returns the function that unlocks it */
@@ -122,10 +149,11 @@ export class CacheFolders {
 
   async #remove(name: string): Promise<void> {
     // Another call may have removed it.
-    if (this.#facts(name) === undefined) return
+    if (!existsSync(join(this.#root, name))) return
     // Rename first, so that a build that asks for this folder gets a new one.
-    renameSync(join(this.#root, name), join(this.#root, `${name}${REMOVING_SUFFIX}`))
-    await deleteTree(join(this.#root, `${name}${REMOVING_SUFFIX}`))
+    const away = join(this.#root, `${newLocalId()}${REMOVING_SUFFIX}`)
+    renameSync(join(this.#root, name), away)
+    await deleteTree(away)
   }
 
   /** Creates the folder if it is new, and updates its `cache.json`. */

@@ -33,9 +33,14 @@ export interface BuildContext {
    * Returns a folder that holds these paths of the context, or all of them. Each call may return a different folder.
    */
   files(paths?: readonly string[]): Promise<string>
+  /** Must be called before a folder of `files` is mounted in a container. No later build will then use the folder. */
+  expose(folder: string): void
   /** Releases the folders after the build: other builds may then use them. */
   close(): void
 }
+
+/** The cache folders that a build has taken, each with the function that releases it. */
+type KeptFolders = Map<string, () => void>
 
 /** `--no-same-owner`: files of a context belong to root, unless a COPY sets another owner. */
 const EXTRACT_OPTIONS = [
@@ -53,21 +58,25 @@ export async function receiveContext(options: ContextOptions): Promise<BuildCont
   const { source, signal } = options
   if (typeof source !== 'string' && 'receive' in source) {
     const text = await source.dockerfile(await mkdtemp(`${options.folder}-`), signal)
-    const releases: (() => void)[] = []
+    const kept: KeptFolders = new Map()
     const files = async (paths?: readonly string[]): Promise<string> => {
-      const folder = await folderFor(source, paths, options, releases)
+      const folder = await folderFor(source, paths, options, kept)
       keepSources(folder, await source.receive(folder, paths, signal))
       return folder
     }
     const close = (): void => {
-      for (const release of releases.splice(0)) release()
+      for (const release of kept.values()) release()
+      kept.clear()
     }
-    return { files, close, dockerfile: checkedDockerfile(text, options.dockerfile) }
+    const expose = (folder: string): void => {
+      if (kept.has(folder)) options.caches.retire(folder)
+    }
+    return { files, expose, close, dockerfile: checkedDockerfile(text, options.dockerfile) }
   }
   const { folder, dockerfile } = await fetchInto({ ...options, source })
   const text = readDockerfile(folder, dockerfile)
   await removeIgnored(folder, signal)
-  return { files: async () => folder, close: () => undefined, dockerfile: text }
+  return { files: async () => folder, expose: () => undefined, close: () => undefined, dockerfile: text }
 }
 
 /**
@@ -78,7 +87,7 @@ async function folderFor(
   source: ContextSource,
   paths: readonly string[] | undefined,
   { folder: scratch, caches, signal }: ContextOptions,
-  releases: (() => void)[],
+  kept: KeptFolders,
 ): Promise<string> {
   // With `RUN --mount`, commands of any user must be able to read it.
   const mode = 0o755
@@ -92,7 +101,7 @@ async function folderFor(
     { id, holds: 'context', sharing: 'private', mode, uid: 0, gid: 0 },
     signal,
   )
-  releases.push(release)
+  kept.set(folder, release)
   return folder
 }
 

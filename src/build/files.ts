@@ -9,7 +9,15 @@ import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import { resolveWithin } from '../runtime/layers/index.ts'
-import { ENTRIES_AT_ONCE, keptAttributes, OPEN_PATH, readAt, toBytes, walk } from '../runtime/tree/index.ts'
+import {
+  ENTRIES_AT_ONCE,
+  keptAttributes,
+  OPEN_PATH,
+  readAt,
+  readIdentity,
+  toBytes,
+  walk,
+} from '../runtime/tree/index.ts'
 
 /** One file or folder that an instruction names. */
 export interface CopySource {
@@ -38,6 +46,8 @@ export interface SourceOptions {
   readonly owners: boolean
   /** Include extended attributes, such as capabilities, in the hash. Only files of images have them. */
   readonly attributes: boolean
+  /** Include what a mount shows and a copy leaves out: the folder's own attributes, pipes and devices. */
+  readonly isMount?: boolean
   readonly signal: AbortSignal
 }
 
@@ -87,6 +97,8 @@ export function findSource(root: string, path: string, options: SourceOptions): 
 interface Entry {
   readonly name: string
   readonly stats: Stats
+  /** Identifies a file that has several hard links. */
+  readonly identity?: string
 }
 
 /** Finds the files of one instruction. Its memory is limited: with links, a small tree can have any number of paths. */
@@ -132,9 +144,9 @@ class Search {
 
   async sourceAt(path: string): Promise<CopySource> {
     await this.#letOthersRun()
-    const { excluded, parents, owners } = this.#options
+    const { excluded, parents, owners, isMount } = this.#options
     const context = kept.get(this.#root)
-    const key = hash('sha256', JSON.stringify([path, excluded, parents, owners]))
+    const key = hash('sha256', JSON.stringify([path, excluded, parents, owners, isMount]))
     const source = context?.sources.get(key) ?? (await this.#read(path))
     if (context?.sources.has(key) === false && context.names + source.names.length < KEPT_NAMES) {
       context.sources.set(key, source)
@@ -157,7 +169,8 @@ class Search {
       throw invalidArgument('no-such-source', `${options.instruction} failed: ${path} is neither a file nor a folder`)
     this.#memory.spend(ENTRY_BYTES + real.length)
     if (options.parents) return await this.#withParents(relative(this.#root, real), isFolder)
-    if (isFolder) return await folderSource(real, await this.#entriesIn(real, ''), options)
+    const own = options.isMount === true ? [{ name: '.', stats }] : []
+    if (isFolder) return await folderSource(real, [...own, ...(await this.#entriesIn(real, ''))], options)
     const name = basename(path)
     const described = await describe(Buffer.from(real), { name, stats }, options)
     return { folder: dirname(real), names: [basename(real)], isFolder, name, hash: hash('sha256', described) }
@@ -180,10 +193,10 @@ class Search {
     await walk(join(root, path), (found, stats, entry) => {
       this.#options.signal.throwIfAborted()
       const isCopied = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink()
-      if (!isCopied || this.#rules.excludes(found.slice(1))) return
+      if (!(isCopied || this.#options.isMount === true) || this.#rules.excludes(found.slice(1))) return
       const name = path === '' ? entry.path.slice(1) : toBytes(path) + entry.path
       this.#memory.spend(ENTRY_BYTES + name.length)
-      entries.push({ name, stats })
+      entries.push({ name, stats, ...(stats.isFile() && stats.nlink > 1 ? { identity: readIdentity(entry.fd) } : {}) })
     })
     return entries.sort((a, b) => (a.name < b.name ? -1 : 1))
   }
@@ -224,7 +237,19 @@ async function folderSource(folder: string, entries: readonly Entry[], options: 
     const described = batch.map((entry) => describe(Buffer.from(`${prefix}/${entry.name}`, 'latin1'), entry, options))
     all.update((await Promise.all(described)).join(''))
   }
+  for (const link of hardLinks(entries)) all.update(JSON.stringify(link))
   return { folder, names: entries.map(({ name }) => name), isFolder: true, name: '', hash: all.digest('hex') }
+}
+
+/** Yields each further name of a file, together with its first name. A copy keeps these links. */
+function* hardLinks(entries: readonly Entry[]): Generator<readonly [string, string]> {
+  const firstNames = new Map<string, string>()
+  for (const { name, identity } of entries) {
+    if (identity === undefined) continue
+    const first = firstNames.get(identity)
+    if (first === undefined) firstNames.set(identity, name)
+    else yield [name, first]
+  }
 }
 
 /** Returns what identifies an entry's content. Times are left out, because each new checkout changes them. */
@@ -254,7 +279,7 @@ export function digestOfSources(sources: readonly CopySource[]): string {
   const [first, ...others] = sources
   if (first !== undefined && others.length === 0) return `${first.isFolder ? 'dir' : 'file'}:${first.hash}`
   return `multi:${createHash('sha256')
-    .update(sources.map(({ hash }) => hash).join(','))
+    .update(sources.map((source) => digestOfSources([source])).join(','))
     .digest('hex')}`
 }
 

@@ -86,7 +86,9 @@ class ImageBuilder implements Builder {
     const scratch = await mkdtemp(join(this.#scratch, 'build-'))
     try {
       await mkdir(join(scratch, 'context'))
-      const id = await runBuild({ ...this.#options, caches: this.#caches }, { ...run, scratch })
+      // `--no-cache` reuses nothing: the build gets a context and cache mounts of its own.
+      const caches = run.request.noCache ? new CacheFolders(join(scratch, 'cache'), this.#options.clock) : this.#caches
+      const id = await runBuild({ ...this.#options, caches }, { ...run, scratch })
       // Remove the folder in the background. Wait for the previous build's removal, so that folders cannot pile up.
       const before = this.#removing
       this.#removing = before.then(() => this.#remove(scratch))

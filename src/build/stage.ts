@@ -302,7 +302,7 @@ export class StageRun {
             rootfs,
             requests.map(({ target }) => target),
           )
-        await this.#addImage(step, this.#context.snapshots.changedFolder(containerId, request.remove))
+        await this.#addImage(step, this.#context.snapshots.changedFolder(containerId))
       })
     } finally {
       prepared.release()
@@ -341,6 +341,7 @@ export class StageRun {
         excluded: [],
         parents: false,
         owners: true,
+        isMount: true,
         attributes: requested.from !== '',
         signal: this.#context.signal,
       })

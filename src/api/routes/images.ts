@@ -26,6 +26,7 @@ export type ImageRouteService = Pick<
   | 'tag'
   | 'remove'
   | 'prune'
+  | 'check'
   | 'search'
   | 'commit'
 >
@@ -63,6 +64,12 @@ export function imageRoutes(deps: ImageRouteDeps): readonly ApiRoute[] {
     { method: 'GET', path: '/images/search', handle: (ctx) => search(ctx, images) },
     { method: 'GET', path: '/images/get', long: true, handle: (ctx) => save(ctx, images, ctx.query.all('names')) },
     { method: 'POST', path: '/images/prune', since: 25, handle: (ctx) => prune(ctx, deps) },
+    {
+      method: 'POST',
+      path: '/images/check',
+      long: true,
+      handle: async (ctx) => ctx.json(200, await images.check(ctx.signal)),
+    },
     { method: 'GET', path: '/images/{name...}/get', long: true, handle: (ctx) => save(ctx, images, [nameOf(ctx)]) },
     { method: 'GET', path: '/images/{name...}/json', handle: (ctx) => inspect(ctx, images) },
     {

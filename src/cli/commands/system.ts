@@ -7,6 +7,7 @@ import type { Finding, Verdict } from '../../preflight/index.ts'
 import { NEWEST_API_VERSION } from '../client.ts'
 import type { CommandSpec, GroupSpec, Cli } from '../command.ts'
 import { contextInUse } from '../context/store.ts'
+import { checkImages } from '../system/check-images.ts'
 import { renderDetails, renderTotals } from '../system/disk-usage.ts'
 import { events } from '../system/events.ts'
 import { renderClient, renderServer } from '../system/info.ts'
@@ -158,15 +159,19 @@ export function renderFindings(findings: readonly Finding[]): string {
   return `${lines.join('\n')}\n\n${summary}\n`
 }
 
-/** Checks this machine, so it needs no engine. */
+/** Checks this machine. Only `--images` needs an engine. */
 const check: CommandSpec = {
   name: 'check',
   help: 'Check whether this machine can be a node, and show how to fix problems',
   options: [
     { flags: '--format <string>', help: "'text' or 'json'", choices: ['text', 'json'], default: 'text' },
     { flags: '-q, --quiet', help: 'Print only what is missing' },
+    { flags: '--images', help: "Compare the files of the engine's images with their digests, and repair them" },
   ],
-  async run({ stdout }, _args, options) {
+  async run(cli, _args, options) {
+    if (options['images'] === true)
+      return await checkImages(cli, options['format'] === 'json', options['quiet'] === true)
+    const { stdout } = cli
     const { examine, thisMachine } = await import('../../preflight/index.ts')
     const findings = await examine(thisMachine)
     const unfit = findings.filter(({ verdict }) => verdict === 'unfit')

@@ -18,6 +18,7 @@ import type {
   ImageIdentity,
   ImageInspect,
   ImageSearchResult,
+  ImagesCheckReport,
   ImagesPruneReport,
   ImageSummary,
   ManifestSummary,
@@ -255,6 +256,11 @@ export interface ImageService {
    * @throws not-found `no-such-blob`
    */
   verifyBlob(digest: string): Promise<boolean>
+  /**
+   * Compares the files of each image's layers with their digests, and replaces those that differ. Needs free disk space
+   * for one layer. Running containers are not stopped, and keep the files that they have.
+   */
+  check(signal: AbortSignal): Promise<ImagesCheckReport>
   /**
    * Returns the digests of all blobs of a manifest or index, including its own. Returns an empty list when this node
    * does not have it.

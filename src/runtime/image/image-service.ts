@@ -9,6 +9,7 @@ import type {
   ImageIdentity,
   ImageInspect,
   ImageSearchResult,
+  ImagesCheckReport,
   ImagesPruneReport,
   ImageSummary,
   ManifestSummary,
@@ -42,6 +43,7 @@ import type {
 import { BlobRepair } from './blob-repair.ts'
 import { fetchForTask } from './for-task.ts'
 import { digestsOf, noSuchImage, type ImageStore } from './image-store.ts'
+import { checkLayers } from './layer-check.ts'
 import { loadImages } from './load.ts'
 import { commitImage, importImage } from './make-image.ts'
 import { parsePlatform, platformFit } from './platform.ts'
@@ -396,6 +398,13 @@ export class Images implements ImageService {
     const size = this.#store.content.size(digest)
     if (size === undefined) throw notFound('no-such-blob', `no such blob: ${digest}`)
     return { size, open: (start = 0) => this.#store.content.open(digest, start) }
+  }
+
+  check(signal: AbortSignal): Promise<ImagesCheckReport> {
+    return checkLayers(
+      { store: this.#store, blobs: this.#repair, usersOf: this.#usersOf, logger: this.#logger },
+      signal,
+    )
   }
 
   verifyBlob(digest: string): Promise<boolean> {

@@ -96,7 +96,7 @@ export async function openTree(
     folder,
     changes: () => {
       unmountOverlay(folder)
-      return { upperDir: upper, isAbandoned: true }
+      return { upperDir: upper }
     },
     close: () => {
       if (!open) return

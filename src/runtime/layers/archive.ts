@@ -34,7 +34,6 @@ export interface PackOptions {
 interface LayerOptions extends PackOptions {
   /** Converts the whiteouts of overlayfs to those of the OCI image specification. */
   readonly isLayer?: boolean
-  readonly onEntry?: ((entry: TreeEntry, member: TarMember | undefined) => void) | undefined
 }
 
 /** Large chunks need few system calls, here and in the client. */
@@ -53,13 +52,9 @@ export function folderTar(folder: string, options: PackOptions = {}): Readable {
   return pack(openSync(folder, OPEN_FOLDER), entriesBelow, options)
 }
 
-/**
- * Packs the upper folder of an overlayfs as a layer.
- *
- * @param onEntry called with each entry and its header; the header is undefined for a skipped entry
- */
-export function layerTar(upperDir: string, onEntry?: LayerOptions['onEntry']): Readable {
-  return pack(openSync(upperDir, OPEN_FOLDER), entriesBelow, { isLayer: true, onEntry })
+/** Packs the upper folder of an overlayfs as a layer. */
+export function layerTar(upperDir: string): Readable {
+  return pack(openSync(upperDir, OPEN_FOLDER), entriesBelow, { isLayer: true })
 }
 
 /**
@@ -128,7 +123,6 @@ class Packer {
   /** Adds the header of an entry. Returns the size of the content that must follow. */
   #begin(entry: TreeEntry): number {
     const member = this.#memberOf(entry)
-    this.#options.onEntry?.(entry, member)
     if (member === undefined) return 0
     this.#append(tarHeader(member))
     if (this.#options.isLayer && member.type === 'folder' && isOpaque(entry.fd))

@@ -28,8 +28,6 @@ export type MapFolder = (path: string) => string
 /** The upper folder of an overlayfs. */
 export interface ChangedFolder {
   readonly upperDir: string
-  /** Whether nothing uses the folder any more. It is then moved into the layer instead of copied. */
-  readonly isAbandoned: boolean
 }
 
 export interface SnapshotService {
@@ -98,12 +96,8 @@ export interface SnapshotService {
    */
   exportTar(containerId: string, owner?: (owner: Owner) => Owner): Promise<Readable>
 
-  /**
-   * Returns the writable folder, to make a layer of it.
-   *
-   * @param isLastUse whether the container has ended and is removed next
-   */
-  changedFolder(containerId: string, isLastUse?: boolean): ChangedFolder
+  /** Returns the writable folder, to make a layer of it. */
+  changedFolder(containerId: string): ChangedFolder
 
   /**
    * Unmounts and deletes the root filesystem. The folder disappears at once, and its content is deleted in the

@@ -169,8 +169,8 @@ class EntryWriter {
 
   #make(target: Buffer, header: TarHeader): void {
     const attributes = attributesOf(header)
-    const { typeFlag, isSparse, deviceMajor, deviceMinor } = attributes.details
-    if (isSparse) throw badArchive(header.path, 'sparse files are not supported: pack it without --sparse')
+    const { typeFlag, sparse, device } = attributes.details
+    if (sparse !== undefined) throw badArchive(header.path, 'sparse files are not supported: pack it without --sparse')
     if (header.type === 'file') {
       const fd = openSync(target, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
       this.#file = { fd, writer: new FileWriter(fd), attributes }
@@ -179,7 +179,7 @@ class EntryWriter {
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]
     if (kind === undefined) throw badArchive(header.path, `its type ${JSON.stringify(typeFlag)} is unknown`)
     if (kind === S_IFLNK) symlinkSync(Buffer.from(header.linkPath, 'latin1'), target)
-    else makeNode(target, kind | 0o600, deviceNumber(deviceMajor, deviceMinor))
+    else makeNode(target, kind | 0o600, device)
     const made = openSync(target, OPEN_PATH | O_NOFOLLOW)
     try {
       if ((fstatSync(made).mode & S_IFMT) !== kind) throw replaced(header.path)
@@ -220,11 +220,6 @@ function namesOf(path: string, header: TarHeader): string[] {
   const names = path.split('/').filter((name) => name !== '' && name !== '.')
   if (names.includes('..')) throw badArchive(header.path, `${toText(path)} leads out of the folder`)
   return names
-}
-
-/** Computes a device number like glibc's makedev(3). */
-function deviceNumber(major: number, minor: number): number {
-  return ((major & 0xfff) << 8) | (minor & 0xff) | ((minor & 0xfff00) << 12)
 }
 
 function badArchive(path: string, why: string): Error {

@@ -1,6 +1,6 @@
 /**
- * Unpacks an archive with GNU tar into a private folder. The archive is also parsed here to check it. tar is stopped as
- * soon as the disk is full.
+ * Unpacks an archive with GNU tar into a private folder. tar never sees the archive itself, only a rewritten one
+ * (tar/rewriter.ts). It is stopped as soon as the disk is full.
  */
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync } from 'node:fs'
@@ -10,8 +10,8 @@ import { failedPrecondition, invalidArgument, messageOf, resourceExhausted } fro
 import { drained } from '../../base/streams.ts'
 import { decompress } from './compression.ts'
 import { openSocketPair } from './linux/syscalls.ts'
-import { TarParser, type TarHeader } from './tar/parser.ts'
-import { TAR_END } from './tar/writer.ts'
+import type { TarHeader } from './tar/parser.ts'
+import { TarRewriter } from './tar/rewriter.ts'
 
 export interface ExtractRequest {
   /** The archive, compressed or not. */
@@ -23,7 +23,7 @@ export interface ExtractRequest {
   readonly errorPrefix: string
   /** Called with each chunk of uncompressed bytes. */
   readonly tap?: (chunk: Buffer) => Promise<void> | undefined
-  /** Called for each entry. It can refuse the archive by throwing. */
+  /** Called for each entry, with names as byte strings. It can refuse the archive by throwing. */
   readonly onEntry?: (header: TarHeader) => void
   readonly signal?: AbortSignal | undefined
 }
@@ -42,6 +42,13 @@ const RECORDS = ['--record-size=256K', '--read-full-records']
  * kernel: Node passes on its own queue only between two turns of the event loop.
  */
 const QUEUED_BYTES = 2 << 20
+/**
+ * tar keeps every folder and link in memory until the end, with its name and attributes. This is enough for about half a
+ * million of them.
+ */
+const MAX_MEMORY_BYTES = 256 << 20
+/** prlimit's exit codes for a program that it cannot run. */
+const NOT_STARTED = [126, 127]
 /** tar prints this warning and continues. It never explains a failure. */
 const HARMLESS_WARNING = /: Removing leading `/
 /** Only this many characters of tar's messages are kept. */
@@ -58,24 +65,20 @@ export async function extract(request: ExtractRequest): Promise<void> {
   const { stream } = await decompress(request.archive)
   const { tar, input } = startTar(request)
   const outcome = tarOutcome(tar, request.errorPrefix)
-  const parser = new TarParser()
+  const rewriter = new TarRewriter(request.onEntry)
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) {
       request.signal?.throwIfAborted()
-      for (const event of parser.feed(chunk)) if (event.kind === 'entry') request.onEntry?.(event.header)
+      const parts = rewriter.feed(chunk)
       await request.tap?.(chunk)
-      // tar stops reading at the end mark, but the remaining bytes are still passed to `tap`. If tar has failed,
-      // `outcome` throws here.
+      // If tar has failed, `outcome` throws here.
       if (!input.writable) await outcome
-      else if (!input.write(chunk) && input.writableLength > 0) await drained(input)
+      input.cork()
+      for (const part of parts) input.write(part)
+      input.uncork()
+      if (input.writableNeedDrain && input.writableLength > 0) await drained(input)
     }
-    if (parser.missingPadding > 0) {
-      const end = Buffer.concat([Buffer.alloc(parser.missingPadding), TAR_END])
-      parser.feed(end)
-      input.write(end)
-    }
-    if (!parser.complete) throw invalidArgument('bad-archive', 'unexpected EOF: the archive ends within a file')
-    input.end()
+    input.end(rewriter.finish())
     await outcome
   } catch (error) {
     tar.kill('SIGKILL')
@@ -94,7 +97,7 @@ function startTar({ folder, options }: ExtractRequest): { readonly tar: TarProce
   const input = new Socket({ fd: writer, readable: false }).on('error', () => undefined)
   const fixed = ['--extract', '--file=-', `--directory=${folder}`, '--numeric-owner', '--preserve-permissions']
   try {
-    const tar = spawn('tar', [...fixed, ...RECORDS, ...options], {
+    const tar = spawn('prlimit', [`--data=${MAX_MEMORY_BYTES}`, 'tar', ...fixed, ...RECORDS, ...options], {
       stdio: [reader, 'ignore', 'pipe'],
       // Ignore the user's TAR_OPTIONS, and make tar print English messages, which are searched for known errors.
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
@@ -117,16 +120,13 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
     if (FULL.test(errorText)) tar.kill('SIGKILL')
   })
   const outcome = new Promise<void>((resolve, reject) => {
-    tar.once('error', (cause) =>
-      reject(
-        failedPrecondition('tar-missing', `cannot run tar: ${messageOf(cause)}`, { cause, hint: 'install GNU tar' }),
-      ),
-    )
+    tar.once('error', (cause) => reject(tarMissing(messageOf(cause))))
     tar.once('close', (code) => {
       const full = errorText.split('\n').find((line) => FULL.test(line))
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
+      else if (NOT_STARTED.includes(code ?? 0)) reject(tarMissing(errorText.trim()))
       else {
         const problem = errorText.split('\n').find((line) => line !== '' && !HARMLESS_WARNING.test(line)) ?? ''
         reject(invalidArgument('bad-archive', errorPrefix + (withoutName(problem) || `tar ended with ${String(code)}`)))
@@ -136,6 +136,9 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
   outcome.catch(() => undefined)
   return outcome
 }
+
+const tarMissing = (why: string): Error =>
+  failedPrecondition('tar-missing', `cannot run tar: ${why}`, { hint: 'install GNU tar and util-linux' })
 
 const withoutName = (line: string): string =>
   line.replace(/^tar: /, '').replace(/: (No space left on device|Disk quota exceeded)$/, '')

@@ -3,6 +3,7 @@
  *
  *     <data-root>/overlay2/layers/<chain id>/diff        content of the layer, in overlayfs' form
  *     <data-root>/overlay2/layers/<chain id>/layer.json  the layer's record, written before the folder gets this path
+ *     <data-root>/overlay2/layers/<chain id>/replaced-*  damaged content that containers may use until the next boot
  *     <data-root>/overlay2/l/<short name>                link to diff; short, so that a mount call can name many
  *     <data-root>/overlay2/unfinished/                   unfinished work and deletions; emptied at start
  *
@@ -10,7 +11,16 @@
  * the layer as synced. Until then, its record has the id of the current boot. After a power failure, unsynced layers
  * are unpacked again from their blobs, which are always synced.
  */
-import { mkdirSync, readFileSync, readdirSync, renameSync, symlinkSync, unlinkSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  symlinkSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { chmod, mkdir, mkdtemp, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { checkedJson, parseCheckedJson } from '../../base/checked-file.ts'
@@ -61,6 +71,9 @@ const SYNC_AFTER_MS = 10_000
 
 /** Length of the names in `l/`. A name is longer when it would otherwise collide. */
 const LINK_LENGTH = 8
+
+/** Start of the name of a layer's former content. The id of the boot follows. */
+const REPLACED = 'replaced-'
 
 export class LayerStore {
   readonly #root: string
@@ -150,19 +163,14 @@ export class LayerStore {
   }
 
   /** Unpacks an archive whose digest or parent may not be known yet. */
-  prepare(open: () => Readable, options: Omit<UnpackRequest, 'archive' | 'folder'>): Promise<PreparedLayer> {
-    return this.prepareWith((folder) => unpackLayer({ ...options, archive: open(), folder }))
-  }
-
-  /** Prepares a layer with a function that fills or replaces an empty folder. */
-  async prepareWith(fill: (diff: string) => Promise<UnpackResult>): Promise<PreparedLayer> {
+  async prepare(open: () => Readable, options: Omit<UnpackRequest, 'archive' | 'folder'>): Promise<PreparedLayer> {
     const folder = await this.scratchFolder()
     try {
       const diff = join(folder, 'diff')
       await mkdir(diff)
       // This is the mode of the root folder when the image has no entry for it. `chmod` ignores the umask.
       await chmod(diff, 0o755)
-      return { ...(await fill(diff)), folder }
+      return { ...(await unpackLayer({ ...options, archive: open(), folder: diff })), folder }
     } catch (error) {
       await deleteTree(folder)
       throw error
@@ -179,6 +187,19 @@ export class LayerStore {
       await deleteTree(folder)
       throw error
     }
+  }
+
+  /**
+   * Replaces the files of a layer with prepared ones. Existing mounts keep showing the old files, so these stay on the
+   * disk until the layer is deleted or the machine restarts. The caller protects the layer from deletion.
+   */
+  async replace(chainId: string, { folder }: PreparedLayer): Promise<void> {
+    // The layer's record may say that it is synced.
+    await syncFilesystem(this.#root)
+    const diff = this.diffFolder(chainId)
+    renameSync(diff, join(diff, '..', `${REPLACED}${this.#bootId}-${newLocalId().slice(0, 16)}`))
+    renameSync(join(folder, 'diff'), diff)
+    await syncFilesystem(this.#root)
   }
 
   /**
@@ -238,6 +259,8 @@ export class LayerStore {
     if (
       record === undefined ||
       digestHex(record.chainId) !== name ||
+      // `replace` was interrupted.
+      !existsSync(join(folder, 'diff')) ||
       !(record.synced || record.bootId === this.#bootId)
     ) {
       this.#logger.warn(
@@ -247,6 +270,8 @@ export class LayerStore {
       this.moveAway(folder)
       return
     }
+    for (const entry of readdirSync(folder))
+      if (entry.startsWith(REPLACED) && !entry.includes(this.#bootId)) this.moveAway(join(folder, entry))
     this.#layers.set(record.chainId, record)
     this.#links.add(record.link)
     if (!record.synced) this.#unsynced.set(record.chainId, record)

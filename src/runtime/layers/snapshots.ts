@@ -223,10 +223,8 @@ export class Snapshots implements SnapshotService {
     }
   }
 
-  changedFolder(containerId: string, isLastUse = false): ChangedFolder {
-    const { upperDir, merged } = this.#need(containerId).rootfs
-    if (isLastUse) unmountOverlay(merged)
-    return { upperDir, isAbandoned: isLastUse }
+  changedFolder(containerId: string): ChangedFolder {
+    return { upperDir: this.#need(containerId).rootfs.upperDir }
   }
 
   remove(containerId: string): Promise<void> {

@@ -8,6 +8,7 @@ import { chmodSync, lstatSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import { invalidArgument, systemErrorCode } from '../../base/errors.ts'
+import { toBytes } from '../tree/index.ts'
 import { makeOpaque, makeWhiteout } from './linux/syscalls.ts'
 
 export const WHITEOUT_PREFIX = '.wh.'
@@ -21,6 +22,7 @@ const SHOWN_CHARACTERS = 256
 /** Prefix of aufs' own marks, which are ignored. */
 const AUFS_PREFIX = '.wh..wh.'
 
+/** Its names are byte strings. */
 export interface Whiteout {
   /** Path of the folder, '' for the root. */
   readonly folder: string
@@ -66,7 +68,7 @@ export async function applyWhiteouts(
   for (const whiteout of whiteouts) {
     await letOthersRun()
     if (last?.path !== whiteout.folder)
-      last = { path: whiteout.folder, real: await realFolder(layerFolder, whiteout.folder, letOthersRun) }
+      last = { path: whiteout.folder, real: await realFolder(toBytes(layerFolder), whiteout.folder, letOthersRun) }
     try {
       if (whiteout.name === undefined) makeOpaque(last.real)
       else applyOne(join(last.real, whiteout.name))
@@ -88,7 +90,7 @@ function nameError(error: unknown, path: string): unknown {
 }
 
 function applyOne(path: string): void {
-  const present = lstatSync(path, { throwIfNoEntry: false })
+  const present = lstatSync(Buffer.from(path, 'latin1'), { throwIfNoEntry: false })
   if (present === undefined) makeWhiteout(path)
   else if (present.isDirectory()) makeOpaque(path)
 }
@@ -109,12 +111,13 @@ async function realFolder(layerFolder: string, path: string, letOthersRun: () =>
 }
 
 function makeFolder(folder: string, path: string): void {
+  const bytes = Buffer.from(folder, 'latin1')
   try {
-    mkdirSync(folder, 0o755)
-    chmodSync(folder, 0o755)
+    mkdirSync(bytes, 0o755)
+    chmodSync(bytes, 0o755)
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw nameError(error, path)
-    if (!lstatSync(folder).isDirectory())
+    if (!lstatSync(bytes).isDirectory())
       throw invalidArgument('bad-whiteout', `invalid whiteout in layer: ${path} is not a folder`)
   }
 }

@@ -240,13 +240,14 @@ EOF
 `,
   })
   assert.match(await docker('build', '--network', 'none', '-t', 'mounts', context), /^a script of its own$/m)
-  await docker('build', '--network', 'none', '--no-cache', '-t', 'mounts', context)
+  writeFileSync(join(context, 'data.txt'), 'DATA')
+  await docker('build', '--network', 'none', '-t', 'mounts', context)
   assert.equal(
     await run(
       'mounts',
       'cat /seen; for each in /deep /w/data.txt /other /t; do ls -d $each; done 2>&1 | grep -c "No such"',
     ),
-    'dataother\nmore\nmore\n4',
+    'DATAother\nmore\nmore\n4',
   )
   const { status, stderr } = await tryDocker(
     'build',

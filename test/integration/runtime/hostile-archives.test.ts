@@ -85,7 +85,7 @@ describe('a layer that tries to write outside its folder', () => {
     [
       'by a pax path for all',
       [{ name: 'g', type: 'g', data: paxRecords({ path: '../outside/victim' }) }, file('x')],
-      'bad-archive',
+      'unpacked',
     ],
     [
       'by the name of a sparse file',
@@ -128,6 +128,27 @@ describe('a layer that tries to write outside its folder', () => {
       assertUntouched(name)
     })
   }
+})
+
+for (const format of ['--format=gnu', '--format=pax --sparse-version=0.1', '--format=pax --sparse-version=1.0']) {
+  test(`sparse files, long names and odd times are unpacked from an archive of tar ${format}`, async () => {
+    const [from, to] = [mkdtempSync(join(root, 'from-')), mkdtempSync(join(root, 'to-'))]
+    const script = `cd ${from} && truncate -s 1M empty holes && echo x >${'n'.repeat(200)} && touch -d 1960-01-01 old &&
+      for at in $(seq 40); do echo $at | dd of=holes bs=64K seek=$at conv=notrunc status=none; done &&
+      tar --sparse ${format} -cf - .`
+    const archive = execFileSync('sh', ['-c', script])
+    const chunks = Array.from({ length: archive.length / 80 }, (_, at) => archive.subarray(at * 80, at * 80 + 80))
+    await unpackLayer({ archive: Readable.from(chunks), folder: to, diffId: undefined })
+    execFileSync('diff', ['--recursive', from, to])
+    assert.ok(lstatSync(join(to, 'holes')).blocks * 512 < 1 << 20)
+    assert.equal(lstatSync(join(to, 'old')).mtimeMs, lstatSync(join(from, 'old')).mtimeMs)
+  })
+}
+
+test('a whiteout deletes a name that is not UTF-8', async () => {
+  const target = join(root, 'bytes')
+  assert.equal(await unpackInto(target, rawTar({ name: Buffer.from('\xFF/.wh.\xFE', 'latin1') })), 'unpacked')
+  assert.ok(lstatSync(Buffer.from(`${target}/\xFF/\xFE`, 'latin1')).isCharacterDevice())
 })
 
 test('extraction of damaged archives terminates and touches nothing outside', async () => {

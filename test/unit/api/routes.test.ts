@@ -47,6 +47,7 @@ test('exactly the routes that stream, hijack or read archives are marked as long
     'POST /containers/{id}/wait',
     'POST /exec/{id}/start',
     'POST /grpc',
+    'POST /images/check',
     'POST /images/create',
     'POST /images/load',
     'POST /images/{name...}/push',

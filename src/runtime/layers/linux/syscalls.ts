@@ -48,16 +48,18 @@ export function unmount(target: string, flags: number): void {
   if (libc.umount2(target, flags) !== 0) throw systemError('umount2', target)
 }
 
-/** Creates a character device 0:0, which overlayfs treats as a deleted file. */
+const toCString = (bytes: string): Buffer => Buffer.from(`${bytes}\0`, 'latin1')
+
+/** Creates a character device 0:0, which overlayfs treats as a deleted file. @param path a byte string */
 export function makeWhiteout(path: string): void {
-  if (libc.mknod(path, S_IFCHR, 0) !== 0) throw systemError('mknod', path)
+  if (libc.mknod(toCString(path), S_IFCHR, 0) !== 0) throw systemError('mknod', path)
 }
 
 export const OPAQUE = 'trusted.overlay.opaque'
 
-/** Hides everything that lower layers have in this folder. */
+/** Hides everything that lower layers have in this folder. @param path a byte string */
 export function makeOpaque(path: string): void {
-  if (libc.lsetxattr(path, OPAQUE, 'y', 1, 0) !== 0) throw systemError('lsetxattr', path)
+  if (libc.lsetxattr(toCString(path), OPAQUE, 'y', 1, 0) !== 0) throw systemError('lsetxattr', path)
 }
 
 /**

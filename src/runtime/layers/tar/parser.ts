@@ -1,8 +1,7 @@
 /**
  * Parses tar archives in chunks: POSIX ustar, pax and GNU long names, the formats that image tools write.
  *
- * It reads headers and passes the content through. Layers are extracted by GNU tar, which handles owners, links and
- * extended attributes.
+ * It reads headers and passes the content through. Global pax headers are ignored, as in Docker.
  *
  * Source: POSIX.1-2017 "pax", GNU tar manual "Basic Tar Format".
  */
@@ -33,12 +32,22 @@ export interface TarDetails {
   readonly gid: number
   /** Seconds since the epoch, with fractions. */
   readonly mtime: number
-  readonly deviceMajor: number
-  readonly deviceMinor: number
+  /** Device number, as stat(2) returns it. */
+  readonly device: number
   /** Extended attributes by name; their values are byte strings. */
   readonly attributes: ReadonlyMap<string, string>
-  /** Whether the entry is a sparse file, whose content is a map of its parts followed by their data. */
-  readonly isSparse: boolean
+  /** Present for a sparse file, whose content holds only the parts between its holes. */
+  readonly sparse: SparseDetails | undefined
+}
+
+export interface SparseDetails {
+  /** Size of the file with its holes, in bytes. */
+  readonly size: number
+  /**
+   * Offset and length of each part in turn. Undefined if the content starts with these numbers. For the old GNU format,
+   * the list is complete at the entry's next event.
+   */
+  readonly map: readonly number[] | undefined
 }
 
 export type TarEvent =
@@ -47,6 +56,8 @@ export type TarEvent =
   | { readonly kind: 'end' }
 
 const BLOCK = 512
+/** Length of a number in the map of an old GNU sparse file. */
+const OLD_NUMBER_BYTES = 12
 
 /**
  * Size limit for a pax or long-name record, which is held in memory. The kernel's longest path has 4 KiB, and
@@ -66,10 +77,15 @@ const LONGEST_PATH = 4_096
  */
 const MOST_ENTRIES = 10_000_000
 
+/** Maximum length of a sparse file's map, in bytes of the archive. It is held in memory. */
+export const LONGEST_MAP = 4 << 20
+
 type State = 'header' | 'content' | 'extension' | 'padding' | 'sparse' | 'finished'
 
 interface Overrides {
   path?: string
+  /** The real name of a sparse file. Its `path` is for readers that do not know sparse files. */
+  sparsePath?: string
   linkPath?: string
   size?: number
   /** Other pax records. The values are byte strings. */
@@ -91,6 +107,8 @@ export class TarParser {
   #extensionKind = ''
   #extension: Buffer[] = []
   #overrides: Overrides = { others: new Map() }
+  /** Map of the last sparse file in the old GNU format. */
+  #oldMap: number[] = []
   #zeroBlocks = 0
   readonly #maxEntries: number
   #entries = 0
@@ -154,6 +172,8 @@ export class TarParser {
       this.#partial.length === 0 ? chunk.subarray(0, BLOCK) : Buffer.concat([this.#partial, chunk.subarray(0, missing)])
     this.#partial = Buffer.alloc(0)
     if (this.#state === 'sparse') {
+      this.#oldMap.push(...parseOldMap(block, 0, 21))
+      if (this.#oldMap.length * OLD_NUMBER_BYTES > LONGEST_MAP) throw badArchive('a sparse file has too many parts')
       if (block[504] === 0) this.#beginContent(events)
     } else this.#header(block, events)
     return chunk.subarray(missing)
@@ -232,7 +252,8 @@ export class TarParser {
     const prefix = isUstar ? cString(block, 345, 155, this.#encoding) : ''
     const name = cString(block, 0, 100, this.#encoding)
     const overrides = this.#overrides
-    const raw = overrides.path ?? (prefix === '' ? name : `${prefix}/${name}`)
+    const oldMap = typeFlag === 'S' ? (this.#oldMap = parseOldMap(block, 386, 4)) : undefined
+    const raw = overrides.sparsePath ?? overrides.path ?? (prefix === '' ? name : `${prefix}/${name}`)
     const type = typeOf(typeFlag, raw)
     const hasContent = type === 'file' || type === 'other'
     const linkPath = overrides.linkPath ?? cString(block, 157, 100, this.#encoding)
@@ -247,12 +268,12 @@ export class TarParser {
       size: hasContent ? (overrides.size ?? size) : 0,
       linkPath,
       mode: numberField(block, 100, 8),
-      details: () => parseDetails(block, typeFlag, overrides.others),
+      details: () => parseDetails(block, typeFlag, overrides.others, oldMap),
     }
   }
 }
 
-function badArchive(why: string): Error {
+export function badArchive(why: string): Error {
   return invalidArgument('bad-archive', `archive/tar: invalid tar header: ${why}`)
 }
 
@@ -283,7 +304,12 @@ function cleanPath(path: string): string {
   return path.replace(/^(?:\.?\/)+/, '').replace(/(?<!\/)\/+$/, '')
 }
 
-function parseDetails(block: Buffer, typeFlag: string, records: ReadonlyMap<string, string>): TarDetails {
+function parseDetails(
+  block: Buffer,
+  typeFlag: string,
+  records: ReadonlyMap<string, string>,
+  oldMap: readonly number[] | undefined,
+): TarDetails {
   const numberOf = (key: string, read: (value: string) => number, start: number, length: number): number => {
     const record = records.get(key)
     return record === undefined ? numberField(block, start, length) : read(record)
@@ -293,16 +319,38 @@ function parseDetails(block: Buffer, typeFlag: string, records: ReadonlyMap<stri
     typeFlag,
     uid: numberOf('uid', decimal, 108, 8),
     gid: numberOf('gid', decimal, 116, 8),
-    mtime: numberOf('mtime', seconds, 136, 12),
-    deviceMajor: isDevice ? numberField(block, 329, 8) : 0,
-    deviceMinor: isDevice ? numberField(block, 337, 8) : 0,
+    // GNU tar writes a time before 1970 as a negative number in base 256.
+    mtime: block[136] === 0xff ? block.readIntBE(142, 6) : numberOf('mtime', seconds, 136, 12),
+    device: isDevice ? deviceNumber(numberField(block, 329, 8), numberField(block, 337, 8)) : 0,
     attributes: new Map(
       [...records]
         .filter(([key]) => key.startsWith(ATTRIBUTE_PREFIX))
         .map(([key, value]) => [key.slice(ATTRIBUTE_PREFIX.length), value]),
     ),
-    isSparse: typeFlag === 'S' || [...records.keys()].some((key) => key.startsWith('GNU.sparse.')),
+    sparse: oldMap === undefined ? parseSparse(records) : { size: numberField(block, 483, 12), map: oldMap },
   }
+}
+
+/** Computes a device number like glibc's makedev(3). */
+function deviceNumber(major: number, minor: number): number {
+  return ((major & 0xfff) << 8) | (minor & 0xff) | ((minor & 0xfff00) << 12)
+}
+
+/** Source: GNU tar manual, "Storing Sparse Files". */
+function parseSparse(records: ReadonlyMap<string, string>): SparseDetails | undefined {
+  if (![...records.keys()].some((key) => key.startsWith('GNU.sparse.'))) return undefined
+  const size = decimal(records.get('GNU.sparse.realsize') ?? records.get('GNU.sparse.size') ?? '')
+  const map = records.get('GNU.sparse.map')?.split(',').map(decimal)
+  if (map === undefined && records.get('GNU.sparse.major') !== '1')
+    throw badArchive('the format of a sparse file is not supported (allowed: GNU, pax 0.1, pax 1.0)')
+  return { size, map }
+}
+
+function parseOldMap(block: Buffer, start: number, parts: number): number[] {
+  const map: number[] = []
+  for (let at = start; map.length < 2 * parts && block[at] !== 0; at += OLD_NUMBER_BYTES)
+    map.push(numberField(block, at, OLD_NUMBER_BYTES))
+  return map
 }
 
 function cString(block: Buffer, start: number, length: number, encoding: NameEncoding = 'utf8'): string {
@@ -361,6 +409,7 @@ function paxOverrides(content: Buffer, encoding: NameEncoding): Overrides {
     const key = content.toString('latin1', space + 1, equals)
     const value = content.toString(encoding, equals + 1, end)
     if (key === 'path') overrides.path = plainName(value)
+    else if (key === 'GNU.sparse.name') overrides.sparsePath = plainName(value)
     else if (key === 'linkpath') overrides.linkPath = plainName(value)
     else if (key === 'size') overrides.size = decimal(value)
     else overrides.others.set(key, content.toString('latin1', equals + 1, end))
@@ -381,7 +430,7 @@ function seconds(value: string): number {
 }
 
 /** Parses a number that consists only of digits. A sign, a fraction or an empty text is refused. */
-function decimal(value: string): number {
+export function decimal(value: string): number {
   const size = /^\d{1,16}$/.test(value) ? Number(value) : Number.NaN
   if (!Number.isSafeInteger(size)) throw badArchive('a pax size is malformed')
   return size

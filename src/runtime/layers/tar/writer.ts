@@ -1,5 +1,5 @@
 /**
- * Creates tar headers. As in Docker, times are whole seconds, and an entry has a pax header only when ustar cannot
+ * Creates tar headers. As in Docker, an entry has a pax header only when ustar cannot
  * describe it. So does an entry whose name, such as `BZh`, would make the archive look compressed.
  *
  * Source: POSIX.1-2017 "pax".
@@ -33,6 +33,8 @@ export interface TarMember {
   readonly device?: number
   /** Names and values of extended attributes. */
   readonly attributes?: readonly (readonly [string, string])[]
+  /** For a sparse file, its size with the holes. The content then starts with its map (GNU's format 1.0). */
+  readonly sparseSize?: number | undefined
 }
 
 const BLOCK = 512
@@ -63,6 +65,9 @@ export function tarHeader(member: TarMember): Buffer {
   // A key cannot contain an equals sign.
   for (const [name, value] of member.attributes ?? [])
     if (!name.includes('=')) header.record(ATTRIBUTE_PREFIX + name, value)
+  if (member.sparseSize !== undefined)
+    for (const [key, value] of Object.entries({ major: 1, minor: 0, realsize: member.sparseSize }))
+      header.record(`GNU.sparse.${key}`, String(value))
   return header.finish(TYPE_FLAGS[type])
 }
 
@@ -78,9 +83,9 @@ class Header {
   }
 
   number(key: string, start: number, length: number, value: number): void {
-    const isOutOfRange = value < 0 || value >= 8 ** (length - 1)
+    const isOutOfRange = !Number.isInteger(value) || value < 0 || value >= 8 ** (length - 1)
     this.octal(start, length, isOutOfRange ? 0 : value)
-    if (isOutOfRange) this.record(key, String(value))
+    if (isOutOfRange) this.record(key, value.toFixed(Number.isInteger(value) ? 0 : 6))
   }
 
   octal(start: number, length: number, value: number): void {
