@@ -197,7 +197,7 @@ const OTHERS: readonly [string, readonly string[], RegExp][] = [
   ['an unknown node', ['node', 'inspect', 'nope'], /nope/],
 ]
 for (const [what, args, words] of OTHERS) {
-  test(`refuses ${what}`, async () => {
+  test(`the Engine API refuses ${what}`, async () => {
     if (what === 'a secret in use') {
       await m1.docker('secret', 'create', 'used', '/etc/hostname')
       await m1.docker('service', 'create', '--detach', '--name', 'user', '--replicas', '0', '--secret', 'used', IMAGE)

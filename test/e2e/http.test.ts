@@ -96,7 +96,7 @@ test('an earlier proxy keeps its port until it is removed, and earlier services 
   assert.match(refused.stderr, /port '443' is already in use by the HTTP ingress/)
 })
 
-test('the commands of the guide', async () => {
+test('the commands of the guide to HTTP work as the page says', async () => {
   await follow('Give a service a route')
   const file = join(rootfs.folder, 'shop.yml')
   writeFileSync(file, /```yaml\n(.*?)```/s.exec(readFileSync(PAGE, 'utf8'))![1]!)
@@ -144,7 +144,7 @@ test('stacks that were written for Traefik work unchanged', async () => {
   assert.match(await essaim('http status'), /lost: routing labels have no effect on its containers/)
 })
 
-test('the stack of the guide to logins and limits', async () => {
+test('the stack of the guide to logins and limits works as the page says', async () => {
   const file = join(rootfs.folder, 'access.yml')
   const [, stack = ''] = /```yaml\n(.*?)```/s.exec(readFileSync(join(ROOT, 'docs/guides/http-access.md'), 'utf8')) ?? []
   writeFileSync(file, stack)

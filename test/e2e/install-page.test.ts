@@ -8,7 +8,7 @@ import { commandsOf } from '../kit/page.ts'
 
 const PACKAGE = 'essaim_0.1.0_amd64.deb'
 
-test('five machines, from nothing to a rolling update', async () => {
+test('the installation guide takes five empty machines to a rolling update', async () => {
   await using all = await DebianMachines.start('e2page', '192.0.2', 5)
   const commands = [...commandsOf(join(ROOT, 'docs/guides/install.md'))]
     .filter(([heading]) => /^\d\. /.test(heading))

@@ -32,7 +32,7 @@ async function others(leader: TestHost): Promise<readonly TestHost[]> {
   return cluster.hosts.filter((host) => host !== leader)
 }
 
-test('kill -9 of the leading manager', async () => {
+test('clients keep working under this fault: kill -9 of the leading manager', async () => {
   await clients.progress(10)
   const leader = await leaderAmong(cluster.hosts)
   await killManager(leader)
@@ -41,7 +41,7 @@ test('kill -9 of the leading manager', async () => {
   await eventually('the killed manager to be back', async () => (await managerState(leader)).leaderNodeId !== '')
 })
 
-test('SIGSTOP and SIGCONT of the leading manager', async () => {
+test('clients keep working under this fault: SIGSTOP and SIGCONT of the leading manager', async () => {
   const leader = await leaderAmong(cluster.hosts)
   const { pid } = await managerState(leader)
   process.kill(pid, 'SIGSTOP')
@@ -55,7 +55,7 @@ test('SIGSTOP and SIGCONT of the leading manager', async () => {
   await clients.progress(20)
 })
 
-test('the link of the leader is cut', async () => {
+test('clients keep working under this fault: the link of the leader is cut', async () => {
   const leader = await leaderAmong(cluster.hosts)
   await leader.host.setLink(false)
   try {
@@ -68,7 +68,7 @@ test('the link of the leader is cut', async () => {
   await clients.progress(20)
 })
 
-test('the disk of a manager is full, and has free space again', async () => {
+test('clients keep working under this fault: the disk of a manager is full, and has free space again', async () => {
   const small = cluster.host('m3')
   const said = (words: string): boolean => logLines(small, managerLogFile(small)).some(({ msg }) => msg.includes(words))
   const ballast = `${small.dataRoot}/swarm/raft/ballast`

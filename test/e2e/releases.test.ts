@@ -36,7 +36,7 @@ const releases = readdirSync(FIXTURES).flatMap((name) => /^(.+)\.tar\.gz$/.exec(
 assert.ok(releases.length > 0)
 
 for (const release of releases) {
-  test(`a manager of ${release}`, async () => {
+  test(`this build takes over the state of a manager of ${release}`, async () => {
     await using cluster = await TestCluster.start({ name: 'e2rel', ...FIXTURE_HOST, hosts: ['m1'] })
     const m1 = cluster.host('m1')
     await m1.killDaemon('SIGTERM')

@@ -49,19 +49,19 @@ async function loseTwo(
   }
 }
 
-test('killed with kill -9', () =>
+test('the cluster keeps working when two of five managers are killed with kill -9', () =>
   loseTwo(
     (_host, pid) => void process.kill(pid, 'SIGKILL'),
     () => undefined,
   ))
 
-test('paused with SIGSTOP', () =>
+test('the cluster keeps working when two of five managers are paused with SIGSTOP', () =>
   loseTwo(
     (_host, pid) => void process.kill(pid, 'SIGSTOP'),
     (_host, pid) => void process.kill(pid, 'SIGCONT'),
   ))
 
-test('cut off from the network', () =>
+test('the cluster keeps working when two of five managers are cut off from the network', () =>
   loseTwo(
     ({ host }) => host.setLink(false),
     ({ host }) => host.setLink(true),

@@ -66,7 +66,7 @@ async function served(name: string, text: string): Promise<string> {
 }
 
 describe('a name that leads out of its folder', () => {
-  test('of the Dockerfile, for a context that is a Dockerfile only', async () => {
+  test('a build writes nothing outside its folder through the name of the Dockerfile, for a context that is a Dockerfile only', async () => {
     const url = await served('alone', 'FROM box:1\nLABEL alone=yes')
     const path = encodeURIComponent(`${climbing}/dockerfile`)
     const text = await post(`remote=${url}&dockerfile=${path}`, Buffer.alloc(0))
@@ -74,14 +74,14 @@ describe('a name that leads out of its folder', () => {
     assert.match(text, /Successfully built/)
   })
 
-  test('of a here-document', async () => {
+  test('a build writes nothing outside its folder through the name of a here-document', async () => {
     const name = `${climbing}/document`
     const text = await build(`FROM scratch\nCOPY <<${name} /x/\nevil\n${name}\n`)
     assert.deepEqual(readdirSync(outside), [])
     assert.match(text, /must be a file name without a path/)
   })
 
-  test('of a file from the web', async () => {
+  test('a build writes nothing outside its folder through the name of a file from the web', async () => {
     const text = await build('FROM scratch\nADD http://127.0.0.1:8078/x%2f..%2f.. /x/\n')
     assert.match(text, /cannot determine filename from url/)
   })
@@ -125,13 +125,13 @@ describe('RUN mounts no host folder', () => {
     assert.match(text, /^of the stage/m)
   }
 
-  test('with a name that the runtime reads differently', async () => {
+  test('RUN mounts no host folder with a name that the runtime reads differently', async () => {
     assertOwnFiles(await mounted('/\uFFFD', '/?', 'source=/${PAIR%?}'))
     const [rounded, exact] = [`/a:${String(2 ** 64)}`, `/a:${String(2n ** 64n - 1n)}`]
     assertOwnFiles(await mounted(rounded, exact, `source=${rounded}`))
   })
 
-  test('with a path so long that the kernel cuts the options of the mount off', async () => {
+  test('RUN mounts no host folder with a path so long that the kernel cuts the options of the mount off', async () => {
     // What remains of the options ends in the start of the next folder's path.
     const around = `lowerdir=${daemon.folder}/data/overlay2/unfinished/new-XXXXXX/merged:/tmp`
     const path = `/${'a'.repeat(200)}`.repeat(21).slice(0, 4_094 - around.length) + 'z'
@@ -184,17 +184,17 @@ test('neither ADD nor git can read the metrics, and git cannot call the Engine A
 })
 
 describe('a step is not taken from the cache of another step', () => {
-  test('whose command has the same text, but other words', async () => {
+  test('a build step is not taken from the cache of a step whose command has the same text, but other words', async () => {
     assert.match(await build('FROM box:1\nRUN ["/bin/sh", "-c", "echo", "hardened > /f"]'), /Successfully built/)
     assert.match(await build('FROM box:1\nRUN echo hardened > /f\nRUN cat /f'), /^hardened/m)
   })
 
-  test('that copies the same content under another name', async () => {
+  test('a build step is not taken from the cache of a step that copies the same content under another name', async () => {
     await build('FROM box:1\nCOPY evil /d/', { name: 'evil', data: 'same' })
     assert.match(await build('FROM box:1\nCOPY good /d/\nRUN ls /d', { name: 'good', data: 'same' }), /^good/m)
   })
 
-  test('that copies the same file with other extended attributes', async () => {
+  test('a build step is not taken from the cache of a step that copies the same file with other extended attributes', async () => {
     const dockerfile = 'FROM scratch AS first\nADD a.tar /\nFROM scratch\nCOPY --from=first /f /f'
     const archive = (value: string): RawMember => ({
       name: 'a.tar',
@@ -204,7 +204,7 @@ describe('a step is not taken from the cache of another step', () => {
     assert.doesNotMatch(await build(dockerfile, archive('good')), /Using cache/)
   })
 
-  test('for another platform', async () => {
+  test('a build step is not taken from the cache of a step for another platform', async () => {
     await build('FROM --platform=linux/s390x scratch\nLABEL platform=any')
     assert.doesNotMatch(await build('FROM scratch\nLABEL platform=any'), /Using cache/)
   })
@@ -254,18 +254,18 @@ describe('a short input does not block essaimd or fill its memory', () => {
       /too many steps/,
     ],
   ] as const) {
-    test(`with ${name}`, async () => {
+    test(`a build does not block essaimd or fill its memory with ${name}`, async () => {
       assert.match(await build(dockerfile), refusal)
     })
   }
 
-  test('with patterns in .dockerignore', async () => {
+  test('a build does not block essaimd or fill its memory with patterns in .dockerignore', async () => {
     const long: RawMember = { name: 'long', pax: { path: `${'a'.repeat(200)}/`.repeat(10) + 'f' } }
     for (const data of [`${'?'.repeat(4_000)}\n`.repeat(1_000), `${'**a'.repeat(1_000)}b\n`.repeat(15)])
       assert.match(await build('FROM scratch', { name: '.dockerignore', data }, long), /too many or too complex/)
   })
 
-  test('with a search through links or a file with holes, which end when the client leaves', async () => {
+  test('a build does not block essaimd or fill its memory with a search through links or a file with holes, which end when the client leaves', async () => {
     const links = times(10, (at): RawMember => ({ name: `l${at}`, type: '2', link: '.' }))
     const sparse = { 'GNU.sparse.major': '1', 'GNU.sparse.minor': '0', 'GNU.sparse.realsize': String(2 ** 40) }
     const holes: RawMember = { name: 'holes', pax: sparse, data: `1\n${2 ** 40}\n0\n`.padEnd(512, '\0') }
@@ -323,7 +323,7 @@ describe('a git repository', () => {
     await eventually('the git server', async () => machine.run('git', 'ls-remote', 'git://127.0.0.1/whole') !== '')
   })
 
-  test('comes with its submodules, and none of its commands run', async () => {
+  test('a git repository as a build context comes with its submodules, and none of its commands run', async () => {
     const context = await post('remote=git://127.0.0.1/whole', Buffer.alloc(0))
     const added = await buildOnHostNetwork(
       'FROM box:1\nADD git://127.0.0.1/whole /got\nRUN cat /got/file /got/part/file',
@@ -333,13 +333,13 @@ describe('a git repository', () => {
     assert.match(added, /wholepart/)
   })
 
-  test('CVE-2019-13139, CVE-2026-15793: takes no option in place of its branch', async () => {
+  test('CVE-2019-13139, CVE-2026-15793: a git context takes no option in place of its branch', async () => {
     const remote = encodeURIComponent(`git://127.0.0.1/whole#--upload-pack=touch ${outside}/option;`)
     assert.match(await post(`remote=${remote}`, Buffer.alloc(0)), /invalid refspec/)
     assert.deepEqual(readdirSync(outside), [])
   })
 
-  test('CVE-2026-33748: has no subfolder on the host', async () => {
+  test('CVE-2026-33748: a git context has no subfolder on the host', async () => {
     for (const folder of ['link', `${'../'.repeat(20)}${hidden}`, hidden]) {
       const text = await buildOnHostNetwork(
         `FROM box:1\nADD git://127.0.0.1/whole#main:${folder} /x\nRUN cat /x/secret`,
@@ -350,7 +350,7 @@ describe('a git repository', () => {
 })
 
 describe('an image from elsewhere', () => {
-  test('CVE-2024-24557: cannot pose as a cached build step', async () => {
+  test('CVE-2024-24557: an image from elsewhere cannot pose as a cached build step', async () => {
     const file: RawMember = { name: 'f', data: 'honest' }
     const [, made = ''] = /Successfully built (\w+)/.exec(await build('FROM scratch\nCOPY f /f', file)) ?? []
     const { Config } = (await host.call('GET', `/images/${made}/json`)).json<{ readonly Config: object }>()

@@ -45,7 +45,7 @@ describe('docker cp', () => {
     ['a user', 1000, { User: '1000:1000' }],
     ['root without capabilities', 0, { HostConfig: { CapDrop: ['ALL'] } }],
   ] as const) {
-    test(`follows links of ${who} only to places where their owner can write`, async () => {
+    test(`docker cp follows links of ${who} only to places where their owner can write`, async () => {
       const shared = folder(`cp${uid}`, 0o755, uid)
       const closed = folder(`cp${uid}/closed`, 0o700, 7)
       writeFileSync(`${closed}/secret`, '')
@@ -64,7 +64,7 @@ describe('docker cp', () => {
     })
   }
 
-  test('does not follow a link into a part of a host folder that is mounted read-only', async () => {
+  test('docker cp does not follow a link into a part of a host folder that is mounted read-only', async () => {
     const [shared, fixed] = [folder('partly'), folder('partly/fixed')]
     const script = 'cd /h; ln -s fixed bad; mkdir open; ln -s open good'
     await afterScript(script, binding(`${shared}:/h`, `${fixed}:/h/fixed:ro`), async (id) => {
@@ -77,7 +77,7 @@ describe('docker cp', () => {
 })
 
 describe('the source of a bind mount inside a folder that a container can write to', () => {
-  test('cannot be replaced with a link to the host, neither for a restart nor for docker cp', async () => {
+  test('the source of a bind mount in a folder that a container can write to cannot be replaced with a link to the host, neither for a restart nor for docker cp', async () => {
     const config = binding(`${folder('self')}:/outer`, `${folder('self/inner')}:/inner`)
     const id = await host.launch(`cat /inner/file; mv /outer/inner /outer/old; ln -s ${outside} /outer/inner`, config)
     await host.call('POST', `/containers/${id}/wait`)
@@ -86,7 +86,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('cannot be redirected for another container, however the folder is named', async () => {
+  test('the source of a bind mount in a folder that a container can write to cannot be redirected for another container, however the folder is named', async () => {
     symlinkSync(folder('real'), host.path('alias'))
     const attacker = await host.launch(`ln -s ${outside} /outer/inner`, binding(`${host.path('alias')}:/outer`))
     await host.call('POST', `/containers/${attacker}/wait`)
@@ -96,7 +96,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(attacker)
   })
 
-  test('cannot be redirected to a read-only part of that folder', async () => {
+  test('the source of a bind mount in a folder that a container can write to cannot be redirected to a read-only part of that folder', async () => {
     const config = binding(
       `${folder('kept')}:/outer`,
       `${folder('kept/fixed')}:/outer/fixed:ro`,
@@ -108,7 +108,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('cannot be redirected if volumes bind the folders', async () => {
+  test('the source of a bind mount in a folder that a container can write to cannot be redirected if volumes bind the folders', async () => {
     for (const [Name, path] of Object.entries({ outer: 'devices', inner: 'devices/inner' }))
       await host.call('POST', '/volumes/create', {
         Name,
@@ -122,7 +122,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test('cannot be swapped while a container starts', async () => {
+  test('the source of a bind mount in a folder that a container can write to cannot be swapped while a container starts', async () => {
     writeFileSync(`${folder('swapped/inner')}/file`, 'inside')
     symlinkSync(outside, host.path('swapped/link'))
     // Calls renameat2(RENAME_EXCHANGE) in an endless loop.
@@ -140,7 +140,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(attacker)
   })
 
-  test('can be a link that stays in that folder, a file, or missing', async () => {
+  test('the source of a bind mount in a folder that a container can write to can be a link that stays in that folder, a file, or missing', async () => {
     writeFileSync(`${folder('certs/archive')}/1.pem`, 'certificate')
     symlinkSync('../archive/1.pem', `${folder('certs/live')}/cert.pem`)
     const [certs, file] = [host.path('certs'), host.path('certs/live/cert.pem')]
@@ -154,7 +154,7 @@ describe('the source of a bind mount inside a folder that a container can write 
     await remove(id)
   })
 
-  test("keeps its propagation, and the host's mounts in it", async () => {
+  test("the source of a bind mount in a folder that a container can write to keeps its propagation, and the host's mounts in it", async () => {
     const mount = (...args: readonly string[]): unknown => execFileSync('mount', args)
     mount('-t', 'tmpfs', '--make-shared', 'shared', folder('spread'))
     mount('-t', 'tmpfs', 'early', folder('spread/inner/early'))
@@ -174,7 +174,7 @@ describe('the source of a bind mount inside a folder that a container can write 
 })
 
 describe('a link that a removed container has left', () => {
-  test('does not lead a bind mount out of the folder, even after a restart of essaimd', async () => {
+  test('a link that a removed container has left does not lead a bind mount out of the folder, even after a restart of essaimd', async () => {
     symlinkSync(folder('left'), host.path('left-alias'))
     await host.call('POST', '/volumes/create', {
       Name: 'left',
@@ -194,12 +194,12 @@ describe('a link that a removed container has left', () => {
     assert.equal((await host.run('touch /m/made', binding(`${host.path('left/inside')}:/m`))).status, 0)
   })
 
-  test('does not make a part writable that it had mounted read-only', async () => {
+  test('a link that a removed container has left does not make a part writable that it had mounted read-only', async () => {
     await host.run('ln -s fixed /a/data', binding(`${folder('was')}:/a`, `${folder('was/fixed')}:/a/fixed:ro`))
     await assert.rejects(host.run('true', binding(`${host.path('was/data')}:/m`)), /leads out of/)
   })
 
-  test("becomes the user's own when the user creates it again, until a container has had the folder again", async () => {
+  test("a link that a removed container has left becomes the user's own when the user creates it again, until a container has had the folder again", async () => {
     const [shared, link] = [folder('renewed'), host.path('renewed/data')]
     const read = async (): Promise<string> => {
       const id = await host.create('cat /m/file', binding(`${link}:/m:ro`))

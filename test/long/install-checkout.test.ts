@@ -9,7 +9,7 @@ import { ROOT } from '../kit/cluster.ts'
 import { CHECKOUT, DebianMachines, type DebianMachine } from '../kit/debian-machine.ts'
 import { commandsOf } from '../kit/page.ts'
 
-test('from a checkout, one command for each machine', async () => {
+test('deploy/install.sh installs a cluster from a checkout, with one command for each machine', async () => {
   await using all = await DebianMachines.start('longinst', '192.0.2', 2)
   const commands = (commandsOf(join(ROOT, 'docs/guides/install.md')).get('From a checkout') ?? []).map((command) =>
     command.replace(/ +#.*/, ''),

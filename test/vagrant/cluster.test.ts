@@ -78,7 +78,7 @@ test('a stack is deployed, and every machine answers with the client’s own add
   ])
 })
 
-test('a rolling update', () => section('Update it', [/converged/, /, updated$/m]))
+test('a rolling update replaces the tasks on all machines', () => section('Update it', [/converged/, /, updated$/m]))
 
 test('limits are enforced', async () => {
   const limits = '--limit-memory 32M --limit-cpu 0.5 --limit-pids 40'

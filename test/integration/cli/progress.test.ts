@@ -51,7 +51,7 @@ async function pullOn(columns: number, file: string, ...args: readonly string[])
 }
 
 for (const columns of [80, 110, 111, 200]) {
-  test(`a pull on a terminal of ${columns} columns`, { skip: dockerIsMissing }, async () => {
+  test(`a pull shows its progress on a terminal of ${columns} columns`, { skip: dockerIsMissing }, async () => {
     assert.equal(
       await pullOn(columns, process.execPath, '--', join(clients.folder, 'essaim.cjs')),
       await pullOn(columns, DOCKER),

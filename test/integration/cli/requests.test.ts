@@ -116,7 +116,7 @@ const CASES: Readonly<Record<string, string>> = {
 }
 
 for (const [what, line] of Object.entries(CASES)) {
-  test(`the same request: ${what}`, { skip: dockerIsMissing }, async () => {
+  test(`essaim and docker send the same request: ${what}`, { skip: dockerIsMissing }, async () => {
     const args = line.split(' ').map((word) => word.replace('FOLDER', clients.folder).replace('RULE', 'c 1:3 r'))
     const docker = await clients.docker(args)
     const wanted = essential(recorder.take())

@@ -483,13 +483,13 @@ describe('an interrupted build', () => {
     assert.equal(await docker('ps', '-aq'), '')
   }
 
-  test('leaves nothing when its client disconnects', async () => {
+  test('an interrupted build leaves nothing when its client disconnects', async () => {
     await docker('container', 'prune', '-f')
     ;(await begun()).kill('SIGKILL')
     await nothingLeft()
   })
 
-  test('leaves nothing after the daemon is killed and restarted', async () => {
+  test('an interrupted build leaves nothing after the daemon is killed and restarted', async () => {
     const client = await begun()
     await daemon.end('SIGKILL')
     client.kill('SIGKILL')
@@ -497,7 +497,7 @@ describe('an interrupted build', () => {
     await nothingLeft()
   })
 
-  test('reports a full disk', async () => {
+  test('an interrupted build reports a full disk', async () => {
     const running = join(daemon.folder, 'data/build/running')
     await runCommand('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', running])
     try {

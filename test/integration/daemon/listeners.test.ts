@@ -86,7 +86,7 @@ describe('unix sockets', () => {
 })
 
 describe('two daemons', () => {
-  test('with the same pid file or socket: the second names the conflict, and the first keeps running', async () => {
+  test('two daemons with the same pid file or socket: the second names the conflict, and the first keeps running', async () => {
     const first = machine.daemon(['--host', 'tcp://127.0.0.1:4001', '--metrics-addr', '127.0.0.1:4002'])
     await first.start({ flags: ['--host', `unix://${first.socket}`] })
     const samePid = await machine.daemon([], 'two').refused({ flags: ['--pidfile', `${first.folder}.pid`] })
@@ -106,7 +106,7 @@ describe('two daemons', () => {
     await first.end()
   })
 
-  test('in one namespace with the same bridge: the second names the bridge', async () => {
+  test('two daemons in one namespace with the same bridge: the second names the bridge', async () => {
     const first = machine.daemon()
     await first.start()
     const { status, stderr } = await machine.daemon([], 'two').refused()
@@ -119,14 +119,14 @@ describe('two daemons', () => {
 })
 
 describe('TCP', () => {
-  test("on loopback without TLS, with dockerd's port", async () => {
+  test("the API listens on loopback without TLS, with dockerd's port", async () => {
     const daemon = machine.daemon(['--host', 'tcp://127.0.0.1'])
     await daemon.start()
     assert.equal(curl('http://127.0.0.1:2375/_ping').text, 'OK')
     await daemon.end()
   })
 
-  test('accepts the names of the machine, and refuses requests from web pages', async () => {
+  test('the API on TCP accepts the names of the machine, and refuses requests from web pages', async () => {
     const daemon = machine.daemon(['--host', 'tcp://127.0.0.1:4006'])
     await daemon.start({ flags: ['--host', `unix://${daemon.socket}`] })
     const status = (...args: readonly string[]): string =>

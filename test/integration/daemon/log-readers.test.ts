@@ -96,6 +96,6 @@ test('a very long tail is streamed without loading it into memory', async () => 
   assert.ok(daemon.residentMiB() - before < ALLOWED_MIB, `${before} MiB before, ${daemon.residentMiB()} after`)
 })
 
-test('a slow reader gets the same', () => {
+test('a slow reader of a log gets the same lines as a fast one', () => {
   assert.deepEqual(count('tail=20000', '--limit-rate 800k'), { lines: 20_000, bytes: 20_000 * FRAME_BYTES })
 })

@@ -90,7 +90,7 @@ describe('a volume plugin at a socket', () => {
   })
   after(() => plugin[Symbol.asyncDispose]())
 
-  test('stores the data of containers, and is not pruned', async () => {
+  test('a volume plugin at a socket stores the data of containers, and is not pruned', async () => {
     await docker('volume create -d nas --label a=b files')
     await docker(`run --rm -v files:/data box:1 sh -c 'echo hello >/data/greeting'`)
     await docker('volume prune --force --filter all=true')
@@ -108,7 +108,7 @@ describe('a volume plugin at a socket', () => {
     assert.deepEqual([...mounts, ...readdirSync(storage)], [])
   })
 
-  test('shows what other nodes have created and removed', async () => {
+  test('a volume plugin at a socket shows what other nodes have created and removed', async () => {
     for (const name of ['used', 'unused']) mkdirSync(join(storage, name, 'content'), { recursive: true })
     assert.equal(await docker('run --rm -v used:/data box:1 ls /data'), 'content')
     assert.equal(await docker('volume ls -q'), 'unused\nused')
@@ -117,7 +117,7 @@ describe('a volume plugin at a socket', () => {
     assert.equal(await docker('volume ls -q'), '')
   })
 
-  test('is told to unmount what ended while the daemon was dead, and nothing else', async () => {
+  test('a volume plugin at a socket is told to unmount what ended while the daemon was dead, and nothing else', async () => {
     for (const name of ['ends', 'stays'])
       await docker(`run -d --name ${name} --volume-driver nas -v ${name}:/data box:1 sleep 999`)
     const [ends = '', stays] = mounts
@@ -175,7 +175,7 @@ esac`
   const leftOver = (): string[] => readdirSync(join(daemon.folder, 'data/plugins'))
 
   for (const client of [DOCKER, ESSAIM]) {
-    test(`is published, installed, used, upgraded and removed as the page says, by ${client}`, async () => {
+    test(`a managed volume plugin is published, installed, used, upgraded and removed as the page says, by ${client}`, async () => {
       for (const version of ['1', '2']) {
         write(version)
         await follow('Publish a plugin', client, version)
@@ -191,7 +191,7 @@ esac`
     })
   }
 
-  test('is not installed without its privileges, from an image, or with a bad config', async () => {
+  test('a managed volume plugin is not installed without its privileges, from an image, or with a bad config', async () => {
     const { status, text } = await daemon.call('POST', `/plugins/pull?remote=${REGISTRY}/scratch:1`, [
       { Name: 'capabilities', Value: ['CAP_CHOWN'] },
     ])
@@ -205,7 +205,7 @@ esac`
     assert.deepEqual(leftOver(), [])
   })
 
-  test('may have several layers, as plugins from BuildKit do', async () => {
+  test('a managed volume plugin may have several layers, as plugins from BuildKit do', async () => {
     const upload = (kind: string, name: string, content: Buffer, ...headers: string[]): void => {
       writeFileSync(join(machine.folder, 'upload'), content)
       const base = `http://${REGISTRY}/v2/layered`
@@ -242,7 +242,7 @@ esac`
     assert.deepEqual(leftOver(), [])
   })
 
-  test('stays disabled if it does not start', async () => {
+  test('a managed volume plugin stays disabled if it does not start', async () => {
     write('3', { entrypoint: ['sh', '-c', 'echo no licence'] })
     await docker('plugin create broken scratch')
     const log = /has ended: see (.*)/.exec((await attempt('plugin enable broken')).stderr)![1]!
@@ -252,7 +252,7 @@ esac`
     await docker('plugin rm broken')
   })
 
-  test('outlives the daemon, returns after a crash, and cannot hand out folders of the host', async () => {
+  test('a managed volume plugin outlives the daemon, returns after a crash, and cannot hand out folders of the host', async () => {
     await follow('Install a plugin')
     await follow('Use a volume plugin')
     await refuses('plugin disable scratch', /in use by volume cache/)
@@ -272,7 +272,7 @@ esac`
     )
   })
 
-  test('decides where the tasks of a service can run', async () => {
+  test('a managed volume plugin decides where the tasks of a service can run', async () => {
     await docker('plugin disable --force scratch')
     await docker('swarm init --advertise-addr 127.0.0.1')
     await docker(
@@ -299,7 +299,7 @@ describe('an authorization plugin', () => {
   }
   const decoded = (body = ''): string => Buffer.from(body, 'base64').toString()
 
-  test('decides about requests and responses, sees every JSON body, and no credentials', async () => {
+  test('an authorization plugin decides about requests and responses, sees every JSON body, and no credentials', async () => {
     const questions: Question[] = []
     await using _plugin = await servePlugin<Question>('/run/docker/plugins/policy/policy.sock', ['authz'], {
       'AuthZPlugin.AuthZReq': (question) => {
@@ -343,7 +343,7 @@ describe('an authorization plugin', () => {
     await authorizeWith()
   })
 
-  test('is asked about the response of a hijacked connection, and a refusal closes it', async () => {
+  test('an authorization plugin is asked about the response of a hijacked connection, and a refusal closes it', async () => {
     const statuses: (number | undefined)[] = []
     await using _plugin = await servePlugin<Question>('/run/docker/plugins/cutter/cutter.sock', ['authz'], {
       'AuthZPlugin.AuthZReq': () => ({ Allow: true }),
@@ -364,7 +364,7 @@ describe('an authorization plugin', () => {
     await authorizeWith()
   })
 
-  test('may be managed; once disabled it is not asked, and the next start is refused', async () => {
+  test('an authorization plugin may be managed; once disabled it is not asked, and the next start is refused', async () => {
     await authorizeWith()
     writeManagedPlugin(
       join(machine.folder, 'guard'),

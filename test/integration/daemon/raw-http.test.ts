@@ -107,7 +107,7 @@ const ENDINGS: Readonly<Record<string, (socket: Socket) => Promise<void>>> = {
 
 describe('the daemon continues when a client', () => {
   for (const { line, rest: [headers, body] = ['', ''], exec } of ROUTES) {
-    test(`requests ${line} and disconnects`, async () => {
+    test(`the daemon continues when a client requests ${line} and disconnects`, async () => {
       const files = openFiles()
       const stalled: Socket[] = []
       for (const upgrade of Object.values(UPGRADES)) {
@@ -140,7 +140,7 @@ describe('a client that hijacks the connection', () => {
   /** The daemon must not read this input as a request. */
   const INPUT = 'GET /_ping HTTP/1.1\r\nHost: e\r\n\r\n'
 
-  test('without asking for an upgrade has the streams of a command', async () => {
+  test('a client that hijacks the connection without asking for an upgrade has the streams of a command', async () => {
     const id = await newExec({ Cmd: ['cat'], AttachStdin: true, AttachStdout: true, Tty: false })
     const answer = await typed(`POST /exec/${id}/start HTTP/1.1`, '{"Detach":false,"Tty":false}', INPUT)
     const [head = '', ...output] = answer.split('\r\n\r\n')
@@ -152,7 +152,7 @@ describe('a client that hijacks the connection', () => {
     [true, false, '\x01\0\0\0\0\0\0\x06over\r\n'],
     [false, true, 'over\n'],
   ] as const) {
-    test(`gets the right stream format for an exec created with Tty ${created} and started with Tty ${started}`, async () => {
+    test(`a client that hijacks the connection gets the right stream format for an exec created with Tty ${created} and started with Tty ${started}`, async () => {
       const id = await newExec({ Cmd: ['sh', '-c', 'echo over'], AttachStdout: true, Tty: created })
       const answer = await typed(`POST /exec/${id}/start HTTP/1.1`, JSON.stringify({ Tty: started }), '')
       assert.equal(answer.slice(answer.indexOf('\r\n\r\n') + 4), output)
@@ -160,7 +160,7 @@ describe('a client that hijacks the connection', () => {
     })
   }
 
-  test('without asking for an upgrade has the streams of a container', async () => {
+  test('a client that hijacks the connection without asking for an upgrade has the streams of a container', async () => {
     const create = { Image: 'box:1', Cmd: ['cat'], OpenStdin: true, StdinOnce: true }
     const { Id } = (await daemon.call('POST', '/containers/create', create)).json<{ Id: string }>()
     const answer = typed(`POST /containers/${Id}/attach?stream=1&stdin=1&stdout=1 HTTP/1.1`, '{"stream":true}', INPUT)

@@ -126,7 +126,7 @@ test("CVE-2021-21284: the host's user that is root in containers can change no f
   assert.equal(writable.replaceAll(/^.*\/overlay2\/containers\/\w+\/merged\n/gm, ''), '')
 })
 
-test('runc does the same', async () => {
+test("with runc too, the container's root owns its files and is unprivileged on the host", async () => {
   assert.equal(
     await printed("touch /new && stat -c '%u' /new /etc/hosts; ip link set lo down && echo ruled", {
       HostConfig: { Runtime: 'runc', CapAdd: ['NET_ADMIN'] },

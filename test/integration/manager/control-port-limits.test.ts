@@ -134,7 +134,7 @@ describe('the control port', () => {
   const FLOODS: readonly { readonly name: string; readonly frames: () => readonly Buffer[]; readonly times: number }[] =
     [
       {
-        name: 'streams that are begun and reset',
+        name: 'the control port survives streams that are begun and reset',
         times: 5_000,
         frames: (() => {
           let stream = -1
@@ -155,12 +155,12 @@ describe('the control port', () => {
         })(),
       },
       {
-        name: 'frames larger than may be',
+        name: 'the control port survives frames larger than may be',
         times: 1,
         frames: () => [frame(FrameType.data, 0, 1, Buffer.alloc(1 << 20))],
       },
       {
-        name: 'a window that overflows',
+        name: 'the control port survives a window that overflows',
         times: 1,
         frames: () => [
           frame(FrameType.windowUpdate, 0, 0, Buffer.from([0x7f, 0xff, 0xff, 0xff])),
@@ -169,7 +169,7 @@ describe('the control port', () => {
       },
     ]
   for (const { name, frames, times } of FLOODS) {
-    test(`ends a connection that sends ${name}`, async () => {
+    test(`the control port ends a connection that sends ${name}`, async () => {
       const socket = await dial(worker)
       socket.write(Buffer.concat([PREFACE, settings()]))
       for (let each = 0; each < times && !socket.destroyed; each += 1) for (const part of frames()) socket.write(part)
@@ -178,7 +178,7 @@ describe('the control port', () => {
     })
   }
 
-  test('ends a connection that sends pings and settings and takes no answers', async () => {
+  test('the control port ends a connection that sends pings and settings and takes no answers', async () => {
     for (const one of [ping(), settings([[Setting.headerTableSize, 4_096]])]) {
       const socket = await dial(worker)
       socket.pause()
@@ -194,7 +194,7 @@ describe('the control port', () => {
     await isServed()
   })
 
-  test('limits the memory for a connection that does not read replies', async () => {
+  test('the control port limits the memory for a connection that does not read replies', async () => {
     const socket = await dial(worker)
     socket.write(Buffer.concat([PREFACE, settings([[Setting.initialWindowSize, 0]]), settingsAck()]))
     socket.resume()
@@ -211,7 +211,7 @@ describe('the control port', () => {
     socket.destroy()
   })
 
-  test('limits the connections per node, and closes the oldest', async () => {
+  test('the control port limits the connections per node, and closes the oldest', async () => {
     const first = await dial(worker)
     first.resume()
     const gone = once(first, 'close', { signal: AbortSignal.timeout(TIMEOUT_MS) })
@@ -223,7 +223,7 @@ describe('the control port', () => {
     for (const socket of rest) socket.destroy()
   })
 
-  test('limits the connections without a certificate per address', async () => {
+  test('the control port limits the connections without a certificate per address', async () => {
     const strangers: TLSSocket[] = []
     for (let each = 0; each < MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS; each += 1) strangers.push(await dial())
     await cut(await dial())
@@ -233,7 +233,7 @@ describe('the control port', () => {
     for (const socket of strangers) if (!socket.closed) await once(socket, 'close')
   })
 
-  test('serves nodes while another address opens idle connections', async () => {
+  test('the control port serves nodes while another address opens idle connections', async () => {
     const silent = Array.from({ length: MAX_HANDSHAKES + 40 }, () =>
       connect(server.port, HOST).on('error', () => undefined),
     )
@@ -244,7 +244,7 @@ describe('the control port', () => {
     for (const socket of silent) socket.destroy()
   })
 
-  test('limits the logging of repeated refusals', async () => {
+  test('the control port limits the logging of repeated refusals', async () => {
     const channel = openManagerChannel(`${HOST}:${server.port}`, worker)
     const { length } = warnings
     try {
@@ -257,7 +257,7 @@ describe('the control port', () => {
     assert.ok(warnings.length - length <= 4, String(warnings.length - length))
   })
 
-  test('limits the size of headers', async () => {
+  test('the control port limits the size of headers', async () => {
     const ask = async (bytes: number): Promise<unknown> => {
       const channel = openManagerChannel(`${HOST}:${server.port}`, worker)
       const metadata = new Metadata()

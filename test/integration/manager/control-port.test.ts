@@ -175,18 +175,18 @@ describe('the control port', () => {
   const getCluster = (as: NodeCredentials): Promise<Cluster> => call(as, ControlService.getCluster, { reference: '' })
   const anonymous = (): NodeCredentials => ({ ca: root.certificatePem, certificate: '', privateKey: '' })
 
-  test('serves managers and workers according to their role', async () => {
+  test('the control port serves managers and workers according to their role', async () => {
     assert.equal((await getCluster(await leaf(root, { role: 'manager' }))).id, CLUSTER_ID)
     const worker = await leaf(root, { role: 'worker' })
     assert.equal((await call(worker, CAService.getCertificateStatus, {})).role, 0)
     await assert.rejects(getCluster(worker), { code: 'role-not-authorized', message: /a worker is not authorized/ })
   })
 
-  test('refuses a caller without a certificate, with a reason', async () => {
+  test('the control port refuses a caller without a certificate, with a reason', async () => {
     await assert.rejects(getCluster(anonymous()), { code: 'certificate-required' })
   })
 
-  test('reads no large request of an unknown client or of a removed node', async () => {
+  test('the control port reads no large request of an unknown client or of a removed node', async () => {
     removed.add('outcast')
     for (const as of [anonymous(), await leaf(root, { role: 'worker', nodeId: 'outcast' })])
       await assert.rejects(call(as, ControlService.getCluster, { reference: 'x'.repeat(100_000) }), /larger than max/)
@@ -216,13 +216,13 @@ describe('the control port', () => {
     assert.deepEqual(stolen, [])
   })
 
-  test('refuses an expired certificate, with the reason, and logs it once', async () => {
+  test('the control port refuses an expired certificate, with the reason, and logs it once', async () => {
     const expired = await leaf(root, { role: 'manager', nowMs: Date.now() - 3 * HOUR_MS })
     await assert.rejects(getCluster(expired), { code: 'certificate-refused', message: 'the certificate has expired' })
     assert.equal(warnings.filter(({ facts }) => facts['reason'] === 'the certificate has expired').length, 1)
   })
 
-  test("refuses another swarm's certificate, also for the calls that need none", async () => {
+  test("the control port refuses another swarm's certificate, also for the calls that need none", async () => {
     const otherRoot = await createRoot({ random: systemRandom }, Date.now())
     const foreign = { ...(await leaf(otherRoot, { role: 'manager' })), ca: root.certificatePem }
     await assert.rejects(getCluster(foreign), { code: 'certificate-refused', message: /not issued by this swarm's CA/ })
@@ -234,7 +234,7 @@ describe('the control port', () => {
     })
   })
 
-  test('refuses a node that was removed, although its certificate is good', async () => {
+  test('the control port refuses a node that was removed, although its certificate is good', async () => {
     const gone = await leaf(root, { role: 'manager', nodeId: 'gone' })
     await getCluster(gone)
     removed.add('gone')
@@ -253,7 +253,7 @@ describe('the control port', () => {
     )
   })
 
-  test('tells a manager its role only when the store is up to date: it would delete its log as a worker', async () => {
+  test('the control port tells a manager its role only when the store is up to date: it would delete its log as a worker', async () => {
     const late = await leaf(root, { role: 'manager', nodeId: 'late' })
     // The store does not contain the node yet.
     demoted.add('late')
@@ -262,7 +262,7 @@ describe('the control port', () => {
     catchUp = async () => undefined
   })
 
-  test('does not let a worker call on behalf of a manager', async () => {
+  test('the control port does not let a worker call on behalf of a manager', async () => {
     const { Metadata } = await import('@grpc/grpc-js')
     const metadata = new Metadata()
     metadata.set('essaim-forwarded-caller', JSON.stringify({ kind: 'local' }))
@@ -296,7 +296,7 @@ describe('the control port', () => {
     assert.equal(await statusOf(stranger), UNAUTHENTICATED)
   })
 
-  test('does not print the invalid headers of a stranger', async (t) => {
+  test('the control port does not print the invalid headers of a stranger', async (t) => {
     const printed = t.mock.method(console, 'error', () => undefined)
     const stranger = connectHttp2(`https://${address}`, { rejectUnauthorized: false })
     t.after(() => stranger.destroy())
@@ -304,7 +304,7 @@ describe('the control port', () => {
     assert.equal(printed.mock.callCount(), 0)
   })
 
-  test('lets a worker keep only a few requests unfinished on a connection', async (t) => {
+  test('the control port lets a worker keep only a few requests unfinished on a connection', async (t) => {
     const { certificate, privateKey } = await leaf(root, { role: 'worker' })
     const worker = connectHttp2(`https://${address}`, { rejectUnauthorized: false, cert: certificate, key: privateKey })
     t.after(() => worker.destroy())
@@ -312,7 +312,7 @@ describe('the control port', () => {
     assert.equal(worker.remoteSettings.maxConcurrentStreams, MAX_WORKER_STREAMS)
   })
 
-  test('refuses an oversized request, and keeps serving', async () => {
+  test('the control port refuses an oversized request, and keeps serving', async () => {
     const manager = await leaf(root, { role: 'manager' })
     await assert.rejects(call(manager, ControlService.getCluster, { reference: 'x'.repeat(5 * 1024 * 1024) }), {
       class: 'resource-exhausted',
@@ -320,7 +320,7 @@ describe('the control port', () => {
     await getCluster(manager)
   })
 
-  test('drops plain TCP and garbage, and keeps serving', async () => {
+  test('the control port drops plain TCP and garbage, and keeps serving', async () => {
     for (const bytes of ['GET / HTTP/1.1\r\n\r\n', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', '\u0000'.repeat(4_096)]) {
       const socket = connect(server.port, HOST)
       socket.on('error', () => undefined)
@@ -341,7 +341,7 @@ describe('the control port', () => {
     await getCluster(await leaf(root, { role: 'manager' }))
   })
 
-  test('loads new certificates without a restart', async () => {
+  test('the control port loads new certificates without a restart', async () => {
     const channel = openManagerChannel(address, await leaf(root, { role: 'manager' }))
     try {
       await callUnary(channel, ControlService.getCluster, { reference: '' }, { timeoutMs: 5_000 })
@@ -380,7 +380,7 @@ describe('the control port', () => {
     }
   })
 
-  test('issues certificates by token and renews them in the role of the store', async () => {
+  test('the control port issues certificates by token and renews them in the role of the store', async () => {
     const joined = await requestFirstCertificate({
       addresses: [address],
       token: tokens.worker,
@@ -401,7 +401,7 @@ describe('the control port', () => {
     assert.notEqual(renewed.credentials.privateKey, joined.credentials.privateKey, 'a renewal has a new key')
   })
 
-  test('refuses a removed node until its longest certificate ends, not only its last one', async () => {
+  test('the control port refuses a removed node until its longest certificate ends, not only its last one', async () => {
     const attempt = { addresses: [address], token: tokens.worker, availability: NodeAvailability.ACTIVE }
     const { nodeId, credentials: long } = await requestFirstCertificate({ ...attempt, nowMs: Date.now() })
     await store.update((view) => {
@@ -420,7 +420,7 @@ describe('the control port', () => {
   })
 
   // This test must be last, because it exhausts the rate limit of this address.
-  test('limits how often an address may try tokens', async () => {
+  test('the control port limits how often an address may try tokens', async () => {
     const { csrPem } = await createRequest()
     const tries = Array.from({ length: 80 }, () =>
       call(anonymous(), CAService.issueCertificate, { csrPem, token: 'SWMTKN-1-guess', availability: 0 }),

@@ -107,7 +107,7 @@ describe('an external CA', () => {
     rmSync(folder, { recursive: true })
   })
 
-  test('signs for the first manager and for nodes that join, with the names that the swarm asks for', async () => {
+  test('an external CA signs for the first manager and for nodes that join, with the names that the swarm asks for', async () => {
     const made = await bootstrapped({ externalCas: [externalCa(signer)] }, folder)
     assert.equal(made.cluster.rootCa?.keyPem, '')
     assert.equal(made.cluster.rootCa?.certificatePem, normalPem(signer.rootPem))
@@ -127,7 +127,7 @@ describe('an external CA', () => {
     assert.deepEqual(signer.requests.at(-1)?.hosts, ['swarm-worker', issued.nodeId])
   })
 
-  test('must return exactly the requested certificate', async () => {
+  test('an external CA must return exactly the requested certificate', async () => {
     const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     signer.subjectInstead = '/O=somebody/OU=swarm-manager/CN=intruder'
     try {
@@ -138,7 +138,7 @@ describe('an external CA', () => {
     await join()
   })
 
-  test('must not give a worker the rights of a CA or the name of a manager', async (t) => {
+  test('an external CA must not give a worker the rights of a CA or the name of a manager', async (t) => {
     const { join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     t.after(() => (signer.extensionsInstead = undefined))
     for (const extensions of ['basicConstraints=CA:TRUE\n', 'subjectAltName=DNS:swarm-manager\n']) {
@@ -147,7 +147,7 @@ describe('an external CA', () => {
     }
   })
 
-  test('with an untrusted root is refused', async () => {
+  test('an external CA with an untrusted root is refused', async () => {
     await using other = await CfsslSigner.start('Other Root')
     await assert.rejects(
       bootstrapped({ externalCas: [{ ...externalCa(other), caCertificatePem: signer.rootPem }] }, folder),
@@ -155,7 +155,7 @@ describe('an external CA', () => {
     )
   })
 
-  test("replaces the swarm's own root in a rotation, and its certificates are trusted at once", async () => {
+  test("an external CA replaces the swarm's own root in a rotation, and its certificates are trusted at once", async () => {
     const made = await bootstrapped({}, folder)
     const { update, cluster, join } = await serving(made)
     const requests = signer.requests.length
@@ -169,7 +169,7 @@ describe('an external CA', () => {
     assert.equal(findIssuer(issued.certificatePem, made.credentials.ca)?.subject.includes('Example Root'), true)
   })
 
-  test("cross-signs the new root in a rotation to the swarm's own CA", async () => {
+  test("an external CA cross-signs the new root in a rotation to the swarm's own CA", async () => {
     const made = await bootstrapped({ externalCas: [externalCa(signer)] }, folder)
     const { update, cluster, join } = await serving(made)
     await update({ caForceRotate: 1 })
@@ -180,7 +180,7 @@ describe('an external CA', () => {
     assert.equal(signer.requests.at(-1)?.profile, 'CA', 'the certificate itself comes from the own root')
   })
 
-  test('cannot hand over to another external CA', async () => {
+  test('an external CA cannot hand over to another external CA', async () => {
     await using other = await CfsslSigner.start('Other Root')
     const { update } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     const change = { externalCas: [externalCa(signer), externalCa(other)], signingCaCertificatePem: other.rootPem }
@@ -189,7 +189,7 @@ describe('an external CA', () => {
     })
   })
 
-  test('that does not respond cannot become the new or the only signer', async () => {
+  test('an external CA that does not respond cannot become the new or the only signer', async () => {
     const gone = await CfsslSigner.start('Gone Root')
     const ca = externalCa(gone)
     const [rootPem] = [gone.rootPem]
@@ -207,7 +207,7 @@ describe('an external CA', () => {
     })
   })
 
-  test('can have its root key imported without a rotation', async () => {
+  test('an external CA can have its root key imported without a rotation', async () => {
     const { update, cluster, join } = await serving(await bootstrapped({ externalCas: [externalCa(signer)] }, folder))
     await update({ signingCaCertificatePem: signer.rootPem, signingCaKeyPem: signer.rootKeyPem, externalCas: [] })
     assert.equal(cluster().rootCa?.rotation, undefined)

@@ -190,19 +190,19 @@ describe('a cluster of three hosts', () => {
 
   after(() => lab.close())
 
-  it('reaches tasks on other hosts by address, with their own address, before they serve', async () => {
+  it("the cluster's network reaches tasks on other hosts by address, with their own address, before they serve", async () => {
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', '10.0.1.22', 80), ['d2 10.0.1.12'])
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'udp', '10.0.1.31', 80), ['w3 10.0.1.12'])
   })
 
-  it('refuses a VIP and a published port without backends at once', async () => {
+  it("the cluster's network refuses a VIP and a published port without backends at once", async () => {
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80), ['ERROR ECONNREFUSED'])
     assert.match((await lab.ask(cluster.netns('d1'), 'udp', VIP, 80))[0]!, /^ERROR E/)
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', '198.18.0.12', 8080), ['ERROR ECONNREFUSED'])
     assert.equal(lab.resolve(cluster.netns('d1'), 'db'), 'NXDOMAIN')
   })
 
-  it('balances a VIP over the tasks that serve, each seeing its client', async () => {
+  it("the cluster's network balances a VIP over the tasks that serve, each seeing its client", async () => {
     await cluster.serve('w1', 'w2', 'w3', 'd1', 'd2')
     const answers = await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)
     assert.deepEqual(names(answers), ['w1', 'w2', 'w3'])
@@ -212,7 +212,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(names(own), ['w1', 'w2', 'w3'], 'a task reaches itself by its VIP too')
   })
 
-  it('answers names of services, tasks and addresses', () => {
+  it("the cluster's network answers names of services, tasks and addresses", () => {
     const at = cluster.netns('d2')
     assert.equal(lab.resolve(at, 'web'), VIP)
     assert.equal(lab.resolve(at, 'shopfront'), VIP)
@@ -224,7 +224,7 @@ describe('a cluster of three hosts', () => {
     assert.equal(lab.resolve(at, cluster.sandboxes.get('d2')!.containerId.slice(0, 12)), '10.0.1.22')
   })
 
-  it("serves a published port on every host, and preserves the client's address", async () => {
+  it("the cluster's network serves a published port on every host, and preserves the client's address", async () => {
     for (const host of ['198.18.0.11', '198.18.0.12', '198.18.0.13']) {
       const answers = await lab.ask(lab.outside, 'tcp', host, 8080, MANY)
       assert.deepEqual(names(answers), ['w1', 'w2', 'w3'], host)
@@ -235,14 +235,14 @@ describe('a cluster of three hosts', () => {
     }
   })
 
-  it('serves a published port on loopback and to the task itself', async () => {
+  it("the cluster's network serves a published port on loopback and to the task itself", async () => {
     assert.deepEqual(names(await lab.ask(lab.hosts[0]!.netns, 'tcp', '127.0.0.1', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(lab.hosts[0]!.netns, 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(cluster.netns('w1'), 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
     assert.deepEqual(names(await lab.ask(cluster.netns('d2'), 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2', 'w3'])
   })
 
-  it('separates connections from one client port to one task through different hosts', async () => {
+  it("the cluster's network separates connections from one client port to one task through different hosts", async () => {
     for (const id of ['w1', 'w2']) cluster.tasks.get(id)!.serving = false
     await cluster.program()
     try {
@@ -267,7 +267,7 @@ describe('a cluster of three hosts', () => {
     }
   })
 
-  it('works when bridged packets bypass the host firewall', async () => {
+  it("the cluster's network works when bridged packets bypass the host firewall", async () => {
     for (const host of lab.hosts) host.sh('sysctl -qw net.bridge.bridge-nf-call-iptables=0')
     assert.deepEqual(clients(await lab.ask(lab.outside, 'tcp', '198.18.0.12', 8080, 12)), ['198.18.0.10'])
     assert.deepEqual(names(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
@@ -275,20 +275,20 @@ describe('a cluster of three hosts', () => {
     for (const host of lab.hosts) host.sh('sysctl -qw net.bridge.bridge-nf-call-iptables=1')
   })
 
-  it('allows outgoing connections and blocks incoming ones', async () => {
+  it("the cluster's network allows outgoing connections and blocks incoming ones", async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', '198.18.0.10', 7000), ['outside 198.18.0.11'])
     assert.deepEqual(await lab.ask(cluster.netns('w2'), 'tcp', '198.18.0.10', 7000), ['outside 198.18.0.12'])
   })
 
-  it('allows outgoing connections of a task that is only on the ingress network', async () => {
+  it("the cluster's network allows outgoing connections of a task that is only on the ingress network", async () => {
     await cluster.run('p1', 1, 'plain', { ingress: '10.255.1.9' })
     for (const transport of ['tcp', 'udp'] as const)
       assert.deepEqual(await lab.ask(cluster.netns('p1'), transport, '198.18.0.10', 7000), ['outside 198.18.0.11'])
     await cluster.die('p1')
   })
 
-  it('isolates an internal network even if it has a published port', async () => {
+  it("the cluster's network isolates an internal network even if it has a published port", async () => {
     const ports = [{ protocol: 'tcp' as const, publishedPort: 8443, targetPort: 80 }]
     const vault = { serviceId: 'vault', name: 'vault', aliases: [], mode: 'vip' as const }
     cluster.services.push(
@@ -331,7 +331,7 @@ describe('a cluster of three hosts', () => {
     await cluster.die('v1')
   })
 
-  it('prevents tasks from spoofing addresses', async () => {
+  it("the cluster's network prevents tasks from spoofing addresses", async () => {
     const at = cluster.netns('d1')
     const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
     sh(`nsenter --net=${at} ip addr add 10.0.1.77/24 dev eth0`)
@@ -342,7 +342,7 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
-  it("lets no machine on the LAN use a task's address, even through a node that lacks the task's network", async () => {
+  it("the cluster's network lets no machine on the LAN use a task's address, even through a node that lacks the task's network", async () => {
     const ports = [{ protocol: 'udp' as const, publishedPort: 8053, targetPort: 53 }]
     cluster.services.push({ serviceId: 'till', name: 'till', aliases: [], mode: 'vip', networkId: 'ingress', ports })
     await cluster.run('t1', 1, 'till', { back: '10.0.3.11', vault: '10.0.2.11', ingress: '10.255.1.8' })
@@ -374,7 +374,7 @@ describe('a cluster of three hosts', () => {
     for (const id of ['t1', 't2']) await cluster.die(id)
   })
 
-  it('CVE-2026-92542: lets no user of a node send VXLAN packets, although users reach tasks', async () => {
+  it('CVE-2026-92542: the overlay lets no user of a node send VXLAN packets, although users reach tasks', async () => {
     const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
     const asUser = (script: string, ...args: readonly string[]): Promise<string> =>
       lab.companion(cluster.host(2).netns, ['env', 'SEND_AS=65534', process.execPath, here(script), ...args]).line()
@@ -392,7 +392,7 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
-  it('takes VXLAN packets from other nodes only', async () => {
+  it("the cluster's network takes VXLAN packets from other nodes only", async () => {
     const neighbour = await lab.server(cluster.netns('w1'), 'neighbour', 81)
     const [first, second] = lab.hosts as [Host, Host, Host]
     const [near, far] = await Promise.all(
@@ -418,7 +418,7 @@ describe('a cluster of three hosts', () => {
     await neighbour.end()
   })
 
-  it('lets root of a node send packets into an overlay in which the node has no task', async () => {
+  it("the cluster's network lets root of a node send packets into an overlay in which the node has no task", async () => {
     await cluster.run('b1', 1, 'books', { back: '10.0.3.13' })
     const args = [cluster.host(1).address, '4789', '4099', '10.0.3.101', '10.0.3.13', '80']
     await lab.companion(cluster.host(3).netns, [process.execPath, here('./vxlan-forger.ts'), ...args]).line()
@@ -426,7 +426,7 @@ describe('a cluster of three hosts', () => {
     await cluster.die('b1')
   })
 
-  it('blocks access from a local internal network to the ports of the mesh', async () => {
+  it("the cluster's network blocks access from a local internal network to the ports of the mesh", async () => {
     const host = lab.hosts[0]!
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))
     const one = await host.plane.createSandbox(sandboxRequest('inner', ['inside']))
@@ -439,11 +439,11 @@ describe('a cluster of three hosts', () => {
     await host.plane.removeNetwork('inside')
   })
 
-  it('fails an address that does not exist quickly', async () => {
+  it("the cluster's network fails an address that does not exist quickly", async () => {
     assert.deepEqual(await lab.ask(cluster.netns('d1'), 'tcp', '10.0.1.250', 80), ['ERROR EHOSTUNREACH'])
   })
 
-  it('keeps connections of a backend that leaves, and sends new ones elsewhere', async () => {
+  it("the cluster's network keeps connections of a backend that leaves, and sends new ones elsewhere", async () => {
     cluster.tasks.get('w2')!.serving = false
     const held = await holdOn(cluster, 'w2')
     await cluster.program()
@@ -454,7 +454,7 @@ describe('a cluster of three hosts', () => {
     await cluster.serve('w2')
   })
 
-  it('ends the connections to a dead backend at once, also of a client that only waits', async () => {
+  it("the cluster's network ends the connections to a dead backend at once, also of a client that only waits", async () => {
     const held = await holdOn(cluster, 'w3')
     // Disconnect the task's host, so that it cannot close any connection.
     lab.hosts[2]!.sh('ip link set eth0 down')
@@ -475,7 +475,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(names(await lab.ask(cluster.netns('d1'), 'tcp', VIP, 80, MANY)), ['w1', 'w2', 'w3'])
   })
 
-  it('moves UDP flows when their task drains or dies, and keeps connections until their task is gone', async () => {
+  it("the cluster's network moves UDP flows when their task drains or dies, and keeps connections until their task is gone", async () => {
     using inside = new Flows(cluster.netns('d1'), VIP, 80, FLOWS)
     using outside = new Flows(lab.outside, '198.18.0.12', 8080, FLOWS)
     using waiting = new Flows(lab.outside, '198.18.0.11', 8080, FLOWS, 'quiet')
@@ -541,7 +541,7 @@ describe('a cluster of three hosts', () => {
     await cluster.serve('w2')
   })
 
-  it('skips and reports a mesh port that is in use on the host', async () => {
+  it("the cluster's network skips and reports a mesh port that is in use on the host", async () => {
     const squatter = await lab.server(lab.hosts[0]!.netns, 'squatter', 9090)
     cluster.services.push({
       serviceId: 'web',
@@ -564,7 +564,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.hosts[0]!.plane.notices(), [])
   })
 
-  it('serves SCTP in the mesh, or reports that the kernel lacks it', async () => {
+  it("the cluster's network serves SCTP in the mesh, or reports that the kernel lacks it", async () => {
     cluster.services.push({
       serviceId: 'web',
       networkId: 'ingress',
@@ -587,7 +587,7 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(await lab.hosts[0]!.plane.notices(), [])
   })
 
-  it('publishes a port of a task on its own host only', async () => {
+  it("the cluster's network publishes a port of a task on its own host only", async () => {
     const endpoints = [{ networkId: 'shop', address: '10.0.1.15/24', aliases: [], driverOptions: {} }]
     const state = await lab.hosts[0]!.plane.createSandbox(
       sandboxRequest('hostmode', [], {
@@ -603,7 +603,7 @@ describe('a cluster of three hosts', () => {
     await lab.hosts[0]!.plane.destroySandbox(state.containerId)
   })
 
-  it('continues while a host has no daemon, and repairs what happened meanwhile', async () => {
+  it("the cluster's network continues while a host has no daemon, and repairs what happened meanwhile", async () => {
     const host = lab.hosts[1]!
     const held = await holdOn(cluster, 'w2')
     await host.kill()
@@ -625,7 +625,7 @@ describe('a cluster of three hosts', () => {
     await cluster.program()
   })
 
-  it('changes nothing in the kernel for a state that is the same', async () => {
+  it("the cluster's network changes nothing in the kernel for a state that is the same", async () => {
     const host = lab.hosts[0]!
     const look = (): string =>
       withoutTraffic(
@@ -638,7 +638,7 @@ describe('a cluster of three hosts', () => {
     assert.equal(look(), earlier)
   })
 
-  it('leaves nothing of a network when its last task has gone, and nothing at all after the cluster', async () => {
+  it("the cluster's network leaves nothing of a network when its last task has gone, and nothing at all after the cluster", async () => {
     for (const id of ['d1', 'd2', 'w1', 'w2', 'w3']) await cluster.die(id)
     for (const host of lab.hosts) assert.doesNotMatch(host.sh('ip -o link'), /(ov|vx)4097/)
     assert.match(lab.hosts[0]!.sh('ip -o link'), /ov4096/, 'the mesh still holds its ports')

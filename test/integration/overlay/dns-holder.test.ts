@@ -35,7 +35,7 @@ async function started(host: Host): Promise<readonly ReturnType<typeof sandboxRe
 /** A killed process needs a moment to exit. */
 const ended = (host: Host): Promise<true> => eventually('no holder', () => Promise.resolve(host.holders().length === 0))
 
-it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async () => {
+it('the embedded DNS lets DNS queries wait while no daemon is there, by UDP and by TCP', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -73,7 +73,7 @@ it('lets DNS queries wait while no daemon is there, by UDP and by TCP', async ()
   }
 })
 
-it('restarts when the holder was killed or has stale sockets', async () => {
+it('the embedded DNS restarts when the holder was killed or has stale sockets', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -116,7 +116,7 @@ it('restarts when the holder was killed or has stale sockets', async () => {
   }
 })
 
-it('knows the holder that an earlier process was still starting', async () => {
+it('the embedded DNS knows the holder that an earlier process was still starting', async () => {
   const lab = new Lab(1)
   const path = process.env['PATH']
   try {
@@ -150,7 +150,7 @@ it('knows the holder that an earlier process was still starting', async () => {
   }
 })
 
-it('removes one socket from a full queue and keeps the others', () => {
+it('the embedded DNS removes one socket from a full queue and keeps the others', () => {
   const queue = DescriptorQueue.create()
   const { fd } = openBoundSocket('udp', '127.0.0.1', 0)
   const parked: string[] = []
@@ -180,7 +180,7 @@ it('removes one socket from a full queue and keeps the others', () => {
   queue.close()
 })
 
-it('starts no holder that the next process could not find', async () => {
+it('the embedded DNS starts no holder that the next process could not find', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -194,7 +194,7 @@ it('starts no holder that the next process could not find', async () => {
   }
 })
 
-it('answers after a crash during a start that created new sockets', async () => {
+it('the embedded DNS answers after a crash during a start that created new sockets', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

@@ -103,7 +103,7 @@ const task = (host: Host, index: number, more: readonly (typeof BACKEND)[] = [])
 const counted = (port: number): number =>
   Number(new RegExp(`udp dport ${port} counter packets (\\d+)`).exec(lab.hosts[1]!.sh('nft list table ip count'))?.[1])
 
-it('carries an encrypted network through WireGuard only, or refuses it where the kernel has none', async () => {
+it('the overlay carries an encrypted network through WireGuard only, or refuses it where the kernel has none', async () => {
   await program()
   const [one, two] = lab.hosts as [Host, Host]
   if (!kernelHasWireguard()) {
@@ -147,7 +147,7 @@ it('carries an encrypted network through WireGuard only, or refuses it where the
   assert.doesNotMatch(one.sh('ip -o link'), /essaim-wg/)
 })
 
-it('CVE-2026-92542: lets no user of a node send VXLAN packets through the tunnel, although users reach tasks', async (t) => {
+it('CVE-2026-92542: the overlay lets no user of a node send VXLAN packets through the tunnel, although users reach tasks', async (t) => {
   if (!kernelHasWireguard()) {
     t.skip('this kernel has no WireGuard')
     return

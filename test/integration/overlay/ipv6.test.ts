@@ -47,7 +47,7 @@ describe('a bridge network with IPv6', () => {
 
   after(() => lab.close())
 
-  it('assigns paired addresses, or the requested one', async () => {
+  it('a bridge network with IPv6 assigns paired addresses, or the requested one', async () => {
     assert.deepEqual(
       [web.endpoints[0]?.address, six(web), six(client)],
       ['172.18.0.2', 'fd00:18::2', 'fd00:18::beef:1'],
@@ -65,7 +65,7 @@ describe('a bridge network with IPv6', () => {
     await assert.rejects(host.plane.createSandbox(taken), { code: 'address-in-use' })
   })
 
-  it('answers in DNS, to neighbours, from outside, on the loopback and to itself', async () => {
+  it('a bridge network with IPv6 answers in DNS, to neighbours, from outside, on the loopback and to itself', async () => {
     assert.equal(lab.resolve(client.netnsPath, 'web', 'aaaa'), 'fd00:18::2')
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', 'fd00:18::2', 80), ['web fd00:18::beef:1'])
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', 'fd00:198::11', 8080), [`web ${OUTSIDE}`])
@@ -73,7 +73,7 @@ describe('a bridge network with IPv6', () => {
     assert.match((await lab.ask(web.netnsPath, 'tcp', 'fd00:198::11', 8080))[0]!, /^web /)
   })
 
-  it('masquerades outgoing traffic, and accepts incoming traffic only on published ports', async () => {
+  it('a bridge network with IPv6 masquerades outgoing traffic, and accepts incoming traffic only on published ports', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', OUTSIDE, 7000), ['outside fd00:198::11'])
     sh(`ip -n ${lab.prefix}-out route add fd00:18::/64 via fd00:198::11`)
@@ -81,7 +81,7 @@ describe('a bridge network with IPv6', () => {
   })
 
   for (const routes of [false, true]) {
-    it(`lets no container answer for the address of another, ${routes ? 'though it may change its network' : 'or offer itself as router'}`, async () => {
+    it(`a bridge network with IPv6 lets no container answer for the address of another, ${routes ? 'though it may change its network' : 'or offer itself as router'}`, async () => {
       const third = await host.plane.createSandbox(sandboxRequest('third', ['dual'], { routes }))
       const macOf = (state: SandboxState): string => state.endpoints[0]!.macAddress
       const entry = (address: string): string => sh(`nsenter --net=${client.netnsPath} ip -6 neigh show ${address}`)
@@ -104,7 +104,7 @@ describe('a bridge network with IPv6', () => {
     })
   }
 
-  it('CVE-2020-13401: lets no container offer itself to the host as router', async () => {
+  it('CVE-2020-13401: a bridge network lets no container offer itself to the host as router', async () => {
     const router = await host.plane.createSandbox(sandboxRequest('router', ['dual'], { routes: true }))
     // Even a host that accepts advertisements on its bridges must get none.
     host.sh('for each in /proc/sys/net/ipv6/conf/*/accept_ra; do echo 2 > $each; done')
@@ -120,7 +120,7 @@ describe('a bridge network with IPv6', () => {
     await host.plane.destroySandbox(router.containerId)
   })
 
-  it('lets a container that may change its network use a free address', async () => {
+  it('a bridge network with IPv6 lets a container that may change its network use a free address', async () => {
     const owner = await host.plane.createSandbox(sandboxRequest('owner', ['dual'], { routes: true }))
     sh(`nsenter --net=${owner.netnsPath} ip -6 addr add fd00:18::cafe/64 dev eth0 nodad`)
     const server = await lab.server(owner.netnsPath, 'owner')
@@ -129,7 +129,7 @@ describe('a bridge network with IPv6', () => {
     await host.plane.destroySandbox(owner.containerId)
   })
 
-  it('relays a port on an IPv6 address to a container that has none', async () => {
+  it('a bridge network with IPv6 relays a port on an IPv6 address to a container that has none', async () => {
     const ports = [{ protocol: 'tcp', containerPort: 80, hostAddress: 'fd00:198::11', hostPort: 8081 }] as const
     const old = await host.plane.createSandbox(sandboxRequest('old', ['bridge'], { ports }))
     const server = await lab.server(old.netnsPath, 'old')
@@ -138,7 +138,7 @@ describe('a bridge network with IPv6', () => {
     await host.plane.destroySandbox(old.containerId)
   })
 
-  it('is found again by the next process, and repaired', async () => {
+  it('a bridge network with IPv6 is found again by the next process, and repaired', async () => {
     await host.kill()
     sh(`nsenter --net=${web.netnsPath} ip -6 addr flush dev eth0 scope global`)
     await host.start()
@@ -178,7 +178,7 @@ describe('an overlay network with IPv6', () => {
 
   after(() => lab.close())
 
-  it('joins containers of two hosts, by address, name and VIP', async () => {
+  it('an overlay network with IPv6 joins containers of two hosts, by address, name and VIP', async () => {
     const addresses = ['10.78.0.11/24', '10.78.0.12/24']
     const state: Omit<ClusterNetworkState, 'nodeId' | 'dataPathAddress'> = {
       sequence: 1,

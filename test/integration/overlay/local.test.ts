@@ -55,18 +55,18 @@ describe('local networks of one host', () => {
 
   after(() => lab.close())
 
-  it("gives docker0 and its containers Docker's default addresses", () => {
+  it("the default bridge network gives docker0 and its containers Docker's default addresses", () => {
     assert.match(host.sh('ip -4 -br addr show docker0'), /172\.17\.0\.1\/16/)
     assert.deepEqual([addressOf(web), addressOf(client)], ['172.17.0.2', '172.17.0.3'])
     assert.equal(web.resolvConf, 'nameserver 198.18.0.10\nsearch example.test\n')
   })
 
-  it('answers from outside, and the container sees the client', async () => {
+  it('the default bridge network answers from outside, and the container sees the client', async () => {
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8080), ['web 198.18.0.10'])
     assert.deepEqual(await lab.ask(lab.outside, 'udp', host.address, 8080), ['web 198.18.0.10'])
   })
 
-  it('answers on the loopback, at the bridge, to a neighbour and to itself', async () => {
+  it('the default bridge network answers on the loopback, at the bridge, to a neighbour and to itself', async () => {
     assert.deepEqual(await lab.ask(host.netns, 'tcp', '127.0.0.1', 8080), ['web 172.17.0.1'])
     assert.match((await lab.ask(host.netns, 'tcp', '172.17.0.1', 8080))[0]!, /^web /)
     assert.match((await lab.ask(client.netnsPath, 'tcp', host.address, 8080))[0]!, /^web /)
@@ -75,7 +75,7 @@ describe('local networks of one host', () => {
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', addressOf(web), 80), ['web 172.17.0.3'])
   })
 
-  it('serves IPv6 clients although the container has no IPv6', async () => {
+  it('the default bridge network serves IPv6 clients although the container has no IPv6', async () => {
     const loopback = await Promise.all(
       (['tcp', 'udp'] as const).map((protocol) => lab.ask(host.netns, protocol, '::1', 8080)),
     )
@@ -92,12 +92,12 @@ describe('local networks of one host', () => {
       assert.deepEqual(await lab.ask(host.netns, 'tcp', '::1', port), ['ERROR ECONNREFUSED'])
   })
 
-  it('makes a port on 127.0.0.1 reachable only from the host', async () => {
+  it('the default bridge network makes a port on 127.0.0.1 reachable only from the host', async () => {
     assert.match((await lab.ask(host.netns, 'tcp', '127.0.0.1', 8081))[0]!, /^web /)
     assert.deepEqual(await lab.ask(lab.outside, 'tcp', host.address, 8081), ['ERROR ECONNREFUSED'])
   })
 
-  it('does not answer another machine that sends packets for 127.0.0.1 to this host', async () => {
+  it('the default bridge network does not answer another machine that sends packets for 127.0.0.1 to this host', async () => {
     const outside = `${lab.prefix}-out`
     sh(`nsenter --net=${lab.outside} sysctl -qw net.ipv4.conf.eth0.route_localnet=1`)
     sh(`ip -n ${outside} addr del 127.0.0.1/8 dev lo`)
@@ -111,7 +111,7 @@ describe('local networks of one host', () => {
     }
   })
 
-  it('prevents containers from using loopback source addresses', async () => {
+  it('the default bridge network prevents containers from using loopback source addresses', async () => {
     const listener = await lab.server(host.netns, 'listener', 7003)
     sh(`nsenter --net=${client.netnsPath} sysctl -qw net.ipv4.conf.eth0.route_localnet=1`)
     sh(`nsenter --net=${client.netnsPath} ip addr add 127.0.0.5/32 dev lo`)
@@ -122,7 +122,7 @@ describe('local networks of one host', () => {
     await listener.end()
   })
 
-  it('prevents containers from spoofing other containers, the gateway or external hosts', async () => {
+  it('the default bridge network prevents containers from spoofing other containers, the gateway or external hosts', async () => {
     const listener = await lab.server(host.netns, 'listener', 7004)
     const neighbour = await lab.server(web.netnsPath, 'neighbour', 81)
     const third = await host.plane.createSandbox(sandboxRequest('third', ['bridge']))
@@ -163,7 +163,7 @@ describe('local networks of one host', () => {
     for (const companion of [listener, neighbour]) await companion.end()
   })
 
-  it('lets a container call unpublished ports of its neighbours, the host, and what the host routes to', async () => {
+  it('the default bridge network lets a container call unpublished ports of its neighbours, the host, and what the host routes to', async () => {
     for (const [netns, address] of [
       [web.netnsPath, addressOf(web)],
       [host.netns, host.address],
@@ -175,18 +175,18 @@ describe('local networks of one host', () => {
     }
   })
 
-  it('masquerades outgoing traffic', async () => {
+  it('the default bridge network masquerades outgoing traffic', async () => {
     await lab.server(lab.outside, 'outside', 7000)
     assert.deepEqual(await lab.ask(client.netnsPath, 'tcp', '198.18.0.10', 7000), [`outside ${host.address}`])
   })
 
-  it('accepts incoming traffic only on published ports', async () => {
+  it('the default bridge network accepts incoming traffic only on published ports', async () => {
     sh(`ip -n ${lab.prefix}-out route add 172.17.0.0/16 via ${host.address}`)
     const direct = lab.ask(lab.outside, 'tcp', addressOf(web), 80)
     assert.match((await direct)[0]!, /^ERROR/)
   })
 
-  it('says that a port is allocated, or taken by another program', async () => {
+  it('the default bridge network says that a port is allocated, or taken by another program', async () => {
     await assert.rejects(host.plane.createSandbox(sandboxRequest('second', ['bridge'], { ports: [publish(8080)] })), {
       code: 'port-allocated',
       message:
@@ -209,7 +209,7 @@ describe('local networks of one host', () => {
     await host.plane.destroySandbox(state.containerId)
   })
 
-  it('publishes an SCTP port, or reports that the kernel lacks SCTP', async () => {
+  it('the default bridge network publishes an SCTP port, or reports that the kernel lacks SCTP', async () => {
     const request = sandboxRequest('second', ['bridge'], { ports: [{ ...publish(8095), protocol: 'sctp' }] })
     if (kernelHasSctp()) {
       const state = await host.plane.createSandbox(request)
@@ -224,12 +224,12 @@ describe('local networks of one host', () => {
     }
   })
 
-  it('is the same after a second identical call', async () => {
+  it('the default bridge network is the same after a second identical call', async () => {
     const again = await host.plane.createSandbox(sandboxRequest('client', ['bridge']))
     assert.deepEqual(again, client)
   })
 
-  it('removes the whole sandbox when a part of it fails', async () => {
+  it('the default bridge network removes the whole sandbox when a part of it fails', async () => {
     const names = (): string[] => [...host.sh('ip -o link').matchAll(/^\d+: ([^:@]+)/gm)].map((match) => match[1]!)
     const links = names()
     const request = sandboxRequest('broken', ['bridge'], {
@@ -259,7 +259,7 @@ describe('local networks of one host', () => {
     for (const state of [none, shared]) await host.plane.destroySandbox(state.containerId)
   })
 
-  it('leaves nothing but the default bridge, and its table, when all containers are gone', async () => {
+  it('the default bridge network leaves nothing but the default bridge, and its table, when all containers are gone', async () => {
     for (const state of await host.plane.sandboxes()) await host.plane.destroySandbox(state.containerId)
     await host.plane.stop()
     assert.equal(
@@ -283,7 +283,7 @@ describe('user-defined networks', () => {
 
   after(() => lab.close())
 
-  it('have subnets from the pools, names in DNS, and do not reach each other', async () => {
+  it('user-defined networks have subnets from the pools, names in DNS, and do not reach each other', async () => {
     const front = await host.plane.createNetwork(networkRequest('front'))
     const back = await host.plane.createNetwork(networkRequest('back', { subnets: [{ subnet: '192.168.23.0/24' }] }))
     assert.deepEqual(front.subnets, [{ subnet: '172.18.0.0/16', gateway: '172.18.0.1' }])
@@ -332,7 +332,7 @@ describe('user-defined networks', () => {
     assert.doesNotMatch(host.sh('ip -o link'), /br-/)
   })
 
-  it('still answer DNS after a query from port 0, which cannot receive an answer', async () => {
+  it('user-defined networks still answer DNS after a query from port 0, which cannot receive an answer', async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const query = encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'one' }] })
@@ -352,7 +352,7 @@ describe('user-defined networks', () => {
     ['a macvlan without its parent', { driver: 'macvlan', options: { parent: 'absent0.50' } }, 'parent-missing'],
     ['an overlay outside of a cluster', { driver: 'overlay' }, 'not-in-a-swarm'],
   ]
-  it('are refused with a reason', async () => {
+  it('user-defined networks are refused with a reason', async () => {
     await host.plane.createNetwork(networkRequest('twice'))
     for (const [what, parts, code] of refusals) {
       await assert.rejects(host.plane.createNetwork(networkRequest(parts.name ?? 'refused', parts)), { code }, what)
@@ -360,7 +360,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('twice')
   })
 
-  it('take their settings from a config-only network', async () => {
+  it('user-defined networks take their settings from a config-only network', async () => {
     const subnets = [{ subnet: '10.44.0.0/24', gateway: '10.44.0.9' }]
     await host.plane.createNetwork(
       networkRequest('kept', {
@@ -392,7 +392,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('kept')
   })
 
-  it("resolve a link's alias only for the linking container", async () => {
+  it("user-defined networks resolve a link's alias only for the linking container", async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const links = [{ name: 'one', alias: 'Database' }]
@@ -406,7 +406,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('front')
   })
 
-  it("ask the host's name servers by TCP where an answer is too long for a datagram", async () => {
+  it("user-defined networks ask the host's name servers by TCP where an answer is too long for a datagram", async () => {
     await host.plane.createNetwork(networkRequest('front'))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['front']))
     const many = sh(
@@ -419,7 +419,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('front')
   })
 
-  it("avoid the host's addresses and routes", async () => {
+  it("user-defined networks avoid the host's addresses and routes", async () => {
     host.sh('ip addr add 192.0.2.9/24 dev eth0; ip route add 203.0.113.0/24 via 198.18.0.10')
     assert.deepEqual(
       (await host.plane.localSubnets()).filter(
@@ -433,7 +433,7 @@ describe('user-defined networks', () => {
     host.sh('ip addr del 192.0.2.9/24 dev eth0; ip route del 203.0.113.0/24')
   })
 
-  it('refuse ipvlan where the kernel has none, and name the module', { skip: ipvlanThere() }, async () => {
+  it('user-defined networks refuse ipvlan where the kernel has none, and name the module', { skip: ipvlanThere() }, async () => {
     const subnets = [{ subnet: '198.18.0.0/24', gateway: '198.18.0.1', range: '198.18.0.192/28' }]
     await host.plane.createNetwork(networkRequest('wire2', { driver: 'ipvlan', subnets, options: { parent: 'eth0' } }))
     await assert.rejects(host.plane.createSandbox(sandboxRequest('one', ['wire2'])), {
@@ -444,7 +444,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('wire2')
   })
 
-  it('have no external access when they are internal', async () => {
+  it('user-defined networks have no external access when they are internal', async () => {
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['inside']))
     const two = await host.plane.createSandbox(sandboxRequest('two', ['inside']))
@@ -458,7 +458,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('inside')
   })
 
-  it('CVE-2024-29018: send no names to outside servers when they are internal', async () => {
+  it('CVE-2024-29018: user-defined networks send no names to outside servers when they are internal', async () => {
     await host.plane.createNetwork(networkRequest('mute', { internal: true }))
     await host.plane.createNetwork(networkRequest('open'))
     const mute = await host.plane.createSandbox(sandboxRequest('mute', ['mute']))
@@ -471,7 +471,7 @@ describe('user-defined networks', () => {
     for (const name of ['mute', 'open']) await host.plane.removeNetwork(name)
   })
 
-  it('reach no published port when they are internal, and of the host only their gateway', async () => {
+  it('user-defined networks reach no published port when they are internal, and of the host only their gateway', async () => {
     await host.plane.createNetwork(networkRequest('inside', { internal: true, ipv6: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['inside']))
     const web = await host.plane.createSandbox(sandboxRequest('web', ['bridge'], { ports: [publish(8080)] }))
@@ -509,7 +509,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('inside')
   })
 
-  it('isolate their containers on request, with and without br_netfilter', async () => {
+  it('user-defined networks isolate their containers on request, with and without br_netfilter', async () => {
     const options = { 'com.docker.network.bridge.enable_icc': 'false' }
     await host.plane.createNetwork(networkRequest('apart', { options, ipv6: true }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['apart']))
@@ -534,7 +534,7 @@ describe('user-defined networks', () => {
     await host.plane.removeNetwork('apart')
   })
 
-  it('reach the physical network through macvlan', async () => {
+  it('user-defined networks reach the physical network through macvlan', async () => {
     const subnets = [{ subnet: '198.18.0.0/24', gateway: '198.18.0.1', range: '198.18.0.128/25' }]
     await host.plane.createNetwork(networkRequest('wire', { driver: 'macvlan', subnets, options: { parent: 'eth0' } }))
     const one = await host.plane.createSandbox(sandboxRequest('one', ['wire']))
@@ -546,7 +546,7 @@ describe('user-defined networks', () => {
 })
 
 describe('a plane that was killed', () => {
-  it('finds its sandboxes, connections, ports and names again, and removes incomplete ones', async () => {
+  it('a network plane that was killed finds its sandboxes, connections, ports and names again, and removes incomplete ones', async () => {
     const lab = new Lab(1)
     try {
       const host = lab.hosts[0]!
@@ -611,7 +611,7 @@ describe('a plane that was killed', () => {
 })
 
 describe('the daemon beside others', () => {
-  it('names the bridge of another daemon in the same network namespace', async () => {
+  it('the daemon names the bridge of another daemon in the same network namespace', async () => {
     const lab = new Lab(1)
     const [first] = lab.hosts
     try {
@@ -633,7 +633,7 @@ describe('the daemon beside others', () => {
     }
   })
 
-  it('refuses a --bridge that does not exist, without --bip', async () => {
+  it('the daemon refuses a --bridge that does not exist, without --bip', async () => {
     const lab = new Lab(1, { bridge: { name: 'missing0' } })
     try {
       await assert.rejects(lab.hosts[0]!.start(), { code: 'bridge-missing' })
@@ -642,7 +642,7 @@ describe('the daemon beside others', () => {
     }
   })
 
-  it('gives its default bridge the name and the address that --bridge and --bip say', async () => {
+  it('the daemon gives its default bridge the name and the address that --bridge and --bip say', async () => {
     const lab = new Lab(1, { bridge: { name: 'other0', ipv4: { address: '10.99.0.5/24' } } })
     try {
       const host = lab.hosts[0]!
@@ -658,7 +658,7 @@ describe('the daemon beside others', () => {
   })
 
   for (const program of ['iptables-nft', 'iptables-legacy']) {
-    it(`forwards through a ${program} firewall with a drop policy, and respects the administrator's rules`, async () => {
+    it(`the daemon forwards through a ${program} firewall with a drop policy, and respects the administrator's rules`, async () => {
       const lab = new Lab(1)
       try {
         const host = lab.hosts[0]!
@@ -690,7 +690,7 @@ describe('the daemon beside others', () => {
     })
   }
 
-  it('warns while a host firewall drops forwarded packets', async () => {
+  it('the daemon warns while a host firewall drops forwarded packets', async () => {
     const lab = new Lab(1)
     try {
       const host = lab.hosts[0]!

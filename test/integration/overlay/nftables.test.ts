@@ -281,7 +281,7 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
 }
 
 for (const [name, states] of Object.entries(SEQUENCES)) {
-  it(`writes ${name}, and each change of it, as nft does`, () => {
+  it(`the nftables writer writes ${name}, and each change of it, as nft does`, () => {
     using pair = new Pair()
     let before: Ruleset | undefined
     for (const after of states) {
@@ -302,13 +302,13 @@ for (const [name, states] of Object.entries(SEQUENCES)) {
   })
 }
 
-it('writes tables of two families at once', () => {
+it('the nftables writer writes tables of two families at once', () => {
   using pair = new Pair()
   pair.apply([planWhole(hostRuleset(HOST)), planWhole(BRIDGES[2]!)], true)
   assert.deepEqual(pair.look(pair.ours), pair.look(pair.nfts))
 })
 
-it('applies nothing if the kernel refuses part of a transaction, and names that part', () => {
+it('the nftables writer applies nothing if the kernel refuses part of a transaction, and names that part', () => {
   using pair = new Pair()
   pair.spaces.changeRules(pair.ours, [planWhole(container())], true)
   const before = pair.look(pair.ours)
@@ -340,7 +340,7 @@ it('applies nothing if the kernel refuses part of a transaction, and names that 
   assert.deepEqual(pair.look(pair.ours), before)
 })
 
-it('distinguishes its own transactions from others', () => {
+it('the nftables writer distinguishes its own transactions from others', () => {
   using pair = new Pair()
   const { spaces, ours } = pair
   assert.equal(spaces.checkRules(ours), 'untouched')
@@ -361,7 +361,7 @@ it('distinguishes its own transactions from others', () => {
   assert.equal(spaces.checkRules(ours), 'same')
 })
 
-it('finds the tables whose policy drops what is forwarded', () => {
+it('the nftables writer finds the tables whose policy drops what is forwarded', () => {
   using pair = new Pair()
   const gate = (family: string, name: string, hook: string, policy: string): string =>
     `table ${family} ${name} { chain gate { type filter hook ${hook} priority 0; policy ${policy}; }; }`

@@ -83,7 +83,7 @@ const DAMAGE: readonly [string, 'inside' | 'host', string][] = [
   ['a tunnel deleted', 'host', 'ip link del vx4097'],
 ]
 
-it('reverts external changes at the next audit and at the next start', async () => {
+it('the network plane reverts external changes at the next audit and at the next start', async () => {
   // Otherwise no other program could change the host's tables.
   const lab = new Lab(1, { ownsRules: false })
   try {
@@ -133,7 +133,7 @@ it('reverts external changes at the next audit and at the next start', async () 
 
 const publish = { protocol: 'tcp', containerPort: 80, hostAddress: '', hostPort: 8080 } as const
 
-it('keeps its rules, and the connections that need them, while another program flushes all rules', async () => {
+it('the network plane keeps its rules, and the connections that need them, while another program flushes all rules', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -165,7 +165,7 @@ it('keeps its rules, and the connections that need them, while another program f
   }
 })
 
-it('restores flushed rules without rewriting intact ones, if other programs can change its tables', async () => {
+it('the network plane restores flushed rules without rewriting intact ones, if other programs can change its tables', async () => {
   const lab = new Lab(1, { ownsRules: false })
   try {
     const host = lab.hosts[0]!
@@ -203,7 +203,7 @@ const withBackend = (sequence: number, address: string): ClusterNetworkState => 
   endpoints: [{ ...CLUSTER.endpoints[0]!, address: `${address}/24` }],
 })
 
-it('reports a state as programmed only when all containers have it, and names those that fail', async () => {
+it('the network plane reports a state as programmed only when all containers have it, and names those that fail', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!
@@ -250,7 +250,7 @@ it('reports a state as programmed only when all containers have it, and names th
   }
 })
 
-it('releases addresses and ports although the kernel refuses a step of a disconnect or a removal', async (t) => {
+it('the network plane releases addresses and ports although the kernel refuses a step of a disconnect or a removal', async (t) => {
   const lab = new Lab(1)
   t.after(() => lab.close())
   const { plane } = lab.hosts[0]!

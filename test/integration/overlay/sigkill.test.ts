@@ -255,7 +255,7 @@ for (const seed of SEEDS) {
   })
 }
 
-it('deletes flows to dead endpoints, even if it was killed before it could do so', async () => {
+it('the network plane deletes flows to dead endpoints, even if it was killed before it could do so', async () => {
   const lab = new Lab(1)
   try {
     const host = lab.hosts[0]!

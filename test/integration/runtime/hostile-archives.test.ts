@@ -278,7 +278,7 @@ describe('a forged image archive', () => {
       assert.deepEqual(store.images.list({ filters: new Map() }), [])
     })
   }
-  test('leaves nothing of large files after a failed extraction', async () => {
+  test('loading a forged image archive leaves nothing of large files after a failed extraction', async () => {
     const store = await openStore(place, 'in-vain')
     const data = rawTar({ name: 'large', data: Buffer.alloc(2 << 20) })
     const archive = rawTar(
@@ -294,7 +294,7 @@ describe('a forged image archive', () => {
       async () => readdirSync(join(store.dataRoot, 'overlay2/unfinished')).length === 0,
     )
   })
-  test('does not affect a valid archive', async () => {
+  test('loading a forged image archive does not affect a valid archive', async () => {
     const store = await openStore(place, 'honest')
     assert.deepEqual(await store.images.load(Readable.from([rawTar(...parts({}))]), {}), ['hostile:1'])
   })

@@ -86,7 +86,7 @@ test('a registry cannot move a signature to another image', async () => {
   }
 })
 
-test('the result follows the trust root', async () => {
+test('the result of a signature check follows the trust root', async () => {
   const { index, signature } = await signedImage('trusted')
   assert.deepEqual((await pulled(index, listing(signature)))?.Signer, SIGNER)
   const checkedWith = async (root: object): Promise<SignatureIdentity | undefined> => {

@@ -457,7 +457,7 @@ test('an image whose layer cannot be unpacked again on a full disk stays, and is
 })
 
 describe('SIGKILL', () => {
-  test('in the middle of a load, at many instants, leaves whole images or none', async () => {
+  test('SIGKILL in the middle of a load, at many instants, leaves whole images or none', async () => {
     const place = createScratchArea()
     try {
       const source = await openStore(place, 'source')

@@ -153,12 +153,12 @@ describe('networks over the API', () => {
     ['by a part of the name', { name: ['ro'] }, ['front']],
     ['by label', { label: ['tier=one'] }, ['front']],
     ['by a label that no network has', { label: ['tier=two'] }, []],
-    ['those that users made', { type: ['custom'] }, ['front']],
-    ['those that nobody uses', { dangling: ['true'] }, []],
+    ['the networks that users made', { type: ['custom'] }, ['front']],
+    ['the networks that nobody uses', { dangling: ['true'] }, []],
     ['by scope', { scope: ['swarm'] }, []],
   ]
   for (const [what, filter, expected] of filters) {
-    it(`lists ${what}`, async () => {
+    it(`the network API lists ${what}`, async () => {
       assert.deepEqual(
         namesIn((await new Node().ask('GET', '/networks', { filters: JSON.stringify(filter) })).body),
         expected,
@@ -166,11 +166,11 @@ describe('networks over the API', () => {
     })
   }
 
-  it('refuses a filter that it does not know', async () => {
+  it('the network API refuses a filter that it does not know', async () => {
     await assert.rejects(new Node().ask('GET', '/networks', { filters: '{"colour":["red"]}' }), { code: 'bad-filter' })
   })
 
-  it('shows a network with its containers', async () => {
+  it('the network API shows a network with its containers', async () => {
     const { body } = await new Node().ask('GET', '/networks/front')
     const { Containers, IPAM, Created } = body as { Containers: unknown; IPAM: unknown; Created: string }
     assert.deepEqual(Containers, {
@@ -194,7 +194,7 @@ describe('networks over the API', () => {
     })
   })
 
-  it('makes a bridge on the node and an overlay in the cluster', async () => {
+  it('the network API makes a bridge on the node and an overlay in the cluster', async () => {
     const node = new Node()
     assert.equal(
       (await node.ask('POST', '/networks/create', {}, { Name: 'back', IPAM: { Config: [{ Subnet: '10.9.0.0/24' }] } }))
@@ -219,7 +219,7 @@ describe('networks over the API', () => {
     })
   })
 
-  it('shows the IPAM options of an overlay, and refuses its name for a local network', async () => {
+  it('the network API shows the IPAM options of an overlay, and refuses its name for a local network', async () => {
     const node = new Node()
     await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay', IPAM: { Options: { a: 'b' } } })
     assert.partialDeepStrictEqual((await node.ask('GET', '/networks/mesh')).body, { IPAM: { Options: { a: 'b' } } })
@@ -233,10 +233,10 @@ describe('networks over the API', () => {
     ['an overlay with the name of a local network', { Name: 'front', Driver: 'overlay' }, 'network-name-taken'],
   ]
   for (const [what, body, code] of refusals) {
-    it(`refuses ${what}`, async () => assert.rejects(new Node().ask('POST', '/networks/create', {}, body), { code }))
+    it(`the network API refuses ${what}`, async () => assert.rejects(new Node().ask('POST', '/networks/create', {}, body), { code }))
   }
 
-  it('connects and disconnects a container by the id of the network', async () => {
+  it('the network API connects and disconnects a container by the id of the network', async () => {
     const node = new Node()
     await node.ask(
       'POST',
@@ -248,7 +248,7 @@ describe('networks over the API', () => {
     assert.deepEqual(node.calls, ['connect c9 front-id 172.18.0.9', 'disconnect c9 front-id true'])
   })
 
-  it('refuses to connect a container to a network that is not attachable', async () => {
+  it('the network API refuses to connect a container to a network that is not attachable', async () => {
     const node = new Node()
     await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay' })
     await assert.rejects(node.ask('POST', '/networks/mesh/connect', {}, { Container: 'c9' }), {
@@ -256,7 +256,7 @@ describe('networks over the API', () => {
     })
   })
 
-  it('removes a network locally or in the cluster, by its scope', async () => {
+  it('the network API removes a network locally or in the cluster, by its scope', async () => {
     const node = new Node()
     await node.ask('POST', '/networks/create', {}, { Name: 'mesh', Driver: 'overlay' })
     assert.equal((await node.ask('DELETE', '/networks/mesh')).status, 204)
@@ -264,14 +264,14 @@ describe('networks over the API', () => {
     assert.deepEqual(node.calls, ['cluster remove n25', 'remove front-id'])
   })
 
-  it('prunes nothing for a label that is named like a property of every object', async () => {
+  it('the network API prunes nothing for a label that is named like a property of every object', async () => {
     const node = new Node()
     node.local.push(definition('old'))
     const query = { filters: JSON.stringify({ label: ['constructor'] }) }
     assert.deepEqual((await node.ask('POST', '/networks/prune', query)).body, { NetworksDeleted: [] })
   })
 
-  it('prunes unused networks, with the filters until and label', async () => {
+  it('the network API prunes unused networks, with the filters until and label', async () => {
     const node = new Node()
     node.local.push(
       definition('old'),

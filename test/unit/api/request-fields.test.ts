@@ -84,7 +84,7 @@ describe('reading', () => {
       assert.throws(() => readFields('POST /containers/create', body, 50), { message: words })
     })
   }
-  test('names in any case, a command as one text, nulls and unknown fields left out', () => {
+  test('requests may have names in any case, a command as one text, nulls and unknown fields', () => {
     assert.deepEqual(
       readFields(
         'POST /containers/create',

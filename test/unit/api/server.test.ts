@@ -154,7 +154,7 @@ describe('bodies', () => {
       assert.deepEqual([reply.status, JSON.parse(reply.text)], [400, { message }])
     })
   }
-  test('a type with a character set is fine', async () => {
+  test('a JSON body may have a content type with a character set', async () => {
     assert.equal((await call('POST', '/echo', '{}', { 'Content-Type': 'Application/JSON; charset=utf-8' })).status, 201)
   })
   test('more than 16 MiB is refused with 413', async () => {
@@ -228,17 +228,17 @@ describe('hijacked connections', () => {
       /^HTTP\/1\.1 101 UPGRADED\r\n[^]*\r\n\r\n>HELLO WORLD$/,
     )
   })
-  test('without a body', async () => {
+  test('a connection can be hijacked without a body', async () => {
     await hijack(`${head}\r\n`, 'x', /\r\n\r\nX$/)
   })
-  test('without asking for an upgrade', async () => {
+  test('a connection can be hijacked without asking for an upgrade', async () => {
     await hijack(
       'POST /v1.41/shout HTTP/1.1\r\nHost: engine\r\nContent-Type: application/json\r\nContent-Length: 14\r\n\r\n{"prefix":">"}get / http/1.1\r\n\r\n',
       'x',
       /^HTTP\/1\.1 200 OK\r\n[^]*\r\n\r\n>GET \/ HTTP\/1\.1\r\n\r\nX$/,
     )
   })
-  test('with a body in chunks', async () => {
+  test('a connection can be hijacked with a body in chunks', async () => {
     await hijack(
       'POST /v1.41/shout HTTP/1.1\r\nHost: engine\r\nConnection: close\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\ne\r\n{"prefix":">"}\r\n0\r\n\r\n',
       '',

@@ -15,7 +15,7 @@ function loopOf(round: (count: number) => Promise<void>) {
   return { clock, rounds, loop }
 }
 
-test('runs periodically without notifications', async () => {
+test('a reconcile loop runs periodically without notifications', async () => {
   const { clock, rounds, loop } = loopOf(() => Promise.resolve())
   loop.kick()
   await clock.advance(60_000)
@@ -26,7 +26,7 @@ test('runs periodically without notifications', async () => {
   assert.equal(rounds.count, 13)
 })
 
-test('changes during a round cause one more round', async () => {
+test('a reconcile loop changes during a round cause one more round', async () => {
   const { promise, resolve } = Promise.withResolvers<undefined>()
   const { clock, rounds, loop } = loopOf(() => promise)
   for (let times = 0; times < 5; times += 1) loop.kick()
@@ -37,7 +37,7 @@ test('changes during a round cause one more round', async () => {
   await loop.stop()
 })
 
-test('backs off after errors, and runs at once after a change', async () => {
+test('a reconcile loop backs off after errors, and runs at once after a change', async () => {
   let isBroken = true
   const { clock, rounds, loop } = loopOf(() => (isBroken ? Promise.reject(new Error('disk full')) : Promise.resolve()))
   loop.kick()

@@ -44,7 +44,7 @@ const NAMES: readonly (readonly [line: string, kind: string])[] = [
 for (const [line, kind] of NAMES)
   test(`essaim ${line}… completes names of: ${kind}`, () => assert.deepEqual(plan(line), { is: 'names', kind }))
 
-test('completes commands, flags and flag values', () => {
+test('the shell completion completes commands, flags and flag values', () => {
   assert.ok(wordsOf(plan('')).includes('service'))
   assert.ok(!wordsOf(plan('system ')).includes('dial-stdio'), 'a hidden command is not offered')
   assert.ok(wordsOf(plan('serv')).includes('service'))
@@ -56,7 +56,7 @@ test('completes commands, flags and flag values', () => {
   assert.deepEqual(plan('run --network=mi'), { is: 'names', kind: 'network', before: '--network=' })
 })
 
-test("completes files for paths, and nothing for the container's command", () => {
+test("the shell completion completes files for paths, and nothing for the container's command", () => {
   for (const line of ['load -i ', 'build ', 'build -t a:1 -f ']) assert.deepEqual(plan(line), { is: 'files' })
   assert.deepEqual(plan('stack deploy -c '), { is: 'files' })
   assert.deepEqual(plan('run demo:1 --'), { is: 'nothing' })

@@ -282,8 +282,8 @@ describe('a service is converted to a request', () => {
       ],
       'networks: { front: , back: { external: true, name: far } }',
     ],
-    ['how many', 'deploy: { replicas: 3 }', 'Mode', { Replicated: { Replicas: 3 } }],
-    ['one everywhere', 'deploy: { mode: global }', 'Mode', { Global: {} }],
+    ['the number of replicas', 'deploy: { replicas: 3 }', 'Mode', { Replicated: { Replicas: 3 } }],
+    ['the global mode', 'deploy: { mode: global }', 'Mode', { Global: {} }],
     [
       'a job',
       'deploy: { mode: replicated-job, replicas: 2 }',
@@ -375,7 +375,7 @@ describe('a service is converted to a request', () => {
     test(what, () => assert.deepEqual(at(service(lines, rest), path), expected))
 })
 
-test('anchors, merge keys and extension fields', () => {
+test('Compose files may use anchors, merge keys and extension fields', () => {
   const { services } = stack(
     'x-base: &base\n  image: demo:${TAG}\n  environment: { A: "1" }\nservices:\n  one: { <<: *base }\n  two: { <<: *base, environment: { B: "2" } }\n',
   )
@@ -443,7 +443,7 @@ describe('a second file overrides the first', () => {
       { deploy: { replicas: 2, mode: 'replicated' } },
     ],
     [
-      'one of a kind joins several',
+      "the second file's value joins the first one's, also if it is a single value",
       { env_file: 'a.env' },
       { env_file: ['b.env', 'a.env'] },
       { env_file: ['a.env', 'b.env'] },
@@ -584,7 +584,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
   }
   for (const [what, [text, message]] of Object.entries(CASES))
     test(what, () => assert.throws(() => stack(text), message))
-  test('a file that does not exist', () =>
+  test('a Compose file that does not exist is named in the error', () =>
     assert.throws(
       () => loadComposeFiles(['/nonexistent'], { folder: currentFolder(), environment: {} }),
       /open \/nonexistent: no such file or directory/,
@@ -628,7 +628,7 @@ describe('extends and include', () => {
     )
   })
 
-  test('files that are included, with variables and paths of their own', () => {
+  test('included files have their own variables and paths', () => {
     const place = beside({
       'stack.yml':
         'include:\n  - db/db.yml\n  - { path: more.yml, env_file: more.env }\nservices: { web: { image: x, depends_on: [db] } }\n',
@@ -646,7 +646,7 @@ describe('extends and include', () => {
     assert.equal(Buffer.from(found.configs[0]?.data ?? '', 'base64').toString(), 'hello')
   })
 
-  test('errors: duplicate name, cycle, missing service', () => {
+  test('extends and include refuse a duplicate name, a cycle and a missing service', () => {
     const one = beside({
       'stack.yml': 'include: [a.yml]\nservices: { web: { image: x } }\n',
       'a.yml': 'services: { web: { image: y } }\n',

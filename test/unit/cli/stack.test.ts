@@ -68,9 +68,9 @@ describe('dependency conditions', () => {
     expected: 'ready' | 'waiting',
   ])[] = [
     ['nothing has started', 'service_started', two, [], 'waiting'],
-    ['one of two has started', 'service_started', two, [task(1, 'starting'), task(2, 'preparing')], 'waiting'],
-    ['both have started', 'service_started', two, [task(1, 'starting'), task(2, 'running')], 'ready'],
-    ['the same one twice', 'service_started', two, [task(1, 'running'), task(1, 'running')], 'waiting'],
+    ['service_started waits while only one of two tasks has started', 'service_started', two, [task(1, 'starting'), task(2, 'preparing')], 'waiting'],
+    ['service_started is met when both tasks have started', 'service_started', two, [task(1, 'starting'), task(2, 'running')], 'ready'],
+    ['two tasks of one slot do not count as two replicas', 'service_started', two, [task(1, 'running'), task(1, 'running')], 'waiting'],
     ['started is not healthy', 'service_healthy', two, [task(1, 'starting'), task(2, 'running')], 'waiting'],
     ['both are healthy', 'service_healthy', two, [task(1, 'failed'), task(1, 'running'), task(2, 'running')], 'ready'],
     [
@@ -88,7 +88,7 @@ describe('dependency conditions', () => {
       'ready',
     ],
     [
-      'its run before does not count',
+      'an earlier run of a job does not count',
       'service_completed_successfully',
       job,
       [task(0, 'complete', { ...fifth, NodeID: 'a' }), task(1, 'complete', { JobIteration: { Index: 4 } })],
@@ -103,7 +103,7 @@ describe('dependency conditions', () => {
     ],
     ['on one node of two', 'service_healthy', global, [task(0, 'running', { NodeID: 'a' })], 'waiting'],
     [
-      'one that is tried again may still come',
+      'a failed task that is restarted is waited for',
       'service_healthy',
       two,
       [task(1, 'failed'), task(2, 'failed')],

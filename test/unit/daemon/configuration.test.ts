@@ -124,7 +124,7 @@ describe('flags', () => {
 })
 
 describe('daemon.json', () => {
-  test('has the keys that dockerd has', () => {
+  test('daemon.json has the keys that dockerd has', () => {
     const text = JSON.stringify({
       'insecure-registries': ['r:5000'],
       'log-opts': { 'max-size': '1m' },

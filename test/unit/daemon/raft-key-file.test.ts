@@ -18,9 +18,9 @@ describe('the keys of the log on disk', () => {
   })
   afterEach(() => rmSync(dir, { recursive: true }))
 
-  test('there are none at first', async () => assert.equal(await readRaftKeys(dir), undefined))
+  test('a new manager has no keys for its Raft log', async () => assert.equal(await readRaftKeys(dir), undefined))
 
-  test('are read back unchanged, and only root can read them', async () => {
+  test('the keys of the Raft log are read back unchanged, and only root can read them', async () => {
     await writeRaftKeys(dir, { ...keys, previous: newRaftKey() }, '')
     assert.equal(statSync(path.join(dir, 'raft-keys.json')).mode & 0o077, 0)
     const found = await readRaftKeys(dir)
@@ -28,7 +28,7 @@ describe('the keys of the log on disk', () => {
     assert.equal(found.keys.previous?.length, 32)
   })
 
-  test('are encrypted, and open only with the right unlock key', async () => {
+  test('the keys of the Raft log are encrypted, and open only with the right unlock key', async () => {
     await writeRaftKeys(dir, keys, first)
     assert.equal(text().includes(plain), false)
     assert.deepEqual(await readRaftKeys(dir, first), { keys, changing: false })

@@ -148,7 +148,7 @@ describe('containers of tasks on another node', () => {
     assert.deepEqual(warnings, [{ wanted: taken, port }])
   })
 
-  test('a manager is answered', async () => {
+  test("a node answers a manager's request for a container", async () => {
     const answer = await ask('manager', {})
     assert.equal(answer.status, 200)
     assert.deepEqual(JSON.parse(await textOf(answer.body)), { Id: CONTAINER })

@@ -48,7 +48,7 @@ function withStore(test: (open: () => RecordStore, file: string) => void | Promi
 
 describe('record of a container', () => {
   it(
-    'is the last one that was saved',
+    'the record of a container is the last one that was saved',
     withStore(async (open) => {
       const store = open()
       for (const code of [1, 2, 3]) store.save(record(code))
@@ -64,7 +64,7 @@ describe('record of a container', () => {
     ['a line of garbage', '\0\0{"a"\n'],
   ] as const) {
     it(
-      `ignores a write that ended in ${what}, and continues on a new line`,
+      `the record of a container ignores a write that ended in ${what}, and continues on a new line`,
       withStore((open, file) => {
         open().save(record(1))
         appendFileSync(file, tail)
@@ -77,7 +77,7 @@ describe('record of a container', () => {
   }
 
   it(
-    'is not broken when it cannot be read',
+    'the record of a container is not broken when it cannot be read',
     withStore((open, file) => {
       // Reading address 0 of a process fails with EIO.
       symlinkSync('/proc/self/mem', file)
@@ -86,7 +86,7 @@ describe('record of a container', () => {
   )
 
   it(
-    'is broken when its first line was cut off',
+    'the record of a container is broken when its first line was cut off',
     withStore((open, file) => {
       writeFileSync(file, '{"format":1')
       assert.deepEqual(open().load().broken, [ID])
@@ -94,7 +94,7 @@ describe('record of a container', () => {
   )
 
   it(
-    'keeps its file small',
+    'the record of a container keeps its file small',
     withStore((open, file) => {
       const store = open()
       for (let code = 0; code < 100; code += 1) store.save(record(code, 10_000))

@@ -198,7 +198,7 @@ async function seedOf(self: Member, root: RootMaterial): Promise<{ readonly clus
 }
 
 describe('managers, composed', () => {
-  test('create a cluster, add a manager, and change the leader when it is demoted', async () => {
+  test('managers create a cluster, add a manager, and change the leader when it is demoted', async () => {
     const group = new Group()
     const root = await createRoot({ random: systemRandom }, group.clock.wallMs())
     const first = member(1, 'm1')
@@ -243,7 +243,7 @@ describe('managers, composed', () => {
     await group.settle(Promise.all([one.stop(), two.stop()]))
   })
 
-  test('that joined a recovered cluster stay managers when the recovered one leads again', async () => {
+  test('managers that joined a recovered cluster stay managers when the recovered one leads again', async () => {
     const group = new Group()
     const first = member(1, 'm1')
     const seed = await seedOf(first, await createRoot({ random: systemRandom }, group.clock.wallMs()))
@@ -267,7 +267,7 @@ describe('managers, composed', () => {
     await group.settle(Promise.all([one.stop(), two.stop()]))
   })
 
-  test('recover a cluster with more nodes than one transaction may change', async () => {
+  test('managers recover a cluster with more nodes than one transaction may change', async () => {
     const group = new Group()
     const [lost, restored] = [member(1, 'm1'), member(2, 'm2')]
     const seed = await seedOf(lost, await createRoot({ random: systemRandom }, group.clock.wallMs()))
@@ -292,7 +292,7 @@ describe('managers, composed', () => {
     await group.settle(after.stop())
   })
 
-  test('take snapshots as often as the cluster’s spec says', async () => {
+  test('managers take snapshots as often as the cluster’s spec says', async () => {
     const group = new Group()
     const first = member(1, 'm1')
     const one = group.make(

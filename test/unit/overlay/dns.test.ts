@@ -169,17 +169,17 @@ describe('names', () => {
     ['all containers of an alias', alice, 'twin', 'A', '10.1.0.3 10.1.0.4'],
     ['nothing for IPv6 where the network has none, and no one else is asked', dave, 'dave', 'AAAA', ''],
     ['the address of IPv6 that goes with the other', alice, 'carol', 'AAAA', 'fd00:1::4'],
-    ['the one that a container was given instead', alice, 'bob', 'AAAA', 'fd00:1::beef'],
+    ['the IPv6 address that a container has requested', alice, 'bob', 'AAAA', 'fd00:1::beef'],
     ['the VIP of a service, in IPv6', bob, 'web', 'AAAA', 'fd00:2::c8'],
     ['a name of another network stays within', alice, 'dave', 'A', 'NXDOMAIN'],
-    ['and so does one with that network behind', alice, 'dave.away', 'A', 'NXDOMAIN'],
+    ['a name that ends with another network stays within', alice, 'dave.away', 'A', 'NXDOMAIN'],
     ['a service by its VIP', bob, 'web', 'A', '10.2.0.200'],
-    ['by its alias', bob, 'www', 'A', '10.2.0.200'],
+    ['a service by its alias', bob, 'www', 'A', '10.2.0.200'],
     ['the tasks that serve, by tasks.', bob, 'tasks.web', 'A', '10.2.0.7'],
     ['a task by its name', bob, 'web.1.t1', 'A', '10.2.0.7'],
     ['a task that does not serve has none', bob, 'web.2.t2', 'A', 'forward'],
     ['a service is not for those who are not on its network', alice, 'web', 'A', 'NXDOMAIN'],
-    ['nor its tasks', alice, 'tasks.web', 'A', 'NXDOMAIN'],
+    ['the tasks of a service are unknown outside its networks', alice, 'tasks.web', 'A', 'NXDOMAIN'],
     ['a dotted alias of another network may exist outside', dave, 'api.example.com', 'A', 'forward'],
     ['what is not ours', alice, 'example.com', 'A', 'forward'],
     ['a name for an address', alice, '3.0.1.10.in-addr.arpa', 'PTR', 'bob.home'],
@@ -195,11 +195,11 @@ describe('names', () => {
   ]
   for (const [what, who, name, type, expected] of rows) it(what, () => assert.equal(ask(who, name, type), expected))
 
-  it('rotate their addresses', () => assert.equal(ask(alice, 'twin', 'A', 1), '10.1.0.4 10.1.0.3'))
+  it('DNS names rotate their addresses', () => assert.equal(ask(alice, 'twin', 'A', 1), '10.1.0.4 10.1.0.3'))
 })
 
 describe('the protocol', () => {
-  it('says that a socket cannot be served', { timeout: 10_000 }, async () => {
+  it('the DNS server says that a socket cannot be served', { timeout: 10_000 }, async () => {
     const dns = new DnsServer({
       source: { sandbox: () => undefined, names: () => new NameTable(model), upstreams: () => [] },
       clock: systemClock(),
@@ -210,7 +210,7 @@ describe('the protocol', () => {
     dns.close()
   })
 
-  it('answers a container though another fills the node with queries that nobody answers', async () => {
+  it('the DNS server answers a container though another fills the node with queries that nobody answers', async () => {
     const clock = new ManualClock()
     const upstream = createSocket('udp4').on('message', (message, peer) => {
       const { id = 0, questions = [] } = decode(message)
@@ -262,7 +262,7 @@ describe('the protocol', () => {
     }
   })
 
-  it('forwards only so many queries of one container per second', async () => {
+  it('the DNS server forwards only so many queries of one container per second', async () => {
     const clock = new ManualClock()
     await using upstream = createSocket('udp4')
     upstream.on('message', (message, peer) => upstream.send(message, peer.port, peer.address)).bind(0, '127.0.0.1')
@@ -279,7 +279,7 @@ describe('the protocol', () => {
     assert.ok(await isAnswered('attacker'))
   })
 
-  it('stops reading from a client that does not read answers', async () => {
+  it('the DNS server stops reading from a client that does not read answers', async () => {
     const crowd = Array.from({ length: 250 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.1.${index + 1}`, ['crowd'])),
     )
@@ -325,7 +325,7 @@ describe('the protocol', () => {
     }
   })
 
-  it('answers over TCP with as many addresses as fit into a message', async () => {
+  it('the DNS server answers over TCP with as many addresses as fit into a message', async () => {
     const crowd = Array.from({ length: 4_000 }, (_, index) =>
       sandbox(`crowd${index}`, endpoint('home', `10.1.${index >> 8}.${index & 255}`, ['crowd'])),
     )
@@ -352,14 +352,14 @@ describe('the protocol', () => {
     }
   })
 
-  it('drops packets that are not queries', () => {
+  it('the DNS server drops packets that are not queries', () => {
     assert.equal(parseQuery(Buffer.from('nonsense')), undefined)
     assert.equal(parseQuery(Buffer.alloc(0)), undefined)
     assert.equal(parseQuery(encode({ type: 'response', id: 1, questions: [{ type: 'A', name: 'a' }] })), undefined)
     assert.equal(parseQuery(encode({ type: 'query', id: 1, questions: [] })), undefined)
   })
 
-  it('truncates an answer that is too long for a datagram, and sets the flag', () => {
+  it('the DNS server truncates an answer that is too long for a datagram, and sets the flag', () => {
     const query = decode(encode({ type: 'query', id: 9, flags: 256, questions: [{ type: 'A', name: 'many' }] }))
     const answers = Array.from({ length: 100 }, (_, index) => ({
       type: 'A' as const,
@@ -374,7 +374,7 @@ describe('the protocol', () => {
     assert.equal(decode(encodeAnswer(packet, query, 'tcp')).answers?.length, 100)
   })
 
-  it('parses framed messages that are split at any byte', () => {
+  it('the DNS server parses framed messages that are split at any byte', () => {
     const bytes = Buffer.concat([toFrame(Buffer.from('one')), toFrame(Buffer.from('two'))])
     for (let cut = 0; cut <= bytes.length; cut += 1) {
       const reader = new DnsFrameReader()
@@ -390,7 +390,7 @@ describe('resolv.conf', () => {
   )
   const none = { nameservers: [], search: [], options: [] }
 
-  it('leaves out the resolver of the host that no container can reach', () => {
+  it('resolv.conf leaves out the resolver of the host that no container can reach', () => {
     assert.equal(
       resolvConfOfDefaultBridge(host, none),
       'nameserver 192.0.2.53\nsearch a.example b.example\noptions edns0\n',
@@ -398,7 +398,7 @@ describe('resolv.conf', () => {
     assert.deepEqual(upstreamsOf(host, none), ['127.0.0.53', '192.0.2.53'], 'but we ask it from the host')
   })
 
-  it('takes the settings of the container instead', () => {
+  it('resolv.conf takes the settings of the container instead', () => {
     const asked = { nameservers: ['192.0.2.1'], search: ['.'], options: ['ndots:2'] }
     assert.equal(resolvConfOfDefaultBridge(host, asked), 'nameserver 192.0.2.1\noptions ndots:2\n')
     assert.equal(resolvConfWithResolver(host, asked), 'nameserver 127.0.0.11\noptions ndots:2\n')
@@ -406,7 +406,7 @@ describe('resolv.conf', () => {
   })
 })
 
-it('does not decode a query that is far longer than a name needs, or a query with many records', () => {
+it('the DNS server does not decode a query that is far longer than a name needs, or a query with many records', () => {
   const withRecords = (length: number, bytes = 4): Buffer =>
     encode({
       type: 'query',

@@ -35,12 +35,12 @@ describe('CIDR', () => {
     '10.0.0.0/08',
     'fd00::/8',
   ]
-  for (const text of refused) it(`refuses ${JSON.stringify(text)}`, () => assert.equal(parseCidr(text), undefined))
+  for (const text of refused) it(`the CIDR parser refuses ${JSON.stringify(text)}`, () => assert.equal(parseCidr(text), undefined))
 
-  it('drops host bits', () => assert.equal(formatCidr(cidr('10.1.2.3/16')), '10.1.0.0/16'))
-  it('knows the whole range', () => assert.equal(lastAddress(cidr('0.0.0.0/0')), 2 ** 32 - 1))
+  it('the CIDR parser drops host bits', () => assert.equal(formatCidr(cidr('10.1.2.3/16')), '10.1.0.0/16'))
+  it('the CIDR parser knows the whole range', () => assert.equal(lastAddress(cidr('0.0.0.0/0')), 2 ** 32 - 1))
 
-  it('round-trips every address', () => {
+  it('the CIDR parser round-trips every address', () => {
     fc.assert(
       fc.property(fc.integer({ min: 0, max: 2 ** 32 - 1 }), (address) => {
         assert.equal(parseAddress(formatAddress(address)), address)
@@ -48,7 +48,7 @@ describe('CIDR', () => {
     )
   })
 
-  it('finds the same overlaps as a comparison of ranges', () => {
+  it('the CIDR parser finds the same overlaps as a comparison of ranges', () => {
     const prefix = fc
       .tuple(fc.integer({ min: 0, max: 2 ** 32 - 1 }), fc.integer({ min: 0, max: 32 }))
       .map(([address, length]) => toPrefix(address, length))
@@ -63,16 +63,16 @@ describe('CIDR', () => {
 describe('subnets from pools', () => {
   const local = (...routed: string[]): string => freeSubnet('x', 4, { existing: [], pools: [], routed })
 
-  it('gives 172.17.0.0/16 first, and 192.168.0.0/20 when all /16 subnets are used', () => {
+  it('the choice of a subnet gives 172.17.0.0/16 first, and 192.168.0.0/20 when all /16 subnets are used', () => {
     assert.equal(local(), '172.17.0.0/16')
     assert.equal(local('172.16.0.0/12'), '192.168.0.0/20')
   })
 
-  it('fails when everything is taken', () => {
+  it('the choice of a subnet fails when everything is taken', () => {
     assert.throws(() => local('0.0.0.0/0'), { code: 'address-pools-exhausted' })
   })
 
-  it('looks at each taken subnet only a few times', () => {
+  it('the choice of a subnet looks at each taken subnet only a few times', () => {
     const pool = { base: cidr('10.0.0.0/8'), size: 24 }
     let looks = 0
     const taken = Array.from({ length: 2_000 }, (_, index) => ({
@@ -86,7 +86,7 @@ describe('subnets from pools', () => {
     assert.ok(looks < 50 * taken.length, `${looks} looks`)
   })
 
-  it('agrees with trying every subnet in turn', () => {
+  it('the choice of a subnet agrees with trying every subnet in turn', () => {
     const pool = { base: cidr('10.0.0.0/16'), size: 24 }
     const taken = fc.array(fc.tuple(fc.integer({ min: 0, max: 65_535 }), fc.integer({ min: 14, max: 32 })))
     fc.assert(
@@ -109,13 +109,13 @@ describe('subnets from pools', () => {
 })
 
 describe('addresses of a subnet', () => {
-  it('leaves out the network, the broadcast and the gateway', () => {
+  it('the address pool of a subnet leaves out the network, the broadcast and the gateway', () => {
     const space = new AddressSpace({ subnet: cidr('10.0.0.0/29'), used: ['10.0.0.1'] })
     const given = Array.from({ length: 6 }, () => space.allocate())
     assert.deepEqual(given, ['10.0.0.2', '10.0.0.3', '10.0.0.4', '10.0.0.5', '10.0.0.6', undefined])
   })
 
-  it('gives freed addresses last, the one freed longest ago first', () => {
+  it('the address pool of a subnet gives freed addresses last, the one freed longest ago first', () => {
     const space = new AddressSpace({ subnet: cidr('10.0.0.0/29'), used: ['10.0.0.1'] })
     const [first, second] = [space.allocate()!, space.allocate()!]
     space.release(second)
@@ -124,16 +124,16 @@ describe('addresses of a subnet', () => {
     assert.deepEqual(rest, ['10.0.0.4', '10.0.0.5', '10.0.0.6', second, first, undefined])
   })
 
-  it('finds the addresses before a gateway at the end', () => {
+  it('the address pool of a subnet finds the addresses before a gateway at the end', () => {
     assert.equal(new AddressSpace({ subnet: cidr('10.0.0.0/24'), used: ['10.0.0.254'] }).allocate(), '10.0.0.1')
   })
 
-  it('gives both addresses of a /31 and the one of a /32', () => {
+  it('the address pool of a subnet gives both addresses of a /31 and the one of a /32', () => {
     assert.equal(new AddressSpace({ subnet: cidr('10.0.0.0/31'), used: ['10.0.0.0'] }).allocate(), '10.0.0.1')
     assert.equal(firstHostAddress(cidr('10.0.0.9/32')), '10.0.0.9')
   })
 
-  it('allocates from the range, and accepts requests in the whole subnet', () => {
+  it('the address pool of a subnet allocates from the range, and accepts requests in the whole subnet', () => {
     const space = new AddressSpace({ subnet: cidr('10.0.0.0/24'), range: cidr('10.0.0.64/30'), used: ['10.0.0.1'] })
     assert.equal(space.take('10.0.0.200'), 'taken')
     assert.equal(space.take('10.0.0.200'), 'in-use')
@@ -144,7 +144,7 @@ describe('addresses of a subnet', () => {
     )
   })
 
-  it('behaves as a list of free addresses does', () => {
+  it('the address pool of a subnet behaves as a list of free addresses does', () => {
     const action = fc.oneof(
       fc.constant({ kind: 'allocate' } as const),
       fc.record({ kind: fc.constant('take' as const), host: fc.integer({ min: 0, max: 31 }) }),

@@ -40,13 +40,13 @@ describe('IPv6 addresses', () => {
     ['1.2.3.4::', undefined],
   ]
   for (const [text, expected] of texts) {
-    it(`${expected === undefined ? 'refuses' : 'reads'} ${text}`, () => {
+    it(`the IPv6 parser ${expected === undefined ? 'refuses' : 'reads'} ${text}`, () => {
       const value = parseAddress6(text)
       assert.equal(value === undefined ? undefined : formatAddress6(value), expected)
     })
   }
 
-  it('are written as Node reads them, and read as they are written', () => {
+  it('IPv6 addresses are written as Node reads them, and read as they are written', () => {
     const groups = fc.array(fc.oneof(fc.constant(0), fc.integer({ min: 0, max: 0xffff })), {
       minLength: 8,
       maxLength: 8,
@@ -65,20 +65,20 @@ describe('IPv6 addresses', () => {
 })
 
 describe('pairs of subnets', () => {
-  it('use the same offset for both addresses', () => {
+  it('pairs of subnets use the same offset for both addresses', () => {
     assert.equal(pairedAddress(FOUR, SIX, '172.18.1.2'), 'fd00:1::102')
     assert.equal(pairedAddress4(FOUR, SIX, 'fd00:1::102'), '172.18.1.2')
     assert.equal(pairedAddress(FOUR, SIX, '172.19.1.2'), undefined)
     assert.equal(pairedAddress4(FOUR, SIX, 'fd00:1::1:0'), undefined)
   })
 
-  it('default to a unique local subnet that depends only on the name', () => {
+  it('pairs of subnets default to a unique local subnet that depends only on the name', () => {
     assert.match(formatCidr6(uniqueLocalSubnet('shop')), /^fd[0-9a-f]{2}:.*::\/64$/)
     assert.deepEqual(uniqueLocalSubnet('shop'), uniqueLocalSubnet('shop'))
     assert.notDeepEqual(uniqueLocalSubnet('shop'), uniqueLocalSubnet('shoq'))
   })
 
-  it('overlap within a family only', () => {
+  it('pairs of subnets overlap within a family only', () => {
     assert.ok(cidrTextsOverlap('fd00::/48', 'fd00:0:0:7::/64'))
     assert.ok(!cidrTextsOverlap('fd00::/64', 'fd00:0:0:7::/64'))
     assert.ok(!cidrTextsOverlap('::/0', '10.0.0.0/8'))
@@ -96,14 +96,14 @@ describe('pairs of subnets', () => {
     ],
   ]
   for (const [what, asked, message] of wrong) {
-    it(`refuse ${what}`, () => {
+    it(`pairs of subnets refuse ${what}`, () => {
       const planned = planSubnet6('x', FOUR, '172.18.0.1', asked)
       assert.match(typeof planned === 'string' ? planned : 'nothing wrong', message)
     })
   }
 })
 
-it('assigns another IPv6 address if the paired one is taken', () => {
+it('the address book assigns another IPv6 address if the paired one is taken', () => {
   const network = {
     id: 'n',
     name: 'n',
@@ -128,7 +128,7 @@ it('assigns another IPv6 address if the paired one is taken', () => {
   assert.equal(given(undefined, 'fd00:1::33'), '172.18.0.51 fd00:1::33')
 })
 
-it('gives the addresses of a small IPv6 range, and keeps no IPv4 address when it is full', () => {
+it('the address book gives the addresses of a small IPv6 range, and keeps no IPv4 address when it is full', () => {
   const subnets = [{ subnet: '10.1.0.0/24' }, { subnet: 'fd00:1::/64', range: 'fd00:1::ffff:ffff:ffff:fffe/127' }]
   const network = { id: 'n', name: 'n', ipv6: true, subnets } as unknown as NetworkDefinition
   const book = new AddressBook()

@@ -12,18 +12,18 @@ describe('rules as messages (test/integration/overlay/nftables.test.ts compares 
     'ip saddr 10.0.0.0/33 drop',
     'iifname vmap e_vips',
   ]) {
-    it(`refuses "${rule}"`, () => {
+    it(`the nftables encoder refuses "${rule}"`, () => {
       assert.throws(() => compileRule('ip', rule))
     })
   }
 
-  it('adds the protocol match of a port once', () => {
+  it('the nftables encoder adds the protocol match of a port once', () => {
     const ports = compileRule('ip', 'udp dport 53 accept').code
     assert.deepEqual(ports, compileRule('ip', 'meta l4proto udp udp dport 53 accept').code)
     assert.notDeepEqual(ports, compileRule('ip', 'th dport 53 accept').code)
   })
 
-  it('keeps the sets of a rule apart', () => {
+  it('the nftables encoder keeps the sets of a rule apart', () => {
     const { sets, setIds, code } = compileRule(
       'ip',
       'meta l4proto { tcp, udp } dnat to numgen random mod 2 map { 0 : 10.0.0.1, 1 : 10.0.0.2 }:80',
@@ -42,7 +42,7 @@ describe('rules as messages (test/integration/overlay/nftables.test.ts compares 
     for (const { offset } of setIds) assert.equal(code.readUInt32BE(offset), 0)
   })
 
-  it('fills the parts of a concatenation up to four bytes', () => {
+  it('the nftables encoder fills the parts of a concatenation up to four bytes', () => {
     const { key, value } = parseDeclaration('type inet_proto . inet_service : ipv4_addr . inet_service')
     assert.equal(encodeValue(key, 'tcp . 80').toString('hex'), '0600000000500000')
     assert.ok(typeof value === 'object')

@@ -318,7 +318,7 @@ const texts = (where: string, text: string): string[] =>
 for (const file of readdirSync(FOLDER)
   .filter((name) => name.endsWith('.txt'))
   .toSorted()) {
-  it(`plans as the transcript ${file} says`, () => {
+  it(`the network plane plans as the transcript ${file} says`, () => {
     const path = join(FOLDER, file)
     const written = readFileSync(path, 'utf8')
     const node = new Node()

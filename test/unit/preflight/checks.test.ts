@@ -25,7 +25,7 @@ const inputOf = (policy: string, rules: readonly string[]): string => {
 
 for (const [sentence, judgement, expected] of [
   ['a kernel of 2020 is new enough', judgeRelease('5.10.0-8-amd64'), 'fit'],
-  ['one before is not', judgeRelease('5.4.0'), 'unfit'],
+  ['an earlier kernel is too old', judgeRelease('5.4.0'), 'unfit'],
   ['the tenth minor is more than the second', judgeRelease('6.2.0'), 'fit'],
   ['version 1 with all controllers is fit', judgeControlGroups([...V1, V2].join('\n'), ''), 'fit'],
   [
@@ -43,7 +43,7 @@ for (const [sentence, judgement, expected] of [
   ['a port of the kernel is fit', judgePort(true, undefined, 'x'), 'fit'],
   ['a firewall that drops is limited', judgeFirewall(FIREWALLED, ''), 'limited'],
   [
-    'one of iptables that drops what nobody accepts is fit: essaimd accepts',
+    'a firewall of iptables that drops what nobody accepts is fit: essaimd accepts',
     judgeFirewall(
       'table ip filter {\n\tchain FORWARD {\n\t\ttype filter hook forward priority filter; policy drop;\n\t\tcounter packets 3 bytes 180 jump DOCKER-USER\n\t}\n}\n',
       '',
@@ -51,7 +51,7 @@ for (const [sentence, judgement, expected] of [
     'fit',
   ],
   [
-    'one of iptables that rejects before that is limited',
+    'a firewall of iptables that rejects before that is limited',
     judgeFirewall(
       'table ip filter {\n\tchain FORWARD {\n\t\ttype filter hook forward priority filter; policy accept;\n\t\tcounter packets 3 bytes 180 reject\n\t}\n}\n',
       '',
@@ -73,10 +73,10 @@ for (const [sentence, judgement, expected] of [
     judgeDocker('7', '3: docker0: <BROADCAST> mtu 1500 link/ether 02:42:00:00:00:01\\    alias essaim 0123abcd bridge'),
     'limited',
   ],
-  ['one that accepts is fit', judgeFirewall('', '-P INPUT ACCEPT\n-P FORWARD ACCEPT\n'), 'fit'],
-  ['one that drops what comes in is limited', judgeFirewall(inputOf('drop', []), ''), 'limited'],
+  ['a firewall that accepts is fit', judgeFirewall('', '-P INPUT ACCEPT\n-P FORWARD ACCEPT\n'), 'fit'],
+  ['a firewall that drops what comes in is limited', judgeFirewall(inputOf('drop', []), ''), 'limited'],
   [
-    'one that rejects the rest is, too',
+    'a firewall that rejects the rest is limited',
     judgeFirewall(
       inputOf('accept', [
         'ct state established accept',
@@ -86,9 +86,9 @@ for (const [sentence, judgement, expected] of [
     ),
     'limited',
   ],
-  ['one that rejects something else is fit', judgeFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''), 'fit'],
+  ['a firewall that rejects something else is fit', judgeFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''), 'fit'],
   [
-    'one that accepts the ports between nodes is fit',
+    'a firewall that accepts the ports between nodes is fit',
     judgeFirewall(
       inputOf('drop', ['ip saddr 192.0.2.0/24 tcp dport { 2377, 2378, 7946 } accept', 'udp dport 4789-4790 accept']),
       '',
@@ -96,12 +96,12 @@ for (const [sentence, judgement, expected] of [
     'fit',
   ],
   [
-    'one that leaves out the port of encrypted networks is limited',
+    'a firewall that leaves out the port of encrypted networks is limited',
     judgeFirewall(inputOf('drop', ['tcp dport { 2377, 2378, 7946 } accept', 'udp dport 4789 accept']), ''),
     'limited',
   ],
   [
-    'one that accepts some of them is limited',
+    'a firewall that accepts some of them is limited',
     judgeFirewall(inputOf('drop', ['tcp dport { 22, 2377 } accept']), ''),
     'limited',
   ],

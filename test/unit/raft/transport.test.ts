@@ -140,7 +140,7 @@ async function connected(kind: Kind): Promise<readonly [Endpoint, Endpoint]> {
 
 for (const kind of KINDS) {
   describe(`a transport ${kind.name}`, () => {
-    test('delivers messages whole and in order', async () => {
+    test('the Raft transport delivers messages whole and in order', async () => {
       const [a, b] = await connected(kind)
       const data = new Uint8Array(300_000).map((_, at) => at % 251)
       const entries = [{ index: 2 ** 40, term: 2 ** 33, type: 'normal' as const, data }]
@@ -165,7 +165,7 @@ for (const kind of KINDS) {
       assert.equal(received[3]?.type, 'heartbeat')
     })
 
-    test('streams a snapshot from the offset that the receiver names', async () => {
+    test('the Raft transport streams a snapshot from the offset that the receiver names', async () => {
       const [a, b] = await connected(kind)
       b.offset = 3
       const bytes = Buffer.from('abcdefgh')
@@ -181,7 +181,7 @@ for (const kind of KINDS) {
       assert.equal(b.finished, true)
     })
 
-    test('says at once that a peer is gone', async () => {
+    test('the Raft transport says at once that a peer is gone', async () => {
       const [a, b] = await connected(kind)
       const gone = once(a, 'unreachable')
       await b.transport.stop()
@@ -189,7 +189,7 @@ for (const kind of KINDS) {
       assert.equal(a.transport.isReachable(2), false)
     })
 
-    test('tells a removed peer', async () => {
+    test('the Raft transport tells a removed peer', async () => {
       const [a, b] = await connected(kind)
       const told = once(b, 'removed')
       b.transport.send([message('heartbeat-response', 1, { from: 2, term: 1 })])
@@ -241,25 +241,25 @@ const aSnapshot = (from: number): Message =>
 
 describe('a transport cuts off a member', () => {
   const cases: readonly { readonly name: string; readonly bytes: readonly Uint8Array[]; readonly why: RegExp }[] = [
-    { name: 'that says it is this one', bytes: [helloOf(1, 'messages')], why: /the peer claims to be member 1/ },
-    { name: 'that says it is none', bytes: [helloOf(0, 'messages')], why: /the peer claims to be member 0/ },
+    { name: 'the Raft transport cuts off a member that says it is this one', bytes: [helloOf(1, 'messages')], why: /the peer claims to be member 1/ },
+    { name: 'the Raft transport cuts off a member that says it is none', bytes: [helloOf(0, 'messages')], why: /the peer claims to be member 0/ },
     {
-      name: 'that speaks in the name of another',
+      name: 'the Raft transport cuts off a member that speaks in the name of another',
       bytes: [helloOf(2, 'messages'), ...framesOf(message('heartbeat', 1, { from: 3, term: 1 }))],
       why: /with the id of another/,
     },
     {
-      name: 'that sends a snapshot in the name of another',
+      name: 'the Raft transport cuts off a member that sends a snapshot in the name of another',
       bytes: [helloOf(2, 'snapshot'), ...snapshotFrames([{ message: toWire(aSnapshot(3)) }])],
       why: /with the id of another/,
     },
     {
-      name: 'whose snapshot begins with a part of it',
+      name: 'the Raft transport cuts off a member whose snapshot begins with a part of it',
       bytes: [helloOf(2, 'snapshot'), ...snapshotFrames([{ chunk: Buffer.from('x') }])],
       why: /does not begin with/,
     },
     {
-      name: 'whose snapshot comes out of order',
+      name: 'the Raft transport cuts off a member whose snapshot comes out of order',
       bytes: [
         helloOf(2, 'snapshot'),
         ...snapshotFrames([
@@ -271,7 +271,7 @@ describe('a transport cuts off a member', () => {
       why: /begins at byte 6, expected 3/,
     },
     {
-      name: 'whose snapshot ends before its end',
+      name: 'the Raft transport cuts off a member whose snapshot ends before its end',
       bytes: [
         helloOf(2, 'snapshot'),
         ...snapshotFrames([{ message: toWire(aSnapshot(2)) }, { offset: 3, last: true }]),
@@ -411,7 +411,7 @@ describe('a transport over TLS, when a node is removed,', () => {
     return { a, peer, refusal: refusal.said }
   }
 
-  test('takes no more of the snapshot that the node is sending', async (t) => {
+  test('the Raft transport takes no more of the snapshot that the node is sending', async (t) => {
     const { a, peer } = await start()
     t.after(() => peer.destroy())
     peer.write(helloOf(2, 'snapshot'))
@@ -431,7 +431,7 @@ describe('a transport over TLS, when a node is removed,', () => {
     assert.deepEqual(a.chunks, [])
   })
 
-  test("closes a stranger's connection when the root of its certificate is replaced", async (t) => {
+  test("the Raft transport closes a stranger's connection when the root of its certificate is replaced", async (t) => {
     const { a, peer } = await start()
     t.after(() => peer.destroy())
     peer.write(helloOf(2, 'messages'))
@@ -440,7 +440,7 @@ describe('a transport over TLS, when a node is removed,', () => {
     await once(a, 'unreachable')
   })
 
-  test('passes over connections that are already closing', async (t) => {
+  test('the Raft transport passes over connections that are already closing', async (t) => {
     const { a, peer, refusal } = await start()
     t.after(() => peer.destroy())
     peer.write(helloOf(1, 'messages'))
@@ -515,7 +515,7 @@ describe('a transport over TLS accepts only managers of its cluster', () => {
     },
   ]
   for (const { name, foreignCa, organization, role, certifiedAs, why } of cases) {
-    test(`refuses ${name}`, async () => {
+    test(`the Raft transport refuses ${name}`, async () => {
       const ca = await newTestCa('cluster-a')
       const other = foreignCa ? await newTestCa(organization) : ca
       const refusal = heard(REFUSED)

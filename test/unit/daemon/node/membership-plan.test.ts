@@ -59,7 +59,7 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
   ['a manager on a node with the certificate of a worker ends', { ...manager, role: 'worker' }, 'end-manager'],
   ['a manager that the Raft group let go ends', { ...manager, manager: running(ManagerPhase.REMOVED) }, 'end-manager'],
   [
-    'it then asks what the node is now',
+    'a node whose manager was removed from Raft asks for its current role',
     { ...manager, manager: undefined, isRemovedFromGroup: true },
     'ask-certificate',
   ],
@@ -89,7 +89,7 @@ const cases: readonly (readonly [sentence: string, facts: NodeFacts, step: Membe
     'take-certificate',
   ],
   ['a copy steps back instead of moving', { ...manager, hasMoved: true, twin: 'found' }, 'yield-to-twin'],
-  ['it starts no manager from then on', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
+  ['a node that has found its twin starts no manager', { ...manager, manager: undefined, twin: 'recorded' }, undefined],
   [
     'a manager that was demoted while it was locked hands it out before it ends',
     { ...manager, credentials: undefined, manager: running(ManagerPhase.REMOVED, true) },

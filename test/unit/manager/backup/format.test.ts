@@ -39,19 +39,19 @@ describe('an encrypted backup', () => {
     sealed = await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third')))
   })
 
-  test('decrypts to the original data', async () => assert.equal(await read(sealed), 'first second third'))
-  test('contains no plain text', () => assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
-  test('differs each time', async () =>
+  test('an encrypted backup decrypts to the original data', async () => assert.equal(await read(sealed), 'first second third'))
+  test('an encrypted backup contains no plain text', () => assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
+  test('an encrypted backup differs each time', async () =>
     assert.notDeepEqual(await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third'))), sealed))
-  test('does not open with another key', () =>
+  test('an encrypted backup does not open with another key', () =>
     assert.rejects(read(sealed, new Uint8Array(32).fill(8)), { code: 'backup-key-wrong' }))
-  test('of a later version is refused', () => {
+  test('an encrypted backup of a later version is refused', () => {
     const later = Buffer.from(sealed)
     later[8] = 2
     return assert.rejects(read(later), { code: 'backup-version' })
   })
 
-  test('with any byte flipped, it is refused', async () => {
+  test('an encrypted backup with any flipped byte is refused', async () => {
     for (let at = 0; at < sealed.length; at += 1) {
       const damaged = Buffer.from(sealed)
       damaged[at] = (damaged[at] ?? 0) ^ 0x10
@@ -63,7 +63,7 @@ describe('an encrypted backup', () => {
       )
     }
   })
-  test('cut off anywhere, also between two records, it is refused', async () => {
+  test('an encrypted backup that is cut off anywhere is refused, also between two records', async () => {
     for (let length = 0; length < sealed.length; length += 1) {
       await assert.rejects(
         read(sealed.subarray(0, length)),
@@ -75,10 +75,10 @@ describe('an encrypted backup', () => {
 })
 
 describe('the key of a backup', () => {
-  test('has its own format', () =>
+  test('the backup key has its own format', () =>
     assert.deepEqual(backupKeyBytes(`SWMBAK-1-${Buffer.from(KEY).toString('base64').replaceAll('=', '')}\n`), KEY))
   for (const text of ['', 'SWMBAK-1-short', `SWMKEY-1-${'A'.repeat(43)}`]) {
-    test(`"${text}" is invalid`, () => assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
+    test(`the backup key "${text}" is invalid`, () => assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
   }
 })
 

@@ -24,7 +24,7 @@ describe('the certificate authority', () => {
     signer = await rootSigner({ random: systemRandom, nowMs: () => NOW_MS }, root)
   })
 
-  test('makes a root that is a CA with an ECDSA P-256 key, good for twenty years', () => {
+  test('the certificate authority makes a root that is a CA with an ECDSA P-256 key, good for twenty years', () => {
     const certificate = new X509Certificate(root.certificatePem)
     assert.equal(certificate.ca, true)
     assert.equal(certificate.subject, 'CN=swarm-ca')
@@ -33,7 +33,7 @@ describe('the certificate authority', () => {
     assert.ok(certificate.validToDate.getTime() - NOW_MS > 19 * 365 * DAY_MS)
   })
 
-  test('takes only the key from the request, and all other fields from the caller', async () => {
+  test('the certificate authority takes only the key from the request, and all other fields from the caller', async () => {
     const { csrPem, privateKeyPem } = await createRequest()
     const pem = await signer.sign(csrPem, { nodeId: 'node1', role: 'worker', clusterId: 'cluster1' }, 90 * DAY_MS)
     const certificate = new X509Certificate(pem)
@@ -45,7 +45,7 @@ describe('the certificate authority', () => {
     assert.ok(privateKeyPem.startsWith('-----BEGIN PRIVATE KEY-----'))
   })
 
-  test("adds the CA's name to manager certificates only", async () => {
+  test("the certificate authority adds the CA's name to manager certificates only", async () => {
     const { csrPem } = await createRequest()
     const manager = new X509Certificate(
       await signer.sign(csrPem, { nodeId: 'm', role: 'manager', clusterId: 'c' }, DAY_MS),
@@ -53,13 +53,13 @@ describe('the certificate authority', () => {
     assert.match(manager.subjectAltName ?? '', /DNS:swarm-manager, DNS:m, DNS:swarm-ca/)
   })
 
-  test('issues no certificate that outlives the root', async () => {
+  test('the certificate authority issues no certificate that outlives the root', async () => {
     const { csrPem } = await createRequest()
     const pem = await signer.sign(csrPem, { nodeId: 'n', role: 'worker', clusterId: 'c' }, 100 * 365 * DAY_MS)
     assert.equal(new X509Certificate(pem).validTo, new X509Certificate(root.certificatePem).validTo)
   })
 
-  test('refuses a request that is not signed by its own key', async () => {
+  test('the certificate authority refuses a request that is not signed by its own key', async () => {
     const [one, other] = await Promise.all([createRequest(), createRequest()])
     const forged = swapSignature(one.csrPem, other.csrPem)
     await assert.rejects(signer.sign(forged, { nodeId: 'n', role: 'worker', clusterId: 'c' }, DAY_MS), {
@@ -75,13 +75,13 @@ describe('the certificate authority', () => {
       `-----BEGIN CERTIFICATE REQUEST-----\n${'A'.repeat(20_000)}\n-----END CERTIFICATE REQUEST-----`,
     ],
   ] as const) {
-    test(`refuses ${what}`, () =>
+    test(`the certificate authority refuses ${what}`, () =>
       assert.rejects(signer.sign(csr, { nodeId: 'n', role: 'worker', clusterId: 'c' }, DAY_MS), {
         code: 'invalid-csr',
       }))
   }
 
-  test('refuses a key of another kind', async () => {
+  test('the certificate authority refuses a key of another kind', async () => {
     const { privateKey, publicKey } = generateKeyPairSync('rsa', { modulusLength: 2048 })
     const algorithm = { name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256' }
     const keys = {

@@ -27,9 +27,9 @@ describe('certificates on disk', () => {
   })
   after(() => rm(parent, { recursive: true, force: true }))
 
-  test('there are none at first', async () => assert.equal(await files.read(), undefined))
+  test('a new node has no stored certificates', async () => assert.equal(await files.read(), undefined))
 
-  test('come back as they were written, readable by their owner only', async () => {
+  test('stored certificates come back as they were written, readable by their owner only', async () => {
     const credentials = await newCredentials()
     await files.write(credentials)
     assert.deepEqual(await files.read(), credentials)

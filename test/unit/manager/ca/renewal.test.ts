@@ -29,7 +29,7 @@ describe('the renewal loop', () => {
   const loopOf = (pem: string, clock: ManualClock, renew: () => Promise<void>): RenewalLoop =>
     new RenewalLoop({ clock, random: seededRandom(1), logger: silentLogger, certificatePem: () => pem, renew })
 
-  test('renews a 90-day certificate although the delay exceeds the timer limit', async () => {
+  test('the renewal loop renews a 90-day certificate although the delay exceeds the timer limit', async () => {
     const clock = new ManualClock(NOW_MS)
     let renewals = 0
     const loop = loopOf(await certificate(90 * DAY_MS), clock, async () => {
@@ -43,7 +43,7 @@ describe('the renewal loop', () => {
     assert.equal(renewals, 1)
   })
 
-  test('retries with back-off while the managers do not respond', async () => {
+  test('the renewal loop retries with back-off while the managers do not respond', async () => {
     const clock = new ManualClock(NOW_MS)
     const atMs: number[] = []
     const loop = loopOf(await certificate(90 * DAY_MS), clock, async () => {

@@ -114,12 +114,12 @@ describe('a cross-signed root', () => {
   }
 
   const kinds: readonly (readonly [string, () => Promise<RootMaterial>])[] = [
-    ['one of its own making', () => newRoot()],
-    ['one by openssl with P-384', async () => opensslRoot('p384', ['ec', '-pkeyopt', 'ec_paramgen_curve:P-384'])],
-    ['one by openssl with RSA', async () => opensslRoot('rsa', ['rsa:2048'])],
+    ['a root that Essaim has made', () => newRoot()],
+    ['a root by openssl with P-384', async () => opensslRoot('p384', ['ec', '-pkeyopt', 'ec_paramgen_curve:P-384'])],
+    ['a root by openssl with RSA', async () => opensslRoot('rsa', ['rsa:2048'])],
   ]
   for (const [what, make] of kinds) {
-    test(`makes certificates signed by ${what} valid under the old and the new root`, async () => {
+    test(`a cross-signed root makes certificates signed by ${what} valid under the old and the new root`, async () => {
       const next = await make()
       const leaf = await leafOf(next)
       const chained = { ...leaf, certificate: `${leaf.certificate}${await crossSign(parts, old, next.certificatePem)}` }
@@ -170,7 +170,7 @@ describe('the effect of an update on the root', () => {
   })
   const spec = (change: Partial<ClusterSpec>): ClusterSpec => ClusterSpec.fromPartial(change)
 
-  test('none without CA settings', () =>
+  test('an update without CA settings does not change the root', () =>
     assert.deepEqual(planRoot(clusterOf(root), spec({}), NOW_MS), { kind: 'keep' }))
   test('a new ForceRotate value creates a new root', () =>
     assert.deepEqual(planRoot(clusterOf(root), spec({ caForceRotate: 1 }), NOW_MS), { kind: 'rotate', to: 'new' }))
@@ -181,7 +181,7 @@ describe('the effect of an update on the root', () => {
     })
     assert.deepEqual(planRoot(cluster, spec({ caForceRotate: 1 }), NOW_MS), { kind: 'keep' })
   })
-  test("the user's root, when there is one", () => {
+  test("an update with the user's own root rotates to that root", () => {
     const plan = planRoot(
       clusterOf(root),
       spec({ signingCaCertificatePem: `# mine\r\n${other.certificatePem}`, signingCaKeyPem: other.keyPem }),
@@ -301,7 +301,7 @@ describe('the effect of an update on the root', () => {
 })
 
 describe('a node that is offered a root certificate', () => {
-  test('keeps its own, adopts the one that its certificate leads to, renews for any other, and never goes back', async () => {
+  test('a node that is offered a root certificate keeps its own, adopts the one that its certificate leads to, renews for any other, and never goes back', async () => {
     const [old, next, strange] = [await newRoot(), await newRoot(), await newRoot()]
     const leaf = await leafOf(next)
     const certificate = `${leaf.certificate}${await crossSign(parts, old, next.certificatePem)}`
@@ -317,7 +317,7 @@ describe('a node that is offered a root certificate', () => {
     )
   })
 
-  test('does not go back by two roots either', async () => {
+  test('a node that is offered a root certificate does not go back by two roots either', async () => {
     const [first, second, third] = [await newRoot(), await newRoot(), await newRoot()]
     const leaf = await leafOf(third)
     const chain = [
@@ -346,7 +346,7 @@ describe('a round of the rotation', () => {
       },
     })
 
-  test('asks only ready nodes with an old certificate', () => {
+  test('a round of the root rotation asks only ready nodes with an old certificate', () => {
     const nodes = [
       node('a', NodeState.READY),
       node('b', NodeState.READY, true),
@@ -355,22 +355,22 @@ describe('a round of the rotation', () => {
     ]
     assert.deepEqual(planRound(rotation(), nodes, new Map(), 0), { ask: ['a', 'd'], converged: false })
   })
-  test('waits for those that are down', () =>
+  test('a round of the root rotation waits for those that are down', () =>
     assert.equal(
       planRound(rotation(), [node('b', NodeState.READY, true), node('c', NodeState.DOWN)], new Map(), 0).converged,
       false,
     ))
-  test('has converged when all have reported', () =>
+  test('a round of the root rotation has converged when all have reported', () =>
     assert.deepEqual(planRound(rotation(), [node('b', NodeState.DOWN, true)], new Map(), 0), {
       ask: [],
       converged: true,
     }))
-  test('asks a node again if it does not report in time', () => {
+  test('a round of the root rotation asks a node again if it does not report in time', () => {
     const asked = new Map([['a', 1_000]])
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS - 1).ask, [])
     assert.deepEqual(planRound(rotation(), [node('a', NodeState.READY)], asked, 1_000 + PLACE_HELD_MS).ask, ['a'])
   })
-  test('limits the nodes that are asked at once', () => {
+  test('a round of the root rotation limits the nodes that are asked at once', () => {
     const nodes = Array.from({ length: 250 }, (_, at) => node(`n${String(at).padStart(3, '0')}`, NodeState.READY))
     const first = planRound(rotation(), nodes, new Map(), 0).ask
     assert.equal(first.length, MAX_ASKED)

@@ -44,19 +44,19 @@ describe('tickets for images', () => {
   const check = (ticket: string, more: Partial<Parameters<typeof checkTicket>[1]> = {}): string =>
     checkTicket(ticket, { rootPem: manager.ca, nodeId: 'n2', nowMs: clock.wallMs(), isManager: () => true, ...more })
 
-  test('grant access to one image', () => assert.equal(check(ticketOf(manager)), DIGEST))
-  test('are valid for one node', () =>
+  test('tickets for images grant access to one image', () => assert.equal(check(ticketOf(manager)), DIGEST))
+  test('tickets for images are valid for one node', () =>
     assert.throws(() => check(ticketOf(manager), { nodeId: 'n3' }), { code: 'bad-ticket' }))
-  test('are valid for a day', () => {
+  test('tickets for images are valid for a day', () => {
     assert.equal(check(ticketOf(manager), { nowMs: clock.wallMs() + 23 * HOUR_MS }), DIGEST)
     assert.throws(() => check(ticketOf(manager), { nowMs: clock.wallMs() + 25 * HOUR_MS }), { code: 'ticket-expired' })
   })
-  test('are valid only while their issuer is a manager', () => {
+  test('tickets for images are valid only while their issuer is a manager', () => {
     assert.equal(check(ticketOf(manager), { isManager: (nodeId) => nodeId === 'n1' }), DIGEST)
     assert.throws(() => check(ticketOf(manager), { isManager: () => false }), { code: 'unknown-issuer' })
   })
-  test('cannot be issued by a worker', () => assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
-  test('cannot be issued by a manager of another cluster', () =>
+  test('tickets for images cannot be issued by a worker', () => assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
+  test('tickets for images cannot be issued by a manager of another cluster', () =>
     assert.throws(() => check(ticketOf(stranger)), { code: 'bad-ticket' }))
   test('claims that were changed are noticed', () => {
     const [, signature, certificate] = ticketOf(manager).split('.')

@@ -19,11 +19,11 @@ describe('join tokens', () => {
     rootPem = (await createRoot({ random: systemRandom }, Date.now())).certificatePem
   })
 
-  test('have the form of swarm: 50 base-36 digits of the root and 25 of a secret', () => {
+  test('join tokens have the form of swarm: 50 base-36 digits of the root and 25 of a secret', () => {
     assert.match(newJoinToken(rootPem, systemRandom), /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   })
 
-  test('pin the SHA-256 of the root certificate', () => {
+  test('join tokens pin the SHA-256 of the root certificate', () => {
     const digest = createHash('sha256').update(new X509Certificate(rootPem).raw).digest('hex')
     assert.equal(
       pinnedDigest(newJoinToken(rootPem, systemRandom)),
@@ -32,11 +32,11 @@ describe('join tokens', () => {
     assert.equal(pinnedDigest(newJoinToken(rootPem, systemRandom)), rootDigest(rootPem))
   })
 
-  test('differ at each rotation', () => {
+  test('join tokens differ at each rotation', () => {
     assert.notEqual(newJoinToken(rootPem, systemRandom), newJoinToken(rootPem, systemRandom))
   })
 
-  test('are the only way to join in their role', () => {
+  test('join tokens are the only way to join in their role', () => {
     const tokens = { worker: newJoinToken(rootPem, systemRandom), manager: newJoinToken(rootPem, systemRandom) }
     assert.equal(roleOfToken(tokens.worker, tokens), 'worker')
     assert.equal(roleOfToken(tokens.manager, tokens), 'manager')
@@ -66,7 +66,7 @@ describe('join tokens', () => {
 })
 
 describe('unlock keys', () => {
-  test('have the form of swarm and hold 32 bytes', () => {
+  test('unlock keys have the form of swarm and hold 32 bytes', () => {
     const key = newUnlockKey(systemRandom)
     assert.match(key, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
     assert.equal(unlockKeyBytes(key).length, 32)

@@ -76,7 +76,7 @@ test('a restarting node does not count towards a mass failure', () => {
   assert.deepEqual(run(liveness, 0, 3_000, nodes.slice(2)).down, ['n1'])
 })
 
-test('one of three is down after the ordinary time', () => {
+test('one silent node of three is down after the ordinary time', () => {
   const { liveness, nodes } = alive(3)
   assert.deepEqual(run(liveness, 0, 3_500, nodes.slice(1)).down, ['n0'])
 })
@@ -87,7 +87,7 @@ test('when more than a third fall silent together, they have fifteen seconds', (
   assert.deepEqual(run(liveness, 15_000, 200, nodes.slice(2)).down.sort(), ['n0', 'n1'])
 })
 
-test('of two nodes both may be down in the ordinary time', () => {
+test('two silent nodes of two are both down after the ordinary time', () => {
   const { liveness } = alive(2)
   assert.deepEqual(run(liveness, 0, 3_100, []).down.sort(), ['n0', 'n1'])
 })

@@ -187,7 +187,7 @@ describe('logs of several nodes', () => {
     })
   }
 
-  test('all of them answer', async () => {
+  test('a request for logs is complete when all nodes answer', async () => {
     for (const number of [1, 2, 3]) session(number, true)
     assert.deepEqual(await asked(() => clock.advance(0)), {
       lines: ['line of node1', 'line of node2', 'line of node3'],

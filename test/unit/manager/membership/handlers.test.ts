@@ -112,7 +112,7 @@ async function addWorker(store: Store, id: string, state: NodeState, certificate
 }
 
 describe('the cluster object', () => {
-  test('is returned without the CA key and the unlock key', async () => {
+  test('the cluster object is returned without the CA key and the unlock key', async () => {
     const { cluster, store } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     await cluster.updateCluster(
@@ -133,7 +133,7 @@ describe('the cluster object', () => {
     assert.match(stored?.rootCa?.keyPem ?? '', /PRIVATE KEY/)
   })
 
-  test('rotates the token that is requested and no other', async () => {
+  test('the cluster object rotates the token that is requested and no other', async () => {
     const { cluster } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     const after = await cluster.updateCluster(
@@ -150,7 +150,7 @@ describe('the cluster object', () => {
     assert.equal(after.rootCa?.joinTokens?.manager, before.rootCa?.joinTokens?.manager)
   })
 
-  test('refuses an update with an outdated version', async () => {
+  test('the cluster object refuses an update with an outdated version', async () => {
     const { cluster } = await setUp()
     const before = await cluster.getCluster({ reference: '' }, CALL)
     const request = {
@@ -180,7 +180,7 @@ describe('the cluster object', () => {
     ],
   ]
   for (const [what, change, message] of refused) {
-    test(`refuses ${what}`, async () => {
+    test(`the cluster object refuses ${what}`, async () => {
       const { cluster } = await setUp()
       const before = await cluster.getCluster({ reference: '' }, CALL)
       const spec = { ...completeSpec(before.spec), ...change }
@@ -197,7 +197,7 @@ describe('the cluster object', () => {
 })
 
 describe('nodes', () => {
-  test('are returned with their Raft status', async () => {
+  test('nodes are returned with their Raft status', async () => {
     const { nodes } = await setUp([{ ...leader, reachable: false }])
     const node = await nodes.getNode({ reference: 'm1' }, CALL)
     assert.deepEqual(node.manager, {
@@ -213,7 +213,7 @@ describe('nodes', () => {
     assert.equal((await nodes.getNode({ reference: 'm1' }, CALL)).manager?.reachability, Reachability.UNKNOWN)
   })
 
-  test('are found by id, by a prefix of it that is unique, and not otherwise', async () => {
+  test('nodes are found by id, by a prefix of it that is unique, and not otherwise', async () => {
     const { nodes, addWorker: add } = await setUp()
     await add('wa1', NodeState.READY)
     await add('wa2', NodeState.READY)
@@ -228,7 +228,7 @@ describe('nodes', () => {
     })
   })
 
-  test('are filtered: ORed within a key, ANDed between keys', async () => {
+  test('nodes are filtered: ORed within a key, ANDed between keys', async () => {
     const { nodes, addWorker: add } = await setUp()
     await add('w1', NodeState.READY)
     await add('w2', NodeState.READY)
@@ -245,7 +245,7 @@ describe('nodes', () => {
     await assert.rejects(ids({ colour: ['red'] }), { message: "invalid filter 'colour'" })
   })
 
-  test('accept one spec update per version', async () => {
+  test('nodes accept one spec update per version', async () => {
     const { nodes, addWorker: add } = await setUp()
     await add('w1', NodeState.READY)
     const before = await nodes.getNode({ reference: 'w1' }, CALL)
@@ -261,7 +261,7 @@ describe('nodes', () => {
     })
   })
 
-  test('accept an update if only their status has changed since it was read', async () => {
+  test('nodes accept an update if only their status has changed since it was read', async () => {
     const { nodes, store, addWorker: add } = await setUp()
     await add('w1', NodeState.READY)
     const promoted = {
@@ -284,7 +284,7 @@ describe('nodes', () => {
     })
   })
 
-  test('that are promoted again renew the certificate that they had before their demotion', async () => {
+  test('nodes that are promoted again renew the certificate that they had before their demotion', async () => {
     const { store } = await setUp()
     const become = (role: NodeRole): Promise<void> =>
       store.update((view) => writeRole(view, view.get('node', 'm1')!, role))
@@ -300,7 +300,7 @@ describe('nodes', () => {
     )
   })
 
-  test('that are removed are refused until their certificate ends, and their tasks are orphaned', async () => {
+  test('nodes that are removed are refused until their certificate ends, and their tasks are orphaned', async () => {
     const { nodes, store, addWorker: add } = await setUp()
     await add('w1', NodeState.DOWN)
     await store.update((view) =>

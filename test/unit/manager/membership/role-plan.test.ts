@@ -38,7 +38,7 @@ const steps = (nodes: readonly Node[], members: readonly MemberStatus[]): readon
 const self = node('n1', 'manager', 'manager')
 
 describe('planned role changes', () => {
-  test('none when all nodes have their desired role', () => {
+  test('no role change is planned when all nodes have their desired role', () => {
     assert.deepEqual(
       steps([self, node('n2', 'manager', 'manager'), node('w', 'worker', 'worker')], [member(1), member(2)]),
       [],

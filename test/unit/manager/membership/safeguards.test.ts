@@ -38,7 +38,7 @@ describe('a removal keeps the quorum', () => {
     ['m1* m2 m3- m4- m5', 1, false],
     ['m1* m2 m3- m4- m5', 3, true],
   ] as const) {
-    test(`${keeps ? 'of' : 'not of'} m${String(removed)} from ${group}`, () =>
+    test(`removing m${String(removed)} from ${group} ${keeps ? 'keeps' : 'loses'} the quorum`, () =>
       assert.equal(removalKeepsQuorum(members(group), removed), keeps))
   }
 })
@@ -51,19 +51,19 @@ describe('a demotion', () => {
       members(group),
     )?.message
 
-  test('of the last manager is refused', () => {
+  test('the demotion of the last manager is refused', () => {
     assert.equal(refusal('m1*', 'm1', ['m1']), 'attempting to demote the last manager of the swarm')
   })
-  test('of the last voter is refused while the other manager is still a learner', () => {
+  test('the demotion of the last voter is refused while the other manager is still a learner', () => {
     assert.equal(refusal('m1* m2?', 'm1', ['m1', 'm2']), 'attempting to demote the last manager of the swarm')
   })
-  test('that would cost the quorum is refused', () => {
+  test('the demotion that would cost the quorum is refused', () => {
     assert.equal(
       refusal('m1* m2- m3', 'm3', ['m1', 'm2', 'm3']),
       "can't remove member from the raft: this would result in a loss of quorum",
     )
   })
-  test('of a manager that is down, or of the leader, goes through', () => {
+  test('the demotion of a manager that is down, or of the leader, goes through', () => {
     assert.equal(refusal('m1* m2- m3', 'm2', ['m1', 'm2', 'm3']), undefined)
     assert.equal(refusal('m1* m2 m3', 'm1', ['m1', 'm2', 'm3']), undefined)
   })
@@ -73,13 +73,13 @@ describe('the removal of a node', () => {
   const refusal = (node: Node, group: string, force: boolean): string | undefined =>
     removalRefusal(node, members(group), force)?.message
 
-  test('that is up is refused unless forced', () => {
+  test('the removal of a node that is up is refused unless forced', () => {
     assert.equal(refusal(worker('w1', NodeState.READY), 'm1*', false), "node w1 is not down and can't be removed")
     assert.equal(refusal(worker('w1', NodeState.READY), 'm1*', true), undefined)
     assert.equal(refusal(worker('w1', NodeState.DOWN), 'm1*', false), undefined)
   })
 
-  test('that is a manager is refused, forced or not, while it takes part', () => {
+  test('the removal of a node that is a manager is refused, forced or not, while it takes part', () => {
     const message =
       'node m2 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal'
     assert.equal(refusal(manager('m2'), 'm1* m2 m3', false), message)
@@ -87,7 +87,7 @@ describe('the removal of a node', () => {
     assert.equal(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3', false), message)
   })
 
-  test('that is a lost manager can be forced if the quorum remains', () => {
+  test('the removal of a node that is a lost manager can be forced if the quorum remains', () => {
     assert.equal(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3', true), undefined)
     assert.match(refusal(manager('m2', NodeState.DOWN), 'm1* m2- m3- m4- m5', true) ?? '', /loss of quorum/)
   })

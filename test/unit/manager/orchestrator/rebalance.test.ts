@@ -74,14 +74,14 @@ const cases: readonly (readonly [string, Facts, Balance])[] = [
     { on: ['a', 'a', 'b', 'a'] },
     { kind: 'move', slot: 4, nodeId: 'c' },
   ],
-  ['one task more than another node is even', { on: ['a', 'a', 'b', 'c'] }, { kind: 'even' }],
+  ['a service is even when one node has one task more than another', { on: ['a', 'a', 'b', 'c'] }, { kind: 'even' }],
   [
     'a drained node is sent none',
     { on: ['a', 'a', 'b'], nodes: [node('a'), node('b'), node('c', '', NodeAvailability.DRAIN)] },
     { kind: 'even' },
   ],
   [
-    'nor one that the constraints exclude',
+    'no task moves to a node that the constraints exclude',
     { on: ['a', 'a', 'b'], nodes: [node('a'), node('b'), node('c', 'x')], constraint: 'node.labels.zone!=x' },
     { kind: 'even' },
   ],
@@ -100,7 +100,7 @@ const cases: readonly (readonly [string, Facts, Balance])[] = [
     { kind: 'unsettled' },
   ],
   [
-    'and so is an update',
+    'a service is not rebalanced during an update',
     { on: ['a', 'a', 'a'], status: { state: UpdateState.UPDATING, startedAtMs: 0, completedAtMs: 0, message: '' } },
     { kind: 'unsettled' },
   ],

@@ -60,7 +60,7 @@ const cases: readonly Case[] = [
     tasks: [task('a', FAILED)],
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
   },
-  { name: 'one that ended well too', tasks: [task('a', COMPLETE)], steps: ['a → SHUTDOWN', 'new READY in 5000'] },
+  { name: 'a task that ended with 0 is replaced after the delay too', tasks: [task('a', COMPLETE)], steps: ['a → SHUTDOWN', 'new READY in 5000'] },
   {
     name: 'without a delay the replacement runs at once',
     tasks: [task('a', FAILED, { spec: { restart: { delayNs: 0 } } })],
@@ -72,7 +72,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'and later too, outdated once its service has changed',
+    name: 'a task that may not be restarted is outdated once its service has changed',
     tasks: [task('a', FAILED, { desiredState: SHUTDOWN, spec: { restart: { condition: RestartCondition.NONE } } })],
     dirty: ['a'],
     steps: [],
@@ -91,7 +91,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
   {
-    name: 'so is that of a node that is gone',
+    name: 'the task of a removed node is replaced at once',
     tasks: [task('a', RUNNING)],
     nodes: [],
     steps: ['a → SHUTDOWN', 'new RUNNING'],
@@ -103,7 +103,7 @@ const cases: readonly Case[] = [
     steps: ['new READY'],
   },
   {
-    name: 'then the task goes, through a drain where it serves',
+    name: 'the task of a drained node stops when its replacement is ready, and is drained first if it serves',
     tasks: [task('a', RUNNING, served), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
     nodes: [node('n1', { drained: true }), node('n2')],
     steps: ['a drains to SHUTDOWN'],
@@ -118,12 +118,12 @@ const cases: readonly Case[] = [
     wakeInMs: 59_000,
   },
   {
-    name: 'but not for more than a minute',
+    name: 'the replacement waits at most a minute for the old task to stop',
     tasks: [task('a', RUNNING, { desiredState: SHUTDOWN }), task('b', READY, { desiredState: READY, ...newer })],
     steps: ['b → RUNNING'],
   },
   {
-    name: 'nor for one on a node that is down',
+    name: 'the replacement does not wait for an old task on a node that is down',
     tasks: [
       task('a', RUNNING, { nodeId: 'n2', desiredState: SHUTDOWN, ...newer }),
       task('b', READY, { desiredState: READY, ...newer }),
@@ -132,7 +132,7 @@ const cases: readonly Case[] = [
     steps: ['b → RUNNING'],
   },
   {
-    name: 'the delay is waited for',
+    name: 'the replacement waits for the restart delay',
     tasks: [
       task('a', FAILED, { desiredState: SHUTDOWN }),
       task('b', READY, { desiredState: READY, startAfterMs: NOW_MS + 300 }),
@@ -153,7 +153,7 @@ const cases: readonly Case[] = [
     steps: [],
   },
   {
-    name: 'it goes when the replacement is ready',
+    name: 'the outdated task stops when its replacement is ready',
     tasks: [task('a', RUNNING), task('b', READY, { desiredState: READY, ...newer })],
     dirty: ['a'],
     steps: ['a → SHUTDOWN'],
@@ -168,7 +168,7 @@ const cases: readonly Case[] = [
     steps: [],
   },
   {
-    name: 'or when the replacement cannot be placed beside it',
+    name: 'the outdated task stops when its replacement cannot be placed beside it',
     tasks: [
       task('a', RUNNING),
       task('b', PENDING, { nodeId: '', desiredState: READY, status: { error: 'no suitable node' }, ...newer }),
@@ -177,14 +177,14 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'it runs on when the replacement is refused because the disk of its node is nearly full',
+    name: "the outdated task keeps running when its replacement is refused because the node's disk is nearly full",
     tasks: [task('a', RUNNING), refused('no suitable node (disk nearly full on 1 node)')],
     nodes: [node('n1', { diskNearlyFull: true })],
     dirty: ['a'],
     steps: [],
   },
   {
-    name: 'it runs on while one refused replacement follows another',
+    name: 'the outdated task keeps running while one refused replacement follows another',
     tasks: [
       task('a', RUNNING),
       refused('no suitable node (disk nearly full on 1 node)'),
@@ -195,14 +195,14 @@ const cases: readonly Case[] = [
     steps: ['c → SHUTDOWN'],
   },
   {
-    name: 'it goes from such a node when the replacement needs the data there, which the disk does not prevent',
+    name: 'the outdated task stops on a nearly full disk when its replacement needs the data there',
     tasks: [task('a', RUNNING), refused('insufficient memory', { volumeNodeId: 'n1' })],
     nodes: [node('n1', { diskNearlyFull: true })],
     dirty: ['a'],
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'it runs on when the replacement needs the data of its node, which is paused',
+    name: 'the outdated task keeps running when its replacement needs the data of its node, which is paused',
     tasks: [task('a', RUNNING), refused('1 node not available for new tasks', { volumeNodeId: 'n1' })],
     nodes: [node('n1', { paused: true })],
     dirty: ['a'],
@@ -222,7 +222,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'it runs on when the replacement has failed, which is tried again',
+    name: 'the outdated task keeps running when its replacement has failed, and the replacement is tried again',
     tasks: [task('a', RUNNING), task('b', FAILED, { desiredState: READY, ...newer })],
     dirty: ['a'],
     steps: ['b → SHUTDOWN', 'new READY in 5000'],
@@ -277,7 +277,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'start-first: it stays when the new one has no place for other reasons',
+    name: 'start-first: the old task stays when the new one has no place for other reasons',
     tasks: [task('a', RUNNING), task('b', PENDING, { ...newer, nodeId: '', status: { error: 'no suitable node' } })],
     dirty: ['a'],
     startFirst: true,
@@ -292,7 +292,7 @@ const cases: readonly Case[] = [
     steps: ['a drains to SHUTDOWN'],
   },
   {
-    name: 'start-first: it stays when the port is in use on the only node that the new one may use',
+    name: 'start-first: the old task stays when the port is in use on the only node that the new one may use',
     tasks: [
       task('a', RUNNING, publishing),
       refused(PORT_IN_USE, { ...publishing, spec: { placement: { constraints: ['node.hostname==n2'] } } }),
@@ -304,7 +304,7 @@ const cases: readonly Case[] = [
     wakeInMs: 5_000,
   },
   {
-    name: 'start-first: it stays when the new one was made for another node and is refused there',
+    name: 'start-first: the old task stays when the new one was made for another node and is refused there',
     tasks: [task('a', RUNNING), refused(FULL, { nodeId: 'n2' })],
     nodes: [node('n1'), node('n2')],
     startFirst: true,
@@ -312,7 +312,7 @@ const cases: readonly Case[] = [
     wakeInMs: 5_000,
   },
   {
-    name: 'start-first: it stays on a paused node, which refuses the new one anyway',
+    name: 'start-first: the old task stays on a paused node, which refuses the new one anyway',
     tasks: [task('a', RUNNING, publishing), refused(PORT_IN_USE, publishing)],
     nodes: [node('n1', { paused: true }), node('n2')],
     dirty: ['a'],
@@ -334,7 +334,7 @@ const cases: readonly Case[] = [
     steps: ['b → SHUTDOWN'],
   },
   {
-    name: 'of two that fit the newer stays',
+    name: 'of two tasks in a slot that match the spec, the newer one stays',
     tasks: [task('a', RUNNING), task('b', RUNNING, newer)],
     steps: ['a → SHUTDOWN'],
   },
@@ -345,7 +345,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
   {
-    name: 'a task that drains is on its way out',
+    name: 'a draining task no longer occupies its slot',
     tasks: [task('a', RUNNING, { draining: true, drainTo: REMOVE })],
     steps: [],
     occupied: false,

@@ -117,18 +117,18 @@ const lone = service()
 const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType<typeof node> | undefined, string])[] =
   [
     ['a running task is left alone', task('t', RUNNING), lone, node('n1'), ''],
-    ['one to be removed waits for its end', task('t', RUNNING, { desiredState: REMOVE }), lone, node('n1'), ''],
-    ['and goes then', task('t', SHUTDOWN, { desiredState: REMOVE }), lone, node('n1'), 'remove t'],
-    ['at once when no node has it', task('t', NEW, { nodeId: '', desiredState: REMOVE }), lone, undefined, 'remove t'],
+    ['a task that is to be removed is kept until it has ended', task('t', RUNNING, { desiredState: REMOVE }), lone, node('n1'), ''],
+    ['a task that is to be removed goes when it has ended', task('t', SHUTDOWN, { desiredState: REMOVE }), lone, node('n1'), 'remove t'],
+    ['a task that is to be removed goes at once when no node has it', task('t', NEW, { nodeId: '', desiredState: REMOVE }), lone, undefined, 'remove t'],
     [
-      'but not while its node is silent, where it may still talk',
+      'a task that is to be removed is kept while its node is silent',
       task('t', RUNNING, { desiredState: REMOVE }),
       lone,
       node('n1', { down: true }),
       '',
     ],
     [
-      'nor once that made it an orphan',
+      'a task that is to be removed is kept as an orphan while its node is silent',
       task('t', TaskState.ORPHANED, { desiredState: REMOVE }),
       lone,
       node('n1', { down: true }),
@@ -141,9 +141,9 @@ const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType
       node('n1'),
       'remove t',
     ],
-    ['or removed', task('t', TaskState.ORPHANED, { desiredState: REMOVE }), lone, undefined, 'remove t'],
+    ['an orphan goes when its node is removed', task('t', TaskState.ORPHANED, { desiredState: REMOVE }), lone, undefined, 'remove t'],
     ['a task of a service that is gone is told to go', task('t', RUNNING), undefined, node('n1'), 'desire t'],
-    ['or goes, when it never ran', task('t', NEW, { nodeId: '' }), undefined, undefined, 'remove t'],
+    ['a task that is to be removed goes at once if it never ran', task('t', NEW, { nodeId: '' }), undefined, undefined, 'remove t'],
     [
       'a task of a node that is gone is orphaned once it was replaced',
       task('t', RUNNING, { desiredState: SHUTDOWN }),
@@ -212,8 +212,8 @@ const leaving = task('t', RUNNING, { draining: true, drainTo: REMOVE, drainingSi
 const drains: readonly (readonly [string, Parameters<typeof decideDrain>[0], string])[] = [
   ['waits for the data planes', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 1_999 }, 'later'],
   ['ends when they have caught up', { task: leaving, nodeLost: false, programmed: true, nowMs: NOW_MS }, 'stop'],
-  ['or after two seconds', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 2_000 }, 'stop'],
-  ['or when the node is lost', { task: leaving, nodeLost: true, programmed: false, nowMs: NOW_MS }, 'stop'],
+  ['ends after two seconds at the latest', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 2_000 }, 'stop'],
+  ['ends when the node is lost', { task: leaving, nodeLost: true, programmed: false, nowMs: NOW_MS }, 'stop'],
   [
     'is over when the task was told otherwise meanwhile',
     { task: { ...leaving, desiredState: SHUTDOWN }, nodeLost: false, programmed: true, nowMs: NOW_MS },
@@ -248,7 +248,7 @@ test('eviction: tasks whose service no longer allows their node, and those beyon
   assert.equal(evict(node('n1'), [task('a', FAILED)], picky), '')
 })
 
-test('eligibility for a task on every node', () => {
+test('a node takes, keeps, excludes or has lost the task of a global service according to its state', () => {
   const picky = service({ spec: { task: { placement: { constraints: ['node.hostname!=n1'] } } } })
   assert.equal(eligibility(service(), node('n1')), 'takes')
   assert.equal(eligibility(service(), node('n1', { paused: true })), 'keeps')

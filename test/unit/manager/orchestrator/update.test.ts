@@ -53,13 +53,13 @@ class Update {
   }
 }
 
-test('nothing outdated, no update', () => {
+test('no update begins when no task is outdated', () => {
   const update = new Update({}, 0)
   assert.deepEqual(update.decide().replace, [])
   assert.equal(update.status, 'none: ')
 })
 
-test('one slot at a time, in order, and the next when the task runs', () => {
+test('an update replaces one slot at a time, in order, and the next when the task runs', () => {
   const update = new Update({ parallelism: 1 }, 3)
   assert.deepEqual(update.decide().replace, [1])
   assert.equal(update.status, 'UPDATING: update in progress')
@@ -82,7 +82,7 @@ test('the delay applies after each slot', () => {
   assert.deepEqual(update.decide().replace, [4])
 })
 
-test('parallelism 0 is all at once', () => {
+test('an update with parallelism 0 replaces all slots at once', () => {
   assert.deepEqual(new Update({ parallelism: 0 }, 4).decide().replace, [1, 2, 3, 4])
 })
 
@@ -107,7 +107,7 @@ test('a replacement without a place fails after the monitor period, which begins
   assert.match(update.status, /^PAUSED/)
 })
 
-test('it is complete when the monitor period after the last task has passed', () => {
+test('an update is complete when the monitor period after the last task has passed', () => {
   const update = new Update({ parallelism: 1, monitorNs: 3e9 }, 1)
   update.decide()
   update.nowMs += 1_000
@@ -182,7 +182,7 @@ test("a failure beyond the ratio pauses, with Docker's messages", () => {
   assert.deepEqual(update.decide().replace, [])
 })
 
-test('continue continues through any number of failures', () => {
+test('an update with the failure action continue goes on after any number of failures', () => {
   const update = new Update({ parallelism: 1, failureAction: FailureAction.CONTINUE }, 3)
   for (const slot of [1, 2, 3]) {
     assert.deepEqual(update.decide().replace, [slot])
@@ -216,7 +216,7 @@ test('a rollback that succeeds reports it', () => {
   assert.equal(update.status, 'ROLLBACK_COMPLETED: rollback completed')
 })
 
-test('without a previous spec there is nothing to go back to: it pauses', () => {
+test('a failed update pauses if there is no previous spec to roll back to', () => {
   const update = new Update({ parallelism: 1, failureAction: FailureAction.ROLLBACK }, 1)
   update.decide()
   update.see(1, FAILED)

@@ -12,18 +12,18 @@ const CALLERS: Readonly<Record<CallerKind, Caller>> = {
 }
 
 describe('the authorisation table', () => {
-  test('has a rule for every method that is defined, and no other', async () => {
+  test('the authorisation table has a rule for every method that is defined, and no other', async () => {
     const defined = (await managerServices()).flatMap((service) => Object.values(service).map(({ path }) => path))
     assert.ok(defined.length > 40, 'the generated services were found')
     assert.deepEqual([...ruledPaths()].sort(), [...defined].sort())
   })
 
-  test('lets callers without a certificate make two calls and no other', () => {
+  test('the authorisation table lets callers without a certificate make two calls and no other', () => {
     const open = ruledPaths().filter((each) => refusal(each, CALLERS.anonymous) === undefined)
     assert.deepEqual([...open].sort(), ['/essaim.v1.CA/GetRootCACertificate', '/essaim.v1.CA/IssueCertificate'])
   })
 
-  test('lets a worker call the dispatcher and the CA, attach containers of its own, and nothing else', () => {
+  test('the authorisation table lets a worker call the dispatcher and the CA, attach containers of its own, and nothing else', () => {
     const open = ruledPaths().filter((each) => refusal(each, CALLERS.worker) === undefined)
     assert.deepEqual([...new Set(open.map((each) => each.split('/')[1]))].sort(), [
       'essaim.v1.CA',
@@ -33,7 +33,7 @@ describe('the authorisation table', () => {
     ])
   })
 
-  test("keeps the local socket's calls off the network", () => {
+  test("the authorisation table keeps the local socket's calls off the network", () => {
     for (const each of ruledPaths().filter((known) => known.startsWith('/essaim.v1.LocalManager/'))) {
       for (const kind of ['manager', 'worker', 'anonymous'] as const)
         assert.ok(refusal(each, CALLERS[kind]), `${kind} ${each}`)
@@ -41,7 +41,7 @@ describe('the authorisation table', () => {
     }
   })
 
-  test('refuses unlisted methods for all callers', () => {
+  test('the authorisation table refuses unlisted methods for all callers', () => {
     for (const each of [
       '/essaim.v1.Control/Nothing',
       '/essaim.v1.Nothing/GetCluster',
@@ -54,7 +54,7 @@ describe('the authorisation table', () => {
     }
   })
 
-  test('tells each refused caller what it lacks', () => {
+  test('the authorisation table tells each refused caller what it lacks', () => {
     const control = '/essaim.v1.Control/CreateService'
     assert.equal(refusal(control, CALLERS.anonymous)?.class, 'unauthenticated')
     assert.equal(refusal(control, CALLERS.worker)?.class, 'permission-denied')
@@ -62,7 +62,7 @@ describe('the authorisation table', () => {
     assert.equal(refusal(control, CALLERS.manager), undefined)
   })
 
-  test('sends what writes or needs the newest state to the leader', () => {
+  test('the authorisation table sends what writes or needs the newest state to the leader', () => {
     assert.equal(ruleOf('/essaim.v1.Control/UpdateNode')?.servedBy, 'leader')
     assert.equal(ruleOf('/essaim.v1.CA/IssueCertificate')?.servedBy, 'leader')
     assert.equal(ruleOf('/essaim.v1.Membership/Join')?.servedBy, 'leader')

@@ -55,7 +55,7 @@ describe('forwarding to the leader', () => {
     assert.deepEqual(group.forwarded, [])
   })
 
-  test('a follower passes them on', async () => {
+  test('a follower forwards calls to the leader', async () => {
     const group = new Group()
     group.elect(ELSEWHERE)
     assert.equal(await group.proxy.serve(ControlService.updateNode, {}, context(), here), 'from the leader')
@@ -70,7 +70,7 @@ describe('forwarding to the leader', () => {
     assert.equal(await reply, 'from the leader')
   })
 
-  test("without a leader it fails with Docker's message", async () => {
+  test("without a leader, a call fails with Docker's message", async () => {
     const group = new Group()
     const reply = assert.rejects(group.proxy.serve(ControlService.updateNode, {}, context(), here), {
       code: 'no-leader',

@@ -139,7 +139,7 @@ const REFUSALS: readonly [string, Record<string, NodeOptions>, TaskOptions, stri
   ],
 ]
 for (const [name, nodes, options, reason] of REFUSALS) {
-  test(`refuses for ${name}`, () => {
+  test(`the scheduler refuses for ${name}`, () => {
     const core = coreWith(nodes)
     add(core, 1, options)
     const { assignments, refusals } = core.decide(0, 100)
@@ -200,7 +200,7 @@ test('named generic resources are handed out once each and come back', () => {
   assert.equal(core.decide(0, 100).assignments.length, 1)
 })
 
-test('a waiting task is retried when', async (context) => {
+test('a waiting task is retried when the cluster changes in its favour', async (context) => {
   const cases: readonly [string, TaskOptions, (core: SchedulerCore) => void][] = [
     ['a node joins', { cpus: 8 }, (core) => core.setNode(makeNode('b', { cpus: 16 }))],
     ['resources grow', { cpus: 8 }, (core) => core.setNode(makeNode('a', { cpus: 16 }))],

@@ -5,7 +5,7 @@ import { ManualClock } from '../../../kit/manual-clock.ts'
 
 const HOUR_MS = 3_600_000
 
-test("follows the machine's clock when it is set forward", async () => {
+test("the store's clock follows the machine's clock when it is set forward", async () => {
   const machine = new ManualClock()
   const clock = new RecordClock(machine, () => 0)
   assert.equal(clock.wallMs(), machine.wallMs())
@@ -15,7 +15,7 @@ test("follows the machine's clock when it is set forward", async () => {
   assert.equal(clock.wallMs(), machine.wallMs())
 })
 
-test("runs 10% slower after the machine's clock is set back, until that catches up", async () => {
+test("the store's clock runs 10% slower after the machine's clock is set back, until that catches up", async () => {
   const machine = new ManualClock()
   const clock = new RecordClock(machine, () => 0)
   const before = clock.wallMs()
@@ -29,7 +29,7 @@ test("runs 10% slower after the machine's clock is set back, until that catches 
   assert.equal(clock.wallMs(), machine.wallMs())
 })
 
-test('is never earlier than the times in the store', async () => {
+test("the store's clock is never earlier than the times in the store", async () => {
   const machine = new ManualClock()
   const latest = machine.wallMs() + HOUR_MS
   const clock = new RecordClock(machine, () => latest)

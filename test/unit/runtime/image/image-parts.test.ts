@@ -69,7 +69,7 @@ describe('platforms', () => {
   ] as const)
     test(`${asked} takes ${String(expected)}`, () =>
       assert.equal(selectManifest(offered, parsePlatform(asked, machine))?.digest, expected))
-  test('nonsense is refused', () => assert.throws(() => parsePlatform('a/b/c/d', machine), /invalid platform/))
+  test('an invalid platform is refused', () => assert.throws(() => parsePlatform('a/b/c/d', machine), /invalid platform/))
 })
 
 test("schema 1 is refused with Docker's messages", () => {
@@ -190,7 +190,7 @@ test('filters: patterns do not cross slashes, times are absolute or back from no
   )
   assert.equal(untilMs(new Map([['until', ['1h30m']]]), 10_000_000), 4_600_000)
   assert.equal(untilMs(new Map([['until', ['1700000000']]]), 0), 1_700_000_000_000)
-  assert.throws(() => untilMs(new Map([['until', ['soon']]]), 0), /invalid value/)
+  assert.throws(() => untilMs(new Map([['until', ['soon']]]), 0), /until=soon/)
 })
 
 describe('a config of an image', () => {
@@ -219,13 +219,13 @@ describe('a config of an image', () => {
     ['rootfs', { rootfs: 'x' }],
   ]
   for (const [field, fields] of wrong) {
-    test(`with ${JSON.stringify(fields)} is refused`, () =>
+    test(`an image config with ${JSON.stringify(fields)} is refused`, () =>
       assert.throws(
         () => readImageDocument(document(fields)),
         (error: Error) => error.message === `invalid image config: cannot unmarshal ${field}`,
       ))
   }
-  test('may have missing, empty and unknown fields', () => {
+  test('an image config may have missing, empty and unknown fields', () => {
     readImageDocument(
       document({
         config: {

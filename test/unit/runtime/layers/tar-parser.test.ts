@@ -29,10 +29,10 @@ describe('malicious archives are refused', () => {
   ]
   for (const [name, member] of wrong)
     test(name, () => assert.throws(() => new TarParser().feed(rawTar(member, { name: 'b' })), { code: 'bad-archive' }))
-  test('more entries than allowed', () => {
+  test('the tar parser refuses more entries than allowed', () => {
     assert.throws(() => new TarParser(1).feed(rawTar({ name: 'a' }, { name: 'b' })), /more than 1 entries/)
   })
-  test('a header after a single block of zeros', () => {
+  test('the tar parser refuses a header after a single block of zeros', () => {
     assert.throws(() => new TarParser().feed(Buffer.concat([RAW_END.subarray(512), rawMember({ name: 'a' })])), {
       code: 'bad-archive',
     })

@@ -68,7 +68,7 @@ test('limits that grow are raised from the outer to the inner', () => {
   ])
 })
 
-test('processes without a limit', () => {
+test('a container without a limit of processes gets "max"', () => {
   assert.deepEqual(texts(version1Writes({}, true, 0)), ['pids pids.max=max'])
   assert.deepEqual(texts(version2Writes({}, true, 'io.weight')), ['pids pids.max=max'])
 })
