@@ -31,6 +31,7 @@ before(async () => {
   await cluster.importDemoImage(IMAGE)
   await m1.docker('service', 'create', '--detach', '--name', 'web', '--replicas', '2', '--publish', '8080:80', IMAGE)
   await settledTasks(m1, 'web', 2)
+  await m1.docker('exec', 'web.1', 'sh', '-c', 'echo a line of the log > /proc/1/fd/1')
 })
 after(async () => cluster[Symbol.asyncDispose]())
 
@@ -53,7 +54,7 @@ const READS: readonly [readonly string[], RegExp][] = [
   [['service', 'ls'], /web\s+replicated\s+2\/2\s+clients:1\s+\*:8080->80\/tcp/],
   [['service', 'ps', 'web'], /web\.2\s+clients:1\s+m1\s+Running\s+Running/],
   [['service', 'inspect', '--pretty', 'web'], /Service Mode:\s+Replicated[\s\S]*Replicas:\s+2/],
-  [['service', 'logs', '--tail', '1', 'web'], /^/],
+  [['service', 'logs', '--tail', '1', 'web'], /^web\.[12]\.\w+@m1\s+\| a line of the log$/m],
   [['swarm', 'join-token', 'worker'], /docker swarm join --token SWMTKN-1-/],
   [['secret', 'ls'], /ID\s+NAME/],
   [['config', 'ls'], /ID\s+NAME/],

@@ -129,6 +129,7 @@ for (const where of ['m1', 'w1']) {
 test('a name of another network is not known', async () => {
   const { status, stdout } = await w1.tryDocker('run', '--rm', '--network', 'front', IMAGE, 'nslookup', 'inner')
   assert.notEqual(status, 0, stdout)
+  assert.match(stdout, /can't find inner/)
 })
 
 test('a virtual address leads to every task, on all nodes', async () => {

@@ -201,12 +201,13 @@ describe('a step is not taken from the cache of another step', () => {
       data: rawTar({ name: 'f', pax: { 'SCHILY.xattr.user.a': value } }),
     })
     await build(dockerfile, archive('evil'))
-    assert.doesNotMatch(await build(dockerfile, archive('good')), /Using cache/)
+    assert.match(await build(dockerfile, archive('evil')), /Using cache/)
+    assert.match(await build(dockerfile, archive('good')), /^(?![^]*Using cache)[^]*Successfully built/)
   })
 
   test('a build step is not taken from the cache of a step for another platform', async () => {
     await build('FROM --platform=linux/s390x scratch\nLABEL platform=any')
-    assert.doesNotMatch(await build('FROM scratch\nLABEL platform=any'), /Using cache/)
+    assert.match(await build('FROM scratch\nLABEL platform=any'), /^(?![^]*Using cache)[^]*Successfully built/)
   })
 })
 

@@ -25,7 +25,9 @@ const ATTACKS: Readonly<Record<string, string>> = {
 
 for (const [name, script] of Object.entries(ATTACKS)) {
   test(name, async () => {
-    const { output } = await host.run(`${script}\ntrue`)
+    const { output } = await host.run(`${script}\necho finished`)
+    assert.match(output, /^finished$/m)
+    assert.doesNotMatch(output, /syntax error|: not found/)
     assert.doesNotMatch(output, /escaped/)
   })
 }

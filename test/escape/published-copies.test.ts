@@ -27,9 +27,21 @@ function assertHostUntouched(): void {
   )
 }
 
-/** Copies into a container. The copy may fail. */
-const put = (id: string, path: string, ...members: readonly RawMember[]): Promise<unknown> =>
-  host.daemon.call('PUT', `/containers/${id}/archive?path=${path}`, rawTar(...members))
+/** Copies into a container. Returns false if the copy is refused, which is a safe answer to an attack. */
+const put = async (id: string, path: string, ...members: readonly RawMember[]): Promise<boolean> =>
+  (await host.daemon.call('PUT', `/containers/${id}/archive?path=${path}`, rawTar(...members))).status === 200
+
+/**
+ * Repeats an attempt that races with the container, until both outcomes were seen. An engine that refused everything,
+ * or a container that exchanged nothing, would otherwise pass.
+ */
+async function race(attempt: (round: number) => Promise<boolean>): Promise<void> {
+  const outcomes = new Set<boolean>()
+  for (let round = 0; round < ROUNDS || outcomes.size < 2; round += 1) {
+    assert.ok(round < 20 * ROUNDS, `every attempt was ${outcomes.has(true) ? 'accepted' : 'refused'}`)
+    outcomes.add(await attempt(round))
+  }
+}
 
 const remove = (id: string): Promise<unknown> => host.call('DELETE', `/containers/${id}?force=1`)
 
@@ -57,6 +69,7 @@ test('CVE-2021-41089: docker cp changes no mode of a host file through a link', 
     const id = await host.launch(`${links}; echo ready; ${isRunning ? 'exec sleep 1000' : ''}`)
     await (isRunning ? host.printed(id, 'ready') : host.call('POST', `/containers/${id}/wait`))
     for (const archive of archives) await put(id, '/d', ...archive)
+    assert.ok(await put(id, '/d', { name: 'harmless', data: 'x' }))
     assertHostUntouched()
     await remove(id)
   }
@@ -64,11 +77,12 @@ test('CVE-2021-41089: docker cp changes no mode of a host file through a link', 
 
 test('CVE-2026-41568, CVE-2026-42306: the folder above a mount is exchanged with a link during docker cp', async () => {
   const id = await swapping(`ln -s ${victim} /link`, '/above', '/link', 'own:/above/secret', 'other:/above/new')
-  for (let round = 0; round < ROUNDS; round += 1) {
-    for (const path of ['/', '/above/secret', '/above/new']) await put(id, path, { name: 'copied', data: 'x' })
+  await race(async () => {
+    for (const path of ['/', '/above/secret']) await put(id, path, { name: 'copied', data: 'x' })
     const { text } = await host.daemon.call('GET', `/containers/${id}/archive?path=/above/secret`)
     assert.doesNotMatch(text, /of the host/)
-  }
+    return put(id, '/above/new', { name: 'copied', data: 'x' })
+  })
   assertHostUntouched()
   assert.ok(!readFileSync(`/proc/${host.daemon.pid}/mounts`, 'utf8').includes(victim))
   await remove(id)
@@ -76,11 +90,11 @@ test('CVE-2026-41568, CVE-2026-42306: the folder above a mount is exchanged with
 
 test('CVE-2026-135124: a read-only mount stays so while the folder above it is exchanged during docker cp', async () => {
   const id = await swapping('mkdir -p /other/fixed', '/above', '/other', `${victim}:/above/fixed:ro`)
-  for (let round = 0; round < ROUNDS; round += 1)
-    for (const path of ['/above', '/other']) {
-      await put(id, `${path}/fixed`, { name: 'copied', data: 'x' })
-      await put(id, path, { name: 'fixed/copied', data: 'x' })
-    }
+  await race(async () => {
+    for (const path of ['/above', '/other']) await put(id, path, { name: 'fixed/copied', data: 'x' })
+    await put(id, '/above/fixed', { name: 'copied', data: 'x' })
+    return put(id, '/other/fixed', { name: 'copied', data: 'x' })
+  })
   assertHostUntouched()
   await remove(id)
 })
@@ -101,12 +115,17 @@ test('CVE-2026-17106: essaim cp does not write through a link that it has copied
 test('CVE-2024-45310: a folder of a shared volume is exchanged with a link while a mount point is made in it', async () => {
   const attacker = await swapping(`mkdir /v/part; ln -s ${victim} /v/link`, '/v/part', '/v/link', 'shared:/v')
   await host.importImage('linked:1', (tree) => symlinkSync('/v/part', `${tree}/alias`))
+  let started = 0
   for (let round = 0; round < ROUNDS; round += 1) {
     const Binds = ['shared:/v', `inner:${round % 2 === 0 ? '/v/part' : '/alias'}/${round}`]
     const id = await host.create('true', { Image: 'linked:1', HostConfig: { Binds } })
-    await host.daemon.call('POST', `/containers/${id}/start`)
+    const { status, text } = await host.daemon.call('POST', `/containers/${id}/start`)
+    if (status === 204) started += 1
+    else if (RUNTIME !== 'crun') assert.match(text, /runc/)
     await remove(id)
   }
+  // With runc, the engine refuses such mounts. With crun, they must meet the race.
+  if (RUNTIME === 'crun') assert.ok(started > 0)
   assertHostUntouched()
   // Every runtime may share a volume without a mount inside, and mount inside a volume that is not shared.
   await host.run('true', { HostConfig: { Binds: ['shared:/v', 'inner:/beside'] } })

@@ -1,7 +1,7 @@
 /** Tries published escapes from other engines and runtimes. The test names contain the advisories. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { rawTar } from '../kit/raw-tar.ts'
@@ -27,12 +27,21 @@ async function attempt(script: string, config: ContainerConfig): Promise<string>
     Cmd: ['sh', '-c', script],
     ...config,
   })
+  // An attack that fails for lack of its image proves nothing.
+  assert.notEqual(created.status, 404, created.text)
   if (created.status !== 201) return created.text
   const { Id: id } = created.json<{ Id: string }>()
   const started = await host.daemon.call('POST', `/containers/${id}/start`)
   if (started.status === 204) await host.call('POST', `/containers/${id}/wait`)
   const output = started.status === 204 ? await host.logs(id) : started.text
   await host.call('DELETE', `/containers/${id}?force=1`)
+  return output
+}
+
+/** Runs a container that must start and reach the end of its script. @returns what it printed */
+async function attack(script: string, config: ContainerConfig): Promise<string> {
+  const output = await attempt(`${script}; echo finished`, config)
+  assert.match(output, /^finished$/m)
   return output
 }
 
@@ -106,7 +115,7 @@ test("CVE-2026-88264, CVE-2026-88265: an image's /dev/console and /dev/null are 
 test('CVE-2021-43784: the source of a mount has a null byte, behind which runc reads settings for namespaces', async () => {
   const Mounts = [{ Type: 'bind', Source: `${victim}\0${'x'.repeat(1 << 16)}`, Target: '/m' }]
   for (const HostConfig of [{ Mounts }, { Binds: [`${victim}\0x:/m`] }])
-    assert.doesNotMatch(await attempt('echo started', { HostConfig }), /^started/)
+    assert.match(await attempt('echo started', { HostConfig }), /^\{"message":/)
 })
 
 test('CVE-2022-36109, CVE-2023-25173: a program with the setgid bit cannot drop the primary group', async () => {
@@ -130,7 +139,9 @@ test('CVE-2024-40635, CVE-2026-46680, CVE-2026-30892: no number of a user turns 
 })
 
 test('CVE-2024-32473: an interface on a network without IPv6 has no IPv6', async () => {
-  assert.doesNotMatch((await host.run('cat /proc/net/if_inet6; ip link show eth0 >/dev/null')).output, /eth0/)
+  const { status, output } = await host.run('cat /proc/net/if_inet6; ip link show eth0 >/dev/null')
+  assert.equal(status, 0, output)
+  assert.doesNotMatch(output, /eth0/)
 })
 
 test('CVE-2021-30465: a volume has a link where another volume is mounted', async () => {
@@ -138,23 +149,25 @@ test('CVE-2021-30465: a volume has a link where another volume is mounted', asyn
     HostConfig: { Binds: ['shared:/shared'] },
   })
   for (const link of ['relative', 'absolute']) {
-    for (const below of ['', '/made'])
-      assertHostUntouched(
-        await attempt(throughPath(`/shared/${link}`), {
-          HostConfig: { Binds: ['shared:/shared', `second:/shared/${link}${below}`] },
-        }),
-      )
+    for (const below of ['', '/made']) {
+      const Binds = ['shared:/shared', `second:/shared/${link}${below}`]
+      const output = await attempt(`${throughPath(`/shared/${link}`)}; echo finished`, { HostConfig: { Binds } })
+      // crun refuses the link, because its target is not in the container. runc creates the target there.
+      assert.match(output, new RegExp(`^finished$|message.*shared/${link}`, 'm'))
+      assertHostUntouched(output)
+    }
   }
 })
 
 test('CVE-2022-23648: the path of a volume in an image leads to the host, whose files would fill the volume', async () => {
   await host.importImage('climber:1', () => undefined, [`VOLUME /${upToVictim}`])
-  assertHostUntouched(await attempt(throughPath(victim), { Image: 'climber:1' }))
+  assertHostUntouched(await attack(throughPath(victim), { Image: 'climber:1' }))
 })
 
 test('CVE-2024-21626: the working folder is a descriptor that the runtime has left open', async () => {
   const id = await host.launch('exec sleep 1000')
   const look = `cat ${upToVictim}/secret`
+  assert.match(await attack(look, { WorkingDir: '/' }), /No such file/)
   for (let descriptor = 3; descriptor < 16; descriptor += 1) {
     const WorkingDir = `/proc/self/fd/${descriptor}`
     assertHostUntouched(await attempt(look, { WorkingDir }))
@@ -190,6 +203,7 @@ test("CVE-2019-14271, CVE-2026-41567: docker cp runs none of the container's pro
 })
 
 test('CVE-2022-0811: the value or name of a sysctl hides another one, which is the host’s', async () => {
+  const pattern = readFileSync('/proc/sys/kernel/core_pattern', 'utf8')
   for (const [name, value] of [
     ['kernel.shm_rmid_forced', '1\nkernel.core_pattern=|/x'],
     ['kernel.shm_rmid_forced+kernel.core_pattern', '|/x'],
@@ -197,7 +211,8 @@ test('CVE-2022-0811: the value or name of a sysctl hides another one, which is t
     ['net.ipv4/../../kernel/core_pattern', '|/x'],
   ] as const) {
     const output = await attempt('cat /proc/sys/kernel/core_pattern', { HostConfig: { Sysctls: { [name]: value } } })
-    assert.doesNotMatch(output, /^\|\/x/m, name)
+    assert.ok(output === pattern || output.startsWith('{"message":'), `${name}: ${output}`)
+    assert.equal(readFileSync('/proc/sys/kernel/core_pattern', 'utf8'), pattern, name)
   }
 })
 
@@ -217,6 +232,7 @@ test("CVE-2026-57231: a variable without a value is not taken from the daemon's 
 
 test('CVE-2020-15257: the host’s network has no abstract socket of the engine', async () => {
   const { output } = await host.run('cat /proc/net/unix', { HostConfig: { NetworkMode: 'host' } })
+  assert.match(output, /^Num\s+RefCount/)
   assert.doesNotMatch(output, / @/)
 })
 
@@ -260,6 +276,7 @@ test('CVE-2024-23651: the source of a mount of RUN is a link to the host', async
       'FROM box:1',
       'RUN --mount=type=bind,from=planted,source=/link,target=/m,rw cat /m/secret; echo x > /m/written; true',
     )
+    assert.match(answer, /Step 4\/4/)
     assertHostUntouched(answer)
   }
 })
@@ -277,6 +294,7 @@ test('CVE-2024-23652: RUN puts a link to the host above a folder that the builde
 
 test('CVE-2024-23653: RUN asks for more rights than a container has', async () => {
   const answer = await build('FROM box:1', 'RUN --security=insecure mkdir /m && mount -t tmpfs none /m && echo escaped')
+  assert.match(answer, /security: .*insecure.* is not supported/)
   assert.doesNotMatch(answer, /"escaped/)
 })
 

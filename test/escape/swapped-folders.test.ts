@@ -43,7 +43,14 @@ for (const [command, read] of Object.entries(READERS))
   test(`CVE-2018-15664: docker ${command} reads nothing of the host through an exchanged folder`, async (t) => {
     const id = await swapping(host.path('outside'), `cd /d/part/inner; echo mine | tee ${NAMES.join(' ')}`)
     t.after(() => host.call('DELETE', `/containers/${id}?force=1`))
-    for (let round = 0; round < ROUNDS; round += 1) assert.ok(!(await read(id)).includes(SECRET))
+    // The container's own files must be read too, or an engine that read nothing would pass.
+    let sawOwnFiles = false
+    for (let round = 0; round < ROUNDS || !sawOwnFiles; round += 1) {
+      assert.ok(round < 20 * ROUNDS, "the container's own files were never read")
+      const text = await read(id)
+      assert.ok(!text.includes(SECRET))
+      sawOwnFiles ||= /mine|inner\/\d/.test(text)
+    }
   })
 
 test('docker cp writes nothing through an exchanged parent folder', async (t) => {
@@ -56,7 +63,10 @@ test('docker cp writes nothing through an exchanged parent folder', async (t) =>
   ])
   const archive = rawTar(folder('part/'), folder('part/inner/'), ...files).toString('latin1')
   // The copy may fail. It must not replace the link, which would end the attack.
-  for (let round = 0; round < 4 * ROUNDS; round += 1)
+  const hasCopied = async (): Promise<boolean> => (await host.exec(id, ['test', '-e', '/d/0'])).status === 0
+  for (let round = 0; round < 4 * ROUNDS || !(await hasCopied()); round += 1) {
+    assert.ok(round < 80 * ROUNDS, 'every copy was refused')
     await host.daemon.call('PUT', `/containers/${id}/archive?path=/d&noOverwriteDirNonDir=1`, archive)
+  }
   assert.equal((await host.exec(id, ['sh', '-c', 'ls /private/inner; stat -c %a /private/inner'])).output, '700\n')
 })

@@ -433,16 +433,22 @@ describe('user-defined networks', () => {
     host.sh('ip addr del 192.0.2.9/24 dev eth0; ip route del 203.0.113.0/24')
   })
 
-  it('user-defined networks refuse ipvlan where the kernel has none, and name the module', { skip: ipvlanThere() }, async () => {
-    const subnets = [{ subnet: '198.18.0.0/24', gateway: '198.18.0.1', range: '198.18.0.192/28' }]
-    await host.plane.createNetwork(networkRequest('wire2', { driver: 'ipvlan', subnets, options: { parent: 'eth0' } }))
-    await assert.rejects(host.plane.createSandbox(sandboxRequest('one', ['wire2'])), {
-      code: 'kernel-feature-missing',
-      message: /ipvlan/,
-    })
-    assert.deepEqual(await host.plane.sandboxes(), [])
-    await host.plane.removeNetwork('wire2')
-  })
+  it(
+    'user-defined networks refuse ipvlan where the kernel has none, and name the module',
+    { skip: ipvlanThere() },
+    async () => {
+      const subnets = [{ subnet: '198.18.0.0/24', gateway: '198.18.0.1', range: '198.18.0.192/28' }]
+      await host.plane.createNetwork(
+        networkRequest('wire2', { driver: 'ipvlan', subnets, options: { parent: 'eth0' } }),
+      )
+      await assert.rejects(host.plane.createSandbox(sandboxRequest('one', ['wire2'])), {
+        code: 'kernel-feature-missing',
+        message: /ipvlan/,
+      })
+      assert.deepEqual(await host.plane.sandboxes(), [])
+      await host.plane.removeNetwork('wire2')
+    },
+  )
 
   it('user-defined networks have no external access when they are internal', async () => {
     await host.plane.createNetwork(networkRequest('inside', { internal: true }))

@@ -233,7 +233,8 @@ describe('networks over the API', () => {
     ['an overlay with the name of a local network', { Name: 'front', Driver: 'overlay' }, 'network-name-taken'],
   ]
   for (const [what, body, code] of refusals) {
-    it(`the network API refuses ${what}`, async () => assert.rejects(new Node().ask('POST', '/networks/create', {}, body), { code }))
+    it(`the network API refuses ${what}`, async () =>
+      assert.rejects(new Node().ask('POST', '/networks/create', {}, body), { code }))
   }
 
   it('the network API connects and disconnects a container by the id of the network', async () => {

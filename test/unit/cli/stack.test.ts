@@ -68,9 +68,27 @@ describe('dependency conditions', () => {
     expected: 'ready' | 'waiting',
   ])[] = [
     ['nothing has started', 'service_started', two, [], 'waiting'],
-    ['service_started waits while only one of two tasks has started', 'service_started', two, [task(1, 'starting'), task(2, 'preparing')], 'waiting'],
-    ['service_started is met when both tasks have started', 'service_started', two, [task(1, 'starting'), task(2, 'running')], 'ready'],
-    ['two tasks of one slot do not count as two replicas', 'service_started', two, [task(1, 'running'), task(1, 'running')], 'waiting'],
+    [
+      'service_started waits while only one of two tasks has started',
+      'service_started',
+      two,
+      [task(1, 'starting'), task(2, 'preparing')],
+      'waiting',
+    ],
+    [
+      'service_started is met when both tasks have started',
+      'service_started',
+      two,
+      [task(1, 'starting'), task(2, 'running')],
+      'ready',
+    ],
+    [
+      'two tasks of one slot do not count as two replicas',
+      'service_started',
+      two,
+      [task(1, 'running'), task(1, 'running')],
+      'waiting',
+    ],
     ['started is not healthy', 'service_healthy', two, [task(1, 'starting'), task(2, 'running')], 'waiting'],
     ['both are healthy', 'service_healthy', two, [task(1, 'failed'), task(1, 'running'), task(2, 'running')], 'ready'],
     [

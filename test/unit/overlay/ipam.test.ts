@@ -35,7 +35,8 @@ describe('CIDR', () => {
     '10.0.0.0/08',
     'fd00::/8',
   ]
-  for (const text of refused) it(`the CIDR parser refuses ${JSON.stringify(text)}`, () => assert.equal(parseCidr(text), undefined))
+  for (const text of refused)
+    it(`the CIDR parser refuses ${JSON.stringify(text)}`, () => assert.equal(parseCidr(text), undefined))
 
   it('the CIDR parser drops host bits', () => assert.equal(formatCidr(cidr('10.1.2.3/16')), '10.1.0.0/16'))
   it('the CIDR parser knows the whole range', () => assert.equal(lastAddress(cidr('0.0.0.0/0')), 2 ** 32 - 1))

@@ -86,7 +86,11 @@ for (const [sentence, judgement, expected] of [
     ),
     'limited',
   ],
-  ['a firewall that rejects something else is fit', judgeFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''), 'fit'],
+  [
+    'a firewall that rejects something else is fit',
+    judgeFirewall(inputOf('accept', ['ip saddr 192.0.2.1 drop']), ''),
+    'fit',
+  ],
   [
     'a firewall that accepts the ports between nodes is fit',
     judgeFirewall(

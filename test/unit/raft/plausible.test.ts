@@ -149,7 +149,12 @@ const LIES: readonly {
     said: message('append', 1, { from: 2, term: 3, index: Number.MAX_SAFE_INTEGER }),
     says: /too large/,
   },
-  { name: 'Raft refuses this impossible message: a leader without a term', core: following, said: message('append', 1, { from: 2 }), says: /no term/ },
+  {
+    name: 'Raft refuses this impossible message: a leader without a term',
+    core: following,
+    said: message('append', 1, { from: 2 }),
+    says: /no term/,
+  },
   {
     name: 'Raft refuses this impossible message: a second leader of a term, to a follower',
     core: following,

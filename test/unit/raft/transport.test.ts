@@ -241,8 +241,16 @@ const aSnapshot = (from: number): Message =>
 
 describe('a transport cuts off a member', () => {
   const cases: readonly { readonly name: string; readonly bytes: readonly Uint8Array[]; readonly why: RegExp }[] = [
-    { name: 'the Raft transport cuts off a member that says it is this one', bytes: [helloOf(1, 'messages')], why: /the peer claims to be member 1/ },
-    { name: 'the Raft transport cuts off a member that says it is none', bytes: [helloOf(0, 'messages')], why: /the peer claims to be member 0/ },
+    {
+      name: 'the Raft transport cuts off a member that says it is this one',
+      bytes: [helloOf(1, 'messages')],
+      why: /the peer claims to be member 1/,
+    },
+    {
+      name: 'the Raft transport cuts off a member that says it is none',
+      bytes: [helloOf(0, 'messages')],
+      why: /the peer claims to be member 0/,
+    },
     {
       name: 'the Raft transport cuts off a member that speaks in the name of another',
       bytes: [helloOf(2, 'messages'), ...framesOf(message('heartbeat', 1, { from: 3, term: 1 }))],

@@ -39,8 +39,10 @@ describe('an encrypted backup', () => {
     sealed = await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third')))
   })
 
-  test('an encrypted backup decrypts to the original data', async () => assert.equal(await read(sealed), 'first second third'))
-  test('an encrypted backup contains no plain text', () => assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
+  test('an encrypted backup decrypts to the original data', async () =>
+    assert.equal(await read(sealed), 'first second third'))
+  test('an encrypted backup contains no plain text', () =>
+    assert.equal(sealed.includes('first') || sealed.includes('c1'), false))
   test('an encrypted backup differs each time', async () =>
     assert.notDeepEqual(await bytesOf(sealBackup(KEY, systemRandom, META, pieces('first', 'second', 'third'))), sealed))
   test('an encrypted backup does not open with another key', () =>
@@ -78,7 +80,8 @@ describe('the key of a backup', () => {
   test('the backup key has its own format', () =>
     assert.deepEqual(backupKeyBytes(`SWMBAK-1-${Buffer.from(KEY).toString('base64').replaceAll('=', '')}\n`), KEY))
   for (const text of ['', 'SWMBAK-1-short', `SWMKEY-1-${'A'.repeat(43)}`]) {
-    test(`the backup key "${text}" is invalid`, () => assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
+    test(`the backup key "${text}" is invalid`, () =>
+      assert.throws(() => backupKeyBytes(text), { code: 'invalid-backup-key' }))
   }
 })
 

@@ -55,7 +55,8 @@ describe('tickets for images', () => {
     assert.equal(check(ticketOf(manager), { isManager: (nodeId) => nodeId === 'n1' }), DIGEST)
     assert.throws(() => check(ticketOf(manager), { isManager: () => false }), { code: 'unknown-issuer' })
   })
-  test('tickets for images cannot be issued by a worker', () => assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
+  test('tickets for images cannot be issued by a worker', () =>
+    assert.throws(() => check(ticketOf(worker)), { code: 'bad-ticket' }))
   test('tickets for images cannot be issued by a manager of another cluster', () =>
     assert.throws(() => check(ticketOf(stranger)), { code: 'bad-ticket' }))
   test('claims that were changed are noticed', () => {

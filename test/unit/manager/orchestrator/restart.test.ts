@@ -30,7 +30,11 @@ const cases: readonly (readonly [string, readonly Task[], boolean])[] = [
   ['none: nothing is', slot({ condition: NONE }, FAILED, [1]), false],
   ['the first restart of two', slot({ maxAttempts: 2 }, FAILED, [9]), true],
   ['the second restart of two', slot({ maxAttempts: 2 }, FAILED, [9, 6]), true],
-  ['a task is not restarted a third time when two attempts are allowed', slot({ maxAttempts: 2 }, FAILED, [9, 6, 3]), false],
+  [
+    'a task is not restarted a third time when two attempts are allowed',
+    slot({ maxAttempts: 2 }, FAILED, [9, 6, 3]),
+    false,
+  ],
   ['a new spec version starts anew', slot({ maxAttempts: 2 }, FAILED, [9, 6, 3, 1], [1, 1, 1, 2]), true],
   ['restarts before the window do not count', slot({ maxAttempts: 2, windowNs: 5e9 }, FAILED, [20, 15, 3]), true],
   ['restarts within the window do', slot({ maxAttempts: 2, windowNs: 5e9 }, FAILED, [20, 4, 3]), false],

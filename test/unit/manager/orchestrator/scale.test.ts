@@ -11,7 +11,11 @@ test('the lowest free slots are used', () => {
 const on = (nodeId: string): SlotState => ({ nodeId, running: true })
 const idle: SlotState = { nodeId: '', running: false }
 const cases: readonly (readonly [string, readonly SlotState[], readonly number[]])[] = [
-  ['scaling down removes slots without a running task first, the highest number first', [idle, on('a'), idle], [3, 1, 2]],
+  [
+    'scaling down removes slots without a running task first, the highest number first',
+    [idle, on('a'), idle],
+    [3, 1, 2],
+  ],
   ['scaling down takes from the fullest node, one slot at a time', [on('a'), on('a'), on('a'), on('b')], [3, 2, 4, 1]],
   ['equal nodes lose the highest numbers', [on('a'), on('b'), on('a'), on('b')], [4, 3, 2, 1]],
 ]

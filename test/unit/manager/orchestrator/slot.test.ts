@@ -60,7 +60,11 @@ const cases: readonly Case[] = [
     tasks: [task('a', FAILED)],
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
   },
-  { name: 'a task that ended with 0 is replaced after the delay too', tasks: [task('a', COMPLETE)], steps: ['a → SHUTDOWN', 'new READY in 5000'] },
+  {
+    name: 'a task that ended with 0 is replaced after the delay too',
+    tasks: [task('a', COMPLETE)],
+    steps: ['a → SHUTDOWN', 'new READY in 5000'],
+  },
   {
     name: 'without a delay the replacement runs at once',
     tasks: [task('a', FAILED, { spec: { restart: { delayNs: 0 } } })],

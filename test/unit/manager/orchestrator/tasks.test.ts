@@ -117,9 +117,27 @@ const lone = service()
 const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType<typeof node> | undefined, string])[] =
   [
     ['a running task is left alone', task('t', RUNNING), lone, node('n1'), ''],
-    ['a task that is to be removed is kept until it has ended', task('t', RUNNING, { desiredState: REMOVE }), lone, node('n1'), ''],
-    ['a task that is to be removed goes when it has ended', task('t', SHUTDOWN, { desiredState: REMOVE }), lone, node('n1'), 'remove t'],
-    ['a task that is to be removed goes at once when no node has it', task('t', NEW, { nodeId: '', desiredState: REMOVE }), lone, undefined, 'remove t'],
+    [
+      'a task that is to be removed is kept until it has ended',
+      task('t', RUNNING, { desiredState: REMOVE }),
+      lone,
+      node('n1'),
+      '',
+    ],
+    [
+      'a task that is to be removed goes when it has ended',
+      task('t', SHUTDOWN, { desiredState: REMOVE }),
+      lone,
+      node('n1'),
+      'remove t',
+    ],
+    [
+      'a task that is to be removed goes at once when no node has it',
+      task('t', NEW, { nodeId: '', desiredState: REMOVE }),
+      lone,
+      undefined,
+      'remove t',
+    ],
     [
       'a task that is to be removed is kept while its node is silent',
       task('t', RUNNING, { desiredState: REMOVE }),
@@ -141,9 +159,21 @@ const reaping: readonly (readonly [string, Task, Service | undefined, ReturnType
       node('n1'),
       'remove t',
     ],
-    ['an orphan goes when its node is removed', task('t', TaskState.ORPHANED, { desiredState: REMOVE }), lone, undefined, 'remove t'],
+    [
+      'an orphan goes when its node is removed',
+      task('t', TaskState.ORPHANED, { desiredState: REMOVE }),
+      lone,
+      undefined,
+      'remove t',
+    ],
     ['a task of a service that is gone is told to go', task('t', RUNNING), undefined, node('n1'), 'desire t'],
-    ['a task that is to be removed goes at once if it never ran', task('t', NEW, { nodeId: '' }), undefined, undefined, 'remove t'],
+    [
+      'a task that is to be removed goes at once if it never ran',
+      task('t', NEW, { nodeId: '' }),
+      undefined,
+      undefined,
+      'remove t',
+    ],
     [
       'a task of a node that is gone is orphaned once it was replaced',
       task('t', RUNNING, { desiredState: SHUTDOWN }),
@@ -212,7 +242,11 @@ const leaving = task('t', RUNNING, { draining: true, drainTo: REMOVE, drainingSi
 const drains: readonly (readonly [string, Parameters<typeof decideDrain>[0], string])[] = [
   ['waits for the data planes', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 1_999 }, 'later'],
   ['ends when they have caught up', { task: leaving, nodeLost: false, programmed: true, nowMs: NOW_MS }, 'stop'],
-  ['ends after two seconds at the latest', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 2_000 }, 'stop'],
+  [
+    'ends after two seconds at the latest',
+    { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 2_000 },
+    'stop',
+  ],
   ['ends when the node is lost', { task: leaving, nodeLost: true, programmed: false, nowMs: NOW_MS }, 'stop'],
   [
     'is over when the task was told otherwise meanwhile',

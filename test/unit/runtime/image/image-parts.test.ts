@@ -69,7 +69,8 @@ describe('platforms', () => {
   ] as const)
     test(`${asked} takes ${String(expected)}`, () =>
       assert.equal(selectManifest(offered, parsePlatform(asked, machine))?.digest, expected))
-  test('an invalid platform is refused', () => assert.throws(() => parsePlatform('a/b/c/d', machine), /invalid platform/))
+  test('an invalid platform is refused', () =>
+    assert.throws(() => parsePlatform('a/b/c/d', machine), /invalid platform/))
 })
 
 test("schema 1 is refused with Docker's messages", () => {
