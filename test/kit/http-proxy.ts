@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { request as plainRequest, type IncomingHttpHeaders } from 'node:http'
 import { request as tlsRequest, type RequestOptions } from 'node:https'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
@@ -110,6 +111,14 @@ export function visit(
     })
     call.end(body)
   })
+}
+
+/** Sends `<method> <target>` and header lines that Node.js's client might refuse or repair, over HTTP/1.0. */
+export async function sendRaw(start: string, headers: string): Promise<Omit<Answer, 'headers'>> {
+  const socket = connect(80, '127.0.0.1')
+  socket.write(`${start} HTTP/1.0\r\n${headers}\r\n\r\n`)
+  const [, status, body = ''] = /^\S+ (\d+).*?\r\n\r\n(.*)/s.exec(String(await buffer(socket))) ?? []
+  return { status: Number(status), body }
 }
 
 /** Creates a certificate that is its own authority. */

@@ -4,10 +4,11 @@
  * HAProxy starts in the folder of its sockets, reads its files from the folder above, and then makes the folder of the
  * sockets its root. So all paths are relative, and the running process can open no file of the host.
  */
-import { CERTIFICATE_LIST, socketFile } from './frontends.ts'
+import { CERTIFICATE_LIST } from './frontends.ts'
 import { listEntry, formatPem, type Backend, type Layout } from './layout.ts'
 import { TABLE_FILE } from './matching.ts'
 import { BUFFER_BYTES, script } from './script.ts'
+import { socketFile } from './syntax.ts'
 
 export const CONFIGURATION_FILE = '../haproxy.cfg'
 export const SELF_SIGNED_FILE = '../self-signed.pem'
@@ -31,8 +32,6 @@ max-spread-checks 10ms
 tune.bufsize ${BUFFER_BYTES}
 # Each condition has one pattern. Comparing with it is faster than a lookup in this cache.
 tune.pattern.cache-size 0
-# For normalize-uri.
-expose-experimental-directives
 # HAProxy's own HTTP client is unused. Without this line, it reads all authorities of the system at each start.
 httpclient.ssl.verify none
 ssl-load-extra-files none

@@ -1,9 +1,10 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
-import { ambiguityRules, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import { ambiguityRules, hasCapitals, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
-import { matches, word } from './syntax.ts'
+import { IS_PLAIN_PATH, READ_LOOSELY, READ_TARGET } from './readings.ts'
+import { socketFile, word } from './syntax.ts'
 
 export interface Listeners {
   /** 0 if the proxy must not listen for the scheme. */
@@ -16,45 +17,17 @@ export const CERTIFICATE_LIST = '../certificates.list'
 export const CHALLENGE_PATH = '/.well-known/acme-challenge/'
 export const WEBHOOK_SOCKET = 'webhooks.sock'
 
-export const socketFile = (name: string): string => `${name}.sock`
-
-/** `/public/../admin` and `/%61dmin` must match the same router as `/admin`, which may ask for a password. */
-const NORMALISATION = [
-  'http-request normalize-uri percent-to-uppercase strict if { path -m sub % } { path -m reg %.?[a-f] }',
-  'http-request normalize-uri percent-decode-unreserved strict if { path -m sub % } { path -m reg %(2[DE]|[3-7]) }',
-  'http-request normalize-uri path-merge-slashes if { path -m sub // }',
-  'http-request normalize-uri path-strip-dot if { path -m sub /. }',
-  'http-request normalize-uri path-strip-dotdot full if { path -m sub /.. }',
-]
-
-/** Prevents tunnels by CONNECT, or by an upgrade to HTTP or TLS. Requests in a tunnel would bypass the routers. */
-const NO_TUNNELS = [
-  'http-request deny deny_status 405 if METH_CONNECT',
+/** Prevents tunnels by an upgrade to HTTP or TLS. Requests in a tunnel would bypass the routers. */
+const CHECK_UPGRADE = [
   'http-request del-header upgrade if { req.hdr(upgrade) -i -m beg h2 http tls }',
   'http-request set-header connection upgrade if { req.hdr(upgrade) -m found }',
 ]
 
-const HOST_WITH_PORT = String.raw`^([\w.-]*|\[[\w:.]*\])(:\d*)?$`
-
-const UNAMBIGUOUS_HEADERS = [
-  // Refuse a `Host` with anything but a port after its colon. For `private.example.org:@open.example.org`, routers
-  // would see the private host, but a login service would read it as a URL and see the open one.
-  `http-request deny deny_status 400 if { req.fhdr(host) -m sub : } !${matches('req.fhdr(host)', 'reg', HOST_WITH_PORT)}`,
-  // A client could send `Connection: X-Forwarded-For`. A task that is itself a proxy would then remove that header.
-  'http-request del-header connection',
-]
-
-const WAITS = '{ var(txn.route) -m end :waits }'
-
 /**
- * Most requests need none of the rules for tunnels, odd paths, `/.well-known/` and idle services. Those rules would
- * cost them a twentieth of the proxy's time.
+ * Most requests need none of the rules for upgrades, unusual paths and `/.well-known/`. Those rules would cost them a
+ * twentieth of the proxy's time.
  */
-const IS_ORDINARY = [
-  `!${matches('path', 'reg', String.raw`[%;\x5C]|/[/.]`)}`,
-  '!METH_CONNECT !{ req.hdr(upgrade) -m found }',
-  `!${WAITS}`,
-].join(' ')
+const IS_ORDINARY = `${IS_PLAIN_PATH} !{ req.hdr(upgrade) -m found }`
 
 const CHALLENGE = `path,concat(?),map_beg(${TABLE_FILE})`
 const ANSWER_CHALLENGE = [
@@ -86,12 +59,12 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
     // The path is a secret.
     'http-request set-log-level silent',
     `server essaimd unix@${WEBHOOK_SOCKET} maxconn 32`,
-    // The script fetches error pages and asks login services here.
+    // The script fetches error pages and asks login services here. Waiting requests of a replaced process arrive here.
     'frontend internal',
     `bind unix@${socketFile('internal')} mode 666`,
-    `http-request set-var(txn.backend) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
+    `http-request set-var(txn.route) req.hdr(essaim-route),regsub(^,internal:),map_beg(${TABLE_FILE})`,
     'http-request del-header essaim-route',
-    'use_backend %[var(txn.backend)]',
+    'use_backend %[var(txn.route),field(1,:)]',
   ]
 }
 
@@ -101,35 +74,29 @@ function bindPort(scheme: Scheme, { ports, hasIpv6 }: Listeners): readonly strin
   return port === 0 ? [] : [`bind 0.0.0.0:${port}${hasIpv6 ? `,:::${port} v6only` : ''}${tls}`]
 }
 
-/**
- * Returns the rules that clean up a request and choose its route. A request that is passed to another HAProxy process
- * runs through them twice. So the second run must give the same result as the first.
- */
+/** Returns the rules that check a request and choose its route. */
 function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
-  const matching = matchingRules(routes, scheme)
   return [
     'log ring@requests len 2048 local0',
-    `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key),json(utf8s)]'`,
+    `log-format '%b %[var(txn.rate)] %ST %Tr %Ta %B %ci %s %HM %[var(txn.key)]%HPO'`,
     // Converting the address to text is slow, so it is done once for each connection.
     'tcp-request session set-var(sess.peer) src,concat()',
     // `allow` skips the remaining rules. A replaced process sets no route, so its successor gets the request.
     'http-request allow if { stopping }',
-    ...UNAMBIGUOUS_HEADERS,
+    'http-request deny deny_status 405 if METH_CONNECT',
+    ...READ_TARGET,
+    // A client could send `Connection: X-Forwarded-For`. A task that is itself a proxy would then remove that header.
+    'http-request del-header connection',
     ...forwardingHeaders(scheme, listeners),
-    ...matching,
-    `http-request allow if ${IS_ORDINARY}`,
-    ...NO_TUNNELS,
+    ...matchingRules(routes, scheme),
+    ...(hasCapitals(routes) ? [] : [`http-request allow if ${IS_ORDINARY}`]),
+    ...CHECK_UPGRADE,
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
-    ...NORMALISATION,
     `acl webhook path -m beg ${WEBHOOK_PATH}`,
     'http-request set-var(txn.route) str(webhooks) if webhook',
     'http-request allow if webhook',
-    // Match again, because `NORMALISATION` may have changed the path.
-    ...matching,
+    ...READ_LOOSELY,
     ...ambiguityRules(routes, scheme),
-    `http-request lua.wait_for_task if ${WAITS} { var(txn.route),field(1,:),nbsrv eq 0 }`,
-    // The process may have been replaced while the request waited.
-    'http-request unset-var(txn.route) if { stopping }',
     `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
   ]
 }
@@ -177,7 +144,7 @@ function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] 
   return [
     `frontend trace-${scheme}`,
     `bind unix@${socketFile(`trace-${scheme}`)} mode 600 accept-proxy`,
-    ...NORMALISATION,
+    ...READ_TARGET,
     ...matching,
     'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',
   ]

@@ -172,7 +172,7 @@ function tableCommands(before: Layout['table'], after: Layout['table']): readonl
       .sort((a, b) => b.length - a.length)
       .map((key) => `${before.has(key) ? 'set' : 'add'} map ${TABLE_FILE} ${key} ${after.get(key) ?? ''}`),
     ...removed.sort((a, b) => a.length - b.length).map((key) => `del map ${TABLE_FILE} ${key}`),
-  ].map((text) => ({ text: text.replaceAll(';', '\\;') }))
+  ].map((text) => ({ text }))
 }
 
 /** Returns key and chain as one file. It has no empty line, which would end a command's payload. */

@@ -9,12 +9,13 @@
  *     https:example.org:/shop        b1:42       Host(`example.org`) && PathPrefix(`/shop`)
  *     https:example.org:/robots.txt? b2:42       Host(`example.org`) && Path(`/robots.txt`)
  *
- * The value is the backend and the route's priority. All other rules become conditions in the configuration. They
+ * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become conditions in the configuration. They
  * replace the result of the table if their priority is higher.
  */
-import { isExactHost, PRIORITY_LIMIT } from '../routes/index.ts'
+import { isExactHost, isGuard, isPlainTerm, PRIORITY_LIMIT } from '../routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
-import { bounded, fingerprint, matches, word } from './syntax.ts'
+import { AFTER_HOST, DECODED, IS_ODD_PATH, LOOSE, loosen, REFUSE, type PathReading } from './readings.ts'
+import { bounded, fingerprint, matches } from './syntax.ts'
 
 export const TABLE_FILE = '../routes.map'
 export const SCHEMES = ['http', 'https'] as const
@@ -33,38 +34,12 @@ export const waitsForTasks = (route: Route): boolean => route.targets.some((targ
 
 const METHODS = { equals: 'str', prefix: 'beg', regexp: 'reg', within: 'ip' } as const
 
-/** One way to read the path of a request. `key` and `result` are the variables for its lookup in the table. */
-interface Reading {
-  readonly path: string
-  readonly key: string
-  readonly result: string
-  /** Selects the requests that are read this way. '' selects all. */
-  readonly condition: string
-}
-
-const LITERAL: Reading = { path: 'path', key: 'txn.key', result: 'txn.route', condition: '' }
-/** Some applications read `%2F` and a backslash as slashes, and ignore a parameter that starts with `;`. */
-const LOOSE: Reading = {
-  path: 'var(txn.loose)',
-  key: 'txn.loose_key',
-  result: 'txn.loose_route',
-  condition: '{ var(txn.loose) -m found }',
-}
-
-const ENCODED_SLASH = String.raw`%2F|%5C|\x5C`
-const ANY_SLASH = `(/|${ENCODED_SLASH})`
-
 /** A router's rule, divided between the table and the configuration. */
 interface DividedRule {
   /** `site` is `<scheme>:<host>:`, and `key` is the site followed by the path. */
   readonly entries: readonly { readonly site: string; readonly key: string }[]
   /** The terms that do not fit into the table. */
   readonly others: readonly Term[]
-  /**
-   * Whether a path in the rule contains `;`, `%2F` or `%5C`. Requests for such a route are not refused merely because
-   * the `LOOSE` reading finds another route.
-   */
-  readonly isLiteral: boolean
 }
 
 const dividedRules = new WeakMap<Router, DividedRule>()
@@ -74,39 +49,27 @@ function divide(router: Router): DividedRule {
   const known = dividedRules.get(router)
   if (known !== undefined) return known
   const { terms, schemes } = router
-  const hasTwoReadings = ({ subject, test, value, negated }: Condition): boolean =>
-    subject === 'path' && test !== 'regexp' && !negated && /;|%2F|%5C/i.test(value)
   const divided = {
-    entries: terms
-      .flatMap((term) => tableKey(term) ?? [])
-      .flatMap(({ host, path }) => schemes.map((scheme) => tableEntry(scheme, host, path))),
-    others: terms.filter((term) => tableKey(term) === undefined),
-    isLiteral: terms.flat().some(hasTwoReadings),
+    entries: terms.filter(isPlainTerm).flatMap((term) => schemes.map((scheme) => tableEntry(scheme, term))),
+    others: terms.filter((term) => !isPlainTerm(term)),
   }
   dividedRules.set(router, divided)
   return divided
 }
 
-const tableEntry = (scheme: Scheme, host: string, path: string) => ({
-  site: `${scheme}:${host}:`,
-  key: `${scheme}:${host}:${path}`,
-})
-
-function valueOf({ route, backend }: PlacedRoute): string {
-  const flags = `${divide(route.router).isLiteral ? ':literal' : ''}${waitsForTasks(route) ? ':waits' : ''}`
-  return `${backend}:${route.router.priority}${flags}`
+function tableEntry(scheme: Scheme, term: Term): DividedRule['entries'][number] {
+  const site = `${scheme}:${term.find(isExactHost)?.value ?? ''}:`
+  const path = term.find(({ subject }) => subject === 'path')
+  return { site, key: `${site}${path?.value ?? ''}${path?.test === 'equals' ? '?' : ''}` }
 }
 
-export const fitsTable = (term: Term): boolean => tableKey(term) !== undefined
+/** Marks a route that refuses some or all requests. */
+const GUARDED = ':guarded'
 
-/** Returns the host and the path's part of the key, or undefined if the term does not fit into the table. */
-function tableKey(term: Term): { readonly host: string; readonly path: string } | undefined {
-  const host = term.find(isExactHost)
-  const [path, more] = term.filter((condition) => condition !== host)
-  if (host === undefined || more !== undefined) return undefined
-  if (path === undefined) return { host: host.value, path: '' }
-  if (path.subject !== 'path' || path.test === 'regexp' || path.negated) return undefined
-  return { host: host.value, path: path.test === 'equals' ? `${path.value}?` : path.value }
+/** Returns `<backend>:<priority>`, then maybe `GUARDED`, and last the route's internal name if its requests may wait. */
+function valueOf({ route, backend }: PlacedRoute): string {
+  const guarded = route.problem !== '' || route.middlewares.some(isGuard) ? GUARDED : ''
+  return `${backend}:${route.router.priority}${guarded}${waitsForTasks(route) ? `:${fingerprint(route.id)}` : ''}`
 }
 
 export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {
@@ -122,8 +85,8 @@ export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> 
   }
   for (const placed of routes.toSorted((a, b) => b.route.router.priority - a.route.router.priority)) {
     const { id, router } = placed.route
-    if (router.terms.length === 0) table.set(`internal:${fingerprint(id)}`, placed.backend)
     const value = valueOf(placed)
+    if (router.terms.length === 0 || waitsForTasks(placed.route)) table.set(`internal:${fingerprint(id)}`, value)
     for (const entry of divide(router).entries) add(entry, value)
   }
   return table
@@ -137,85 +100,93 @@ export function conditionsKey(route: Route): string {
 
 /** A condition in HAProxy's syntax. */
 interface ProxyCondition {
+  /** An action that must run first. */
+  readonly preparation?: string
+  /** The request is refused if one of these is true, because `holds` might not tell how the application sees it. */
+  readonly doubts: readonly string[]
   readonly holds: string
-  /** True if PCRE gives up on the regular expression. `holds` cannot tell that from "no match". */
-  readonly isUndecided?: string
 }
 
-/** Returns the conditions for the terms of a route that do not fit into the table. */
-export function conditionsOf({ router }: Route, { path } = LITERAL): readonly (readonly ProxyCondition[])[] {
-  const { others } = divide(router)
-  // Patterns come last, so that they see only the requests that the other conditions accept.
-  const ordered = others.map((term) =>
-    term.toSorted((a, b) => Number(a.test === 'regexp') - Number(b.test === 'regexp')),
-  )
-  return ordered.map((term) => term.map((condition) => proxyCondition(condition, path)))
-}
-
-function proxyCondition({ subject, name, test, value, negated }: Condition, path: string): ProxyCondition {
+function toProxyCondition({ subject, name, test, value, negated }: Condition, reading: PathReading): ProxyCondition {
   const sample = {
     host: `${ROUTED_HOST} -i`,
-    path,
-    method: 'capture.req.method',
+    path: `var(${reading.path})${reading.isLoose ? ' -i' : ''}`,
+    method: 'capture.req.method -i',
     header: `req.fhdr(${name})`,
-    query: `url_param(${name}),url_dec(1)`,
+    query: 'var(txn.parameter)',
     client: 'src',
   }[subject]
-  const holds = `${negated ? '!' : ''}${matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : value)}`
-  if (test !== 'regexp') return { holds }
-  // With `|$` added, the pattern matches every text. So it can only fail if PCRE has given up.
-  return { holds, isUndecided: `{ ${sample} -m found } !${matches(sample, 'reg', bounded(`(?:${value})|$`))}` }
+  const text = subject === 'path' && reading.isLoose ? loosen(value) : value
+  const isMatch = matches(sample, METHODS[test], test === 'regexp' ? bounded(value) : text)
+  const doubts = [
+    ...(subject === 'query' ? ['!{ var(txn.is_clear) -m found }'] : []),
+    // Of several values, applications take the first, the last or all.
+    ...(subject === 'header' ? [`{ req.fhdr_cnt(${name}) gt 1 } ${isMatch}`] : []),
+    // With `|$` added, a pattern matches every text. So it can only fail if PCRE has given up.
+    ...(test === 'regexp' ? [`{ ${sample} -m found } !${matches(sample, 'reg', bounded(`(?:${value})|$`))}`] : []),
+  ]
+  const holds = `${negated ? '!' : ''}${isMatch}`
+  return subject === 'query' ? { preparation: `lua.read_parameter ${name}`, doubts, holds } : { doubts, holds }
 }
 
 /** Returns the rules that set `txn.route`. Without a match, it names the backend `unrouted-<scheme>`. */
 export function matchingRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  return readingRules(routes, scheme, LITERAL)
+  return [`http-request set-var-fmt(txn.key) ${scheme}:%[${HOST}]:`, ...readingRules(routes, scheme, DECODED)]
 }
 
+/** Returns whether even a path in lower case may have a second reading, because a rule names it with capitals. */
+export const hasCapitals = (routes: readonly PlacedRoute[]): boolean =>
+  routes.some(({ route }) =>
+    divide(route.router).others.some((term) =>
+      term.some((each) => each.subject === 'path' && /[A-Z]/.test(each.value)),
+    ),
+  )
+
 /**
- * Returns rules that refuse a request whose route depends on how its path is read. Otherwise `/x/..;/admin` or
- * `/%2Fadmin` would pass an open router, and reach `/admin` without its password. These rules must come after
- * `matchingRules`.
+ * Returns rules that refuse a request whose route depends on how its path is read. Otherwise `/%2Fadmin` or `/;x/admin`
+ * would pass an open router, and reach `/admin` without its password. They follow `matchingRules` and `READ_LOOSELY`.
  */
 export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
-  // No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
-  const loosen = word(`path,regsub(";[^/]*",,g),regsub("${ENCODED_SLASH}",/,g),regsub(//+,/,g)`)
-  const dotSegment = `${ANY_SLASH}[.][.]?(${ANY_SLASH}|;|$)`
-  const slashInParameter = `;[^/;]*(${ENCODED_SLASH})`
-  const refuse = `http-request deny deny_status 400 if ${LOOSE.condition}`
+  const differs = ({ result }: PathReading): string => `{ var(${DECODED.result}),strcmp(${result}) -m bool }`
   return [
-    `http-request set-var(txn.loose) ${loosen} if { path -m sub ; %2F %5C ${word('\\')} }`,
     ...readingRules(routes, scheme, LOOSE),
-    `${refuse} ${matches('path', 'reg', `${dotSegment}|${slashInParameter}`)}`,
-    `${refuse} { var(txn.route),strcmp(${LOOSE.result}) -m bool } !{ var(txn.route) -m sub :literal }`,
+    // Capitals are common: `/API_design` may be a page beside the service for `/api`. So they count only near a guard.
+    `${REFUSE} if ${differs(LOOSE)} { var(${LOOSE.result}) -m sub ${GUARDED} }`,
+    `${REFUSE} if ${differs(LOOSE)} ${IS_ODD_PATH}`,
+    `http-request allow unless { var(${AFTER_HOST.path}) -m found }`,
+    ...readingRules(routes, scheme, AFTER_HOST),
+    `${REFUSE} if ${differs(AFTER_HOST)}`,
   ]
 }
 
-function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: Reading): readonly string[] {
-  const { path, result, key, condition } = reading
-  const suffix = condition && ` if ${condition}`
-  const unrouted = `unrouted-${scheme}:${-PRIORITY_LIMIT - 1}`
+function readingRules(routes: readonly PlacedRoute[], scheme: Scheme, reading: PathReading): readonly string[] {
+  const { path, result, isLoose } = reading
+  const key = `var(txn.key),concat(,${path},?)${isLoose ? ',lower' : ''}`
   const others = routes.filter(({ route }) => route.router.schemes.includes(scheme))
   return [
-    `http-request set-var-fmt(${key}) ${scheme}:%[${HOST}]:%[${path}]?${suffix}`,
-    `http-request set-var(${result}) var(${key}),map_beg(${TABLE_FILE},${unrouted})${suffix}`,
+    `http-request set-var(${result}) ${key},map_beg(${TABLE_FILE},unrouted-${scheme}:${-PRIORITY_LIMIT - 1}${GUARDED})`,
     ...others.flatMap((placed) =>
-      conditionsOf(placed.route, reading).flatMap((term) => termRules(placed, term, result)),
+      divide(placed.route.router).others.flatMap((term) => termRules(placed, term, reading)),
     ),
   ]
 }
 
-/** Returns one rule for each condition, because a line can have only 64 words. They do nothing if `result` is unset. */
-function termRules(placed: PlacedRoute, conditions: readonly ProxyCondition[], result: string): readonly string[] {
+/** Returns one rule for each condition, because a line can have only 64 words. */
+function termRules(placed: PlacedRoute, term: Term, reading: PathReading): readonly string[] {
   const isCandidate = '{ var(txn.candidate) -m found }'
-  const isBetter = `{ var(${result}),field(2,:) -m int lt ${placed.route.router.priority} }`
+  const isBetter = `{ var(${reading.result}),field(2,:) -m int lt ${placed.route.router.priority} }`
+  // Conditions that can refuse a request come last, so that they see only the requests that the others accept.
+  const rank = ({ subject, test }: Condition): number =>
+    subject === 'query' || subject === 'header' ? 3 : Number(subject !== 'host') + Number(test === 'regexp')
+  const conditions = term.toSorted((a, b) => rank(a) - rank(b)).map((each) => toProxyCondition(each, reading))
   return [
     `http-request set-var(txn.candidate) bool(1) if ${isBetter}`,
-    ...conditions.flatMap(({ holds, isUndecided }) => [
-      ...(isUndecided === undefined ? [] : [`http-request deny deny_status 400 if ${isCandidate} ${isUndecided}`]),
+    ...conditions.flatMap(({ preparation, doubts, holds }) => [
+      ...(preparation === undefined ? [] : [`http-request ${preparation} if ${isCandidate}`]),
+      ...doubts.map((doubt) => `${REFUSE} if ${isCandidate} ${doubt}`),
       `http-request unset-var(txn.candidate) unless ${isCandidate} ${holds}`,
     ]),
-    `http-request set-var(${result}) str(${valueOf(placed)}) if ${isCandidate}`,
+    `http-request set-var(${reading.result}) str(${valueOf(placed)}) if ${isCandidate}`,
     'http-request unset-var(txn.candidate)',
   ]
 }

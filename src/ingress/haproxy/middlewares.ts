@@ -1,6 +1,7 @@
 /** Translates middlewares to the rules of an HAProxy backend. */
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
 import { ROUTED_HOST } from './matching.ts'
+import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
 import { argument, bounded, fingerprint, literal, matches, word } from './syntax.ts'
 
 export interface Rules {
@@ -145,7 +146,14 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
   const { server, path, route, requestHeaders, responseHeaders, cookies } = login
   // The comma keeps an empty list from being an empty word.
   const lists = [requestHeaders, responseHeaders, cookies].map((names) => `,${names.join()}`)
-  const words = [fingerprint(route), `${server.host}:${server.port}`, path, ...lists, variable].map(word)
+  const words = [
+    fingerprint(route),
+    `${server.host}:${server.port}`,
+    path,
+    ...lists,
+    variable,
+    `${login.trustsHeaders}`,
+  ].map(word)
   return {
     request: [
       `http-request lua.forward_auth ${words.join(' ')}`,
@@ -231,7 +239,9 @@ function substitute(pattern: string, replacement: string): string {
 function redirectByPattern({ pattern, replacement, permanent }: Of<'redirect'>, target: string): Rules {
   return {
     request: [
-      `http-request set-var-fmt(txn.url) %[${SCHEME}]://%[req.fhdr(host)]%[pathq]`,
+      ...NORMALISE,
+      `http-request set-var(txn.query) ${word('pathq,regsub("^[^?]*",)')}`,
+      `http-request set-var-fmt(txn.url) %[${SCHEME}]://%[req.fhdr(host)]%[${NORMAL_PATH}]%[var(txn.query)]`,
       `http-request set-var(${target}) ${word(`var(txn.url),${substitute(pattern, replacement)}`)}`,
       ...redirect(`%[var(${target})]`, permanent, `${isSet(target)} !{ var(${target}),strcmp(txn.url) eq 0 }`),
     ],
@@ -240,25 +250,31 @@ function redirectByPattern({ pattern, replacement, permanent }: Of<'redirect'>, 
 
 function stripPrefix({ prefixes }: Of<'stripPrefix'>, found: string): Rules {
   // Only whole segments count. Otherwise `/apiadmin` would avoid a router for `/api/admin`, and still become `/admin`.
-  const segments = (prefix: string): string => `${escapePattern(prefix.replace(/\/$/, ''))}(?:/|$)`
+  const segments = (prefix: string): string => `${escapePattern(prefix.replace(/\/$/, ''))}(?:/+|$)`
+  const pattern = `^(?:${prefixes.map(segments).join('|')})(.*)`
   const remember = (prefix: string): string =>
     `http-request set-var-fmt(${found}) ${word(literal(prefix))} if ${matches('path', 'reg', `^${segments(prefix)}`)}`
   return {
     request: [
+      // The rest of the path stays as it is, unless the prefix has an unusual spelling such as `/%61pi`.
+      ...NORMALISE,
+      `http-request set-path %[${NORMAL_PATH}] if !${matches('path', 'reg', pattern)} ${matches(NORMAL_PATH, 'reg', pattern)}`,
       ...prefixes.toReversed().map(remember),
       `http-request add-header x-forwarded-prefix %[var(${found})] if ${isSet(found)}`,
-      `http-request replace-path ${word(`^(?:${prefixes.map(segments).join('|')})(.*)`)} ${word('/\\1')}`,
+      `http-request replace-path ${word(pattern)} ${word('/\\1')}`,
     ],
   }
 }
 
 function replacePath({ pattern, replacement }: Of<'replacePath'>, path: string): Rules {
-  const replaced = word(`path,${substitute(pattern, replacement)},ltrim(/)`)
+  const replaced = word(`${NORMAL_PATH},${substitute(pattern, replacement)},ltrim(/)`)
   return {
     request: [
-      `http-request set-var(${path}) ${replaced} if ${matches('path', 'reg', bounded(pattern))}`,
+      ...NORMALISE,
+      `http-request set-var(${path}) ${replaced} if ${matches(NORMAL_PATH, 'reg', bounded(pattern))}`,
       `http-request set-header x-replaced-path %[path] if ${isSet(path)}`,
       `http-request set-path /%[var(${path})] if ${isSet(path)}`,
+      REFUSE_DOT_DOT,
     ],
   }
 }

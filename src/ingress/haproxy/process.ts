@@ -4,7 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import { internalError } from '../../base/errors.ts'
 import type { Route } from '../routes/index.ts'
 import { commandsFor, serversOnlyIn, type Layout } from './layout.ts'
-import { SAMPLES_PER_SECOND } from './profile.ts'
+import { HANDOVER_SERVER, SAMPLES_PER_SECOND } from './profile.ts'
 import { followLog, RuntimeApi } from './runtime-api.ts'
 import { WAITING_LINE } from './script.ts'
 
@@ -52,8 +52,8 @@ export class HaproxyProcess {
   readonly #disabled = new Set<string>()
   /** The route of each backend. A removed route stays here, because its open requests still count. */
   readonly #routes = new Map<string, Route>()
-  /** The number of requests of each backend at the previous call of `load`. */
-  readonly #counted = new Map<string, number>()
+  /** The number of requests of each server at the previous call of `load`. */
+  #counted = new Map<string, number>()
 
   constructor(adminSocket: string, layout: Layout, clock: Clock, listener: ProcessListener) {
     this.#layout = layout
@@ -118,19 +118,28 @@ export class HaproxyProcess {
     return new Set(down.map((row) => `${row('pxname')}/${row('svname')}`))
   }
 
-  /** Returns the load of the chosen routes. */
+  /** Returns the load of the chosen routes. It is counted at the tasks, so requests that a middleware answers are no load. */
   async load(isChosen: (route: Route) => boolean): Promise<readonly RouteLoad[]> {
     if (!this.#routes.values().some(isChosen)) return []
     // Ask for the waiting requests first, and then for the active ones. In the opposite order, a request that gets its
     // task between the two commands would be counted by neither.
     const waiting = Map.groupBy(await this.#waiting(), (backend) => backend)
-    return (await this.#api.statistics('-1 2 -1')).flatMap((row) => {
-      const [backend, total] = [row('pxname'), Number(row('stot'))]
-      const requests = total - (this.#counted.get(backend) ?? 0)
-      this.#counted.set(backend, total)
-      const route = this.#routes.get(backend)
-      if (route === undefined || !isChosen(route)) return []
-      return { route, requests, active: Number(row('scur')), waiting: waiting.get(backend)?.length ?? 0 }
+    const rows = (await this.#api.statistics('-1 4 -1')).filter((row) => row('svname') !== HANDOVER_SERVER)
+    const before = this.#counted
+    this.#counted = new Map()
+    const atTasks = rows.map((row) => {
+      const [id, total] = [`${row('pxname')}/${row('svname')}`, Number(row('stot'))]
+      this.#counted.set(id, total)
+      // A server that was deleted and added again counts from 0.
+      const requests = total < (before.get(id) ?? 0) ? total : total - (before.get(id) ?? 0)
+      return { backend: row('pxname'), requests, active: Number(row('scur')) }
+    })
+    const byBackend = Map.groupBy(atTasks, ({ backend }) => backend)
+    return [...this.#routes].flatMap(([backend, route]) => {
+      if (!isChosen(route)) return []
+      const sum = (key: 'requests' | 'active'): number =>
+        (byBackend.get(backend) ?? []).reduce((total, server) => total + server[key], 0)
+      return { route, requests: sum('requests'), active: sum('active'), waiting: waiting.get(backend)?.length ?? 0 }
     })
   }
 
@@ -154,7 +163,7 @@ export class HaproxyProcess {
       client,
       method,
       server: server === '<NOSRV>' ? '' : server,
-      url: `${scheme}://${host}${path.replaceAll('\\/', '/')}`,
+      url: `${scheme}://${host}${path}`,
     })
   }
 }

@@ -5,7 +5,7 @@
 import type { Balancer, Route, Router } from '../routes/index.ts'
 import { waitsForTasks } from './matching.ts'
 import { rulesOf } from './middlewares.ts'
-import { word } from './syntax.ts'
+import { socketFile, word } from './syntax.ts'
 
 export interface Profile {
   /** Two profiles are equal if their keys are equal. */
@@ -28,6 +28,41 @@ const SAMPLING = [
 ]
 
 /**
+ * If a task closes the connection without an answer, HAProxy may do the same to the client, or refuse its stream. The
+ * client then sends the request again. That is right only for safe methods (RFC 9110, section 9.2), so others get 502.
+ */
+const NO_REPETITION = [
+  // The longest time that HAProxy accepts. `timeout server` ends the wait.
+  'tcp-response inspect-delay 24d',
+  'tcp-response content lua.bad_gateway unless { method GET HEAD OPTIONS } || { status -m found }',
+]
+
+export const HANDOVER_SERVER = 'successor'
+
+/**
+ * Requests wait for a task after the middlewares, so that only accepted requests wake a service. If the process is replaced
+ * meanwhile, they go to the same route in its successor, and skip the middlewares there.
+ */
+function waitingRules({ scheme }: Balancer) {
+  const isResumed = '{ fe_name -m str internal }'
+  const isHandedOver = '{ var(txn.handed_over) -m found }'
+  const wait = 'http-request lua.wait_for_task if { nbsrv eq 0 }'
+  return {
+    before: [
+      'log ring@requests local0',
+      `${wait} ${isResumed}`,
+      ...['http-request', 'http-response', 'http-after-response'].map((phase) => `${phase} allow if ${isResumed}`),
+    ],
+    after: [
+      wait,
+      `http-request allow if ${isHandedOver}`,
+      `use-server ${HANDOVER_SERVER} if ${isHandedOver}`,
+      `server ${HANDOVER_SERVER} unix@${socketFile('internal')} weight 0 max-reuse 0${scheme === 'h2c' ? ' proto h2' : ''}`,
+    ],
+  }
+}
+
+/**
  * Node.js and Apache close idle connections after five seconds. HAProxy closes its idle connections to tasks sooner, so
  * that it does not send a request on one that is being closed.
  */
@@ -42,7 +77,7 @@ const PROTOCOLS: Readonly<Record<Balancer['scheme'], readonly string[]>> = {
 
 /** The profile of a route without any option. */
 export const PLAIN_PROFILE = withKey({
-  lines: SAMPLING,
+  lines: [...SAMPLING, ...NO_REPETITION],
   sections: [],
   serverOptions: POOL,
   isChecked: false,
@@ -66,10 +101,14 @@ function newProfile(route: Route): Profile {
   const { balancer, router } = route
   const rules = route.middlewares.map(rulesOf)
   const check = checkOptions(balancer, waitsForTasks(route))
+  const waiting = balancer !== undefined && waitsForTasks(route) ? waitingRules(balancer) : undefined
   return withKey({
     lines: [
       ...(router.accessLog ? [] : SAMPLING),
+      ...NO_REPETITION,
+      ...(waiting?.before ?? []),
       ...rules.flatMap(({ request = [] }) => request),
+      ...(waiting?.after ?? []),
       ...rules.toReversed().flatMap(({ response = [] }) => response),
       ...(balancer === undefined ? [] : balancerLines(balancer)),
     ],
@@ -97,9 +136,14 @@ function balancerLines({ passesHost, cookie, healthCheck }: Balancer): readonly 
     const { method, path, host, status, timeoutMs } = healthCheck
     lines.push(
       'option httpchk',
+      'http-check set-var(check.start) date(0,ms)',
       `http-check send meth ${method} uri ${word(path)} ver HTTP/1.1 hdr host ${host}`,
       `http-check expect status ${status ?? '200-399'}`,
       `timeout check ${timeoutMs}`,
+      // If the connection is not established at once, HAProxy 2.6 applies `timeout check` up to 3 s late, and accepts an
+      // answer in between. A late answer leaves this variable empty, and an empty header name fails the check.
+      `http-check set-var(check.name) ${word(`date(0,ms),sub(check.start),div(${timeoutMs}),regsub("^[^0].*",)`)}`,
+      'http-check expect ! hdr name-lf %[var(check.name)]',
     )
   }
   return lines

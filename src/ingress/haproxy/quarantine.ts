@@ -4,8 +4,9 @@
  * The label parser should accept only what HAProxy accepts. This is the safety net for its gaps, and for other versions
  * of HAProxy.
  */
+import { isPlainTerm } from '../routes/index.ts'
 import type { WantedRoute } from './layout.ts'
-import { conditionsKey, fitsTable } from './matching.ts'
+import { conditionsKey } from './matching.ts'
 import { PLAIN_PROFILE } from './profile.ts'
 import { fingerprint } from './syntax.ts'
 
@@ -58,7 +59,7 @@ export class Quarantine {
 
 /** Makes a route answer 503. All routes of a service are closed together, so none gets the requests of a protected one. */
 function close({ route }: WantedRoute, message: string): WantedRoute {
-  const terms = route.router.terms.filter(fitsTable)
+  const terms = route.router.terms.filter(isPlainTerm)
   // A router without terms would count as an internal one.
   const router = terms.length > 0 ? { ...route.router, terms } : { ...route.router, schemes: [] }
   const problem = `HAProxy refuses the routes of ${route.source.name}: ${message}`

@@ -1,6 +1,6 @@
 /**
- * The actions that HAProxy's rules cannot express, in Lua: wait for a task, check a password, fetch an error page, and
- * ask a login service. Requests of other routes never run Lua. Source: https://www.arpalert.org/haproxy-api.html
+ * The actions that HAProxy's rules cannot express, in Lua: read a query, wait for a task, check a password, fetch an error
+ * page, and ask a login service. Ordinary requests never run Lua. Source: https://www.arpalert.org/haproxy-api.html
  */
 
 /** Size of HAProxy's buffers. It limits the headers of a request, an error page, and a certificate with its chain. */
@@ -17,6 +17,48 @@ local function now_ms()
   local now = core.now()
   return now.sec * 1000 + now.usec // 1000
 end
+
+-- Paths and queries -------------------------------------------------------------------------------------------------
+
+local function to_byte(hex) return string.char(tonumber(hex, 16)) end
+
+-- Source: RFC 3986, section 6.2.2. The frontend has refused "..".
+local function normalise(path)
+  path = path:gsub("%%(%x%x)", function(hex) return to_byte(hex):match("[%w._~-]") or "%" .. hex:upper() end)
+  return (path:gsub("/([^/]*)", function(segment) return segment == "." and "/" end):gsub("//+", "/"))
+end
+
+core.register_converters("normalise", normalise)
+
+local function decode(text) return (text:gsub("%+", " "):gsub("%%(%x%x)", to_byte)) end
+
+-- PHP and Express read "a[]" as "a", PHP reads " a.b" as "a_b", and ASP.NET ignores case.
+local function loose_name(name) return (name:match("^[ [%]]*([^[%]\0]*)"):gsub("[ .]", "_"):lower()) end
+
+-- Sets txn.parameter to the decoded value, if there is one. Sets txn.is_clear unless applications could disagree about it.
+core.register_action("read_parameter", { "http-req" }, function(txn, wanted)
+  txn:unset_var("txn.is_clear")
+  txn:unset_var("txn.parameter")
+  local found, loosely_wanted = nil, loose_name(wanted)
+  for pair in txn.sf:query():gmatch("[^&]+") do
+    -- Some applications also split at ";", and Go drops a pair that has one.
+    for part in pair:gmatch("[^;]+") do
+      local name, value = part:match("^([^=]*)=?(.*)")
+      if loose_name(decode(name)) == loosely_wanted then
+        if part ~= pair or decode(name) ~= wanted or value:gsub("%%%x%x", ""):find("%%") then return end
+        value = decode(value)
+        if value:find("[\0\n]") or (found or value) ~= value then return end
+        found = value
+      end
+    end
+  end
+  if found then txn:set_var("txn.parameter", found) end
+  txn:set_var("txn.is_clear", true)
+end, 1)
+
+core.register_action("bad_gateway", { "tcp-res" }, function(txn)
+  txn:done(txn:reply({ status = 502, headers = { ["content-type"] = { "text/plain" } }, body = "Bad Gateway\n" }))
+end)
 
 -- Waiting for a task ------------------------------------------------------------------------------------------------
 
@@ -36,6 +78,10 @@ core.register_action("wait_for_task", { "http-req" }, function(txn)
     waiting[request] = now_ms()
   end
   waiting[request] = nil
+  if txn.sf:stopping() == "1" then
+    txn.http:req_set_header("essaim-route", txn:get_var("txn.route"):match("[^:]+$"))
+    txn:set_var("txn.handed_over", true)
+  end
 end)
 
 core.register_cli({ "waiting" }, "waiting : name the backend of each waiting request", function(applet)
@@ -162,23 +208,34 @@ core.register_action("error_page", { "http-req", "http-res" }, function(txn, rou
   txn:done(txn:reply({ status = status, headers = headers, body = page.body }))
 end, 2)
 
+local PROXY_FACTS = set_of("x-forwarded-proto,x-forwarded-port,x-forwarded-prefix")
+
 -- Returns the headers for a login service: the client's headers, and the method and URI of its request.
-local function login_headers(txn, host, chosen)
+local function login_headers(txn, host, chosen, is_trusting)
   local headers = {}
   for name, values in pairs(txn.http:req_get_headers()) do
     local is_chosen = next(chosen) == nil or chosen[name] or name:find("^x%-forwarded%-")
     -- HAProxy counts the values from 0.
     if is_chosen and not HOP_HEADERS[name] and name ~= "expect" then headers[name] = table.move(values, 0, #values, 1, {}) end
   end
+  -- A trusted proxy may pass on what the visitor claims. With these headers, the visitor would choose the policy.
+  if not is_trusting then
+    for name in pairs(headers) do
+      if name:find("^x.forwarded.") and not PROXY_FACTS[name] or name:find("^x.original.") then headers[name] = nil end
+    end
+    headers.forwarded = nil
+    headers["x-forwarded-host"] = { (txn.sf:req_fhdr("host"):lower():gsub("%.+%f[:\0]", "")) }
+    headers["x-forwarded-for"] = { txn.sf:src() }
+  end
   headers.host = { host }
   headers["x-forwarded-method"] = { txn.sf:capture_req_method() }
-  headers["x-forwarded-uri"] = { txn.sf:pathq() }
+  headers["x-forwarded-uri"] = { (txn.sf:pathq():gsub("^[^?]*", normalise)) }
   return headers
 end
 
 -- Sets the variable if the login service allows the request. Otherwise the client gets that service's answer.
-core.register_action("forward_auth", { "http-req" }, function(txn, route, host, path, asked, copied, cookies, variable)
-  local answer = fetch(route, path, login_headers(txn, host, set_of(asked)), 30)
+core.register_action("forward_auth", { "http-req" }, function(txn, route, host, path, asked, copied, cookies, variable, trust)
+  local answer = fetch(route, path, login_headers(txn, host, set_of(asked), trust == "true"), 30)
   if not answer then return end
   if not is_success(answer) then return txn:done(txn:reply(answer)) end
   for name in pairs(set_of(copied)) do
@@ -193,5 +250,5 @@ core.register_action("forward_auth", { "http-req" }, function(txn, route, host, 
     end
   end
   txn:set_var(variable, true)
-end, 7)
+end, 8)
 `

@@ -30,5 +30,8 @@ export function matches(sample: string, method: string, value: string): string {
   return `{ ${sample} -m ${method} -- ${word(value)} }`
 }
 
+/** Returns the path of one of the proxy's own sockets. */
+export const socketFile = (name: string): string => `${name}.sock`
+
 /** Returns a short name that depends on the content alone. */
 export const fingerprint = (content: string): string => hash('sha256', content).slice(0, 20)

@@ -9,5 +9,14 @@ export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Balancer, Declarations, Router, Scheme } from './labels.ts'
 export { linkRoutes, sourceOfService, warningsOf, type Route, type RouteSource } from './link.ts'
-export { isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
-export { escapePattern, hostsOf, isExactHost, parseRule, type Condition, type Term } from './rule.ts'
+export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
+export {
+  escapePattern,
+  hostsOf,
+  isExactHost,
+  isPlainTerm,
+  KEPT_ESCAPES,
+  parseRule,
+  type Condition,
+  type Term,
+} from './rule.ts'

@@ -4,6 +4,7 @@
  *
  * What Traefik calls a service is called a balancer here, because the cluster has services too.
  */
+import { closest } from 'fastest-levenshtein'
 import { hasCode } from '../../base/errors.ts'
 import { LabelTree, type Labels } from './label-tree.ts'
 import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
@@ -54,6 +55,8 @@ export interface Invalid {
 
 export interface Declarations {
   readonly routers: readonly Router[]
+  /** Routers whose rule is invalid. They have no terms. */
+  readonly unreadable: readonly Router[]
   readonly balancers: ReadonlyMap<string, Balancer | Invalid>
   readonly middlewares: ReadonlyMap<string, readonly MiddlewareEntry[] | Invalid>
   /** One sentence for each label that is invalid or has no effect. */
@@ -105,7 +108,13 @@ export function wantsRoutes(labels: Labels): boolean {
  * @param ports its known TCP ports; the lowest is used if no label names one
  */
 export function parseRoutes(name: string, labels: Labels, ports: readonly number[]): Declarations {
-  const nothing: Declarations = { routers: [], balancers: new Map(), middlewares: new Map(), warnings: [] }
+  const nothing: Declarations = {
+    routers: [],
+    unreadable: [],
+    balancers: new Map(),
+    middlewares: new Map(),
+    warnings: [],
+  }
   if (!wantsRoutes(labels)) return nothing
   const own = routeLabels(labels)
   if (Object.keys(own).length > LABEL_LIMIT)
@@ -156,8 +165,10 @@ class LabelReader {
       if (key !== 'traefik.enable' && !UNNECESSARY.test(key))
         this.#warnings.push(`label ${key} is not supported and has no effect`)
     }
-    const matching = [...routers.values()].filter((router) => 'rule' in router)
-    return { routers: matching, balancers, middlewares, warnings: this.#warnings }
+    const all = [...routers.values()].filter((router) => 'rule' in router)
+    const matching = withPriorities(all.filter(({ terms }) => terms.length > 0))
+    const unreadable = all.filter(({ terms }) => terms.length === 0)
+    return { routers: matching, unreadable, balancers, middlewares, warnings: this.#warnings }
   }
 
   #readAll<T>(
@@ -181,26 +192,52 @@ class LabelReader {
   }
 
   /**
-   * A router with a valid rule is kept even if its other labels are invalid. Otherwise its requests would go to a less
-   * specific router, which may not ask for a password.
+   * A router keeps all that can be read of it, even if its other labels are invalid. Otherwise its requests would go to
+   * another router, which may not ask for a password.
    */
   #router(labels: LabelTree, name: string, balancers: readonly string[]): Router {
-    const rule = labels.read('rule', (text) => text) ?? `Host(\`${this.#defaultName}\`)`
-    const terms = labels.read('rule', parseRule) ?? parseRule(rule)
-    const schemes = this.#schemes(labels)
-    const details = this.#attempt(labels, () => {
-      const unknown = labels.names().find((option) => !ROUTER_OPTIONS.includes(option))
-      if (unknown !== undefined) throw labels.invalid(unknown, `is not one of ${ROUTER_OPTIONS.join(', ')}`)
-      return {
-        priority: labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length,
-        certificates: schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [],
-        middlewares: labels.list('middlewares'),
-        balancer: labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
-        accessLog: labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
-      }
-    })
-    const fallback = { priority: rule.length, certificates: [], middlewares: [], balancer: '', accessLog: false }
-    return { name, rule: rule.replaceAll(/\s+/g, ' '), terms, schemes, problem: '', ...fallback, ...details }
+    let problem = ''
+    const orElse = <T>(fallback: T, read: () => T): T => {
+      const result = this.#attempt(labels, () => ({ value: read() }))
+      if ('value' in result) return result.value
+      problem ||= result.problem
+      return fallback
+    }
+    const unknown = labels.names().find((option) => !ROUTER_OPTIONS.includes(option))
+    if (unknown !== undefined) {
+      orElse('', () => {
+        throw labels.invalid(unknown, `is not one of ${ROUTER_OPTIONS.join(', ')}`)
+      })
+    }
+    /** Returns whether an option is missing, and the unknown one may be meant for it. */
+    const isMisspelled = (option: string): boolean =>
+      unknown !== undefined && !labels.names().includes(option) && closest(unknown, ROUTER_OPTIONS) === option
+    const byDefault = isMisspelled('rule') ? '' : `Host(\`${this.#defaultName}\`)`
+    const rule = orElse('', () => labels.read('rule', (text) => text) ?? byDefault)
+    const terms = orElse([], () => labels.read('rule', parseRule) ?? (rule === '' ? [] : parseRule(rule)))
+    const schemes = orElse<readonly Scheme[]>(['http', 'https'], () => this.#schemes(labels))
+    const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length)
+    const details = {
+      certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
+      middlewares: orElse([], () => labels.list('middlewares')),
+      balancer: orElse(
+        '',
+        () => labels.text('service') ?? (balancers.length === 1 ? balancers.join() : labels.missing('service')),
+      ),
+      accessLog: orElse(
+        false,
+        () => labels.flag('observability.accesslogs') ?? this.#labels.isOn('essaim.http.access-log'),
+      ),
+    }
+    return {
+      name,
+      rule: rule.replaceAll(/\s+/g, ' '),
+      terms,
+      priority: isMisspelled('priority') ? NaN : priority,
+      schemes,
+      ...details,
+      problem,
+    }
   }
 
   /** A router on an unknown entry point gets no requests: that entry point may have been a private one. */
@@ -217,6 +254,12 @@ class LabelReader {
     else if (schemes.length === 0) warn('must include https, because the router uses TLS')
     return schemes
   }
+}
+
+/** Gives a router whose priority cannot be read (NaN) a higher one than all others of its service. */
+function withPriorities(routers: readonly Router[]): readonly Router[] {
+  const highest = Math.max(...routers.map(({ priority, rule }) => priority || rule.length))
+  return routers.map((router) => (Number.isNaN(router.priority) ? { ...router, priority: highest + 1 } : router))
 }
 
 function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (readonly string[])[] {

@@ -8,7 +8,8 @@ import type { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { hasCode } from '../../base/errors.ts'
 import { badLabel } from './label-tree.ts'
 import { parseRoutes, type Balancer, type Declarations, type Invalid, type Router } from './labels.ts'
-import { isLimit, parseUser, type Middleware } from './middlewares.ts'
+import { isGuard, isLimit, parseUser, type Middleware } from './middlewares.ts'
+import { hostsOf, isExactHost } from './rule.ts'
 
 /** A service or a container with routing labels. */
 export interface RouteSource {
@@ -50,7 +51,7 @@ export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
     a.kind === b.kind ? a.name < b.name : a.kind === 'service'
   const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
   const linker = new Linker(ordered)
-  const routes = ordered.flatMap((source) => source.declarations.routers.map((router) => linker.route(source, router)))
+  const routes = ordered.flatMap((source) => linker.routes(source))
   const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
   return [...byRule.values().flatMap(mergeReplicas), ...linker.internalRoutes.values()]
 }
@@ -125,7 +126,24 @@ class Linker {
     this.#middlewares = new Namespace('middleware', sources, (source) => source.declarations.middlewares)
   }
 
-  route(source: RouteSource, router: Router): Route {
+  /** Nobody knows which requests a guard with an invalid rule is meant for. So the routes that it may cover are closed. */
+  routes(source: RouteSource): readonly Route[] {
+    const { routers, unreadable } = source.declarations
+    const lostGuards = unreadable.filter((router) => this.#mayGuard(source, router))
+    return routers.map((router) => {
+      const guard = lostGuards.find((each) => mayCover(each, router))
+      if (guard === undefined || router.problem !== '') return this.#route(source, router)
+      const problem = `it would get the requests of the protected router ${guard.name}, whose rule is invalid`
+      return this.#route(source, { ...router, problem })
+    })
+  }
+
+  #mayGuard(source: RouteSource, router: Router): boolean {
+    const { problem, middlewares } = this.#route(source, { ...router, problem: '', balancer: 'noop@internal' })
+    return problem !== '' || middlewares.some(isGuard)
+  }
+
+  #route(source: RouteSource, router: Router): Route {
     const id = routeId(source, router.name)
     const bare = { id, source, router, middlewares: [], balancer: undefined, targets: [], problem: router.problem }
     if (router.problem !== '') return bare
@@ -178,6 +196,14 @@ class Linker {
     this.internalRoutes.set(id, { id, source, router, middlewares: [], balancer, targets, problem: '' })
     return id
   }
+}
+
+/** Is false if the router has the guard's middlewares too, or if the invalid rule clearly names only other hosts. */
+function mayCover(guard: Router, { terms, middlewares }: Router): boolean {
+  if (guard.middlewares.every((name) => middlewares.includes(name))) return false
+  const text = guard.rule.toLowerCase()
+  const areHostsKnown = /^host\(`[\w.-]+`\)[^|]*$/.test(text) && terms.every((term) => term.some(isExactHost))
+  return !areHostsKnown || hostsOf(terms).some((host) => text.startsWith(`host(\`${host}`))
 }
 
 type LoginServer = Extract<Middleware, { kind: 'forwardAuth' }>['server']

@@ -46,6 +46,8 @@ export type Middleware =
       readonly responseHeaders: readonly string[]
       /** Cookies of its response that the client gets. */
       readonly cookies: readonly string[]
+      /** Whether the login service gets the `X-Forwarded-*` headers of a trusted proxy as they are. */
+      readonly trustsHeaders: boolean
     }
   | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
   | { readonly kind: 'rateLimit'; readonly requests: number; readonly windowMs: number; readonly key: LimitKey }
@@ -78,12 +80,16 @@ const LONGEST_WINDOW_MS = 24 * 3_600_000
 
 export const isLimit = ({ kind }: Middleware): boolean => kind === 'rateLimit' || kind === 'openLimit'
 
+/** Returns whether the middleware decides who has access. */
+export const isGuard = ({ kind }: Middleware): boolean => ['basicAuth', 'forwardAuth', 'allowClients'].includes(kind)
+
 type Reader = (labels: LabelTree) => readonly MiddlewareEntry[]
 
 const READERS: Readonly<Record<string, Reader>> = {
   addprefix: (labels) => [{ kind: 'addPrefix', prefix: labels.path('prefix') ?? labels.missing('prefix') }],
   basicauth: basicAuth,
-  chain: (labels) => labels.list('middlewares'),
+  chain: (labels) =>
+    labels.text('middlewares') === undefined ? labels.missing('middlewares') : labels.list('middlewares'),
   compress: (labels) => [
     { kind: 'compress', included: labels.list('includedcontenttypes'), excluded: labels.list('excludedcontenttypes') },
   ],
@@ -180,9 +186,7 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
   if (labels.text('authresponseheadersregex'))
     throw labels.invalid('authresponseheadersregex', 'is not supported; list the names in authresponseheaders')
   if (labels.flag('forwardbody')) throw labels.invalid('forwardbody', 'is not supported')
-  // Read these labels only so that they cause no warning. The proxy always behaves as if both were true: it passes on
-  // the X-Forwarded headers, which it has checked, and leaves redirects as they are.
-  labels.flag('trustforwardheader')
+  // Read the label only so that it causes no warning. The proxy always leaves redirects as they are.
   labels.flag('preservelocationheader')
   const headerNames = (key: string): readonly string[] => labels.tokens(key).map((name) => name.toLowerCase())
   return [
@@ -194,6 +198,7 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
       requestHeaders: headerNames('authrequestheaders'),
       responseHeaders: headerNames('authresponseheaders'),
       cookies: labels.tokens('addauthcookiestoresponse'),
+      trustsHeaders: labels.flag('trustforwardheader') ?? false,
     },
   ]
 }

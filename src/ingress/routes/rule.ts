@@ -40,6 +40,20 @@ export function hostsOf(terms: readonly Term[]): readonly string[] {
 export const isExactHost = ({ subject, test, negated }: Condition): boolean =>
   subject === 'host' && test === 'equals' && !negated
 
+/** A path in lower case that every application reads alike. */
+const PLAIN_PATH = /^(?!.*\/(\/|\.(\/|$)))[a-z\d/._~!$&()*+,=:@-]+$/
+
+/** Returns whether a term is one host, with at most a plain path. The proxy finds such terms in a table. */
+export function isPlainTerm(term: Term): boolean {
+  const host = term.find(isExactHost)
+  const [path, more] = term.filter((condition) => condition !== host)
+  if (host === undefined || more !== undefined) return false
+  return (
+    path === undefined ||
+    (path.subject === 'path' && path.test !== 'regexp' && !path.negated && PLAIN_PATH.test(path.value))
+  )
+}
+
 /** Parses by recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan). */
 class RuleParser {
   readonly #tokens: readonly string[]
@@ -142,7 +156,7 @@ const MATCHERS: Readonly<Record<string, Matcher>> = {
   HostRegexp: anyOf('host', 'regexp', hostPattern),
   Path: anyOf('path', 'equals', path),
   PathPrefix: anyOf('path', 'prefix', path),
-  PathRegexp: anyOf('path', 'regexp', (value) => value),
+  PathRegexp: anyOf('path', 'regexp', pathPattern),
   Method: anyOf('method', 'equals', (value) => checked(value, /^[a-z-]+$/i.test(value), 'a method').toUpperCase()),
   Header: named('header', 'equals'),
   HeaderRegexp: named('header', 'regexp'),
@@ -161,10 +175,23 @@ function hostName(value: string): string {
   return checked(value, isValid, 'a host name in ASCII without a port').toLowerCase().replace(/\.$/, '')
 }
 
-/** Returns the path as a client sends it: with percent-encoding (RFC 3986, section 2.1). */
+/** Rules see the decoded path of a request. These escapes stay, because `/`, `?` and a line feed would change its meaning. */
+export const KEPT_ESCAPES = ['%2F', '%3F', '%0A']
+const KEPT = KEPT_ESCAPES.join('|')
+
+/** Returns the decoded path. */
 function path(value: string): string {
   checked(value, /^\/[^?#{]{0,1023}$/.test(value), 'a path that starts with "/" and has no "?", "#" or "{"')
-  return value.toWellFormed().replaceAll(/[^!-~]+|["<>\\]/g, encodeURIComponent)
+  const decoded = value.replaceAll(new RegExp(`((?!${KEPT})%[0-9a-f]{2})+`, 'gi'), (escapes) =>
+    new TextDecoder().decode(Uint8Array.from(escapes.slice(1).split('%'), (hex) => parseInt(hex, 16))),
+  )
+  checked(value, !/[\p{Cc}\uFFFD]/u.test(decoded.toWellFormed()), 'a path in UTF-8 without control characters')
+  return decoded.replaceAll(new RegExp(KEPT, 'gi'), (escape) => escape.toUpperCase())
+}
+
+/** Lets `%20` in a pattern match the space of a decoded path. */
+function pathPattern(value: string): string {
+  return value.replaceAll(new RegExp(String.raw`(?<!\\)(?!${KEPT})%([\da-f]{2})`, 'gi'), String.raw`\x$1`)
 }
 
 /** Converts the templates of Traefik 2, such as `{name:[a-z]+}.example.org`. Other values are patterns already. */

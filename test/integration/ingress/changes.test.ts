@@ -31,19 +31,19 @@ test('routes, tasks, certificates and challenges change in the running process',
   assert.equal(statSync(`${node.folder}/http`).mode & 0o777, 0o700)
   for (const addresses of [['127.0.0.2'], ['127.0.0.3', '127.0.0.4'], ['127.0.0.2']]) {
     const certificate = certificateFor('*.app.test')
-    const service = routed('app', { 'routers.app.rule': 'Host(`www.app.test`) && PathPrefix(`/a;b`)' }, { addresses })
+    const service = routed('app', { 'routers.app.rule': 'Host(`www.app.test`) && PathPrefix(`/a:b`)' }, { addresses })
     await node.serve([service], {
       certificates: [certificate],
       challenges: [{ token: 't', keyAuthorization: 't.key' }],
     })
     assert.equal(
-      await tasksOf('https://www.app.test/a;b', { ca: certificate.chainPem, rejectUnauthorized: true }),
+      await tasksOf('https://www.app.test/a:b', { ca: certificate.chainPem, rejectUnauthorized: true }),
       addresses.join(),
     )
   }
   assert.equal((await visit('http://any.test/.well-known/acme-challenge/t')).body, 't.key')
   await node.serve([])
-  assert.equal(await statusOf('https://www.app.test/a;b'), 404)
+  assert.equal(await statusOf('https://www.app.test/a:b'), 404)
   assert.equal(await statusOf('http://any.test/.well-known/acme-challenge/t'), 404)
   assert.deepEqual([node.pid, node.warnings], [pid, []])
 })

@@ -152,7 +152,7 @@ test('a login service decides about each request, and tells the application who 
   const login = routed('auth_login', {}, { addresses: ['127.0.0.7'] })
   await node.serve([withMiddleware('forwardauth', options), login])
 
-  const refused = await visit('https://app.test/a/../b?c', { method: 'PUT' }, Buffer.from('data'))
+  const refused = await visit('https://app.test/./b?c', { method: 'PUT' }, Buffer.from('data'))
   assert.deepEqual([refused.status, refused.body], [302, 'see the form'])
   assert.partialDeepStrictEqual(refused.headers, {
     location: 'https://login.test/form',
@@ -231,18 +231,23 @@ test('no spelling of a path or a host leads around a protected router', async ()
   const admin = { 'routers.admin.rule': 'Host(`app.test`) && PathPrefix(`/admin`)', 'routers.admin.middlewares': 'm' }
   await node.serve([routed('app', { ...admin, 'middlewares.m.ipallowlist.sourcerange': '127.0.0.9' })])
   assert.equal(await statusOf('http://app.test/admin', { localAddress: '127.0.0.9' }), 200)
+  for (const path of ['/admin', '/%61dmin', '/admin//x', 'http://app.test/admin'])
+    assert.equal(await statusOf('http://app.test/', { path }), 403, path)
   for (const path of [
-    '/admin',
     '//admin',
+    '//x/admin',
     '/./admin',
     '/x/../admin',
     '/../admin',
-    '/%61dmin',
     '/x/%2e%2e/admin',
-    'http://app.test/admin',
+    '/%5Cadmin',
+    '/x/..%2fadmin',
+    '/%2Fadmin',
+    '/x\\..\\admin',
+    '/x/..;/admin',
+    '/;x/admin',
+    '/;x%2Fadmin',
   ])
-    assert.equal(await statusOf('http://app.test/', { path }), 403, path)
-  for (const path of ['/x/..%2fadmin', '/%2Fadmin', '/x\\..\\admin', '/x/..;/admin', '/;x/admin', '/;x%2Fadmin'])
     assert.equal(await statusOf('http://app.test/', { path }), 400, path)
   for (const filler of ['%2F', '/;'])
     assert.equal(await statusOf('http://app.test/', { path: `/${filler.repeat(5_000)}/admin` }), 400, filler)

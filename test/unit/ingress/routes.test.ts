@@ -51,7 +51,7 @@ test('the normal form of a rule is true exactly when the rule is', () => {
 })
 
 test('the longest prefix in the table is the matching route with the highest priority', () => {
-  const path = fc.stringMatching(/^\/[ab/]{0,3}$/)
+  const path = fc.stringMatching(/^\/[ab/]{0,3}$/).filter((text) => !text.includes('//'))
   const rule = fc.record({ path, isExact: fc.boolean(), priority: fc.integer({ min: 1, max: 99 }) })
   fc.assert(
     fc.property(fc.uniqueArray(rule, { selector: ({ priority }) => priority }), path, (rules, asked) => {
