@@ -1,8 +1,15 @@
 #!/usr/bin/env bash
-# Runs all tests that a change must pass. HACKING.md describes the parts. `npm test -- unit` runs one part.
+# Runs the tests. HACKING.md describes the parts. `npm test -- unit` runs one part.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 node=node_modules/node/bin/node
+
+WITHOUT_ROOT=(types lint generated unit sim build)
+ROOT_FOLDERS=(test/chaos test/e2e test/escape test/integration)
+# Files of these folders that only the part `slow` runs, so that `npm test` stays short.
+SLOW_LIST=test/slow.txt
+# If more files than this run out of time, the cause is not the load, and none is repeated.
+REPEATS=4
 
 # Runs the given test files. $1: number of files to run in parallel.
 run() {
@@ -19,46 +26,52 @@ find_files() {
   [ ${#files[@]} -gt 0 ] || { echo "no tests below $*" >&2; exit 1; }
 }
 
-# Runs each file on a separate simulated machine, because the tests create namespaces, mounts and cgroups, and check
-# what remains. Runs one file more in parallel than there are processors, because the tests often wait.
-#
-# Clusters that run in parallel can slow each other down until a test exceeds its time limit. So a failed file runs a
-# second time, alone, and only a second failure counts. These files are listed at the end. If more than $RETRIES files
-# fail, the cause is not the load, and no file is repeated.
-RETRIES=4
+slow_files() { grep '^test/' $SLOW_LIST; }
+
+# Prints the path of a file's output. NAME.kinds has the kinds of its failures, and NAME.failed its name if it failed.
+result_of() { echo "$results/$(tr -c 'a-z0-9\n' - <<<"${1%.test.ts}")"; }
+
+# Runs one file on a simulated machine of its own, and prints its output in one piece.
+run_one() {
+  local file=$1 status=0 began=$SECONDS result
+  result=$(result_of "$file")
+  test/kit/own-machine.sh "${result##*/}" bash -c 'run 1 "$@"' run \
+    --test-reporter=./test/kit/failure-reporter.ts --test-reporter-destination="$result.kinds" "$file" \
+    >"$result" 2>&1 </dev/null || status=$?
+  { printf '\n--> %s (%d s)\n' "$file" $((SECONDS - began)); cat "$result"; } | flock "$results" cat
+  if [ $status -eq 0 ]; then rm -f "$result.failed"; else echo "$file" >"$result.failed"; fi
+  return $status
+}
+
+# Clusters that run in parallel can slow each other down until a wait ends. So a file is repeated alone if time-outs
+# were its only failures. A wrong result is never repeated, and neither are attacks and chaos: an escape or a lost write
+# that happens every second time is a bug.
+may_repeat() {
+  case $1 in test/escape/* | test/chaos/*) return 1 ;; esac
+  [ "$(sort -u "$(result_of "$1").kinds" 2>/dev/null)" = time-out ]
+}
+
+# Runs the files in `files`, one more at a time than there are processors, because the tests often wait.
 run_apart() {
-  local results failures unstable=()
+  local results late=()
   results=$(mktemp -d)
   export node results
-  export -f run run_one
+  export -f run run_one result_of
   if printf '%s\n' "${files[@]}" | xargs -P "$(($(nproc) + 1))" -I{} bash -c 'run_one {}'; then rm -r "$results"; return; fi
-  mapfile -t failures < <(cat "$results"/*.failed)
-  if [ ${#failures[@]} -le $RETRIES ]; then
-    for each in "${failures[@]}"; do
-      printf '\n%s failed in parallel with other files; running it again alone\n' "$each"
-      if run_one "$each"; then unstable+=("$each"); fi
-    done
-  fi
-  for each in "${unstable[@]}"; do printf '\nUNSTABLE: %s failed in parallel with other files and passed alone\n' "$each"; done
-  if [ ${#unstable[@]} -eq ${#failures[@]} ]; then rm -r "$results"; return; fi
-  printf '\n%d of %d files failed\n' $((${#failures[@]} - ${#unstable[@]})) ${#files[@]}
-  for each in "$results"/*.failed; do sed -n '/^✖ failing tests:/,$p' "${each%.failed}"; done
+  for each in $(cat "$results"/*.failed); do if may_repeat "$each"; then late+=("$each"); fi; done
+  [ ${#late[@]} -gt $REPEATS ] || for each in "${late[@]}"; do
+    if run_one "$each"; then printf '\nUNSTABLE: %s ran out of time beside other files, and passed alone\n' "$each"; fi
+  done
+  if ! compgen -G "$results/*.failed" >/dev/null; then rm -r "$results"; return; fi
+  for each in "$results"/*.failed; do
+    printf '\nFAILED: %s\n' "$(cat "$each")"
+    sed -n '/^✖ failing tests:/,$p' "${each%.failed}"
+  done
   rm -r "$results"
   exit 1
 }
 
-# Runs one file and prints its output in one piece. After a failure, NAME.failed contains the file's name.
-run_one() {
-  local file=$1 status=0 name
-  name=$(tr -c 'a-z0-9\n' - <<<"${file%.test.ts}")
-  test/kit/own-machine.sh "$name" bash -c 'run 1 "$0"' "$file" >"$results/$name" 2>&1 </dev/null || status=$?
-  { printf '\n--> %s\n' "$file"; cat "$results/$name"; } | flock "$results" cat
-  if [ $status -eq 0 ]; then rm -f "$results/$name.failed"; else echo "$file" >"$results/$name.failed"; fi
-  return $status
-}
-
 part() {
-  printf '\n==> %s\n' "$1"
   case "$1" in
     types) npm run -s check:types ;;
     lint) npm run -s lint ;;
@@ -66,29 +79,35 @@ part() {
     unit) find_files test/unit test/scenarios test/compliance; run "$(nproc)" "${files[@]}" ;;
     sim) "$node" test/sim/main.ts --seeds 1..3 && "$node" test/sim/main.ts --part roles --seeds 4..100 ;;
     build) "$node" scripts/build.ts ;;
-    integration) find_files test/integration; run_apart ;;
-    e2e) find_files test/e2e; run_apart ;;
-    chaos) find_files test/chaos; run_apart ;;
-    escape) find_files test/escape; run_apart ;;
+    quick) mapfile -t files < <(find "${ROOT_FOLDERS[@]}" -name '*.test.ts' | sort | grep -vxFf <(slow_files)); run_apart ;;
+    slow) mapfile -t files < <(slow_files); run_apart ;;
+    integration | e2e | chaos | escape | long) find_files "test/$1"; run_apart ;;
     escape-runc) export ESSAIM_TEST_RUNTIME=runc; find_files test/escape; run_apart ;;
     # The other parts include these files. These pages name them.
     attacks) mapfile -t files < <(grep -ohP '\| `\K(unit|integration|e2e)/\S+\.test\.ts' docs/reference/{security,advisories}.md | sed 's|^|test/|' | sort -u); run_apart ;;
-    # These tests take too long to run for every change. See docs/design/testing.md.
-    long) find_files test/long; run_apart ;;
     *) echo "unknown part '$1'" >&2; exit 1 ;;
   esac
 }
 
-scripts/install-test-packages.sh
+[ $# -gt 0 ] || set -- "${WITHOUT_ROOT[@]}" quick
+[ $UID -ne 0 ] || scripts/install-test-packages.sh
 scripts/install-modules.sh
-[ $# -gt 0 ] || set -- types lint generated unit sim build integration escape e2e chaos
 failed=()
+left_out=()
 for each in "$@"; do
+  if [ $UID -ne 0 ] && [[ " ${WITHOUT_ROOT[*]} " != *" $each "* ]]; then left_out+=("$each (needs root)"); continue; fi
+  if [ $UID -ne 0 ] && [ "$each" = generated ] && ! command -v protoc >/dev/null; then left_out+=("$each (needs protoc)"); continue; fi
+  printf '\n==> %s (at %d s)\n' "$each" $SECONDS
   # Continue after a failed part, to report all failures. After a failed build, the other parts cannot run.
-  (part "$each") || failed+=("$each")
-  [ "$each" != build ] || [ ${#failed[@]} -eq 0 ] || [ "${failed[-1]}" != build ] || break
+  (part "$each") && continue
+  failed+=("$each")
+  [ "$each" != build ] || break
 done
+printf '\nended after %d s\n' $SECONDS
+for each in "${left_out[@]}"; do echo "left out: $each"; done
 if [ ${#failed[@]} -gt 0 ]; then
-  printf '\nfailed: %s\n' "${failed[*]}" >&2
+  printf 'failed: %s\n' "${failed[*]}" >&2
   exit 1
 fi
+# A run that was asked only for parts that it cannot run has tested nothing.
+[ ${#left_out[@]} -lt $# ]

@@ -13,7 +13,8 @@ import { withoutTraffic } from '../kit/rules-text.ts'
 const IMAGE = 'hostfail:1'
 const REPLICAS = 3
 /** With three backends, the chance that one of them gets no flow is 1 in 16,000. */
-const FLOWS = 24
+/** Load balancers choose at random. With this many flows, a task gets none in one of a million tries. */
+const FLOWS = 37
 const PUBLISHED = 7007
 
 let cluster: TestCluster
@@ -55,6 +56,11 @@ before(async () => {
     '{{.Task.ID}}',
     '--stop-grace-period',
     '1s',
+    // Without a health check, a new task gets connections before its server listens, and refuses them. A few
+    // successful requests do not exclude that, because they may all have gone to the other tasks.
+    `--health-cmd=netstat -lun | grep -q ':${ECHO_PORT} '`,
+    '--health-interval=1s',
+    '--health-retries=100',
   ]
   await manager.docker(
     'service',
@@ -259,7 +265,6 @@ async function assertNoWayTo(lost: readonly ListedTask[], hosts: readonly TestHo
       String(PUBLISHED),
       String(4 * REPLICAS),
     ]
-    // A new task refuses connections until its server listens.
     await eventually(`answers through ${host.name}`, async () => {
       const answers = (await cluster.network.runOutside(ask)).trim().split('\n')
       for (const answer of answers)

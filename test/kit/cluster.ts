@@ -13,6 +13,7 @@ import { basename, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
+import { timedOut } from './time-out.ts'
 
 export const ROOT = join(import.meta.dirname, '../..')
 /** Folder with the bin/ and dist/ to test. Defaults to this checkout. */
@@ -85,7 +86,7 @@ export async function eventually<T>(
       last = error
     }
     if (performance.now() > deadline)
-      throw new Error(
+      throw timedOut(
         `timed out after ${timeoutMs} ms waiting for ${what}; last: ${last instanceof Error ? last.message : String(last)}`,
       )
     await delay(50)

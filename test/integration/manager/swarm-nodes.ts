@@ -10,6 +10,7 @@ import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { createControlClient, type ControlClient } from '../../../src/api/control-client.ts'
 import { systemClock } from '../../../src/base/clock.ts'
+import { timedOut } from '../../kit/time-out.ts'
 import { taskLogs } from '../../../src/worker/index.ts'
 import { FEATURE_LEVEL } from '../../../src/base/feature-level.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
@@ -271,7 +272,7 @@ export async function until<T>(what: string, ask: () => Promise<T>, fits: (answe
     } catch (error) {
       last = error
     }
-    if (performance.now() > deadlineMs) throw new Error(`waited in vain until ${what}`, { cause: last })
+    if (performance.now() > deadlineMs) throw timedOut(`timed out waiting until ${what}`, last)
     await new Promise((resolve) => setTimeout(resolve, 50))
   }
 }
