@@ -299,6 +299,7 @@ export interface UpdateHttpRequest {
   readonly httpsPort?: number | undefined;
   readonly trustedProxies: UpdateHttpRequest_Ranges | undefined;
   readonly acme: UpdateHttpRequest_Acme | undefined;
+  readonly redirectsToHttps?: boolean | undefined;
 }
 
 /** See AcmeSettings. */
@@ -316,6 +317,34 @@ export interface UpdateHttpRequest_Acme {
 
 export interface UpdateHttpRequest_Ranges {
   readonly ranges: readonly string[];
+}
+
+export interface ImportHttpRequest {
+  /** Traefik's configuration, with one key for each value: "http.routers.blog.rule". */
+  readonly values: { [key: string]: string };
+}
+
+export interface ImportHttpRequest_ValuesEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface RemoveHttpImportsRequest {
+  readonly names: readonly string[];
+}
+
+export interface HttpImports {
+  readonly items: readonly HttpImports_Item[];
+  /** After an import: a sentence for each section that was left out. */
+  readonly skipped: readonly string[];
+}
+
+export interface HttpImports_Item {
+  /** Such as "middleware/auth". */
+  readonly name: string;
+  /** Why its routes refuse their requests. */
+  readonly problem: string;
+  readonly warnings: readonly string[];
 }
 
 export interface HttpState {
@@ -2727,7 +2756,14 @@ export const AttachNetworkRequest = {
 };
 
 function createBaseUpdateHttpRequest(): UpdateHttpRequest {
-  return { enabled: false, httpPort: undefined, httpsPort: undefined, trustedProxies: undefined, acme: undefined };
+  return {
+    enabled: false,
+    httpPort: undefined,
+    httpsPort: undefined,
+    trustedProxies: undefined,
+    acme: undefined,
+    redirectsToHttps: undefined,
+  };
 }
 
 export const UpdateHttpRequest = {
@@ -2746,6 +2782,9 @@ export const UpdateHttpRequest = {
     }
     if (message.acme !== undefined) {
       UpdateHttpRequest_Acme.encode(message.acme, writer.uint32(42).fork()).ldelim();
+    }
+    if (message.redirectsToHttps !== undefined) {
+      writer.uint32(48).bool(message.redirectsToHttps);
     }
     return writer;
   },
@@ -2792,6 +2831,13 @@ export const UpdateHttpRequest = {
 
           message.acme = UpdateHttpRequest_Acme.decode(reader, reader.uint32());
           continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.redirectsToHttps = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2815,6 +2861,7 @@ export const UpdateHttpRequest = {
     message.acme = (object.acme !== undefined && object.acme !== null)
       ? UpdateHttpRequest_Acme.fromPartial(object.acme)
       : undefined;
+    message.redirectsToHttps = object.redirectsToHttps ?? undefined;
     return message;
   },
 };
@@ -3003,6 +3050,283 @@ export const UpdateHttpRequest_Ranges = {
   fromPartial(object: DeepPartial<UpdateHttpRequest_Ranges>): UpdateHttpRequest_Ranges {
     const message = createBaseUpdateHttpRequest_Ranges() as any;
     message.ranges = object.ranges?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseImportHttpRequest(): ImportHttpRequest {
+  return { values: {} };
+}
+
+export const ImportHttpRequest = {
+  encode(message: ImportHttpRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    Object.entries(message.values).forEach(([key, value]) => {
+      ImportHttpRequest_ValuesEntry.encode({ key: key as any, value }, writer.uint32(10).fork()).ldelim();
+    });
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImportHttpRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImportHttpRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          const entry1 = ImportHttpRequest_ValuesEntry.decode(reader, reader.uint32());
+          if (entry1.value !== undefined) {
+            message.values[entry1.key] = entry1.value;
+          }
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImportHttpRequest>): ImportHttpRequest {
+    return ImportHttpRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImportHttpRequest>): ImportHttpRequest {
+    const message = createBaseImportHttpRequest() as any;
+    message.values = Object.entries(object.values ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    return message;
+  },
+};
+
+function createBaseImportHttpRequest_ValuesEntry(): ImportHttpRequest_ValuesEntry {
+  return { key: "", value: "" };
+}
+
+export const ImportHttpRequest_ValuesEntry = {
+  encode(message: ImportHttpRequest_ValuesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ImportHttpRequest_ValuesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseImportHttpRequest_ValuesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ImportHttpRequest_ValuesEntry>): ImportHttpRequest_ValuesEntry {
+    return ImportHttpRequest_ValuesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ImportHttpRequest_ValuesEntry>): ImportHttpRequest_ValuesEntry {
+    const message = createBaseImportHttpRequest_ValuesEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseRemoveHttpImportsRequest(): RemoveHttpImportsRequest {
+  return { names: [] };
+}
+
+export const RemoveHttpImportsRequest = {
+  encode(message: RemoveHttpImportsRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.names) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RemoveHttpImportsRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRemoveHttpImportsRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.names.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RemoveHttpImportsRequest>): RemoveHttpImportsRequest {
+    return RemoveHttpImportsRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RemoveHttpImportsRequest>): RemoveHttpImportsRequest {
+    const message = createBaseRemoveHttpImportsRequest() as any;
+    message.names = object.names?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHttpImports(): HttpImports {
+  return { items: [], skipped: [] };
+}
+
+export const HttpImports = {
+  encode(message: HttpImports, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.items) {
+      HttpImports_Item.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    for (const v of message.skipped) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpImports {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpImports() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.items.push(HttpImports_Item.decode(reader, reader.uint32()));
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.skipped.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpImports>): HttpImports {
+    return HttpImports.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpImports>): HttpImports {
+    const message = createBaseHttpImports() as any;
+    message.items = object.items?.map((e) => HttpImports_Item.fromPartial(e)) || [];
+    message.skipped = object.skipped?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseHttpImports_Item(): HttpImports_Item {
+  return { name: "", problem: "", warnings: [] };
+}
+
+export const HttpImports_Item = {
+  encode(message: HttpImports_Item, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.problem !== "") {
+      writer.uint32(18).string(message.problem);
+    }
+    for (const v of message.warnings) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpImports_Item {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpImports_Item() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.problem = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.warnings.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpImports_Item>): HttpImports_Item {
+    return HttpImports_Item.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpImports_Item>): HttpImports_Item {
+    const message = createBaseHttpImports_Item() as any;
+    message.name = object.name ?? "";
+    message.problem = object.problem ?? "";
+    message.warnings = object.warnings?.map((e) => e) || [];
     return message;
   },
 };
@@ -3735,6 +4059,33 @@ export const ControlService = {
     responseSerialize: (value: HttpState) => Buffer.from(HttpState.encode(value).finish()),
     responseDeserialize: (value: Buffer) => HttpState.decode(value),
   },
+  importHttp: {
+    path: "/essaim.v1.Control/ImportHttp",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ImportHttpRequest) => Buffer.from(ImportHttpRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ImportHttpRequest.decode(value),
+    responseSerialize: (value: HttpImports) => Buffer.from(HttpImports.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HttpImports.decode(value),
+  },
+  listHttpImports: {
+    path: "/essaim.v1.Control/ListHttpImports",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: HttpImports) => Buffer.from(HttpImports.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HttpImports.decode(value),
+  },
+  removeHttpImports: {
+    path: "/essaim.v1.Control/RemoveHttpImports",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RemoveHttpImportsRequest) => Buffer.from(RemoveHttpImportsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RemoveHttpImportsRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
   watch: {
     path: "/essaim.v1.Control/Watch",
     requestStream: false,
@@ -3795,6 +4146,9 @@ export interface ControlServer extends UntypedServiceImplementation {
   removeConfig: handleUnaryCall<RemoveRequest, Empty>;
   getHttp: handleUnaryCall<Empty, HttpState>;
   updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
+  importHttp: handleUnaryCall<ImportHttpRequest, HttpImports>;
+  listHttpImports: handleUnaryCall<Empty, HttpImports>;
+  removeHttpImports: handleUnaryCall<RemoveHttpImportsRequest, Empty>;
   watch: handleServerStreamingCall<WatchRequest, WatchEvent>;
   logs: handleServerStreamingCall<LogsRequest, LogsReply>;
 }
@@ -4284,6 +4638,51 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  importHttp(
+    request: ImportHttpRequest,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  importHttp(
+    request: ImportHttpRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  importHttp(
+    request: ImportHttpRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  listHttpImports(
+    request: Empty,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  listHttpImports(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  listHttpImports(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: HttpImports) => void,
+  ): ClientUnaryCall;
+  removeHttpImports(
+    request: RemoveHttpImportsRequest,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeHttpImports(
+    request: RemoveHttpImportsRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  removeHttpImports(
+    request: RemoveHttpImportsRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
   watch(request: WatchRequest, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;
   watch(request: WatchRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<WatchEvent>;

@@ -173,9 +173,14 @@ export interface HttpListeners {
   readonly httpPort: number;
   readonly httpsPort: number;
   readonly trustedProxies: readonly string[];
+  /** See HttpSettings. */
+  readonly redirectsToHttps: boolean;
 }
 
-/** A service with HTTP routes. Its tasks are its endpoints on the ingress network. */
+/**
+ * A service with HTTP routes. Its tasks are its endpoints on the ingress network. The imported configuration is sent
+ * as a service with the id "@file".
+ */
 export interface HttpService {
   readonly id: string;
   readonly name: string;
@@ -1681,7 +1686,7 @@ export const AssignmentChange = {
 };
 
 function createBaseHttpListeners(): HttpListeners {
-  return { httpPort: 0, httpsPort: 0, trustedProxies: [] };
+  return { httpPort: 0, httpsPort: 0, trustedProxies: [], redirectsToHttps: false };
 }
 
 export const HttpListeners = {
@@ -1694,6 +1699,9 @@ export const HttpListeners = {
     }
     for (const v of message.trustedProxies) {
       writer.uint32(26).string(v!);
+    }
+    if (message.redirectsToHttps !== false) {
+      writer.uint32(32).bool(message.redirectsToHttps);
     }
     return writer;
   },
@@ -1726,6 +1734,13 @@ export const HttpListeners = {
 
           message.trustedProxies.push(reader.string());
           continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.redirectsToHttps = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1743,6 +1758,7 @@ export const HttpListeners = {
     message.httpPort = object.httpPort ?? 0;
     message.httpsPort = object.httpsPort ?? 0;
     message.trustedProxies = object.trustedProxies?.map((e) => e) || [];
+    message.redirectsToHttps = object.redirectsToHttps ?? false;
     return message;
   },
 };

@@ -1102,7 +1102,18 @@ export interface HttpSettings {
   readonly httpsPort: number;
   /** Subnets of proxies in front of the cluster, whose X-Forwarded-* headers are trusted. */
   readonly trustedProxies: readonly string[];
-  readonly acme: AcmeSettings | undefined;
+  readonly acme:
+    | AcmeSettings
+    | undefined;
+  /** What `essaim http import` has stored, in the form of labels. It has password hashes, so it is not shown. */
+  readonly imported: { [key: string]: string };
+  /** Whether plain requests for a host with a certificate are redirected. False if an earlier build enabled the ingress. */
+  readonly redirectsToHttps: boolean;
+}
+
+export interface HttpSettings_ImportedEntry {
+  readonly key: string;
+  readonly value: string;
 }
 
 /** Where and how the leader orders certificates. Credentials are in secrets, so these settings may be shown. */
@@ -9607,7 +9618,15 @@ export const ClusterSpec_RaftConfig = {
 };
 
 function createBaseHttpSettings(): HttpSettings {
-  return { enabled: false, httpPort: 0, httpsPort: 0, trustedProxies: [], acme: undefined };
+  return {
+    enabled: false,
+    httpPort: 0,
+    httpsPort: 0,
+    trustedProxies: [],
+    acme: undefined,
+    imported: {},
+    redirectsToHttps: false,
+  };
 }
 
 export const HttpSettings = {
@@ -9626,6 +9645,12 @@ export const HttpSettings = {
     }
     if (message.acme !== undefined) {
       AcmeSettings.encode(message.acme, writer.uint32(42).fork()).ldelim();
+    }
+    Object.entries(message.imported).forEach(([key, value]) => {
+      HttpSettings_ImportedEntry.encode({ key: key as any, value }, writer.uint32(50).fork()).ldelim();
+    });
+    if (message.redirectsToHttps !== false) {
+      writer.uint32(56).bool(message.redirectsToHttps);
     }
     return writer;
   },
@@ -9672,6 +9697,23 @@ export const HttpSettings = {
 
           message.acme = AcmeSettings.decode(reader, reader.uint32());
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          const entry6 = HttpSettings_ImportedEntry.decode(reader, reader.uint32());
+          if (entry6.value !== undefined) {
+            message.imported[entry6.key] = entry6.value;
+          }
+          continue;
+        case 7:
+          if (tag !== 56) {
+            break;
+          }
+
+          message.redirectsToHttps = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9693,6 +9735,69 @@ export const HttpSettings = {
     message.acme = (object.acme !== undefined && object.acme !== null)
       ? AcmeSettings.fromPartial(object.acme)
       : undefined;
+    message.imported = Object.entries(object.imported ?? {}).reduce<{ [key: string]: string }>((acc, [key, value]) => {
+      if (value !== undefined) {
+        acc[key] = globalThis.String(value);
+      }
+      return acc;
+    }, {});
+    message.redirectsToHttps = object.redirectsToHttps ?? false;
+    return message;
+  },
+};
+
+function createBaseHttpSettings_ImportedEntry(): HttpSettings_ImportedEntry {
+  return { key: "", value: "" };
+}
+
+export const HttpSettings_ImportedEntry = {
+  encode(message: HttpSettings_ImportedEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): HttpSettings_ImportedEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseHttpSettings_ImportedEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<HttpSettings_ImportedEntry>): HttpSettings_ImportedEntry {
+    return HttpSettings_ImportedEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<HttpSettings_ImportedEntry>): HttpSettings_ImportedEntry {
+    const message = createBaseHttpSettings_ImportedEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
     return message;
   },
 };

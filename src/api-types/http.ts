@@ -5,6 +5,7 @@ export interface HttpEnableRequest {
   readonly HttpPort?: number
   readonly HttpsPort?: number
   readonly TrustedProxies?: readonly string[]
+  readonly RedirectToHttps?: boolean
   readonly Email?: string
   readonly AcmeDirectory?: string
   readonly AcmeCA?: string
@@ -73,6 +74,28 @@ export interface HttpStatus extends Required<HttpEnableRequest> {
   readonly Routes: readonly HttpRoute[]
   readonly Certificates: readonly DomainCertificate[]
   readonly Warnings: readonly string[]
+}
+
+/** The body of `POST /http/import`: Traefik's configuration, with one key for each value. */
+export interface HttpImportRequest {
+  readonly Values?: Readonly<Record<string, string>>
+}
+
+/** A middleware, router or other part of Traefik's configuration. `GET /http/import` lists them. */
+export interface ImportedItem {
+  /** Such as `middleware/auth`. */
+  readonly Name: string
+  /** Why its routes refuse their requests, or ''. */
+  readonly Problem: string
+  /** What has no effect. */
+  readonly Warnings: readonly string[]
+}
+
+/** The response of `POST /http/import`. */
+export interface HttpImportReply {
+  readonly Items: readonly ImportedItem[]
+  /** A sentence for each section that was left out. */
+  readonly Skipped: readonly string[]
 }
 
 export interface TraceStep {

@@ -127,6 +127,9 @@ export const KNOWN_ROUTES: readonly `${Method} /${string}`[] = [
   'GET /http',
   'POST /http/enable',
   'POST /http/disable',
+  'POST /http/import',
+  'GET /http/import',
+  'DELETE /http/import',
   'GET /http/trace',
   'GET /http/logs/{name}',
 ]

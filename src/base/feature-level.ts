@@ -48,6 +48,9 @@ export const IPAM_PLUGINS_LEVEL = 5
 /** Needed for `Volume` objects, which an earlier build cannot read, and for `Task.volume_ids` and `Task.may_overlap`. */
 export const VOLUMES_LEVEL = 6
 
+/** Needed for `HttpSettings.imported` and `HttpSettings.redirects_to_https`, which an earlier build drops. */
+export const HTTP_IMPORT_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -6,6 +6,8 @@ export interface HttpEndpoint {
   readonly name: string
   /** IPv4 address without prefix length. */
   readonly address: string
+  /** Set only for a server outside the cluster. Tasks have the port of their route. */
+  readonly port?: number
 }
 
 /** The complete wanted state. Objects that have not changed keep their identity, so that results can be cached. */

@@ -20,15 +20,17 @@ import { AccessLog } from './access-log.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
+import { OutsideHosts } from './outside-hosts.ts'
 import {
   certificateRequests,
   linkRoutes,
   parseRoutes,
-  sourceOfService,
+  settingsOf,
+  sourcesOfServices,
   wantsRoutes,
   warningsOf,
 } from './routes/index.ts'
-import type { Labels, Route, RouteSource } from './routes/index.ts'
+import type { Labels, Route, RouteSource, TraefikSettings } from './routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 
@@ -54,6 +56,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #components: HttpProxyComponents
   readonly #haproxy: Haproxy
   readonly #webhooks: WebhookServer
+  readonly #outsideHosts: OutsideHosts
   readonly #loop: ReconcileLoop
   readonly #logCleaning: ReconcileLoop
   readonly #routeMeter = new RouteMeter()
@@ -84,6 +87,10 @@ export class HttpProxy implements AssignedProxy {
     }
     this.#haproxy = new Haproxy({ clock, logger, memory, listener }, join(execRoot, 'http'))
     this.#webhooks = new WebhookServer(components)
+    this.#outsideHosts = new OutsideHosts(components, () => {
+      this.#isStale = true
+      this.#loop.kick()
+    })
     this.#loop = new ReconcileLoop(components, {
       failed: 'the HTTP proxy does not have its routes',
       periodMs: CHECK_PERIOD_MS,
@@ -111,6 +118,7 @@ export class HttpProxy implements AssignedProxy {
   /** Stops following changes. HAProxy keeps running, unless the machine shuts down. */
   async stop({ withMachine }: { readonly withMachine: boolean }): Promise<void> {
     this.#unsubscribe()
+    this.#outsideHosts.stop()
     await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
     this.#applied?.resolve()
     this.#webhooks.close()
@@ -120,7 +128,7 @@ export class HttpProxy implements AssignedProxy {
 
   /** Returns the names for which this node's own containers need certificates. */
   containerDomains(): readonly string[] {
-    const names = this.#containers.values().flatMap(({ source }) => certificateRequests(source.declarations).flat())
+    const names = this.#containerSources().flatMap(({ declarations }) => certificateRequests(declarations).flat())
     return [...new Set(names)].sort()
   }
 
@@ -142,9 +150,10 @@ export class HttpProxy implements AssignedProxy {
     const broken = served.map(({ route }) => route).filter(({ problem }) => problem !== '')
     return {
       Problem: this.#problem(),
-      Warnings: this.#sources().flatMap((source) =>
-        warningsOf(source, broken).map((text) => `${source.name}: ${text}`),
-      ),
+      Warnings: [
+        ...this.#sources().flatMap((source) => warningsOf(source, broken).map((text) => `${source.name}: ${text}`)),
+        ...this.#outsideHosts.warnings(),
+      ],
       Routes: served.map(({ route: { id, router, source, targets, problem }, servers, unhealthy }) => ({
         ID: id,
         Rule: router.rule,
@@ -197,12 +206,17 @@ export class HttpProxy implements AssignedProxy {
   async #apply(): Promise<void> {
     this.#isStale = false
     if (this.#assignment === undefined) {
+      this.#outsideHosts.follow([])
       this.#webhooks.close()
       await this.#haproxy.remove()
       return
     }
-    const routes = linkRoutes(this.#sources()).map((route) => {
-      const servers = this.#endpointsOf(route).map(({ address }) => `${address}:${route.balancer?.port ?? 0}`)
+    const linked = linkRoutes(this.#sources())
+    this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
+    const routes = linked.map((route) => {
+      const servers = this.#endpointsOf(route).map(
+        ({ address, port }) => `${address}:${port ?? route.balancer?.port ?? 0}`,
+      )
       return { route, servers: [...new Set(servers)] }
     })
     await this.#haproxy.apply({ ...this.#assignment, routes })
@@ -215,10 +229,10 @@ export class HttpProxy implements AssignedProxy {
     this.#checkDueMs = nowMs + CHECK_PERIOD_MS / 2
     if (await this.#haproxy.tidy()) this.#isStale = true
     const containers = await this.#readContainers()
-    const key = containers.map(({ source, endpoints }) => [source.id, source.name, endpoints[0]?.address]).join()
+    const key = containers.map(({ id, name, endpoints }) => [id, name, endpoints[0]?.address]).join()
     if (key === this.#containersKey) return
     const domains = this.containerDomains().join()
-    this.#containers = new Map(containers.map((container) => [container.source.id, container]))
+    this.#containers = new Map(containers.map((container) => [container.id, container]))
     this.#containersKey = key
     this.#isStale = true
     if (this.containerDomains().join() !== domains) this.#components.domainsChanged()
@@ -239,11 +253,20 @@ export class HttpProxy implements AssignedProxy {
   }
 
   #sources(): readonly RouteSource[] {
-    const services = this.#assignment?.services.map(sourceOfService) ?? []
-    return [...services, ...this.#containers.values().map(({ source }) => source)]
+    return [...sourcesOfServices(this.#assignment?.services ?? []), ...this.#containerSources()]
   }
 
-  #endpointsOf({ targets }: Route): readonly HttpEndpoint[] {
+  #containerSources(): readonly RouteSource[] {
+    const settings = settingsOf(this.#assignment?.services ?? [])
+    return [...this.#containers.values()].map((container) => container.sourceWith(settings))
+  }
+
+  #endpointsOf({ targets, balancer }: Route): readonly HttpEndpoint[] {
+    if (balancer !== undefined && balancer.servers.length > 0) {
+      return balancer.servers.flatMap(({ host, port }) =>
+        this.#outsideHosts.addressesOf(host).map((address) => ({ name: host, address, port })),
+      )
+    }
     return targets.flatMap(({ id }) => this.#assignment?.endpoints.get(id) ?? this.#containers.get(id)?.endpoints ?? [])
   }
 
@@ -268,7 +291,10 @@ export class HttpProxy implements AssignedProxy {
 
 /** A container that belongs to no service. Only the proxy of its own node serves its routes. */
 interface RoutedContainer {
-  readonly source: RouteSource
+  readonly id: string
+  readonly name: string
+  /** Returns the same object while the settings are the same. */
+  sourceWith(settings: TraefikSettings): RouteSource
   /** Empty while the container is paused or not healthy. */
   readonly endpoints: readonly HttpEndpoint[]
 }
@@ -290,11 +316,21 @@ function routedContainer(container: ContainerSummary, imageLabels: Labels): Rout
   const name = container.Names[0]?.slice(1) ?? container.Id
   const [service, project] = [labels['com.docker.compose.service'], labels['com.docker.compose.project']]
   const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
-  const declarations = parseRoutes(service && project ? `${service}-${project}` : name, labels, ports)
+  const sources = new WeakMap<TraefikSettings, RouteSource>()
+  const read = (settings: TraefikSettings): RouteSource => {
+    const declarations = parseRoutes(service && project ? `${service}-${project}` : name, labels, ports, settings)
+    return { kind: 'container', id: container.Id, name, declarations, userFiles: {}, scalesToZero: false }
+  }
   const address = addressOf(container, labels['traefik.docker.network'] ?? '')
   const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
   return {
-    source: { kind: 'container', id: container.Id, name, declarations, userFiles: {}, scalesToZero: false },
+    id: container.Id,
+    name,
+    sourceWith(settings) {
+      const source = sources.get(settings) ?? read(settings)
+      sources.set(settings, source)
+      return source
+    },
     endpoints: isReady && address !== undefined ? [{ name, address }] : [],
   }
 }

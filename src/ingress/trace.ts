@@ -88,10 +88,9 @@ async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly Tra
   }
   const unhealthy = (await proxy.haproxy.routes()).find((each) => each.route.id === route.id)?.unhealthy ?? []
   return Promise.all(
-    endpoints.map(async ({ name, address }) => {
-      const server = `${address}:${balancer.port}`
-      const fault =
-        (await whyUnreachable(address, balancer.port)) ?? (unhealthy.includes(server) && 'fails its health check')
+    endpoints.map(async ({ name, address, port = balancer.port }) => {
+      const server = `${address}:${port}`
+      const fault = (await whyUnreachable(address, port)) ?? (unhealthy.includes(server) && 'fails its health check')
       return step('task', fault ? 'failed' : 'ok', `${name} at ${server} ${fault || 'accepts connections'}`)
     }),
   )

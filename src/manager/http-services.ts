@@ -1,7 +1,15 @@
 /** Reads from the store what the HTTP ingress serves. The allocator, the dispatcher and the control API share this. */
+import { isDeepStrictEqual } from 'node:util'
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { parseUser, routeLabels, wantsRoutes, type Labels } from '../ingress/routes/index.ts'
+import {
+  importedService,
+  parseUser,
+  routeLabels,
+  settingsOf,
+  wantsRoutes,
+  type Labels,
+} from '../ingress/routes/index.ts'
 import type { ReadView } from './store/contract.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
@@ -31,25 +39,58 @@ export function httpListeners(view: ReadView): HttpListeners | undefined {
   const settings = view.cluster()?.http
   if (settings?.enabled !== true) return undefined
   const unlessPublished = (port: number): number => (findPublisher(view, port) === undefined ? port : 0)
-  const { httpPort, httpsPort, trustedProxies } = settings
-  return { httpPort: unlessPublished(httpPort), httpsPort: unlessPublished(httpsPort), trustedProxies }
+  return {
+    httpPort: unlessPublished(settings.httpPort),
+    httpsPort: unlessPublished(settings.httpsPort),
+    trustedProxies: [...new Set([...settings.trustedProxies, ...importedProxies(view)])],
+    redirectsToHttps: settings.redirectsToHttps,
+  }
 }
+
+/** Returns the subnets that the imported entry points trust. */
+function importedProxies(view: ReadView): readonly string[] {
+  const entryPoints = Object.values(settingsOf(imported(view)).entryPoints)
+  return entryPoints.flatMap((each) => ('problem' in each ? [] : each.trustedProxies))
+}
+
+const importCache = new WeakMap<Labels, HttpService>()
+
+/** Returns the imported configuration as a service, or nothing. */
+function imported(view: ReadView): readonly HttpService[] {
+  const labels = view.cluster()?.http?.imported ?? {}
+  if (Object.keys(labels).length === 0) return []
+  const known = importCache.get(labels) ?? importedService(labels)
+  const files = usersFiles(labels).map((path) => [path, usersIn(view.byName('secret', fileName(path))[0])] as const)
+  const userFiles = Object.fromEntries(files)
+  const service = isDeepStrictEqual(userFiles, known.userFiles) ? known : { ...known, userFiles }
+  importCache.set(labels, service)
+  return [service]
+}
+
+const usersFiles = (labels: Labels): readonly string[] =>
+  Object.entries(labels).flatMap(([key, value]) => (/\.usersfile$/i.test(key) ? value.trim() : []))
+
+const fileName = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 
 /** Cache: an unchanged service gives the same object, so its labels are not parsed or compared again. */
 const cache = new WeakMap<Service, HttpService>()
 
-/** Returns all services with routes, as the proxies need them. */
-export function httpServices(view: ReadView): readonly HttpService[] {
-  if (view.cluster()?.http?.enabled !== true) return []
-  return [...view.list('service')].flatMap(
-    (service) => cache.get(service) ?? (hasRoutes(service, view) ? toHttpService(service, view) : []),
+/** Returns all services with routes and the imported configuration, as the proxies need them. */
+export const httpServices = (view: ReadView): readonly HttpService[] =>
+  view.cluster()?.http?.enabled === true ? declaredHttpServices(view) : []
+
+/** Returns what the proxies would get if the HTTP ingress were enabled. */
+export function declaredHttpServices(view: ReadView): readonly HttpService[] {
+  const services = [...view.list('service')].flatMap(
+    (service) => cache.get(service) ?? (wantsRoutes(labelsOf(service)) ? toHttpService(service, view) : []),
   )
+  return [...imported(view), ...services]
 }
 
 function toHttpService(service: Service, view: ReadView): HttpService {
   const all = labelsOf(service)
   const labels = routeLabels(all)
-  const paths = Object.entries(labels).flatMap(([key, value]) => (/\.usersfile$/i.test(key) ? value.trim() : []))
+  const paths = usersFiles(labels)
   const ports = (service.spec?.endpoint?.ports ?? []).filter(({ protocol }) => protocol === PortProtocol.TCP)
   const converted: HttpService = {
     id: service.id,
@@ -67,7 +108,7 @@ function toHttpService(service: Service, view: ReadView): HttpService {
 
 /** Finds the secret with the file's name: among those of the service, then of its stack, then of the cluster. */
 function secretFor(path: string, service: Service, view: ReadView): Secret | undefined {
-  const name = path.slice(path.lastIndexOf('/') + 1)
+  const name = fileName(path)
   const runtime = service.spec?.task?.runtime
   const mounted = runtime?.$case === 'container' ? runtime.value.secrets : []
   const own = mounted.find(({ file }) => file?.name === name || file?.name === path)

@@ -59,7 +59,7 @@ export class TestProxy implements AsyncDisposable {
 
   serve(services: readonly TestService[], more: Partial<HttpAssignment> = {}): Promise<void> {
     return this.proxy.assign({
-      listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [] },
+      listeners: { httpPort: 80, httpsPort: 443, trustedProxies: [], redirectsToHttps: false },
       endpoints: new Map(
         services.map(({ id, addresses }) => [id, addresses.map((address) => ({ name: id, address }))]),
       ),

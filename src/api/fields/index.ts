@@ -101,6 +101,7 @@ const HTTP_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['HttpPort', 'integer', 'port for HTTP on every node; 80 at first'],
   ['HttpsPort', 'integer', 'port for HTTPS on every node; 443 at first'],
   ['TrustedProxies', 'texts', 'subnets of proxies whose X-Forwarded-* headers are kept'],
+  ['RedirectToHttps', 'flag', 'redirects plain requests for hosts that have a certificate; true at first', HTTPS],
   ['Email', 'text', 'contact address for the certificate authority'],
   ['AcmeDirectory', 'text', "URL of the authority's directory; empty for Let's Encrypt", HTTPS],
   ['AcmeCA', 'text', 'further roots for the authority and the DNS webhook, as PEM', HTTPS],
@@ -110,6 +111,10 @@ const HTTP_ENABLE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['DnsProvider', 'text', 'rfc2136://host, the URL of a webhook, or the path of a command', HTTPS],
   ['DnsSecret', 'text', 'name of the secret with its credentials', HTTPS],
   ['DnsResolver', 'text', 'DNS server that is asked whether a record is visible', HTTPS],
+])
+
+const HTTP_IMPORT_FIELDS: readonly Field[] = fieldsUnder('', [
+  ['Values', 'labels', "Traefik's configuration, with keys such as `http.routers.blog.rule`"],
 ])
 
 export const REQUESTS = {
@@ -140,6 +145,7 @@ export const REQUESTS = {
   'POST /configs/create': { fields: CONFIG_FIELDS, test: PAYLOAD },
   'POST /configs/{id}/update': { fields: CONFIG_FIELDS, test: PAYLOAD },
   'POST /http/enable': { fields: HTTP_ENABLE_FIELDS, test: 'test/e2e/http.test.ts: settings' },
+  'POST /http/import': { fields: HTTP_IMPORT_FIELDS, test: 'test/e2e/http.test.ts: moving from Traefik' },
 } as const satisfies Readonly<Record<string, RequestTable>>
 
 export type RequestName = keyof typeof REQUESTS

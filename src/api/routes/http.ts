@@ -5,14 +5,17 @@
 import { isIP } from 'node:net'
 import pLimit from 'p-limit'
 import { AcmeSettings, NodeState, type CertificateState, type Node } from '../../../proto/gen/objects.ts'
-import { UpdateHttpRequest } from '../../../proto/gen/control.ts'
+import { UpdateHttpRequest, type HttpImports_Item } from '../../../proto/gen/control.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
   HttpEnableRequest,
+  HttpImportReply,
+  HttpImportRequest,
   HttpRoute,
   HttpStatus,
+  ImportedItem,
   NodeRoute,
 } from '../../api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
@@ -40,6 +43,9 @@ export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
     { method: 'GET', path: '/http', handle: (ctx) => status(ctx, deps) },
     { method: 'POST', path: '/http/enable', handle: (ctx) => enable(ctx, deps) },
     { method: 'POST', path: '/http/disable', handle: (ctx) => disable(ctx, deps) },
+    { method: 'POST', path: '/http/import', handle: (ctx) => addImports(ctx, deps) },
+    { method: 'GET', path: '/http/import', handle: (ctx) => listImports(ctx, deps) },
+    { method: 'DELETE', path: '/http/import', handle: (ctx) => removeImports(ctx, deps) },
     { method: 'GET', path: '/http/trace', handle: (ctx) => trace(ctx, deps) },
     { method: 'GET', path: '/http/logs/{name}', handle: (ctx) => logs(ctx, deps) },
   ]
@@ -64,6 +70,7 @@ async function enable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<vo
     httpPort: body.HttpPort,
     httpsPort: body.HttpsPort,
     trustedProxies: body.TrustedProxies && { ranges: body.TrustedProxies },
+    redirectsToHttps: body.RedirectToHttps,
     acme: {
       email: body.Email,
       directoryUrl: body.AcmeDirectory,
@@ -85,6 +92,29 @@ async function disable(ctx: RouteContext, { control }: HttpRouteDeps): Promise<v
   ctx.empty(200)
 }
 
+const toItem = ({ name, problem, warnings }: HttpImports_Item): ImportedItem => ({
+  Name: name,
+  Problem: problem,
+  Warnings: warnings,
+})
+
+async function addImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+  const body: HttpImportRequest = await readBody(ctx, 'POST /http/import')
+  const { items, skipped } = await control.importHttp({ values: body.Values ?? {} }, ctx.signal)
+  ctx.json(200, { Items: items.map(toItem), Skipped: skipped } satisfies HttpImportReply)
+}
+
+async function listImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+  ctx.json(200, (await control.listHttpImports({}, ctx.signal)).items.map(toItem))
+}
+
+async function removeImports(ctx: RouteContext, { control }: HttpRouteDeps): Promise<void> {
+  const names = ctx.query.all('name')
+  if (names.length === 0) throw badParameter('name', 'the name of an imported item, such as middleware/auth')
+  await control.removeHttpImports({ names }, ctx.signal)
+  ctx.empty(204)
+}
+
 async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
   const acme = settings?.acme ?? AcmeSettings.create()
@@ -96,6 +126,7 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
     HttpPort: settings?.httpPort ?? 0,
     HttpsPort: settings?.httpsPort ?? 0,
     TrustedProxies: settings?.trustedProxies ?? [],
+    RedirectToHttps: settings?.redirectsToHttps ?? false,
     Email: acme.email,
     AcmeDirectory: acme.directoryUrl,
     AcmeCA: acme.caPem,

@@ -4,6 +4,7 @@ import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { AccessLogReply, HttpRoute, HttpStatus, TraceStep } from '../../api-types/http.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { CERTIFICATE_OPTIONS, certificateLines, certificateSettings, expiryIn } from '../http-certificates.ts'
+import { importCommand, importedCommands } from '../http-import.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { renderTable } from '../output/table.ts'
 
@@ -39,6 +40,11 @@ const enable: CommandSpec = {
     { flags: '--http-port <port>', help: 'Port for HTTP (default 80)' },
     { flags: '--https-port <port>', help: 'Port for HTTPS (default 443)' },
     {
+      flags: '--redirect-to-https',
+      bool: true,
+      help: 'Redirect plain requests for hosts that have a certificate (default true)',
+    },
+    {
       flags: '--trusted-proxy <list>',
       list: true,
       help: 'Subnet of a proxy in front of the cluster whose X-Forwarded-* headers are kept ("" for none)',
@@ -49,6 +55,7 @@ const enable: CommandSpec = {
       ...certificateSettings(options),
       HttpPort: parsePort('--http-port', options['httpPort']),
       HttpsPort: parsePort('--https-port', options['httpsPort']),
+      RedirectToHttps: options['redirectToHttps'],
       TrustedProxies: (options['trustedProxy'] as string[] | undefined)?.filter((range) => range !== ''),
     }
     await cli.client().json('POST', '/http/enable', { body })
@@ -89,6 +96,7 @@ function renderStatus(state: HttpStatus): string {
     'HTTP ingress: enabled',
     `Ports: ${state.HttpPort} (HTTP), ${state.HttpsPort} (HTTPS)`,
     ...(state.TrustedProxies.length === 0 ? [] : [`Trusted proxies: ${state.TrustedProxies.join(', ')}`]),
+    `Redirect to HTTPS: ${state.RedirectToHttps ? 'for hosts that have a certificate' : 'for routers that take only HTTPS'}`,
     `Nodes: ${state.Nodes.length - problems.length} of ${state.Nodes.length} ready`,
     `Routes: ${state.Routes.length}`,
     ...certificateLines(state),
@@ -185,7 +193,7 @@ const logs: CommandSpec = {
 const http: GroupSpec = {
   name: 'http',
   help: 'Manage HTTP routes',
-  commands: [disable, enable, logs, ls, status, trace],
+  commands: [disable, enable, importCommand, importedCommands, logs, ls, status, trace],
 }
 
 export default [http]

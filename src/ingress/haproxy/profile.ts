@@ -68,11 +68,14 @@ function waitingRules({ scheme }: Balancer) {
  */
 const POOL = 'pool-max-conn -1 pool-purge-delay 1s'
 
-const PROTOCOLS: Readonly<Record<Balancer['scheme'], readonly string[]>> = {
-  http: [],
-  h2c: ['proto h2'],
-  // Tasks have no certificate for their address, which changes with every start.
-  https: ['ssl verify none alpn h2,http/1.1'],
+function protocolOptions({ scheme, transport: { verifies, serverName, offersHttp2 } }: Balancer): readonly string[] {
+  if (scheme !== 'https') return scheme === 'h2c' ? ['proto h2'] : []
+  return [
+    verifies ? `ssl verify required ca-file @system-ca verifyhost ${serverName}` : 'ssl verify none',
+    // SNI cannot carry an address (RFC 6066, section 3).
+    ...(/^[\d.]*$/.test(serverName) ? [] : [`sni str(${serverName})`]),
+    `alpn ${offersHttp2 ? 'h2,' : ''}http/1.1`,
+  ]
 }
 
 /** The profile of a route without any option. */
@@ -113,7 +116,7 @@ function newProfile(route: Route): Profile {
       ...(balancer === undefined ? [] : balancerLines(balancer)),
     ],
     sections: rules.flatMap(({ section }) => section ?? []),
-    serverOptions: [POOL, ...PROTOCOLS[balancer?.scheme ?? 'http'], ...check].join(' '),
+    serverOptions: [POOL, ...(balancer === undefined ? [] : protocolOptions(balancer)), ...check].join(' '),
     isChecked: check.length > 0,
     isSticky: balancer?.cookie !== undefined,
     startsDown: waitsForTasks(route),
@@ -124,9 +127,19 @@ function withKey(profile: Omit<Profile, 'key'>): Profile {
   return { ...profile, key: [profile.serverOptions, ...profile.lines].join('\n') }
 }
 
-function balancerLines({ passesHost, cookie, healthCheck }: Balancer): readonly string[] {
-  // The name of a server is its address.
-  const lines = passesHost ? [] : ['http-send-name-header host']
+/** Returns the rule that sends the server's own name as `Host`. */
+function ownHostRule({ servers, scheme }: Balancer): string {
+  const usualPort = scheme === 'https' ? 443 : 80
+  const [name, other] = new Set(servers.map(({ host, port }) => (port === usualPort ? host : `${host}:${port}`)))
+  // In HAProxy, the name of a server is its address.
+  return name === undefined || other !== undefined
+    ? 'http-send-name-header host'
+    : `http-request set-header host ${name}`
+}
+
+function balancerLines(balancer: Balancer): readonly string[] {
+  const { passesHost, cookie, healthCheck } = balancer
+  const lines = passesHost ? [] : [ownHostRule(balancer)]
   if (cookie !== undefined) {
     // The cookie is a hash of the task's address, so every node chooses the same task for it.
     const attributes = cookie.attributes.map((attribute) => ` attr ${word(attribute)}`).join('')

@@ -5,10 +5,12 @@
  * `parseRoutes` reads the labels of one service or container, and `linkRoutes` combines all of them. Neither throws
  * because of a label. A route that cannot work as declared refuses its requests, and says why.
  */
+export type { Balancer } from './balancers.ts'
+export { addImport, importedItems, importedService, itemOf } from './imported.ts'
 export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
-export type { Balancer, Declarations, Router, Scheme } from './labels.ts'
-export { linkRoutes, sourceOfService, warningsOf, type Route, type RouteSource } from './link.ts'
+export type { Declarations, Router } from './labels.ts'
+export { linkRoutes, warningsOf, type Route, type RouteSource } from './link.ts'
 export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
 export {
   escapePattern,
@@ -20,3 +22,5 @@ export {
   type Condition,
   type Term,
 } from './rule.ts'
+export type { Scheme, TraefikSettings } from './settings.ts'
+export { settingsOf, sourcesOfServices } from './sources.ts'

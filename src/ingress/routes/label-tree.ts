@@ -15,6 +15,22 @@ const VALUE_LIMIT = 8_192
 
 export const badLabel = (message: string): Error => invalidArgument('http-label', message)
 
+/** Replaces a router, balancer or middleware whose labels are invalid. */
+export interface Invalid {
+  readonly problem: string
+}
+
+/** Returns what `read` returns, or the problem if a label is invalid. The other labels then count as read. */
+export function attempt<T>(labels: LabelTree, read: (labels: LabelTree) => T): T | Invalid {
+  try {
+    return read(labels)
+  } catch (error) {
+    if (!hasCode(error, 'http-label')) throw error
+    labels.takeUnread()
+    return { problem: error.message }
+  }
+}
+
 export function isAddressRange(text: string): boolean {
   const [address = ''] = text.split('/')
   const isAddress = ipaddr.IPv4.isValidFourPartDecimal(address) || (ipaddr.IPv6.isValid(address) && !text.includes('%'))
@@ -28,27 +44,35 @@ export function isAddressRange(text: string): boolean {
  */
 export class LabelTree {
   readonly prefix: string
+  /** What messages call a key. */
+  readonly noun: 'label' | 'option'
   /** The keys here lack the prefix. */
   readonly #values: ReadonlyMap<string, string>
   /** Full keys. All subtrees share this set. */
   readonly #unread: Set<string>
 
-  private constructor(prefix: string, values: ReadonlyMap<string, string>, unread: Set<string>) {
+  private constructor(
+    noun: LabelTree['noun'],
+    prefix: string,
+    values: ReadonlyMap<string, string>,
+    unread: Set<string>,
+  ) {
+    this.noun = noun
     this.prefix = prefix
     this.#values = values
     this.#unread = unread
   }
 
-  static of(labels: Labels): LabelTree {
+  static of(labels: Labels, noun: LabelTree['noun'] = 'label'): LabelTree {
     const keys = Object.keys(labels).sort()
     const values = new Map(keys.map((key) => [key.toLowerCase(), labels[key] ?? '']))
-    return new LabelTree('', values, new Set(values.keys()))
+    return new LabelTree(noun, '', values, new Set(values.keys()))
   }
 
   below(key: string): LabelTree {
     const inside = [...this.#values].filter(([each]) => each.startsWith(`${key}.`))
     const values = new Map(inside.map(([each, value]) => [each.slice(key.length + 1), value]))
-    return new LabelTree(`${this.prefix}${key}.`, values, this.#unread)
+    return new LabelTree(this.noun, `${this.prefix}${key}.`, values, this.#unread)
   }
 
   keys(): readonly string[] {
@@ -81,7 +105,7 @@ export class LabelTree {
   }
 
   invalid(key: string, why: string): Error {
-    return badLabel(`label ${this.prefix}${key} ${why}`)
+    return badLabel(`${this.noun} ${this.prefix}${key} ${why}`)
   }
 
   missing(key: string): never {
@@ -103,9 +127,11 @@ export class LabelTree {
     return this.text(key, HEADER_NAME, 'a name of letters, digits, "-", "_" and "."')
   }
 
-  /** Reads values that are separated by commas. */
+  /** Reads values that are separated by commas, or `key[0]`, `key[1]` and so on, which may contain commas. */
   list(key: string): readonly string[] {
-    return (this.text(key) ?? '').split(',').flatMap((each) => each.trim() || [])
+    const values = (this.text(key) ?? '').split(',')
+    for (let at = 0; this.#values.has(`${key}[${at}]`); at += 1) values.push(this.text(`${key}[${at}]`) ?? '')
+    return values.flatMap((each) => each.trim() || [])
   }
 
   /** Reads names of headers or cookies that are separated by commas. */

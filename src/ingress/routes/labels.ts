@@ -1,16 +1,14 @@
 /**
  * Reads the routers, services and middlewares that one service or container declares.
  * Source: https://doc.traefik.io/traefik/routing/providers/swarm/
- *
- * What Traefik calls a service is called a balancer here, because the cluster has services too.
  */
 import { closest } from 'fastest-levenshtein'
-import { hasCode } from '../../base/errors.ts'
-import { LabelTree, type Labels } from './label-tree.ts'
+import { readBalancer, type Balancer } from './balancers.ts'
+import { attempt, LabelTree, type Invalid, type Labels } from './label-tree.ts'
 import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
-import { hostsOf, parseRule, type Term } from './rule.ts'
-
-export type Scheme = 'http' | 'https'
+import { certifiedHosts, parseRule, type Term } from './rule.ts'
+import { IMPORT_ADVICE, readSettings, tlsProblem, type Scheme, type TraefikSettings } from './settings.ts'
+import { fromVersion1 } from './version1.ts'
 
 export interface Router {
   readonly name: string
@@ -21,35 +19,12 @@ export interface Router {
   readonly schemes: readonly Scheme[]
   /** The names of each certificate that the router needs. */
   readonly certificates: readonly (readonly string[])[]
+  /** The middlewares of the entry point, which see a request first. */
+  readonly entryMiddlewares: readonly string[]
   readonly middlewares: readonly string[]
   readonly balancer: string
   readonly accessLog: boolean
   /** Why the router refuses the requests that it matches. '' if it works. */
-  readonly problem: string
-}
-
-export interface Balancer {
-  readonly port: number
-  /** Protocol between the proxy and the tasks. `h2c` is HTTP/2 without TLS, which gRPC servers use. */
-  readonly scheme: Scheme | 'h2c'
-  readonly passesHost: boolean
-  readonly cookie: { readonly name: string; readonly attributes: readonly string[] } | undefined
-  readonly healthCheck: HealthCheck | undefined
-}
-
-export interface HealthCheck {
-  readonly method: string
-  readonly path: string
-  readonly host: string
-  readonly port: number | undefined
-  /** By default, every status from 200 to 399 is healthy. */
-  readonly status: number | undefined
-  readonly intervalMs: number
-  readonly timeoutMs: number
-}
-
-/** Replaces a router, balancer or middleware whose labels are invalid. */
-export interface Invalid {
   readonly problem: string
 }
 
@@ -71,21 +46,24 @@ const CONDITION_BYTES = 100
 
 export const PRIORITY_LIMIT = 2 ** 52
 
-const ENTRY_POINTS: Readonly<Record<Scheme, readonly string[]>> = {
-  http: ['http', 'web', 'insecure'],
-  https: ['https', 'websecure', 'web-secure', 'web-secured', 'secure'],
-}
+export const DEFAULT_SETTINGS = readSettings(LabelTree.of({}))
 
 /** These labels choose a network or one of several Traefiks. Essaim has one proxy, which reaches every task. */
 const UNNECESSARY = /^traefik\.((docker|swarm)\.(network|lbswarm)|constraint(-label)?|tags|backend)$/
 
 /**
- * All options of Traefik's routers. Any other option is a typing error, and makes the router refuse its requests.
+ * The options of Traefik's routers, except `parentrefs`: a parent may ask for a password. Any other option makes the router refuse its requests.
  * Ignoring it could remove a password, if `middlewares` is misspelled.
  */
-const ROUTER_OPTIONS = 'entrypoints middlewares observability parentrefs priority rule rulesyntax service tls'.split(
-  ' ',
-)
+const ROUTER_OPTIONS = 'entrypoints middlewares observability priority rule rulesyntax service tls'.split(' ')
+
+const NOTHING: Declarations = {
+  routers: [],
+  unreadable: [],
+  balancers: new Map(),
+  middlewares: new Map(),
+  warnings: [],
+}
 
 /** Returns the labels for the proxy. Includes labels with a misspelled `traefik`, so that they cause warnings. */
 export function routeLabels(labels: Labels): Labels {
@@ -107,25 +85,36 @@ export function wantsRoutes(labels: Labels): boolean {
  * @param name name of the service or container, which is also the host of the default rule
  * @param ports its known TCP ports; the lowest is used if no label names one
  */
-export function parseRoutes(name: string, labels: Labels, ports: readonly number[]): Declarations {
-  const nothing: Declarations = {
-    routers: [],
-    unreadable: [],
-    balancers: new Map(),
-    middlewares: new Map(),
-    warnings: [],
-  }
-  if (!wantsRoutes(labels)) return nothing
+export function parseRoutes(
+  name: string,
+  labels: Labels,
+  ports: readonly number[],
+  settings = DEFAULT_SETTINGS,
+): Declarations {
+  if (!wantsRoutes(labels)) return NOTHING
+  if (settings.needsEnable && !Object.keys(labels).some((key) => key.toLowerCase() === 'traefik.enable'))
+    return {
+      ...NOTHING,
+      warnings: ['label traefik.enable=true is missing, which the imported exposedByDefault asks for'],
+    }
   const own = routeLabels(labels)
   if (Object.keys(own).length > LABEL_LIMIT)
-    return { ...nothing, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
+    return { ...NOTHING, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
   const defaultName = name.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
-  const declared = new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), defaultName).read(ports)
+  return withinLimits(new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), settings, defaultName).read(ports))
+}
+
+/** Reads an imported configuration. `settings` must have been read from it. Never throws. */
+export function readImported(labels: LabelTree, settings: TraefikSettings): Declarations {
+  return withinLimits(new LabelReader(labels, settings, undefined).read(undefined))
+}
+
+function withinLimits(declared: Declarations): Declarations {
   const conditions = declared.routers.values().flatMap(({ terms }) => terms.flat())
   const bytes = conditions.reduce((sum, each) => sum + CONDITION_BYTES + each.name.length + each.value.length, 0)
   return bytes <= RULES_LIMIT_BYTES
     ? declared
-    : { ...nothing, warnings: ['the rules are too large, so none has an effect'] }
+    : { ...NOTHING, warnings: ['the rules are too large, so none has an effect'] }
 }
 
 /** Returns the sets of domain names for which the routers need certificates. Each set is sorted and occurs once. */
@@ -134,38 +123,43 @@ export function certificateRequests({ routers }: Pick<Declarations, 'routers'>):
   return [...new Map(sets.map((names) => [names.join(), names])).values()]
 }
 
+type DeclaredRouter = Omit<Router, 'entryMiddlewares'> & { readonly tlsOptions: string }
+
 class LabelReader {
   readonly #labels: LabelTree
-  readonly #defaultName: string
+  readonly #settings: TraefikSettings
+  /** Undefined for an imported configuration, which has no default router and no tasks. */
+  readonly #defaultName: string | undefined
   readonly #warnings: string[] = []
 
-  constructor(labels: LabelTree, defaultName: string) {
+  constructor(labels: LabelTree, settings: TraefikSettings, defaultName: string | undefined) {
+    this.#settings = settings
     this.#labels = labels
     this.#defaultName = defaultName
   }
 
-  read(ports: readonly number[]): Declarations {
+  read(ports: readonly number[] | undefined): Declarations {
     const traefik = this.#labels.below('traefik')
     const http = traefik.below('http')
     // As in Traefik, a service that has only TCP or UDP routers gets no default HTTP router.
     const isHttp = http.keys().length > 0 || !traefik.names().some((name) => name === 'tcp' || name === 'udp')
-    const defaults = isHttp ? [this.#defaultName] : []
+    const defaults = isHttp && this.#defaultName !== undefined ? [this.#defaultName] : []
     const middlewares = this.#readAll(http.below('middlewares'), [], readMiddleware)
     const balancers = this.#readAll(http.below('services'), defaults, (labels, name) =>
-      readBalancer(labels.below('loadbalancer'), name, ports),
+      readBalancer(labels, { name, ports, settings: this.#settings }),
     )
     const routers = this.#readAll(http.below('routers'), defaults, (labels, name) =>
       this.#router(labels, name, [...balancers.keys()]),
     )
-    for (const name of routers.size > 1 ? routers.keys() : []) {
+    for (const name of routers.size > 1 && this.#defaultName !== undefined ? routers.keys() : []) {
       if (!http.below(`routers.${name}`).names().includes('rule'))
-        this.#warnings.push(`router ${name} has no rule and serves only the host ${this.#defaultName}; check its name`)
+        this.#warnings.push(`router ${name} has no rule and serves only the host ${defaults.join()}; check its name`)
     }
     for (const key of this.#labels.takeUnread()) {
       if (key !== 'traefik.enable' && !UNNECESSARY.test(key))
-        this.#warnings.push(`label ${key} is not supported and has no effect`)
+        this.#warnings.push(`${this.#labels.noun} ${key} is not supported and has no effect`)
     }
-    const all = [...routers.values()].filter((router) => 'rule' in router)
+    const all = [...routers.values()].flatMap((router) => ('rule' in router ? this.#onEntryPoints(router) : []))
     const matching = withPriorities(all.filter(({ terms }) => terms.length > 0))
     const unreadable = all.filter(({ terms }) => terms.length === 0)
     return { routers: matching, unreadable, balancers, middlewares, warnings: this.#warnings }
@@ -181,21 +175,17 @@ class LabelReader {
   }
 
   #attempt<T>(labels: LabelTree, read: (labels: LabelTree) => T): T | Invalid {
-    try {
-      return read(labels)
-    } catch (error) {
-      if (!hasCode(error, 'http-label')) throw error
-      labels.takeUnread()
-      this.#warnings.push(error.message)
-      return { problem: error.message }
-    }
+    const result = attempt(labels, (each) => ({ value: read(each) }))
+    if ('value' in result) return result.value
+    this.#warnings.push(result.problem)
+    return result
   }
 
   /**
    * A router keeps all that can be read of it, even if its other labels are invalid. Otherwise its requests would go to
    * another router, which may not ask for a password.
    */
-  #router(labels: LabelTree, name: string, balancers: readonly string[]): Router {
+  #router(labels: LabelTree, name: string, balancers: readonly string[]): DeclaredRouter {
     let problem = ''
     const orElse = <T>(fallback: T, read: () => T): T => {
       const result = this.#attempt(labels, () => ({ value: read() }))
@@ -212,13 +202,19 @@ class LabelReader {
     /** Returns whether an option is missing, and the unknown one may be meant for it. */
     const isMisspelled = (option: string): boolean =>
       unknown !== undefined && !labels.names().includes(option) && closest(unknown, ROUTER_OPTIONS) === option
-    const byDefault = isMisspelled('rule') ? '' : `Host(\`${this.#defaultName}\`)`
-    const rule = orElse('', () => labels.read('rule', (text) => text) ?? byDefault)
-    const terms = orElse([], () => labels.read('rule', parseRule) ?? (rule === '' ? [] : parseRule(rule)))
+    const byDefault = (): string =>
+      isMisspelled('rule') ? '' : `Host(\`${this.#defaultName ?? labels.missing('rule')}\`)`
+    const rule = orElse('', () => labels.read('rule', String) ?? byDefault())
+    const syntax = orElse('', () => labels.text('rulesyntax') ?? this.#settings.ruleSyntax) === 'v2' ? 'v2' : 'v3'
+    const terms = orElse(
+      [],
+      () => labels.read('rule', (text) => parseRule(text, syntax)) ?? (rule === '' ? [] : parseRule(rule)),
+    )
     const schemes = orElse<readonly Scheme[]>(['http', 'https'], () => this.#schemes(labels))
     const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length)
     const details = {
       certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
+      tlsOptions: orElse('', () => labels.text('tls.options') ?? ''),
       middlewares: orElse([], () => labels.list('middlewares')),
       balancer: orElse(
         '',
@@ -240,17 +236,45 @@ class LabelReader {
     }
   }
 
+  /** Adds what the entry points do. If they differ in that, the router becomes two: one for each scheme. */
+  #onEntryPoints({ tlsOptions, ...router }: DeclaredRouter): readonly Router[] {
+    const guards = router.schemes.flatMap((scheme) => {
+      const entry = this.#settings.entryPoints[scheme]
+      if ('problem' in entry) return { scheme, entryMiddlewares: [], problem: entry.problem }
+      // A plain request that only an HTTPS router matches is redirected.
+      if (entry.redirects) return []
+      const problem =
+        router.problem || (scheme === 'https' ? tlsProblem(this.#settings, tlsOptions || entry.tlsOptions) : '')
+      return { scheme, entryMiddlewares: entry.middlewares, problem }
+    })
+    const groups = [...Map.groupBy(guards, (guard) => [guard.problem, ...guard.entryMiddlewares].join()).values()]
+    if (groups.length === 0) return [{ ...router, schemes: [], entryMiddlewares: [] }]
+    return groups.map((group) => {
+      const schemes = group.map(({ scheme }) => scheme)
+      const name = groups.length > 1 && schemes.includes('http') ? `${router.name}.http` : router.name
+      return {
+        ...router,
+        name,
+        schemes,
+        entryMiddlewares: group[0]?.entryMiddlewares ?? [],
+        problem: group[0]?.problem ?? '',
+      }
+    })
+  }
+
   /** A router on an unknown entry point gets no requests: that entry point may have been a private one. */
   #schemes(labels: LabelTree): readonly Scheme[] {
     const names = labels.list('entrypoints').map((name) => name.toLowerCase())
-    const known = Object.values(ENTRY_POINTS).flat()
+    const known = this.#settings.schemes
     const possible: readonly Scheme[] = labels.isOn('tls') ? ['https'] : ['http', 'https']
-    const schemes = possible.filter(
-      (scheme) => names.length === 0 || names.some((name) => ENTRY_POINTS[scheme].includes(name)),
+    const schemes = possible.filter((scheme) =>
+      names.length === 0
+        ? this.#settings.defaultSchemes.includes(scheme)
+        : names.some((name) => known.get(name) === scheme),
     )
     const warn = (why: string): unknown => this.#warnings.push(labels.invalid('entrypoints', why).message)
-    if (names.some((name) => !known.includes(name)))
-      warn(`names an entry point that does not exist; use ${known.join(', ')}`)
+    if (names.some((name) => !known.has(name)))
+      warn(`names an entry point that does not exist; use ${[...known.keys()].join(', ')}, or ${IMPORT_ADVICE}`)
     else if (schemes.length === 0) warn('must include https, because the router uses TLS')
     return schemes
   }
@@ -275,100 +299,6 @@ function readCertificates(tls: LabelTree, terms: readonly Term[]): readonly (rea
       throw tls.invalid(name, 'must have domain names such as example.org or *.example.org')
     })
   // No authority certifies a name without a dot. A name that ends with a digit is an IP address.
-  const sets = named.length > 0 ? named : [hostsOf(terms).filter((host) => /\..*\D$/.test(host))]
+  const sets = named.length > 0 ? named : [certifiedHosts(terms).filter((host) => /\..*\D$/.test(host))]
   return sets.filter((domains) => domains.length > 0)
-}
-
-function readBalancer(labels: LabelTree, name: string, ports: readonly number[]): Balancer {
-  return {
-    port:
-      labels.integer('server.port', 1, 65_535) ?? ports.toSorted((a, b) => a - b)[0] ?? labels.missing('server.port'),
-    scheme: labels.choice('server.scheme', ['http', 'https', 'h2c']) ?? 'http',
-    passesHost: labels.flag('passhostheader') ?? true,
-    cookie:
-      (labels.flag('sticky.cookie') ?? labels.isOn('sticky'))
-        ? readCookie(labels.below('sticky.cookie'), name)
-        : undefined,
-    healthCheck: labels.isOn('healthcheck') ? readHealthCheck(labels.below('healthcheck')) : undefined,
-  }
-}
-
-function readCookie(labels: LabelTree, balancer: string): Balancer['cookie'] {
-  const sameSite = labels.choice('samesite', ['none', 'lax', 'strict'])
-  const maxAge = labels.integer('maxage', 0, 2 ** 31)
-  const attributes = [
-    labels.flag('secure') && 'Secure',
-    labels.flag('httponly') && 'HttpOnly',
-    sameSite && `SameSite=${sameSite}`,
-    maxAge && `Max-Age=${maxAge}`,
-  ]
-  const name = labels.token('name') ?? `_${balancer.replaceAll(/\W/g, '_')}`
-  return { name, attributes: attributes.filter((each) => typeof each === 'string') }
-}
-
-/** Every node checks every task, so shorter intervals are raised to this one. */
-const SHORTEST_INTERVAL_MS = 100
-
-function readHealthCheck(labels: LabelTree): HealthCheck {
-  return {
-    method: labels.token('method')?.toUpperCase() ?? 'GET',
-    path: labels.path('path') ?? labels.missing('path'),
-    host: labels.token('hostname') ?? 'localhost',
-    port: labels.integer('port', 1, 65_535),
-    status: labels.integer('status', 100, 599),
-    intervalMs: Math.max(labels.durationMs('interval') ?? 30_000, SHORTEST_INTERVAL_MS),
-    timeoutMs: labels.durationMs('timeout') || 5_000,
-  }
-}
-
-/**
- * Translates the labels of Traefik 1 to those of Traefik 3. The router and the service get the given name.
- * Source: https://doc.traefik.io/traefik/migration/v1-to-v2/
- */
-function fromVersion1(labels: Labels, name: string): Labels {
-  const router = `traefik.http.routers.${name}`
-  const balancer = `traefik.http.services.${name}.loadbalancer`
-  const middleware = `traefik.http.middlewares.${name}`
-  const renamed = new Map([
-    ['port', `${balancer}.server.port`],
-    ['protocol', `${balancer}.server.scheme`],
-    ['backend.loadbalancer.stickiness', `${balancer}.sticky.cookie`],
-    ['backend.healthcheck.path', `${balancer}.healthcheck.path`],
-    ['backend.healthcheck.interval', `${balancer}.healthcheck.interval`],
-    ['frontend.passhostheader', `${balancer}.passhostheader`],
-    ['frontend.entrypoints', `${router}.entrypoints`],
-    ['frontend.priority', `${router}.priority`],
-    ['frontend.redirect.entrypoint', `${middleware}-1.redirectscheme.scheme`],
-    ['frontend.whitelist.sourcerange', `${middleware}-2.ipallowlist.sourcerange`],
-    ['frontend.whitelistsourcerange', `${middleware}-2.ipallowlist.sourcerange`],
-    ['frontend.auth.basic', `${middleware}-3.basicauth.users`],
-  ])
-  const translate = (key: string, value: string): Labels => {
-    const old = key.toLowerCase().replace(/^traefik\./, '')
-    if (old === 'frontend.rule') return ruleLabels(value, router, `${middleware}-5`)
-    const section = old
-      .replace(/^frontend\.auth\.(basic|digest|forward)\./, `${middleware}-3.$1auth.`)
-      .replace(/^frontend\.headers\./, `${middleware}-4.headers.`)
-    return { [renamed.get(old) ?? (section === old ? key : section)]: value }
-  }
-  const entries = Object.entries(labels).flatMap(([key, value]) => Object.entries(translate(key, value)))
-  const added = entries.flatMap(([key]) => (key.startsWith(middleware) && !(key in labels) ? [key.split('.')[3]] : []))
-  const [key, named] = entries.find(([each]) => each.toLowerCase() === `${router}.middlewares`) ?? [
-    `${router}.middlewares`,
-    '',
-  ]
-  if (added.length > 0) entries.push([key, [named, ...[...new Set(added)].sort()].join()])
-  return Object.fromEntries(entries)
-}
-
-/** Translates a rule such as `Host:a.example.org,b.example.org;PathPrefixStrip:/shop`. */
-function ruleLabels(rule: string, router: string, middleware: string): Labels {
-  const labels: Record<string, string> = {}
-  const matchers = rule.split(';').flatMap((part) => {
-    const [matcher = '', values = ''] = part.trim().split(/:(.*)/s)
-    if (matcher.endsWith('Strip')) labels[`${middleware}.stripprefix.prefixes`] = values
-    const quoted = values.split(',').map((value) => `\`${value.trim()}\``)
-    return matcher === '' ? [] : `${matcher.replace(/Strip$/, '')}(${quoted.join(', ')})`
-  })
-  return { ...labels, [`${router}.rule`]: matchers.join(' && ') }
 }

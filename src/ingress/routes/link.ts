@@ -2,18 +2,19 @@
  * Combines the declarations of all services and containers into routes, by resolving the names that routers use.
  *
  * A name is looked up in the router's own labels first, and then in all others. So two stacks can both have a middleware
- * `auth`, which Traefik would refuse.
+ * `auth`, which Traefik would refuse. The imported configuration comes last, or first for a name such as `auth@file`.
  */
-import type { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { hasCode } from '../../base/errors.ts'
-import { badLabel } from './label-tree.ts'
-import { parseRoutes, type Balancer, type Declarations, type Invalid, type Router } from './labels.ts'
+import { TO_TASKS, type Balancer } from './balancers.ts'
+import { badLabel, type Invalid } from './label-tree.ts'
+import type { Declarations, Router } from './labels.ts'
 import { isGuard, isLimit, parseUser, type Middleware } from './middlewares.ts'
 import { hostsOf, isExactHost } from './rule.ts'
+import { storedName } from './settings.ts'
 
-/** A service or a container with routing labels. */
+/** A service or a container with routing labels, or the imported configuration (`file`). */
 export interface RouteSource {
-  readonly kind: 'service' | 'container'
+  readonly kind: 'service' | 'container' | 'file'
   readonly id: string
   readonly name: string
   readonly declarations: Declarations
@@ -45,10 +46,12 @@ const MIDDLEWARE_LIMIT = 64
  */
 const MOST_LIMITS = 3
 
+const KINDS: readonly RouteSource['kind'][] = ['service', 'file', 'container']
+
 /** Returns the routes. If two routes have the same priority, the first one wins. */
 export function linkRoutes(sources: readonly RouteSource[]): readonly Route[] {
   const isBefore = (a: RouteSource, b: RouteSource): boolean =>
-    a.kind === b.kind ? a.name < b.name : a.kind === 'service'
+    a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
   const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
   const linker = new Linker(ordered)
   const routes = ordered.flatMap((source) => linker.routes(source))
@@ -66,13 +69,13 @@ function mergeReplicas(routes: readonly Route[]): readonly Route[] {
 
 /** A service and a container can have the same name. */
 const routeId = (source: RouteSource, name: string): string =>
-  `${source.kind === 'service' ? '' : 'container:'}${source.name}/${encodeURIComponent(name.toWellFormed())}`
+  `${source.kind === 'container' ? 'container:' : ''}${source.name}/${encodeURIComponent(name.toWellFormed())}`
 
 /**
  * Returns whether `user` may refer to what `other` declares. A service must behave the same on all nodes, so it may not
- * refer to a container, which only one node knows.
+ * refer to a container, which only one node knows. The imported configuration may, because it also serves containers.
  */
-const mayUse = (user: RouteSource, other: RouteSource): boolean => other.kind === 'service' || user.kind === 'container'
+const mayUse = (user: RouteSource, other: RouteSource): boolean => other.kind !== 'container' || user.kind !== 'service'
 
 /** All balancers or all middlewares, by name. */
 class Namespace<T extends object> {
@@ -97,19 +100,37 @@ class Namespace<T extends object> {
 
   /** @throws invalid-argument `http-label` if the name is unknown or ambiguous, or its labels are invalid */
   find(from: RouteSource, reference: string): { value: T; owner: RouteSource; owners: readonly RouteSource[] } {
-    // `auth@file` names one of Traefik's providers. Labels are the only provider here.
-    const name = reference.toLowerCase().replace(/@.*/, '')
-    const owners = this.#declared(from).has(name)
-      ? [from]
-      : (this.#owners.get(name) ?? []).filter((owner) => mayUse(from, owner))
+    const { name, owners } = this.#candidates(from, storedName(reference), /@(.*)/.exec(reference.toLowerCase())?.[1])
     const [owner, ...others] = owners
     const value = owner && this.#declared(owner).get(name)
-    if (owner === undefined || value === undefined) throw badLabel(`no label declares the ${this.#what} ${reference}`)
+    if (owner === undefined || value === undefined) {
+      const advice = /@(docker|swarm)$/i.test(reference)
+        ? ''
+        : `; if it is in Traefik's files, read them with "essaim http import"`
+      throw badLabel(`no label declares the ${this.#what} ${reference}${advice}`)
+    }
     const other = others.find((each) => JSON.stringify(this.#declared(each).get(name)) !== JSON.stringify(value))
     if (other !== undefined)
       throw badLabel(`${owner.name} and ${other.name} declare the ${this.#what} ${name} differently`)
     if ('problem' in value) throw badLabel(value.problem)
     return { value, owner, owners }
+  }
+
+  /** Returns the first place that has the name, with the name under which it is declared there. */
+  #candidates(from: RouteSource, name: string, provider: string | undefined) {
+    const place = (stored: string, isWanted: (owner: RouteSource) => boolean) => ({
+      name: stored,
+      owners: (this.#owners.get(stored) ?? []).filter(isWanted),
+    })
+    if (this.#declared(from).has(name) && (provider === undefined || (provider === 'file') === (from.kind === 'file')))
+      return { name, owners: [from] }
+    const file = place(name, ({ kind }) => kind === 'file')
+    const own = place(name, (owner) => owner === from && owner.kind !== 'file')
+    // The labels of Traefik's own service were imported under this name. No other service may replace them.
+    const traefiks = place(`${name}@docker`, ({ kind }) => kind === 'file')
+    const others = place(name, (owner) => owner.kind !== 'file' && mayUse(from, owner))
+    const places = provider === 'file' ? [file, own, traefiks, others] : [traefiks, others, file]
+    return places.find(({ owners }) => owners.length > 0) ?? file
   }
 }
 
@@ -117,11 +138,13 @@ class Linker {
   /** These routes match no request. The proxy uses them to fetch error pages and to call login services. */
   readonly internalRoutes = new Map<string, Route>()
   readonly #sources: readonly RouteSource[]
+  readonly #imported: RouteSource | undefined
   readonly #balancers
   readonly #middlewares
 
   constructor(sources: readonly RouteSource[]) {
     this.#sources = sources
+    this.#imported = sources.find(({ kind }) => kind === 'file')
     this.#balancers = new Namespace('service', sources, (source) => source.declarations.balancers)
     this.#middlewares = new Namespace('middleware', sources, (source) => source.declarations.middlewares)
   }
@@ -149,14 +172,18 @@ class Linker {
     if (router.problem !== '') return bare
     try {
       const seen: string[] = []
-      const middlewares = router.middlewares.flatMap((name) => this.#expand(source, name, seen))
+      const middlewares = [
+        // A service must not replace a middleware of the entry point by its own.
+        ...router.entryMiddlewares.flatMap((name) => this.#expand(this.#imported ?? source, name, seen)),
+        ...router.middlewares.flatMap((name) => this.#expand(source, name, seen)),
+      ]
       if (middlewares.filter(isLimit).length > MOST_LIMITS)
         throw badLabel(`the router has more than ${MOST_LIMITS} middlewares of the types ratelimit and inflightreq`)
       // Routers that only redirect use this service.
       if (router.balancer === 'noop@internal') return { ...bare, middlewares }
       if (router.balancer.endsWith('@internal')) throw badLabel(`the service ${router.balancer} exists only in Traefik`)
-      const { value, owners } = this.#balancers.find(source, router.balancer)
-      return { ...bare, middlewares, balancer: value, targets: owners }
+      const { balancer, targets } = this.#destination(source, router.balancer)
+      return { ...bare, middlewares, balancer, targets }
     } catch (error) {
       if (!hasCode(error, 'http-label')) throw error
       return { ...bare, problem: error.message }
@@ -178,14 +205,42 @@ class Linker {
     })
   }
 
-  #pageRoute(from: RouteSource, name: string): string {
+  /** Finds a balancer and the sources whose tasks it means. An imported URL may name a service of the cluster. */
+  #destination(from: RouteSource, name: string) {
     const { value, owner, owners } = this.#balancers.find(from, name)
-    return this.#internalRoute(owner, `${name}.errors`, value, owners)
+    const inside = value.servers.filter(({ host }) => !isOutside(host, this.#sources))
+    if (inside.length === 0) return { balancer: value, owner, targets: owners }
+    if (inside.length < value.servers.length || inside.some(({ port }) => port !== value.port))
+      throw badLabel(`the servers of the service ${name} must all be outside the cluster, or all have the same port`)
+    const balancer = { ...value, servers: [], transport: { ...value.transport, verifies: false } }
+    return { balancer, owner, targets: inside.map(({ host }) => findHost(host, owner, this.#sources)) }
+  }
+
+  #pageRoute(from: RouteSource, name: string): string {
+    const { balancer, owner, targets } = this.#destination(from, name)
+    return this.#internalRoute(owner, `${name}.errors`, balancer, targets)
   }
 
   #loginRoute(from: RouteSource, { scheme, host, port }: LoginServer): string {
+    const balancer = {
+      port,
+      scheme,
+      servers: [],
+      transport: TO_TASKS,
+      passesHost: true,
+      cookie: undefined,
+      healthCheck: undefined,
+    }
+    // Labels cannot name a server outside. Whoever may deploy a service could reach the network of every node.
+    if (from.kind === 'file' && isOutside(host, this.#sources)) {
+      const outside = {
+        ...balancer,
+        servers: [{ host, port }],
+        transport: { ...TO_TASKS, verifies: true, serverName: host },
+      }
+      return this.#internalRoute(from, `${scheme}.${host}.${port}.login`, outside, [from])
+    }
     const login = findHost(host, from, this.#sources)
-    const balancer = { port, scheme, passesHost: true, cookie: undefined, healthCheck: undefined }
     return this.#internalRoute(login, `${scheme}.${port}.login`, balancer, [login])
   }
 
@@ -214,11 +269,16 @@ const MATCHES_NOTHING: Omit<Router, 'name'> = {
   priority: 0,
   schemes: [],
   certificates: [],
+  entryMiddlewares: [],
   middlewares: [],
   balancer: '',
   accessLog: false,
   problem: '',
 }
+
+/** A name without a dot means a service or a container, as it did in Traefik's network. */
+const isOutside = (host: string, sources: readonly RouteSource[]): boolean =>
+  host.includes('.') && !host.startsWith('tasks.') && !sources.some(({ name }) => name.toLowerCase() === host)
 
 /**
  * Finds the source that Traefik would reach under a host name. The proxy is not on the user's networks and cannot use
@@ -242,23 +302,6 @@ function findHost(host: string, from: RouteSource, sources: readonly RouteSource
   if (other !== undefined)
     throw badLabel(`the login service ${host} may be ${found.name} or ${other.name}; use the full name`)
   return found
-}
-
-const serviceSources = new WeakMap<HttpService, RouteSource>()
-
-/** Reads the labels of a service. The result is cached, because a node links all routes after every change. */
-export function sourceOfService(service: HttpService): RouteSource {
-  const { id, name, labels, ports, userFiles, scalesToZero } = service
-  const source = serviceSources.get(service) ?? {
-    kind: 'service' as const,
-    id,
-    name,
-    userFiles,
-    scalesToZero,
-    declarations: parseRoutes(name, labels, ports),
-  }
-  serviceSources.set(service, source)
-  return source
 }
 
 /** Returns a sentence for each label of the source that has no effect, and for each of its routes that cannot work. */

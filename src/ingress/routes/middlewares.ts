@@ -180,7 +180,7 @@ function limitKey(labels: LabelTree, usual: 'client' | 'host'): LimitKey {
 function forwardAuth(labels: LabelTree): readonly Middleware[] {
   const url = URL.parse(labels.text('address') ?? labels.missing('address'))
   const scheme = (['http', 'https'] as const).find((each) => url?.protocol === `${each}:`)
-  if (url === null || scheme === undefined || url.username + url.password !== '')
+  if (url === null || scheme === undefined || url.username + url.password !== '' || !/^\w[\w.-]*$/.test(url.hostname))
     throw labels.invalid('address', 'must be a URL without a password, such as http://login:9091/check')
   // Ignoring these options could let a forged header or an unchecked body through.
   if (labels.text('authresponseheadersregex'))

@@ -2,7 +2,10 @@
  * Parses the rule of a router, such as ``Host(`example.org`) && !PathPrefix(`/admin`)``.
  *
  * The result is in disjunctive normal form: a request matches if it meets all conditions of at least one term.
- * Source: https://doc.traefik.io/traefik/routing/routers/#rule. Matchers of Traefik 2 with several values work too.
+ * Source: https://doc.traefik.io/traefik/routing/routers/#rule.
+ *
+ * The syntax of Traefik 2 works too. It needs to be declared only where the same text means something else in Traefik 3:
+ * for a `HostRegexp` without a template.
  */
 import { badLabel, HEADER_NAME, isAddressRange } from './label-tree.ts'
 
@@ -13,7 +16,11 @@ export interface Condition {
   readonly test: 'equals' | 'prefix' | 'regexp' | 'within'
   readonly value: string
   readonly negated: boolean
+  /** For a pattern that stands for a wildcard host: that host, such as `*.example.org`. */
+  readonly wildcard?: string
 }
+
+export type RuleSyntax = 'v2' | 'v3'
 
 export type Term = readonly Condition[]
 
@@ -25,8 +32,8 @@ const DEPTH_LIMIT = 32
 const TOKEN = /&&|\|\||`[^`]*`|"(?:[^"\\]|\\.)*"|\w+|\S/g
 
 /** @throws invalid-argument `http-label` */
-export function parseRule(rule: string): readonly Term[] {
-  const parser = new RuleParser(rule.match(TOKEN) ?? [])
+export function parseRule(rule: string, syntax: RuleSyntax = 'v3'): readonly Term[] {
+  const parser = new RuleParser(rule.match(TOKEN) ?? [], syntax)
   const terms = parser.alternatives(false, 0)
   parser.expect(undefined)
   return terms
@@ -35,6 +42,12 @@ export function parseRule(rule: string): readonly Term[] {
 /** Returns the exact host names in a rule. */
 export function hostsOf(terms: readonly Term[]): readonly string[] {
   return [...new Set(terms.flatMap((term) => term.filter(isExactHost).map(({ value }) => value)))]
+}
+
+/** Returns the exact and the wildcard host names in a rule. */
+export function certifiedHosts(terms: readonly Term[]): readonly string[] {
+  const wildcards = terms.flat().flatMap(({ wildcard, negated }) => (negated ? [] : (wildcard ?? [])))
+  return [...hostsOf(terms), ...new Set(wildcards)]
 }
 
 export const isExactHost = ({ subject, test, negated }: Condition): boolean =>
@@ -57,9 +70,11 @@ export function isPlainTerm(term: Term): boolean {
 /** Parses by recursive descent. A negation is passed down to the matchers, and exchanges "and" with "or" (De Morgan). */
 class RuleParser {
   readonly #tokens: readonly string[]
+  readonly #syntax: RuleSyntax
   #at = 0
 
-  constructor(tokens: readonly string[]) {
+  constructor(tokens: readonly string[], syntax: RuleSyntax) {
+    this.#syntax = syntax
     this.#tokens = tokens
   }
 
@@ -84,16 +99,22 @@ class RuleParser {
   }
 
   #matcher(negated: boolean): readonly Term[] {
-    const name = this.#tokens[this.#at]?.toLowerCase().replace(/^headers/, 'header')
+    const name = this.#tokens[this.#at]
+      ?.toLowerCase()
+      .replace(/^headers/, 'header')
+      .replace('hostheader', 'host')
     const [, matcher] = Object.entries(MATCHERS).find(([known]) => known.toLowerCase() === name) ?? []
     if (matcher === undefined) throw this.#unexpected(`one of ${Object.keys(MATCHERS).join(', ')}`)
     this.#at += 1
     this.expect('(')
     const values = [this.#text()]
     while (this.#take(',')) values.push(this.#text())
-    return matcher(values)
+    // Traefik 2 has Query(`a=1`, `b=2`), which needs all pairs. Other matchers need one of their values.
+    const hasPairs = name === 'query' && values.every((value) => value.includes('='))
+    const conditions = hasPairs ? values.map(queryPair) : matcher(values, this.#syntax)
+    return conditions
       .map((condition): readonly Term[] => [[{ ...condition, negated }]])
-      .reduce(negated ? and : or)
+      .reduce(negated === hasPairs ? or : and)
   }
 
   #text(): string {
@@ -136,7 +157,8 @@ function and(left: readonly Term[], right: readonly Term[]): readonly Term[] {
 }
 
 /** Converts the values of a matcher to conditions. A request must meet one of them. */
-type Matcher = (values: readonly string[]) => readonly Omit<Condition, 'negated'>[]
+type Matcher = (values: readonly string[], syntax: RuleSyntax) => readonly Test[]
+type Test = Omit<Condition, 'negated'>
 
 const anyOf =
   (subject: Condition['subject'], test: Condition['test'], check: (value: string) => string): Matcher =>
@@ -151,11 +173,38 @@ const named =
     return [value === '' ? { subject, name, test: 'regexp', value: '^$' } : { subject, name, test, value }]
   }
 
+const pattern = (subject: Condition['subject'], value: string): Test => ({ subject, name: '', test: 'regexp', value })
+
+/** `*` stands for one label of the name. */
+function host(value: string): Test {
+  if (!value.startsWith('*.')) return { subject: 'host', name: '', test: 'equals', value: hostName(value) }
+  const parent = hostName(value.slice(2))
+  return { ...pattern('host', `^[^.]+\\.${escapePattern(parent)}$`), wildcard: `*.${parent}` }
+}
+
+const pathMatcher =
+  (test: 'equals' | 'prefix'): Matcher =>
+  (values) =>
+    values.map((value) => {
+      if (!TEMPLATE.test(value)) return { subject: 'path', name: '', test, value: path(value) }
+      checked(value, value.startsWith('/'), 'a path that starts with "/"')
+      return pattern('path', `^${pathPattern(fromTemplate(value, '[^/]+'))}${test === 'equals' ? '$' : ''}`)
+    })
+
+function queryPair(pair: string): Test {
+  const [name = '', value = ''] = pair.split(/=(.*)/s)
+  const condition = { subject: 'query', name: checked(name, HEADER_NAME.test(name), 'a name of a parameter') } as const
+  // An empty value asks only for the parameter.
+  if (value === '') return { ...condition, test: 'regexp', value: '^' }
+  if (!TEMPLATE.test(value)) return { ...condition, test: 'equals', value }
+  return { ...condition, test: 'regexp', value: `^${fromTemplate(value, '.*')}$` }
+}
+
 const MATCHERS: Readonly<Record<string, Matcher>> = {
-  Host: anyOf('host', 'equals', hostName),
-  HostRegexp: anyOf('host', 'regexp', hostPattern),
-  Path: anyOf('path', 'equals', path),
-  PathPrefix: anyOf('path', 'prefix', path),
+  Host: (values) => values.map(host),
+  HostRegexp: (values, syntax) => values.map((value) => pattern('host', hostPattern(value, syntax))),
+  Path: pathMatcher('equals'),
+  PathPrefix: pathMatcher('prefix'),
   PathRegexp: anyOf('path', 'regexp', pathPattern),
   Method: anyOf('method', 'equals', (value) => checked(value, /^[a-z-]+$/i.test(value), 'a method').toUpperCase()),
   Header: named('header', 'equals'),
@@ -194,12 +243,17 @@ function pathPattern(value: string): string {
   return value.replaceAll(new RegExp(String.raw`(?<!\\)(?!${KEPT})%([\da-f]{2})`, 'gi'), String.raw`\x$1`)
 }
 
-/** Converts the templates of Traefik 2, such as `{name:[a-z]+}.example.org`. Other values are patterns already. */
-function hostPattern(value: string): string {
-  const parts = value.split(/\{[a-z]\w*(:(?:[^{}]|\{[\d,]+\})*|)\}/i)
-  if (parts.length === 1) return value
-  const patterns = parts.map((part, at) => (at % 2 === 0 ? escapePattern(part) : `(?:${part.slice(1) || '[^.]+'})`))
-  return `^${patterns.join('')}$`
+function hostPattern(value: string, syntax: RuleSyntax): string {
+  return syntax === 'v2' || TEMPLATE.test(value) ? `^${fromTemplate(value, '[^.]+')}$` : value
+}
+
+/** A variable in a template of Traefik 2: `{name}` or `{name:[a-z]+}`. `\p{Greek}` belongs to a regular expression. */
+const TEMPLATE = /(?<!\\[px])\{[a-z_][\w-]*(:(?:[^{}]|\{[\d,]+\})*|)\}/i
+
+/** Converts a template to a regular expression. `usual` is the pattern of a variable that has none. */
+function fromTemplate(template: string, usual: string): string {
+  const parts = template.split(TEMPLATE)
+  return parts.map((part, at) => (at % 2 === 0 ? escapePattern(part) : `(?:${part.slice(1) || usual})`)).join('')
 }
 
 /** Returns a regular expression that matches the text literally. */

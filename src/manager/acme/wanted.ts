@@ -1,6 +1,6 @@
 /** Finds the names that routes serve with TLS, and where the certificate for each comes from. */
 import { NodeRole, type AcmeSettings } from '../../../proto/gen/objects.ts'
-import { certificateRequests, sourceOfService } from '../../ingress/routes/index.ts'
+import { certificateRequests, sourcesOfServices } from '../../ingress/routes/index.ts'
 import { httpServices } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
@@ -44,7 +44,7 @@ export function wantedNames(view: ReadView): ReadonlyMap<string, CertificateSour
     const source: CertificateSource = certificate ? { from: 'secret', certificate } : orderFor(domain, settings)
     sources.set(domain, source.from === 'authority' ? restrict(source) : source)
   }
-  for (const { declarations } of httpServices(view).map(sourceOfService)) {
+  for (const { declarations } of sourcesOfServices(httpServices(view))) {
     for (const domain of certificateRequests(declarations).flat()) add(domain)
   }
   const nodes = [...view.list('node')]

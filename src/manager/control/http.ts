@@ -1,18 +1,36 @@
 /** Handlers for the settings of the HTTP ingress, and its checks of services. */
-import type { HttpState, UpdateHttpRequest } from '../../../proto/gen/control.ts'
-import { AcmeSettings, HttpSettings, type Service } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
-import { HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
-import { isAddressRange, linkRoutes, sourceOfService, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
+import type {
+  HttpImports,
+  HttpState,
+  ImportHttpRequest,
+  RemoveHttpImportsRequest,
+  UpdateHttpRequest,
+} from '../../../proto/gen/control.ts'
+import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../proto/gen/objects.ts'
+import { failedPrecondition, invalidArgument, notFound } from '../../base/errors.ts'
+import { HTTP_IMPORT_LEVEL, HTTP_LEVEL, requireLevel } from '../../base/feature-level.ts'
+import { addImport, importedItems, itemOf } from '../../ingress/routes/index.ts'
+import { isAddressRange, linkRoutes, sourcesOfServices, wantsRoutes, warningsOf } from '../../ingress/routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../acme/index.ts'
 import { findIngress } from '../allocator/index.ts'
-import { hasRoutes, httpServices, isOnHostNetwork, findPublisher, publishes } from '../http-services.ts'
+import {
+  declaredHttpServices,
+  hasRoutes,
+  httpServices,
+  isOnHostNetwork,
+  findPublisher,
+  publishes,
+} from '../http-services.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { badField } from './refusals.ts'
 
-const DEFAULTS = HttpSettings.create({ httpPort: 80, httpsPort: 443 })
+/** The defaults apply only to a cluster that has never had settings, so an upgrade changes no running site. */
+function httpSettings(cluster: Cluster | undefined): HttpSettings {
+  const redirectsToHttps = (cluster?.featureLevel ?? 0) >= HTTP_IMPORT_LEVEL
+  return cluster?.http ?? HttpSettings.create({ httpPort: 80, httpsPort: 443, redirectsToHttps })
+}
 
 export function httpHandlers({ store, systemClock }: ControlParts) {
   const state = (): HttpState => store.view((view) => toState(view, (systemClock ?? store.clock).wallMs()))
@@ -29,13 +47,63 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
           throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
         }
         requireLevel(cluster.featureLevel, HTTP_LEVEL, 'the HTTP ingress is available')
-        const http = changed(cluster.http ?? DEFAULTS, request)
+        if (request.redirectsToHttps)
+          requireLevel(cluster.featureLevel, HTTP_IMPORT_LEVEL, 'the redirect to HTTPS is available')
+        const http = changed(httpSettings(cluster), request)
         if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
         view.update('cluster', { ...cluster, http })
       })
       return state()
     },
+
+    async importHttp({ values }: ImportHttpRequest): Promise<HttpImports> {
+      const { names, skipped } = await store.update((view) => {
+        const cluster = requireImports(view)
+        const result = addImport(httpSettings(cluster).imported, values)
+        view.update('cluster', { ...cluster, http: { ...httpSettings(cluster), imported: result.labels } })
+        return result
+      })
+      return { items: store.view(listImports).filter(({ name }) => names.includes(name)), skipped }
+    },
+
+    async listHttpImports(): Promise<HttpImports> {
+      return { items: store.view(listImports), skipped: [] }
+    },
+
+    async removeHttpImports({ names }: RemoveHttpImportsRequest): Promise<object> {
+      await store.update((view) => {
+        const cluster = view.cluster()
+        const stored = Object.entries(httpSettings(cluster).imported)
+        const known = new Set(stored.map(([key]) => itemOf(key)))
+        const missing = names.find((name) => !known.has(name))
+        if (cluster === undefined || missing !== undefined)
+          throw notFound(
+            'no-such-import',
+            `${missing ?? ''} was not imported; "essaim http imported ls" lists the names`,
+          )
+        const imported = Object.fromEntries(stored.filter(([key]) => !names.includes(itemOf(key) ?? '')))
+        view.update('cluster', { ...cluster, http: { ...httpSettings(cluster), imported } })
+      })
+      return {}
+    },
   }
+}
+
+const listImports = (view: ReadView) => importedItems(declaredHttpServices(view))
+
+/** The proxy of an earlier build would serve every route without the middlewares of the imported entry points. */
+function requireImports(view: ReadView): Cluster {
+  const cluster = view.cluster()
+  requireLevel(cluster?.featureLevel ?? 0, HTTP_IMPORT_LEVEL, "Traefik's configuration can be imported")
+  const old = [...view.list('node')].find(
+    ({ description }) => description && description.featureLevel < HTTP_IMPORT_LEVEL,
+  )
+  if (cluster !== undefined && old === undefined) return cluster
+  const name = old?.description?.hostname ?? ''
+  throw failedPrecondition(
+    'feature-level',
+    `the node ${name} runs an earlier version of Essaim; upgrade or remove it first`,
+  )
 }
 
 function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSettings {
@@ -53,11 +121,12 @@ function changed(current: HttpSettings, request: UpdateHttpRequest): HttpSetting
     ...Object.fromEntries(Object.entries(request.acme ?? {}).filter(([, value]) => value !== undefined)),
     revision: (current.acme?.revision ?? 0) + 1,
   })
-  return { enabled, httpPort, httpsPort, trustedProxies, acme }
+  const { redirectsToHttps = current.redirectsToHttps } = request
+  return { ...current, enabled, httpPort, httpsPort, trustedProxies, redirectsToHttps, acme }
 }
 
 function toState(view: ReadView, dateMs: number): HttpState {
-  const settings = view.cluster()?.http ?? DEFAULTS
+  const settings = { ...httpSettings(view.cluster()), imported: {} }
   const taken = portsOf(view).flatMap((port) => {
     const name = findPublisher(view, port)?.spec?.annotations?.name
     if (name === undefined) return []
@@ -91,7 +160,7 @@ export function routeWarnings(view: ReadView, serviceId: string): readonly strin
   const service = view.get('service', serviceId)
   if (service === undefined) return []
   if (!hasRoutes(service, view)) return specWarnings(view, service)
-  const sources = httpServices(view).map(sourceOfService)
+  const sources = sourcesOfServices(httpServices(view))
   const own = sources.filter(({ id }) => id === serviceId)
   const ofLabels = own.flatMap((source) =>
     warningsOf(source, linkRoutes(sources)).map((text) => `${source.name}: ${text}`),

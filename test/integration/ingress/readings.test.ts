@@ -171,7 +171,7 @@ test('a visitor behind a trusted proxy cannot choose what the login service sees
       'middlewares.m.forwardauth.address': 'http://app:9091',
       'middlewares.m.forwardauth.trustforwardheader': trust,
     }
-    const listeners = { httpPort: 80, httpsPort: 443, trustedProxies: ['127.0.0.1'] }
+    const listeners = { httpPort: 80, httpsPort: 443, trustedProxies: ['127.0.0.1'], redirectsToHttps: false }
     await node.serve([routed('app', { 'routers.app.middlewares': 'm', ...options })], { listeners })
     await received('http://APP.test.:80/./%61//b?%61', { headers: { ...claims, 'x-forwarded-proto': 'https' } })
     return [...Object.keys(claims), 'x-forwarded-proto', 'x-forwarded-uri'].map((name) => seen[name])

@@ -89,7 +89,9 @@ test('only a trusted proxy can set X-Forwarded headers', async () => {
     return [...Object.keys(headers), 'x-forwarded-host'].map((name) => request.headers[name.toLowerCase()])
   }
   for (const trustedProxies of [[], ['127.0.0.8/32']]) {
-    await node.serve([routed('app')], { listeners: { httpPort: 80, httpsPort: 443, trustedProxies } })
+    await node.serve([routed('app')], {
+      listeners: { httpPort: 80, httpsPort: 443, trustedProxies, redirectsToHttps: false },
+    })
     assert.deepEqual(await seen('127.0.0.9'), ['127.0.0.9', 'http', '127.0.0.9', undefined, undefined, 'app.test'])
   }
   assert.deepEqual(await seen('127.0.0.8'), ['192.0.2.1', 'https', '192.0.2.1', 'x', '192.0.2.3', 'app.test'])

@@ -10,7 +10,7 @@ import {
   linkRoutes,
   parseRoutes,
   parseRule,
-  sourceOfService,
+  sourcesOfServices,
   warningsOf,
   type Labels,
 } from '../../../src/ingress/routes/index.ts'
@@ -18,7 +18,7 @@ import {
 /** The keys of `labels` follow `traefik.`. */
 function source(name: string, labels: Labels) {
   const full = Object.fromEntries(Object.entries(labels).map(([key, value]) => [`traefik.${key}`, value]))
-  return sourceOfService(HttpService.create({ id: name, name, labels: full, ports: [8_080, 80] }))
+  return sourcesOfServices([HttpService.create({ id: name, name, labels: full, ports: [8_080, 80] })])[0]!
 }
 
 test('the normal form of a rule is true exactly when the rule is', () => {

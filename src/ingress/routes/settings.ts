@@ -1,0 +1,172 @@
+/**
+ * Reads the parts of an imported configuration that apply to the labels of every service: entry points, TLS options and
+ * transports. Source: https://doc.traefik.io/traefik/reference/install-configuration/entrypoints/
+ *
+ * Traefik can have any number of entry points. The proxy has one for HTTP and one for HTTPS. Other entry points may have
+ * been private, so their routers get no requests.
+ */
+import { attempt, isAddressRange, type Invalid, type LabelTree } from './label-tree.ts'
+import type { RuleSyntax } from './rule.ts'
+
+export type Scheme = 'http' | 'https'
+
+export const SCHEMES = ['http', 'https'] as const
+
+/** What an entry point does with the requests of all its routers. */
+export interface EntryPoint {
+  readonly middlewares: readonly string[]
+  /** Name of the TLS options, or ''. */
+  readonly tlsOptions: string
+  readonly trustedProxies: readonly string[]
+  /** Whether it answers every request with a redirect to HTTPS. */
+  readonly redirects: boolean
+}
+
+/** How the proxy connects to a server over TLS. */
+export interface ServersTransport {
+  readonly verifies: boolean
+  /** The name for SNI and for the check of the certificate. '' for the host of the server's URL. */
+  readonly serverName: string
+  readonly offersHttp2: boolean
+}
+
+export interface TraefikSettings {
+  /** The scheme of each public entry point, by name. */
+  readonly schemes: ReadonlyMap<string, Scheme>
+  /** The schemes of a router that names no entry point. */
+  readonly defaultSchemes: readonly Scheme[]
+  readonly entryPoints: Readonly<Record<Scheme, EntryPoint | Invalid>>
+  /** A problem means that routers with these options cannot be served. */
+  readonly tlsOptions: ReadonlyMap<string, object | Invalid>
+  /** The transport with the name '' is the default. */
+  readonly transports: ReadonlyMap<string, ServersTransport | Invalid>
+  readonly ruleSyntax: RuleSyntax
+  /** Whether only services with `traefik.enable=true` have routes. */
+  readonly needsEnable: boolean
+}
+
+const USUAL_NAMES: Readonly<Record<Scheme, readonly string[]>> = {
+  http: ['http', 'web', 'insecure'],
+  https: ['https', 'websecure', 'web-secure', 'web-secured', 'secure'],
+}
+
+const PLAIN: EntryPoint = { middlewares: [], tlsOptions: '', trustedProxies: [], redirects: false }
+
+/** Reads the keys below `traefik.`. Never throws. Without keys, it returns the defaults. */
+export function readSettings(traefik: LabelTree): TraefikSettings {
+  const section = traefik.below('entrypoints')
+  const declared = section.names().map((name) => describe(name, section.below(name)))
+  const chosen = { http: choose(declared, 'http'), https: choose(declared, 'https') }
+  const others = declared.filter((each) => !chosen.http.includes(each) && !chosen.https.includes(each))
+  const names = (scheme: Scheme): readonly string[] => [
+    ...USUAL_NAMES[scheme].filter((name) => !section.names().includes(name)),
+    ...chosen[scheme].map(({ name }) => name),
+  ]
+  const entryPoint = (scheme: Scheme) => attempt(section, () => readEntryPoint(scheme, chosen[scheme], others))
+  const hasDefault = (list: readonly Declared[]): boolean => list.some(({ isDefault }) => isDefault)
+  const exposes = ['docker', 'swarm'].map((name) => traefik.read(`providers.${name}.exposedbydefault`, String))
+  return {
+    schemes: new Map(SCHEMES.flatMap((scheme) => names(scheme).map((name) => [name, scheme] as const))),
+    defaultSchemes: SCHEMES.filter((scheme) => !hasDefault(declared) || hasDefault(chosen[scheme])),
+    entryPoints: { http: entryPoint('http'), https: entryPoint('https') },
+    tlsOptions: readEach(traefik.below('tls.options'), readTlsOptions),
+    transports: readEach(traefik.below('http.serverstransports'), readTransport).set(
+      '',
+      attempt(traefik.below('serverstransport'), readTransport),
+    ),
+    ruleSyntax: traefik.read('core.defaultrulesyntax', String) === 'v2' ? 'v2' : 'v3',
+    needsEnable: exposes.some((value) => /^[f0]/i.test(value ?? '')),
+  }
+}
+
+function readEach<T>(section: LabelTree, read: (labels: LabelTree) => T): Map<string, T | Invalid> {
+  return new Map(section.names().map((name) => [name, attempt(section.below(name), read)]))
+}
+
+interface Declared {
+  readonly name: string
+  readonly labels: LabelTree
+  /** 0 for UDP or an invalid address. */
+  readonly port: number
+  readonly isOnAllAddresses: boolean
+  readonly isDefault: boolean
+}
+
+function describe(name: string, labels: LabelTree): Declared {
+  const [, host, port = 0] = /^(.*):(\d+)(?:\/tcp)?$/.exec(labels.read('address', String) ?? '') ?? []
+  const isDefault = /^(t|1|$)/i.test(labels.read('asdefault', String) ?? 'false')
+  return { name, labels, port: Number(port), isOnAllAddresses: /^(|0\.0\.0\.0|\[::\])$/.test(host ?? '?'), isDefault }
+}
+
+/** Returns the entry points that the proxy's port for the scheme replaces. */
+function choose(declared: readonly Declared[], scheme: Scheme): readonly Declared[] {
+  const onPort = declared.filter(({ port }) => port === (scheme === 'http' ? 80 : 443))
+  if (onPort.some((each) => each.isOnAllAddresses)) return onPort.filter((each) => each.isOnAllAddresses)
+  // A container may listen on 8443 and publish that as 443.
+  const named = declared.filter(({ name, port, isOnAllAddresses }) => {
+    return USUAL_NAMES[scheme].includes(name) && isOnAllAddresses && port !== 80 && port !== 443
+  })
+  const candidates = onPort.length > 0 ? onPort : named
+  // Of two addresses, either may be the private one.
+  return candidates.length === 1 ? candidates : []
+}
+
+function readEntryPoint(scheme: Scheme, chosen: readonly Declared[], others: readonly Declared[]): EntryPoint {
+  const isGuard = (key: string): boolean => /^http\.(middlewares|tls\.options)/.test(key)
+  const guarded = chosen.length > 0 ? undefined : others.find(({ labels }) => labels.keys().some(isGuard))
+  if (guarded !== undefined) {
+    const advice = `import the public entry point with the address ":${scheme === 'http' ? 80 : 443}"`
+    throw guarded.labels.invalid(
+      'address',
+      `does not show if its middlewares or TLS options guard ${scheme}; ${advice}`,
+    )
+  }
+  return chosen.reduce((sum: EntryPoint, { labels }) => {
+    const trusted = labels.list('forwardedheaders.trustedips')
+    if (!trusted.every(isAddressRange))
+      throw labels.invalid('forwardedheaders.trustedips', 'must be IP addresses or subnets')
+    const redirects = scheme === 'http' && readRedirect(labels.below('http.redirections.entrypoint'))
+    // Read these keys only so that they cause no warning. HTTPS always uses TLS, and the cluster's authority.
+    if (scheme === 'https') for (const key of ['http.tls', 'http.tls.certresolver']) labels.text(key)
+    return {
+      middlewares: [...sum.middlewares, ...labels.list('http.middlewares')],
+      tlsOptions: labels.text('http.tls.options') ?? sum.tlsOptions,
+      trustedProxies: [...sum.trustedProxies, ...trusted],
+      redirects: sum.redirects || redirects,
+    }
+  }, PLAIN)
+}
+
+function readRedirect(labels: LabelTree): boolean {
+  labels.choice('scheme', ['https'])
+  return labels.text('to') !== undefined
+}
+
+/** Versions and ciphers have no effect, because the proxy has its own. Client certificates are access control. */
+function readTlsOptions(labels: LabelTree): object {
+  if (labels.names().includes('clientauth') && labels.text('clientauth.clientauthtype') !== 'NoClientCert')
+    throw labels.invalid('clientauth', 'asks for client certificates, which are not supported')
+  return {}
+}
+
+function readTransport(labels: LabelTree): ServersTransport {
+  return {
+    verifies: !labels.flag('insecureskipverify'),
+    serverName: labels.token('servername') ?? '',
+    offersHttp2: !labels.flag('disablehttp2'),
+  }
+}
+
+/** Returns the name under which an item is stored: without its provider, and with the dots of a file's names encoded. */
+export const storedName = (reference: string): string =>
+  reference.toLowerCase().replace(/@.*/, '').replaceAll('.', '%2e')
+
+/** Returns why a router with these TLS options cannot be served, or ''. Unknown options may ask for client certificates. */
+export function tlsProblem({ tlsOptions }: TraefikSettings, reference: string): string {
+  const name = storedName(reference) || 'default'
+  const options = tlsOptions.get(name)
+  if (options !== undefined) return 'problem' in options ? options.problem : ''
+  return name === 'default' ? '' : `the TLS options ${reference} are unknown; ${IMPORT_ADVICE}`
+}
+
+export const IMPORT_ADVICE = 'read Traefik\'s files with "essaim http import"'
