@@ -45,7 +45,7 @@ export const GLOBAL_PLUGINS_LEVEL = 5
 /** Needed for networks with an IPAM plugin. An earlier build would assign their addresses itself. */
 export const IPAM_PLUGINS_LEVEL = 5
 
-/** Needed for `Volume` objects, which an earlier build cannot read, and for `Task.volume_ids` and `Task.may_overlap`. */
+/** Needed for `Volume` objects, which an earlier build cannot read, and for `Task.volume_ids` and `Task.exclusive`. */
 export const VOLUMES_LEVEL = 6
 
 /** Needed for `HttpSettings.imported` and `HttpSettings.redirects_to_https`, which an earlier build drops. */

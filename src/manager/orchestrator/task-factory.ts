@@ -64,6 +64,6 @@ export function newTask(input: NewTask): Task {
     drainTo: TaskState.NEW,
     volumeNodeId,
     volumeIds: [],
-    mayOverlap: false,
+    exclusive: false,
   }
 }

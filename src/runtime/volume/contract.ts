@@ -115,7 +115,7 @@ export interface VolumeService {
    * its first container starts.
    *
    * @param findSource checks the host folder of a volume with `o=bind`
-   * @throws failed-precondition `volume-mount-failed`
+   * @throws failed-precondition `volume-mount-failed`, `volume-locked`
    */
   mount(name: string, containerId: string, findSource?: FindSource): Promise<string>
   /** Ends a container's use of the volume. Unmounts it when no other container uses it. */
@@ -128,6 +128,88 @@ export interface VolumeService {
   copyUp(request: CopyUpRequest): Promise<void>
 
   onEvent(listener: (event: VolumeEvent) => void): () => void
+}
+
+/** Keeps containers out of a volume while the cluster replaces it. */
+export interface VolumeLock {
+  readonly operationId: string
+  /** Store index of the assignments that asked for the lock. Older ones must not release it. */
+  readonly storeIndex: number
+}
+
+/** A volume as the cluster sees it. */
+export interface DiskVolume {
+  readonly name: string
+  readonly driver: { readonly name: string; readonly options: Readonly<Record<string, string>> }
+  readonly labels: Readonly<Record<string, string>>
+  readonly secret: string
+  /** The hash of the secret. */
+  readonly dataId: string
+  /** The folder with the data. */
+  readonly path: string
+}
+
+export interface LiveVolume extends DiskVolume {
+  readonly lock: VolumeLock | undefined
+  readonly isMounted: boolean
+  /** Ids of the containers that refer to the volume. */
+  readonly referrers: readonly string[]
+}
+
+export interface StagedVolume extends DiskVolume {
+  readonly operationId: string
+  /** The data is complete and on the disk. */
+  readonly sealed: boolean
+}
+
+export type NewVolume = Pick<DiskVolume, 'name' | 'driver' | 'labels'>
+
+/**
+ * The volumes that the cluster keeps track of: those with a name whose data is on this node's disks. Each change is
+ * durable when it resolves, and a crash leaves the state before it or after it.
+ */
+export interface ClusterDisk {
+  /** Gives secrets to the volumes of earlier versions. `live` omits them until then. */
+  identify(): Promise<void>
+  live(): readonly LiveVolume[]
+  find(name: string): LiveVolume | undefined
+  create(volume: NewVolume): Promise<void>
+  /** @throws conflict `volume-in-use` if a container refers to the volume */
+  remove(name: string): Promise<void>
+  /** Returns the size of the data in bytes. This reads all folders. */
+  measure(name: string): Promise<number>
+  /** Returns the data ids of volumes that users have removed, until they are forgotten. */
+  removed(): readonly string[]
+  forgetRemoved(dataId: string): Promise<void>
+
+  /**
+   * Locks a volume, or releases it.
+   *
+   * @throws conflict `volume-in-use` if a container has it mounted
+   */
+  lock(name: string, lock: VolumeLock | undefined): Promise<void>
+  /**
+   * Takes a volume away, also from stopped containers that refer to it. It becomes a volume with the name `keepAs`. With
+   * '', it is hidden until `purge` deletes it.
+   *
+   * @throws conflict `volume-in-use` if a container has it mounted
+   */
+  retire(name: string, keepAs: string): Promise<void>
+  /** Deletes the hidden volumes that were retired before this time. */
+  purge(beforeMs: number): Promise<void>
+
+  staged(): readonly StagedVolume[]
+  /** Creates an empty volume that no container can use. */
+  stage(volume: NewVolume, operationId: string): Promise<StagedVolume>
+  /** Writes the data of a staged volume to the disk. */
+  seal(dataId: string): Promise<void>
+  /** Makes a staged volume the live one of its name. That name must be free. */
+  install(dataId: string): Promise<void>
+  /** Deletes a staged volume. A sealed one is retired instead. */
+  discard(dataId: string): Promise<void>
+
+  /** Calls the listener when a volume was created, removed, mounted or unmounted. */
+  onChange(listener: () => void): () => void
 }
 
 export type FindSource = (source: string) => Promise<BindSource>

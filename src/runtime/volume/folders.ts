@@ -3,20 +3,23 @@
  *
  *     <data-root>/volumes/<name>/_data        content that containers see
  *     <data-root>/volumes/<name>/volume.json  written last and synced; a folder without it is not a volume
+ *     <data-root>/volumes/@staged/<data id>   a volume that an operation of the cluster is filling
+ *     <data-root>/volumes/@retired/<data id>  the old copy of a volume that has moved away
+ *     <data-root>/volumes/@removed/<data id>  the record of a removed volume, until the cluster knows of the removal
  */
 import { hash } from 'node:crypto'
-import { chmodSync, mkdirSync, readFileSync, readdirSync, realpathSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, readFileSync, readdirSync, realpathSync } from 'node:fs'
 import { mkdir, rename } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { writeDurably } from '../../base/durable-file.ts'
+import { syncFolder, writeDurably } from '../../base/durable-file.ts'
 import { invalidArgument, messageOf } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { mountPointsBelow } from '../layers/overlay-mount.ts'
 import { deleteTree } from '../tree/index.ts'
-import type { ExternalVolume } from './contract.ts'
+import type { ExternalVolume, VolumeLock } from './contract.ts'
 
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
 /** Maximum length of a volume name, which is also a folder name. */
@@ -30,7 +33,30 @@ export interface VolumeRecord {
   readonly options: Readonly<Record<string, string>> | null
   /** Only for the volume of a plugin. */
   readonly external?: ExternalVolume | undefined
+  /** Only for a built-in driver other than `local`. */
+  readonly driver?: string
+  /** Proves to the cluster that this node has the data. Volumes of earlier versions get one when they are reported. */
+  readonly secret?: string
+  /** While set, no container can mount the volume. */
+  readonly lock?: VolumeLock | undefined
+  /** Only for a staged volume. A sealed one is complete and on the disk. */
+  readonly staged?: { readonly operationId: string; readonly sealed: boolean } | undefined
+  /** The name that the volume is about to get. It counts once the folder has that name. */
+  readonly renamedTo?: string | undefined
+  /** Only for a retired volume. */
+  readonly retiredAtMs?: number
 }
+
+/** A record with the folder in which it is now. */
+export interface PlacedRecord extends VolumeRecord {
+  readonly folder: string
+}
+
+/** The folders for volumes that containers cannot use. */
+export type Shelf = '@staged' | '@retired' | '@removed'
+
+/** Returns the id of a volume's data, which the cluster stores as `Volume.secret_hash`; '' without a secret. */
+export const dataIdOf = ({ secret }: VolumeRecord): string => (secret === undefined ? '' : hash('sha256', secret))
 
 export class VolumeFolders {
   readonly #root: string
@@ -52,12 +78,13 @@ export class VolumeFolders {
     this.#logger = logger
   }
 
-  *load(): Generator<VolumeRecord> {
+  *load(): Generator<PlacedRecord> {
     mkdirSync(this.#root, { recursive: true, mode: 0o701 })
     for (const name of readdirSync(this.#root)) {
       const folder = join(this.#root, name)
-      const record = name.startsWith('.') ? undefined : readRecord(join(folder, 'volume.json'))
-      if (typeof record?.name === 'string' && this.folderOf(record) === folder) yield record
+      const record = name.startsWith('.') ? undefined : readRecord(folder)
+      if (record && this.folderOf(record) === folder) yield record
+      else if (record?.renamedTo === name) yield { ...record, name, lock: undefined, renamedTo: undefined }
       // A name with a leading dot is a removed volume. A folder with data but without a record belongs to the user, who
       // may have restored it by hand. It becomes a volume when a volume with this name is created.
       else if (name.startsWith('.')) this.#deleteInBackground(folder)
@@ -73,20 +100,43 @@ export class VolumeFolders {
     return join(this.#root, external ? `_${hash('sha256', name)}` : name)
   }
 
-  async make(record: VolumeRecord): Promise<void> {
-    const folder = this.folderOf(record)
+  /** Returns the volumes on a shelf. Folders without a record are left by a crash during `make`, and are empty. */
+  loadShelf(shelf: Shelf): readonly PlacedRecord[] {
+    const root = join(this.#root, shelf)
+    return existsSync(root) ? readdirSync(root).flatMap((name) => readRecord(join(root, name)) ?? []) : []
+  }
+
+  folderOn(shelf: Shelf, record: VolumeRecord): string {
+    return join(this.#root, shelf, dataIdOf(record))
+  }
+
+  async make(record: PlacedRecord): Promise<void> {
+    const { folder } = record
+    await mkdir(dirname(folder), { recursive: true, mode: 0o700 })
     await mkdir(folder, { recursive: true, mode: 0o701 })
     mkdirSync(join(folder, '_data'), { recursive: true, mode: 0o755 })
     chmodSync(join(folder, '_data'), 0o755)
-    await writeDurably(join(folder, 'volume.json'), JSON.stringify(record))
+    await this.write(record)
+    await syncFolder(dirname(folder))
   }
 
-  /** Renames the folder first, so that a crash leaves either the whole volume or none of it. */
-  async delete(record: VolumeRecord): Promise<void> {
-    const folder = this.folderOf(record)
+  write({ folder, ...record }: PlacedRecord): Promise<void> {
+    return writeDurably(join(folder, 'volume.json'), JSON.stringify(record))
+  }
+
+  /** Moves a volume in one durable step. Fails if `target` has any content. */
+  async move({ folder }: PlacedRecord, target: string): Promise<void> {
     await unmountAllIn(folder, this.#clock)
+    await mkdir(dirname(target), { recursive: true, mode: 0o700 })
+    await rename(folder, target)
+    await Promise.all([syncFolder(dirname(folder)), syncFolder(dirname(target))])
+  }
+
+  /** Renames the path first, so that a crash leaves either all of it or nothing. */
+  async delete(path: string): Promise<void> {
+    await unmountAllIn(path, this.#clock)
     const away = join(this.#root, `.removed-${newLocalId().slice(0, 16)}`)
-    await rename(folder, away)
+    await rename(path, away)
     this.#deleteInBackground(away)
   }
 
@@ -125,9 +175,10 @@ export function checkName(name: string): void {
   )
 }
 
-function readRecord(path: string): VolumeRecord | undefined {
+function readRecord(folder: string): PlacedRecord | undefined {
   try {
-    return JSON.parse(readFileSync(path, 'utf8')) as VolumeRecord
+    const record = JSON.parse(readFileSync(join(folder, 'volume.json'), 'utf8')) as VolumeRecord
+    return typeof record.name === 'string' ? { ...record, folder } : undefined
   } catch {
     return undefined
   }

@@ -10,3 +10,6 @@
  */
 export type { CopyUpRequest, VolumeEvent, VolumeFilters, VolumeService } from './contract.ts'
 export { Volumes, type VolumeOptions } from './volume-service.ts'
+export type { ClusterDisk, DiskVolume, LiveVolume, NewVolume, StagedVolume, VolumeLock } from './contract.ts'
+export { mountPointOf, type VolumeDriver } from './driver.ts'
+export { dataIdOf, type PlacedRecord, type VolumeRecord } from './folders.ts'

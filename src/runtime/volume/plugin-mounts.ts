@@ -27,10 +27,10 @@ export interface PluginVolume {
   readonly folder: string
 }
 
-const idFileOf = ({ folder }: PluginVolume): string => join(folder, 'mount-id')
+const idFileOf = ({ folder }: Pick<PluginVolume, 'folder'>): string => join(folder, 'mount-id')
 
 /** Returns true if the plugin may have mounted the volume. */
-export const isHeld = (volume: PluginVolume): boolean => existsSync(idFileOf(volume))
+export const isHeld = (volume: Pick<PluginVolume, 'folder'>): boolean => existsSync(idFileOf(volume))
 
 /** @throws failed-precondition `volume-mount-failed` */
 export async function mountByPlugin(volume: PluginVolume): Promise<void> {

@@ -1,16 +1,15 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
-import { join } from 'node:path'
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
-import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
+import { conflict, failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
-import { KeyedQueue } from '../../base/lifecycle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'
-import { isInMountTable } from '../layers/overlay-mount.ts'
+import { createClusterDisk } from './cluster-disk.ts'
 import type {
+  ClusterDisk,
   FindSource,
   CopyUpRequest,
   ExternalVolume,
@@ -19,25 +18,15 @@ import type {
   VolumePlugins,
   VolumeService,
 } from './contract.ts'
-import { checkName, unmountAllIn, VolumeFolders, type VolumeRecord } from './folders.ts'
-import { planVolumeMount } from './mount-options.ts'
-import { isHeld, mountByPlugin, removeByPlugin, unmountByPlugin, type PluginVolume } from './plugin-mounts.ts'
-
-/** Docker's label for volumes that the user did not name. */
-const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
+import { createLocalDriver, createPluginDriver, mountPointOf, type VolumeDriver } from './driver.ts'
+import { VolumeFolders, type VolumeRecord } from './folders.ts'
+import { isHeld } from './plugin-mounts.ts'
+import { ANONYMOUS_LABEL, driverOf, formatCreationTime, toState, VolumeTable, type VolumeState } from './table.ts'
 
 /** Go's zero time, which Docker shows for a volume that was created elsewhere. */
 const UNKNOWN_TIME = '0001-01-01T00:00:00Z'
 const LIST_FILTERS = ['dangling', 'driver', 'label', 'name']
 const PRUNE_FILTERS = ['label', 'label!', 'all']
-
-interface VolumeState extends VolumeRecord {
-  /** False for a volume that a plugin lists, and that this node has neither created nor used. */
-  readonly isStored: boolean
-  readonly referrers: Set<string>
-  /** Containers that have mounted the volume. */
-  readonly users: Set<string>
-}
 
 export interface VolumeOptions {
   readonly dataRoot: string
@@ -46,21 +35,14 @@ export interface VolumeOptions {
   readonly logger: Logger
 }
 
-const toState = (record: VolumeRecord, isStored: boolean): VolumeState => ({
-  ...record,
-  isStored,
-  referrers: new Set(),
-  users: new Set(),
-})
-const driverOf = ({ external }: VolumeRecord): string => external?.driver ?? 'local'
-
 export class Volumes implements VolumeService {
+  readonly cluster: ClusterDisk
   readonly #folders: VolumeFolders
   readonly #plugins: VolumePlugins | undefined
   readonly #clock: Clock
   readonly #logger: Logger
-  readonly #volumes = new Map<string, VolumeState>()
-  readonly #changes = new KeyedQueue()
+  readonly #drivers: Map<string, VolumeDriver>
+  readonly #volumes: VolumeTable
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 
   constructor(options: VolumeOptions) {
@@ -68,6 +50,14 @@ export class Volumes implements VolumeService {
     this.#plugins = options.plugins
     this.#clock = options.clock
     this.#logger = options.logger
+    this.#drivers = new Map([['local', createLocalDriver(options.clock)]])
+    this.#volumes = new VolumeTable(this.#folders, (name) => this.#driver(name))
+    this.cluster = createClusterDisk({ service: this, table: this.#volumes, folders: this.#folders, clock: this.#clock })
+  }
+
+  /** Adds a built-in driver. Call this before `start`. */
+  addDriver(name: string, driver: VolumeDriver): void {
+    this.#drivers.set(name, driver)
   }
 
   async start(): Promise<void> {
@@ -83,23 +73,16 @@ export class Volumes implements VolumeService {
     const name = request.Name || newLocalId()
     const options = Object.keys(request.DriverOpts ?? {}).length === 0 ? null : { ...request.DriverOpts }
     const labels = { ...(request.Name ? {} : { [ANONYMOUS_LABEL]: '' }), ...request.Labels }
-    return await this.#changes.run(name, async () => {
+    return await this.#volumes.changes.run(name, async () => {
       const driver = await this.#driverFor(request)
       const stored = this.#volumes.get(name)?.isStored === true ? this.#need(name) : undefined
-      if (driver === 'local') {
-        checkName(name)
-        planVolumeMount(options ?? {})
-      }
       if (stored) requireSame(stored, driver, options)
-      // The plugin is asked even about a stored volume, which another node may have removed.
-      const external =
-        driver === 'local'
-          ? undefined
-          : await this.#pluginsFor(driver).provide(driver, name, stored?.options ?? options ?? {})
+      // The driver is asked even about a stored volume: another node may have removed the volume of a plugin.
+      const record = await this.#driver(driver).create(stored ?? this.#newRecord({ name, labels, options }, driver))
       if (!stored) {
-        const record = { name, createdAt: this.#now(), labels, options, external }
-        await this.#folders.make(record)
-        this.#volumes.set(name, toState(record, true))
+        const placed = { ...record, folder: this.#folders.folderOf(record) }
+        await this.#folders.make(placed)
+        this.#volumes.set(name, toState(placed, true))
       }
       if (referrer !== undefined) this.refer(name, referrer)
       if (!stored) this.#emit('create', name, { driver })
@@ -107,9 +90,15 @@ export class Volumes implements VolumeService {
     })
   }
 
+  #newRecord(fields: Pick<VolumeRecord, 'name' | 'labels' | 'options'>, driver: string): VolumeRecord {
+    const record = { ...fields, createdAt: formatCreationTime(this.#clock) }
+    if (!this.#drivers.has(driver)) return record
+    return { ...record, secret: newLocalId(), ...(driver !== 'local' && { driver }) }
+  }
+
   /** A request without a driver means the existing volume of that name, whichever driver has it. */
   async #driverFor({ Name: name, Driver: driver }: VolumeCreateRequest): Promise<string> {
-    if (driver) return driver === 'local' ? driver : await this.#pluginsFor(driver).resolve(driver)
+    if (driver) return this.#drivers.has(driver) ? driver : await this.#pluginsFor(driver).resolve(driver)
     if (name && this.#volumes.get(name)?.isStored !== true) await this.discover(name)
     const known = this.#volumes.get(name ?? '')
     return known ? driverOf(known) : 'local'
@@ -141,16 +130,10 @@ export class Volumes implements VolumeService {
     for (const name of asked) if (this.#volumes.get(name)?.isStored === false) this.#volumes.delete(name)
     for (const external of found.filter(({ name }) => name !== '')) {
       const { name, driver } = external
-      const known =
-        this.#volumes.get(name) ??
-        toState({ name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }, false)
+      const record = { name, createdAt: UNKNOWN_TIME, labels: {}, options: null, external }
+      const known = this.#volumes.get(name) ?? toState({ ...record, folder: this.#folders.folderOf(record) }, false)
       if (known.external?.driver === driver) this.#volumes.set(name, { ...known, external })
     }
-  }
-
-  /** Returns the time in Docker's format for volumes, without fractions of a second. */
-  #now(): string {
-    return `${new Date(this.#clock.wallMs()).toISOString().slice(0, 19)}Z`
   }
 
   inspect(name: string): Volume {
@@ -160,7 +143,7 @@ export class Volumes implements VolumeService {
       CreatedAt: volume.createdAt,
       Driver: driverOf(volume),
       Labels: Object.keys(volume.labels).length === 0 ? null : volume.labels,
-      Mountpoint: this.#path(volume),
+      Mountpoint: mountPointOf(volume),
       Name: name,
       Options: volume.options,
       Scope: scope,
@@ -197,23 +180,20 @@ export class Volumes implements VolumeService {
 
   ownData(): readonly string[] {
     return [...this.#volumes.values()]
-      .filter(
-        ({ options, labels, external }) => !external && options === null && !Object.hasOwn(labels, ANONYMOUS_LABEL),
-      )
+      .filter((volume) => this.#volumes.isTracked(volume))
       .map(({ name }) => name)
       .sort()
   }
 
   async remove(name: string, options: { readonly force: boolean }): Promise<void> {
-    await this.#changes.run(name, async () => {
+    await this.#volumes.changes.run(name, async () => {
       if (!this.exists(name) && options.force) return
       const volume = this.#need(name)
       const { referrers } = volume
       if (referrers.size > 0)
         throw conflict('volume-in-use', `remove ${name}: volume is in use - [${[...referrers].join(', ')}]`)
-      if (volume.external) await removeByPlugin(this.#ofPlugin(volume), options)
-      if (volume.isStored) await this.#folders.delete(volume)
-      this.#volumes.delete(name)
+      refuseLocked(volume)
+      await this.#volumes.erase(volume, options)
       this.#emit('destroy', name, { driver: driverOf(volume) })
     })
   }
@@ -257,9 +237,10 @@ export class Volumes implements VolumeService {
 
   /** Returns the size of a volume's own data in bytes; 0 for a volume on another device. */
   async #size(volume: VolumeState): Promise<number> {
-    if (volume.options !== null) return 0
+    const path = this.#volumes.dataPath(volume)
+    if (path === undefined) return 0
     try {
-      return await treeSize(this.#path(volume))
+      return await treeSize(path)
     } catch (error) {
       if (systemErrorCode(error) === 'ENOENT') return 0
       throw error
@@ -279,12 +260,12 @@ export class Volumes implements VolumeService {
   }
 
   async mount(name: string, containerId: string, findSource?: FindSource): Promise<string> {
-    const volume = this.#need(name)
-    const path = this.#path(volume)
-    await this.#changes.run(name, async () => {
-      if (volume.external) await mountByPlugin(this.#ofPlugin(volume))
-      else await this.#maybeMountDevice(volume, findSource)
-      volume.users.add(containerId)
+    const volume = await this.#volumes.changes.run(name, async () => {
+      const current = this.#need(name)
+      refuseLocked(current)
+      await this.#driver(driverOf(current)).mount(current, findSource)
+      current.users.add(containerId)
+      return current
     })
     this.#emit('mount', name, {
       driver: driverOf(volume),
@@ -293,21 +274,13 @@ export class Volumes implements VolumeService {
       'read/write': 'true',
       propagation: '',
     })
-    return path
-  }
-
-  async #maybeMountDevice(volume: VolumeState, findSource: FindSource | undefined): Promise<void> {
-    const [plan, path] = [planVolumeMount(volume.options ?? {}), this.#path(volume)]
-    if (plan === undefined || isInMountTable(path)) return
-    const waits = plan.isBind ? mayHang(plan.device) : plan.type !== 'tmpfs'
-    const part = plan.isBind ? (await findSource?.(plan.device))?.part : undefined
-    await runFileJob('mountDevice', { plan, path, part }, { mayHang: waits, clock: this.#clock })
+    return mountPointOf(volume)
   }
 
   async unmount(name: string, containerId: string): Promise<void> {
     const volume = this.#volumes.get(name)
     if (volume === undefined) return
-    await this.#changes.run(name, async () => {
+    await this.#volumes.changes.run(name, async () => {
       if (!volume.users.delete(containerId)) return
       await this.#maybeRelease(volume)
       this.#emit('unmount', name, { driver: driverOf(volume), container: containerId })
@@ -316,24 +289,22 @@ export class Volumes implements VolumeService {
 
   async releaseUnused(): Promise<void> {
     const held = [...this.#volumes.values()].filter(
-      (volume) => volume.external && volume.isStored && volume.users.size === 0 && isHeld(this.#ofPlugin(volume)),
+      (volume) => volume.external && volume.isStored && volume.users.size === 0 && isHeld(volume),
     )
     await Promise.all(
-      held.map(({ name }) => this.#changes.run(name, () => this.#maybeRelease(this.#volumes.get(name)))),
+      held.map(({ name }) => this.#volumes.changes.run(name, () => this.#maybeRelease(this.#volumes.get(name)))),
     )
   }
 
   async #maybeRelease(volume: VolumeState | undefined): Promise<void> {
-    if (volume?.users.size !== 0) return
-    if (volume.external) await unmountByPlugin(this.#ofPlugin(volume))
-    else if (volume.options !== null) await unmountAllIn(this.#folders.folderOf(volume), this.#clock)
+    if (volume?.users.size === 0) await this.#driver(driverOf(volume)).unmount(volume)
   }
 
   async copyUp({ volume: name, place, ...request }: CopyUpRequest): Promise<void> {
-    await this.#changes.run(name, async () => {
+    await this.#volumes.changes.run(name, async () => {
       const volume = this.#need(name)
-      const path = this.#path(volume)
-      const isMounted = volume.external !== undefined || volume.options !== null
+      const path = mountPointOf(volume)
+      const isMounted = this.#volumes.dataPath(volume) === undefined
       const options = { mayHang: isMounted && mayHang(path), clock: this.#clock }
       await runFileJob('copyUp', { ...request, target: place?.(path) ?? path }, options)
     })
@@ -348,26 +319,14 @@ export class Volumes implements VolumeService {
     for (const listener of this.#listeners) listener({ action, id, attributes })
   }
 
-  #path(volume: VolumeRecord): string {
-    return join(this.#folders.folderOf(volume), '_data')
-  }
-
   #pluginsFor(driver: string): VolumePlugins {
     if (this.#plugins) return this.#plugins
     throw notFound('no-such-volume-driver', `error looking up volume plugin ${driver}: plugin "${driver}" not found`)
   }
 
-  #ofPlugin(volume: VolumeRecord): PluginVolume {
-    const driver = driverOf(volume)
-    const folder = this.#folders.folderOf(volume)
-    return {
-      plugins: this.#pluginsFor(driver),
-      clock: this.#clock,
-      logger: this.#logger,
-      driver,
-      name: volume.name,
-      folder,
-    }
+  #driver(name: string): VolumeDriver {
+    const [clock, logger] = [this.#clock, this.#logger]
+    return this.#drivers.get(name) ?? createPluginDriver({ plugins: this.#pluginsFor(name), clock, logger }, name)
   }
 
   #need(name: string): VolumeState {
@@ -375,6 +334,13 @@ export class Volumes implements VolumeService {
     if (volume === undefined) throw notFound('no-such-volume', `get ${name}: no such volume`)
     return volume
   }
+}
+
+function refuseLocked({ name, lock }: VolumeRecord): void {
+  if (lock === undefined) return
+  throw failedPrecondition('volume-locked', `volume ${name} is locked, because the cluster moves or replaces it`, {
+    hint: 'see "essaim volume ls" on a manager',
+  })
 }
 
 /**

@@ -1,0 +1,21 @@
+/** What the leader knows about the drivers whose volumes it keeps track of. Volumes of plugins are not among them. */
+import type { Driver, Volume } from '../../../proto/gen/objects.ts'
+
+export interface DriverTraits {
+  /** Returns false if the data of a volume with these options may be outside the node, as with NFS. */
+  tracks(options: Readonly<Record<string, string>>): boolean
+  /** If true, the name means one volume in the whole cluster, and all tasks that mount it run on its node. */
+  readonly oneForCluster: boolean
+  /** Returns the nodes to which the volume can move fastest. */
+  preferredNodes?(volume: Volume): readonly string[]
+}
+
+const DRIVERS = new Map<string, DriverTraits>([
+  ['local', { tracks: (options) => Object.keys(options).length === 0, oneForCluster: false }],
+])
+
+/** Returns undefined if the cluster does not keep track of volumes with this driver and these options. */
+export function traitsOf(driver: Driver | undefined): DriverTraits | undefined {
+  const traits = DRIVERS.get(driver?.name ?? '')
+  return traits?.tracks(driver?.options ?? {}) === true ? traits : undefined
+}

@@ -1,0 +1,82 @@
+/**
+ * The steps of an operation, which replaces the data of volumes: a move, a restore, a change of the driver or a failover.
+ * All volumes of an operation take each step in one transaction. docs/design/volumes.md describes the phases.
+ */
+import { OperationPhase, Volume, VolumeOperation, type Node } from '../../../proto/gen/objects.ts'
+import { conflict } from '../../base/errors.ts'
+import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+
+/** Failures are kept for this many nodes. The oldest is dropped. */
+const FAILURES_KEPT = 16
+
+export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced'>> {
+  /** A new id from `newClusterObjectId`. */
+  readonly id: string
+  /** The node that does the work, and owns the volumes afterwards. */
+  readonly nodeId: string
+  readonly kind: NonNullable<VolumeOperation['kind']>
+  /** Returns the name under which the old data stays a volume. Without this, it is deleted after a day. */
+  keepAs?(volume: Volume): string
+}
+
+/** Returns a volume that its node has not created yet. */
+export function newVolume(fields: Pick<Volume, 'id' | 'name' | 'driver' | 'labels'>, node: Node): Volume {
+  return Volume.fromPartial({ ...fields, nodeId: node.id, hostname: node.description?.hostname ?? '', sizeBytes: -1 })
+}
+
+/** @throws conflict `volume-busy` if one of the volumes has an operation or is being removed */
+export function startOperation(view: WriteView, volumes: readonly Volume[], operation: NewOperation): void {
+  for (const volume of volumes) {
+    if (volume.operation !== undefined || volume.removing)
+      throw conflict('volume-busy', `volume ${volume.name} is being moved, replaced or removed`)
+    const { id, nodeId, kind, fenced = false, driver = volume.driver } = operation
+    const keepAs = operation.keepAs?.(volume) ?? ''
+    const started = { ...VolumeOperation.create(), id, nodeId, kind, fenced, driver, keepAs }
+    view.update('volume', { ...volume, operation: started, unmovable: '' })
+  }
+}
+
+export function volumesOfOperation(view: ReadView, operationId: string): readonly Volume[] {
+  return view.byName('volume', volumeKeys.operation(operationId))
+}
+
+/** Returns true while no task may run on the volume's current data. */
+export function isHeld({ operation }: Volume): boolean {
+  return operation !== undefined && operation.phase !== OperationPhase.PREPARING
+}
+
+export function enterPhase(view: WriteView, operationId: string, phase: OperationPhase): void {
+  for (const volume of volumesOfOperation(view, operationId))
+    if (volume.operation) view.update('volume', { ...volume, operation: { ...volume.operation, phase, done: false } })
+}
+
+/** Makes the staged volumes the current data. From here on, the operation cannot be undone. */
+export function commitOperation(view: WriteView, operationId: string): void {
+  for (const volume of volumesOfOperation(view, operationId)) {
+    if (volume.operation === undefined) continue
+    const { nodeId, secretHash, driver, keepAs } = volume.operation
+    const old = { nodeId: volume.nodeId, secretHash: volume.secretHash, keepAs, released: false }
+    view.update('volume', {
+      ...volume,
+      nodeId,
+      hostname: view.get('node', nodeId)?.description?.hostname ?? '',
+      secretHash,
+      driver,
+      epoch: volume.epoch + 1,
+      former: old.secretHash === '' ? volume.former : [...volume.former, old],
+      operation: undefined,
+      failures: [],
+      missing: false,
+    })
+  }
+}
+
+/** Ends an operation without a change. The owner unlocks its data, and the working node deletes the staged volumes. */
+export function abortOperation(view: WriteView, operationId: string, reason: string, nowMs: number): void {
+  for (const volume of volumesOfOperation(view, operationId)) {
+    const nodeId = volume.operation?.nodeId ?? ''
+    const others = volume.failures.filter((failure) => failure.nodeId !== nodeId)
+    const failures = [...others, { operationId, nodeId, reason, atMs: nowMs }].slice(-FAILURES_KEPT)
+    view.update('volume', { ...volume, operation: undefined, failures })
+  }
+}

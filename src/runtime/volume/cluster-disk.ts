@@ -1,0 +1,232 @@
+/** Implements `ClusterDisk` (contract.ts). Staged volumes become live, and live ones retired, by renaming their folders. */
+import type { Clock } from '../../base/clock.ts'
+import { conflict, notFound } from '../../base/errors.ts'
+import { newLocalId } from '../../base/ids.ts'
+import { treeSize } from '../layers/changes.ts'
+import { syncFilesystem } from '../layers/linux/syscalls.ts'
+import type {
+  ClusterDisk,
+  DiskVolume,
+  LiveVolume,
+  NewVolume,
+  StagedVolume,
+  VolumeLock,
+  VolumeService,
+} from './contract.ts'
+import { checkName, dataIdOf, type PlacedRecord, type Shelf, type VolumeFolders } from './folders.ts'
+import { driverOf, formatCreationTime, toState, type VolumeState, type VolumeTable } from './table.ts'
+
+interface DiskComponents {
+  readonly service: Pick<VolumeService, 'create' | 'remove' | 'onEvent'>
+  readonly table: VolumeTable
+  readonly folders: VolumeFolders
+  readonly clock: Clock
+}
+
+export function createClusterDisk(components: DiskComponents): ClusterDisk {
+  return new FolderDisk(components)
+}
+
+class FolderDisk implements ClusterDisk {
+  readonly #service: DiskComponents['service']
+  readonly #table: VolumeTable
+  readonly #folders: VolumeFolders
+  readonly #clock: Clock
+  /** Each is read at its first use, so a node outside a cluster reads none. */
+  readonly #shelves = new Map<Shelf, Map<string, PlacedRecord>>()
+
+  constructor({ service, table, folders, clock }: DiskComponents) {
+    this.#service = service
+    this.#table = table
+    this.#folders = folders
+    this.#clock = clock
+  }
+
+  #shelf(shelf: Shelf): Map<string, PlacedRecord> {
+    const records =
+      this.#shelves.get(shelf) ?? new Map(this.#folders.loadShelf(shelf).map((record) => [dataIdOf(record), record]))
+    this.#shelves.set(shelf, records)
+    return records
+  }
+
+  async identify(): Promise<void> {
+    for (const { name, secret } of [...this.#table.values()]) {
+      if (secret !== undefined) continue
+      await this.#table.changes.run(name, async () => {
+        const volume = this.#table.get(name)
+        if (volume && volume.secret === undefined && this.#table.isTracked(volume))
+          await this.#table.update(volume, { secret: newLocalId() })
+      })
+    }
+  }
+
+  live(): readonly LiveVolume[] {
+    return [...this.#table.keys()].flatMap((name) => this.find(name) ?? [])
+  }
+
+  find(name: string): LiveVolume | undefined {
+    const volume = this.#table.get(name)
+    if (volume?.secret === undefined || !this.#table.isTracked(volume)) return undefined
+    const { lock, users, referrers } = volume
+    return { ...this.#describe(volume), lock, isMounted: users.size > 0, referrers: [...referrers] }
+  }
+
+  #describe(record: PlacedRecord): DiskVolume {
+    const { name, labels, options, secret = '' } = record
+    const driver = { name: driverOf(record), options: options ?? {} }
+    return { name, driver, labels, secret, dataId: dataIdOf(record), path: this.#table.dataPath(record) ?? '' }
+  }
+
+  async create({ name, driver, labels }: NewVolume): Promise<void> {
+    await this.#service.create({ Name: name, Driver: driver.name, DriverOpts: driver.options, Labels: labels })
+  }
+
+  remove(name: string): Promise<void> {
+    return this.#service.remove(name, { force: false })
+  }
+
+  measure(name: string): Promise<number> {
+    return treeSize(this.#describe(this.#need(name)).path)
+  }
+
+  removed(): readonly string[] {
+    return [...this.#shelf('@removed').keys()]
+  }
+
+  async forgetRemoved(dataId: string): Promise<void> {
+    await this.#folders.delete(this.#shelved('@removed', dataId).folder)
+    this.#shelf('@removed').delete(dataId)
+  }
+
+  lock(name: string, lock: VolumeLock | undefined): Promise<void> {
+    return this.#table.changes.run(name, async () => {
+      await this.#table.update(lock ? this.#unmounted(name) : this.#need(name), { lock })
+    })
+  }
+
+  retire(name: string, keepAs: string): Promise<void> {
+    return this.#table.changes.run(name, async () => {
+      const volume = this.#unmounted(name)
+      if (keepAs === '') {
+        await this.#hide(await this.#table.update(volume, { retiredAtMs: this.#clock.wallMs() }))
+        this.#table.delete(name)
+      } else await this.#rename(volume, keepAs)
+    })
+  }
+
+  async #hide(record: PlacedRecord): Promise<void> {
+    const shelf = this.#shelf('@retired')
+    const folder = this.#folders.folderOn('@retired', record)
+    await this.#folders.move(record, folder)
+    shelf.set(dataIdOf(record), { ...record, folder })
+  }
+
+  /** The folder is renamed first. After a crash before the record follows, `load` completes the step. */
+  async #rename(volume: VolumeState, wanted: string): Promise<void> {
+    const name = this.#table.has(wanted) ? `${wanted}-${dataIdOf(volume).slice(0, 8)}` : wanted
+    checkName(name)
+    await this.#table.changes.run(name, async () => {
+      const announced = await this.#table.update(volume, { renamedTo: name })
+      const folder = this.#folders.folderOf({ ...volume, name })
+      await this.#folders.move(announced, folder)
+      this.#table.delete(volume.name)
+      const renamed = toState({ ...announced, name, folder }, true)
+      this.#table.set(name, renamed)
+      await this.#table.update(renamed, { lock: undefined, renamedTo: undefined })
+    })
+  }
+
+  async purge(beforeMs: number): Promise<void> {
+    for (const [dataId, { retiredAtMs = 0 }] of this.#shelf('@retired'))
+      if (retiredAtMs < beforeMs) await this.#delete('@retired', dataId)
+  }
+
+  staged(): readonly StagedVolume[] {
+    return [...this.#shelf('@staged').values()].map((record) => this.#toStaged(record))
+  }
+
+  #toStaged(record: PlacedRecord): StagedVolume {
+    return { ...this.#describe(record), operationId: '', sealed: false, ...record.staged }
+  }
+
+  async stage({ name, driver, labels }: NewVolume, operationId: string): Promise<StagedVolume> {
+    const shelf = this.#shelf('@staged')
+    const record = await this.#table.driver(driver.name).create({
+      name,
+      labels,
+      createdAt: formatCreationTime(this.#clock),
+      options: Object.keys(driver.options).length === 0 ? null : driver.options,
+      secret: newLocalId(),
+      staged: { operationId, sealed: false },
+      ...(driver.name !== 'local' && { driver: driver.name }),
+    })
+    const placed = { ...record, folder: this.#folders.folderOn('@staged', record) }
+    await this.#folders.make(placed)
+    shelf.set(dataIdOf(placed), placed)
+    return this.#toStaged(placed)
+  }
+
+  async seal(dataId: string): Promise<void> {
+    const record = this.#shelved('@staged', dataId)
+    const { path, operationId } = this.#toStaged(record)
+    await syncFilesystem(path)
+    const sealed = { ...record, staged: { operationId, sealed: true } }
+    await this.#folders.write(sealed)
+    this.#shelf('@staged').set(dataId, sealed)
+  }
+
+  async install(dataId: string): Promise<void> {
+    const record = this.#shelved('@staged', dataId)
+    const { name } = record
+    await this.#table.changes.run(name, async () => {
+      if (this.#table.get(name)?.isStored === true)
+        throw conflict('volume-exists', `this node already has another volume named ${name}`)
+      const folder = this.#folders.folderOf(record)
+      await this.#folders.move(record, folder)
+      this.#shelf('@staged').delete(dataId)
+      this.#table.set(name, toState({ ...record, folder, staged: undefined }, true))
+    })
+  }
+
+  async discard(dataId: string): Promise<void> {
+    const record = this.#shelved('@staged', dataId)
+    if (record.staged?.sealed !== true) {
+      await this.#delete('@staged', dataId)
+      return
+    }
+    const retired = { ...record, retiredAtMs: this.#clock.wallMs() }
+    await this.#folders.write(retired)
+    await this.#hide(retired)
+    this.#shelf('@staged').delete(dataId)
+  }
+
+  async #delete(shelf: Shelf, dataId: string): Promise<void> {
+    const record = this.#shelved(shelf, dataId)
+    await this.#table.driver(driverOf(record)).remove(record, { force: false })
+    await this.#folders.delete(record.folder)
+    this.#shelf(shelf).delete(dataId)
+  }
+
+  onChange(listener: () => void): () => void {
+    this.#table.removed = this.#shelf('@removed')
+    return this.#service.onEvent(listener)
+  }
+
+  #shelved(shelf: Shelf, dataId: string): PlacedRecord {
+    const record = this.#shelf(shelf).get(dataId)
+    if (record === undefined) throw notFound('no-such-volume', `no volume in ${shelf} has the data id ${dataId}`)
+    return record
+  }
+
+  #need(name: string): VolumeState {
+    const volume = this.#table.get(name)
+    if (volume === undefined) throw notFound('no-such-volume', `get ${name}: no such volume`)
+    return volume
+  }
+
+  #unmounted(name: string): VolumeState {
+    const volume = this.#need(name)
+    if (volume.users.size === 0) return volume
+    throw conflict('volume-in-use', `volume ${name} is in use - [${[...volume.users].join(', ')}]`)
+  }
+}

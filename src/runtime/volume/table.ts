@@ -1,0 +1,83 @@
+/** The volumes of this node in memory, by name. The volume service and the cluster's view of the disk share it. */
+import { existsSync } from 'node:fs'
+import type { Clock } from '../../base/clock.ts'
+import { KeyedQueue } from '../../base/lifecycle.ts'
+import { mountPointOf, type VolumeDriver } from './driver.ts'
+import { dataIdOf, type PlacedRecord, type VolumeFolders, type VolumeRecord } from './folders.ts'
+
+/** Docker's label for volumes that the user did not name. */
+export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
+
+export interface VolumeState extends PlacedRecord {
+  /** False for a volume that a plugin lists, and that this node has neither created nor used. */
+  readonly isStored: boolean
+  readonly referrers: Set<string>
+  /** Containers that have mounted the volume. */
+  readonly users: Set<string>
+}
+
+export const toState = (record: PlacedRecord, isStored: boolean): VolumeState => ({
+  ...record,
+  isStored,
+  referrers: new Set(),
+  users: new Set(),
+})
+
+export const driverOf = ({ external, driver }: VolumeRecord): string => external?.driver ?? driver ?? 'local'
+
+/** Returns the time in Docker's format for volumes, without fractions of a second. */
+export const formatCreationTime = (clock: Clock): string => `${new Date(clock.wallMs()).toISOString().slice(0, 19)}Z`
+
+export class VolumeTable extends Map<string, VolumeState> {
+  /** Runs the changes of each name one after another. */
+  readonly changes = new KeyedQueue()
+  readonly driver: (name: string) => VolumeDriver
+  /** Removed volumes that the cluster may still know, by data id. Undefined until a cluster has looked at the disk. */
+  removed: Map<string, PlacedRecord> | undefined
+  readonly #folders: VolumeFolders
+
+  constructor(folders: VolumeFolders, driver: (name: string) => VolumeDriver) {
+    super()
+    this.#folders = folders
+    this.driver = driver
+  }
+
+  /** See `VolumeDriver.dataPath`. */
+  dataPath(volume: PlacedRecord): string | undefined {
+    return volume.external ? undefined : this.driver(driverOf(volume)).dataPath(volume)
+  }
+
+  /** Returns true if the cluster keeps track of the volume. */
+  isTracked(volume: PlacedRecord): boolean {
+    return !Object.hasOwn(volume.labels, ANONYMOUS_LABEL) && this.dataPath(volume) !== undefined
+  }
+
+  /** Changes the record of a volume, on the disk first. */
+  async update(volume: VolumeState, change: Partial<VolumeRecord>): Promise<VolumeState> {
+    const { isStored: _stored, referrers: _referrers, users: _users, ...record } = volume
+    await this.#folders.write({ ...record, ...change })
+    const changed = { ...volume, ...change }
+    this.set(volume.name, changed)
+    return changed
+  }
+
+  /**
+   * Deletes a volume. In a cluster, its record is kept, because the leader must tell a removal from a loss of data. This
+   * takes only a rename, which also works on a full disk.
+   */
+  async erase(volume: VolumeState, options: { readonly force: boolean }): Promise<void> {
+    const keepsRecord = volume.secret !== undefined && this.isTracked(volume)
+    const removed = keepsRecord ? this.removed : undefined
+    await this.driver(driverOf(volume)).remove(volume, options)
+    if (removed === undefined) {
+      if (volume.isStored) await this.#folders.delete(volume.folder)
+      this.delete(volume.name)
+      return
+    }
+    const record = { ...volume, folder: this.#folders.folderOn('@removed', volume) }
+    await this.#folders.move(volume, record.folder)
+    this.delete(volume.name)
+    removed.set(dataIdOf(record), record)
+    if (existsSync(mountPointOf(record))) await this.#folders.delete(mountPointOf(record))
+  }
+}
