@@ -1,7 +1,14 @@
 /** Keeps the volumes of this node: local ones, and those of plugins. contract.ts describes what the service guarantees. */
 import type { Volume, VolumeCreateRequest, VolumeUsage, VolumesPruneReport } from '../../api-types/volumes.ts'
 import type { Clock } from '../../base/clock.ts'
-import { conflict, failedPrecondition, invalidArgument, messageOf, notFound, systemErrorCode } from '../../base/errors.ts'
+import {
+  conflict,
+  failedPrecondition,
+  invalidArgument,
+  messageOf,
+  notFound,
+  systemErrorCode,
+} from '../../base/errors.ts'
 import { newLocalId } from '../../base/ids.ts'
 import type { Logger } from '../../base/logger.ts'
 import { mayHang, runFileJob } from '../file-jobs/index.ts'
@@ -52,7 +59,12 @@ export class Volumes implements VolumeService {
     this.#logger = options.logger
     this.#drivers = new Map([['local', createLocalDriver(options.clock)]])
     this.#volumes = new VolumeTable(this.#folders, (name) => this.#driver(name))
-    this.cluster = createClusterDisk({ service: this, table: this.#volumes, folders: this.#folders, clock: this.#clock })
+    this.cluster = createClusterDisk({
+      service: this,
+      table: this.#volumes,
+      folders: this.#folders,
+      clock: this.#clock,
+    })
   }
 
   /** Adds a built-in driver. Call this before `start`. */

@@ -1,0 +1,98 @@
+/**
+ * Finds the files that have changed since an earlier pass of a copy.
+ *
+ * rsync skips files whose size and modification time are equal, but a program can change a file and keep both. No program
+ * can set the change time (ctime). So before each pass, the source lists the files with a later change time than the start
+ * of the pass before, and the receiver makes its copies of them look different.
+ */
+import { closeSync, fstatSync, openSync, utimesSync } from 'node:fs'
+import { uptime } from 'node:os'
+import type { Clock } from '../../base/clock.ts'
+import { systemErrorCode } from '../../base/errors.ts'
+import { syncFilesystem } from '../layers/linux/syscalls.ts'
+import {
+  entriesBelow,
+  OPEN_FOLDER,
+  OPEN_PATH,
+  openInRoot,
+  RESOLVE_BENEATH,
+  RESOLVE_NO_SYMLINKS,
+  walk,
+} from '../tree/index.ts'
+
+/** The start of a pass, by the source's clock. */
+export interface PassMark {
+  readonly wallMs: number
+  /** The time of the boot by the same clock. It changes when the clock is set. */
+  readonly bootMs: number
+}
+
+/** Covers the coarse clock of file times, and writes that had begun before the mark. */
+const MARGIN_MS = 2_000
+/** The modification time of an outdated copy, in seconds. Unlike 0, no real file is likely to have it. */
+const OUTDATED_TIME = 86_400.123
+const BLOCK_BYTES = 512
+
+function readClock(clock: Clock): PassMark {
+  const wallMs = clock.wallMs()
+  return { wallMs, bootMs: wallMs - uptime() * 1_000 }
+}
+
+/** Call this before the pass reads any file. */
+export async function markPass(folder: string, clock: Clock): Promise<PassMark> {
+  const mark = readClock(clock)
+  // A write to a mapped page sets the file's times only if the page was clean.
+  await syncFilesystem(folder)
+  return mark
+}
+
+/**
+ * Yields the paths of the regular files that may have changed since the mark, as byte strings. Yields all of them without
+ * a mark, and after the clock was set.
+ */
+export async function* changedFiles(folder: string, mark: PassMark | undefined, clock: Clock): AsyncGenerator<string> {
+  const isUsable = mark !== undefined && Math.abs(readClock(clock).bootMs - mark.bootMs) < MARGIN_MS / 2
+  const sinceMs = isUsable ? mark.wallMs - MARGIN_MS : -Infinity
+  const root = openSync(folder, OPEN_FOLDER)
+  try {
+    for await (const { path, stats } of entriesBelow(root)) if (stats.isFile() && stats.ctimeMs >= sinceMs) yield path
+  } finally {
+    closeSync(root)
+  }
+}
+
+/** Makes rsync compare the content of these files. The paths may be hostile. Those that are no files are skipped. */
+export async function markOutdated(folder: string, paths: AsyncIterable<string>): Promise<void> {
+  const root = openSync(folder, OPEN_FOLDER)
+  try {
+    for await (const path of paths) {
+      const fd = openExisting(root, path)
+      if (fd === undefined) continue
+      try {
+        if (fstatSync(fd).isFile()) utimesSync(`/proc/self/fd/${fd}`, OUTDATED_TIME, OUTDATED_TIME)
+      } finally {
+        closeSync(fd)
+      }
+    }
+  } finally {
+    closeSync(root)
+  }
+}
+
+function openExisting(root: number, path: string): number | undefined {
+  try {
+    return openInRoot(root, Buffer.from(path, 'latin1'), OPEN_PATH, RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)
+  } catch (error) {
+    if (['ENOENT', 'ENOTDIR', 'ELOOP', 'EXDEV'].includes(systemErrorCode(error) ?? '')) return undefined
+    throw error
+  }
+}
+
+/** Returns the disk space that a copy of the folder needs, in bytes. Holes and further hard links need none. */
+export async function usedSpace(folder: string): Promise<number> {
+  let bytes = 0
+  await walk(folder, (_path, stats) => {
+    bytes += (stats.blocks * BLOCK_BYTES) / (stats.isFile() ? Math.max(1, stats.nlink) : 1)
+  })
+  return Math.ceil(bytes)
+}

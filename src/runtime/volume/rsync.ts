@@ -1,0 +1,153 @@
+/**
+ * Copies the files of a volume with rsync, within this node or from another one. Each rsync is confined to its folders.
+ * Owners, modes, modification times, extended attributes, ACLs, hard links, holes and special files are kept.
+ */
+import { once } from 'node:events'
+import type { Duplex } from 'node:stream'
+import type { Clock } from '../../base/clock.ts'
+import { invalidArgument } from '../../base/errors.ts'
+import { READ_FILES, runConfined, WRITE_FILES } from '../confined/index.ts'
+import { changedFiles, markOutdated, markPass, type PassMark } from './changed-files.ts'
+
+const OPTIONS = [
+  ...['--archive', '--hard-links', '--acls', '--xattrs', '--sparse', '--numeric-ids'],
+  // Deleting first frees space, and lets a file take the place of a folder.
+  ...['--delete-before', '--force'],
+  // Compares times with their nanoseconds.
+  '--modify-window=-1',
+]
+/** For both ends of a connection. */
+const CONNECTION_OPTIONS = [
+  // In seconds without any data. A busy rsync sends signs of life.
+  '--timeout=300',
+  // Otherwise holes would travel as zeros.
+  ...['--compress', '--compress-level=1'],
+]
+const PROGRESS_OPTIONS = ['--info=progress2', '--no-human-readable', '--outbuf=N']
+/** rsync's exit codes for files that have changed or vanished while it read them. */
+const CHANGED_WHILE_READ = [23, 24]
+
+/**
+ * The "remote shell" of the receiving rsync. It sends the sender's command line as the first line on descriptor 3, and
+ * then connects rsync to that descriptor. Unlike sh, bash needs no /dev/null for this.
+ */
+const SHELL = `bash --norc -c 'echo "$*" >&3; cat <&0 >&3 & exec cat <&3'`
+/** The part of that line that depends on rsync's version: one-letter options, and after `e.` what the receiver supports. */
+const SENDER_FLAGS = /^rsync --server --sender (-[a-zA-Z]+e[\d.]+[a-zA-Z]*) /
+const LINE_LIMIT = 1_000
+const LINE_TIMEOUT_MS = 60_000
+
+export interface CopyOptions {
+  /** Containers may be writing to the source, so files that change or vanish are no error. */
+  readonly live: boolean
+  /** Also copies `trusted.*` attributes, which only containers with CAP_SYS_ADMIN can have set. */
+  readonly privileged?: boolean
+  readonly signal: AbortSignal
+}
+
+const withPrivilege = (
+  capabilities: readonly string[],
+  { privileged }: Omit<CopyOptions, 'live'>,
+): readonly string[] => (privileged === true ? [...capabilities, 'CAP_SYS_ADMIN'] : capabilities)
+
+/**
+ * Makes `target` equal to `source`, and returns the mark for the next pass. The last pass must not be `live`.
+ *
+ * @param options.since the mark of the last pass that succeeded. Without it, all files in `target` are compared.
+ */
+export async function copyFolder(
+  source: string,
+  target: string,
+  options: CopyOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
+): Promise<PassMark> {
+  const mark = await markPass(source, options.clock)
+  await markOutdated(target, changedFiles(source, options.since, options.clock))
+  const rsync = runConfined({
+    command: ['rsync', ...OPTIONS, '/source/', '/volume/'],
+    mounts: [
+      { source, target: '/source' },
+      { source: target, target: '/volume', writable: true },
+    ],
+    capabilities: withPrivilege(WRITE_FILES, options),
+    tolerated: options.live ? CHANGED_WHILE_READ : [],
+    signal: options.signal,
+  })
+  rsync.stdout.resume()
+  await rsync.ended
+  return mark
+}
+
+/** Makes `folder` equal to the folder that `sendFolder` offers at the other end. Destroys the connection at the end. */
+export async function receiveFolder(
+  connection: Duplex,
+  folder: string,
+  options: CopyOptions & { progress(copiedBytes: number): void },
+): Promise<void> {
+  const rsync = runConfined({
+    command: [
+      'rsync',
+      ...OPTIONS,
+      ...CONNECTION_OPTIONS,
+      ...PROGRESS_OPTIONS,
+      '--blocking-io',
+      '--rsh',
+      SHELL,
+      'owner:/volume/',
+      '/volume/',
+    ],
+    mounts: [{ source: folder, target: '/volume', writable: true }],
+    capabilities: withPrivilege(WRITE_FILES, options),
+    tolerated: options.live ? CHANGED_WHILE_READ : [],
+    socket: true,
+    signal: options.signal,
+  })
+  const socket = rsync.socket as Duplex
+  rsync.stdout.setEncoding('latin1').on('data', (text: string) => {
+    const bytes = [...text.matchAll(/\r *(\d{1,15}) +\d+%/g)].at(-1)?.[1]
+    if (bytes !== undefined) options.progress(Number(bytes))
+  })
+  connection.on('error', () => undefined).on('close', () => socket.end())
+  socket.pipe(connection).pipe(socket)
+  try {
+    await rsync.ended
+  } finally {
+    connection.destroy()
+  }
+}
+
+/** Sends a folder to `receiveFolder`. The receiver learns from rsync's protocol whether all files were read. */
+export async function sendFolder(
+  connection: Duplex,
+  folder: string,
+  options: Omit<CopyOptions, 'live'>,
+): Promise<void> {
+  const flags = SENDER_FLAGS.exec(await readLine(connection, options.signal))?.[1]
+  if (flags === undefined) throw invalidArgument('bad-request', 'the receiver of a volume did not start rsync')
+  const rsync = runConfined({
+    command: ['rsync', '--server', '--sender', flags, '--numeric-ids', ...CONNECTION_OPTIONS, '.', '/volume/'],
+    mounts: [{ source: folder, target: '/volume' }],
+    capabilities: withPrivilege(READ_FILES, options),
+    tolerated: CHANGED_WHILE_READ,
+    signal: options.signal,
+  })
+  connection.on('error', () => undefined)
+  connection.on('close', () => {
+    rsync.stdin.end()
+    rsync.stdout.destroy()
+  })
+  connection.pipe(rsync.stdin)
+  rsync.stdout.pipe(connection)
+  await rsync.ended
+}
+
+/** Returns the first line, and leaves the rest in the stream. Returns '' if it is too long. */
+async function readLine(stream: Duplex, signal: AbortSignal): Promise<string> {
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(LINE_TIMEOUT_MS)])
+  for (let line = ''; line.length < LINE_LIMIT;) {
+    const byte = stream.read(1) as Buffer | null
+    if (byte === null) await once(stream, 'readable', { signal: limited })
+    else if (byte[0] === 0x0a) return line
+    else line += byte.toString('latin1')
+  }
+  return ''
+}

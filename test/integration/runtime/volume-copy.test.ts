@@ -1,0 +1,127 @@
+/** Copies of volumes with the real rsync: within a node, and over a connection. */
+import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { systemClock } from '../../../src/base/clock.ts'
+import {
+  changedFiles,
+  copyFolder,
+  markOutdated,
+  markPass,
+  receiveFolder,
+  sendFolder,
+  type PassMark,
+} from '../../../src/runtime/volume/index.ts'
+
+const root = mkdtempSync(join(tmpdir(), 'volume-copy-'))
+after(() => rmSync(root, { recursive: true }))
+const { signal } = new AbortController()
+const clock = systemClock()
+
+const sh = (folder: string, script: string): string =>
+  execFileSync('bash', ['-ec', script], { cwd: folder, encoding: 'latin1' })
+
+function folders(): [string, string] {
+  const pair = mkdtempSync(join(root, 'pair-'))
+  for (const name of ['source', 'target']) mkdirSync(join(pair, name))
+  return [join(pair, 'source'), join(pair, 'target')]
+}
+
+type Copy = (source: string, target: string, since?: PassMark, privileged?: boolean) => Promise<PassMark>
+
+const overConnection: Copy = async (source, target, since, privileged = false) => {
+  const mark = await markPass(source, clock)
+  await markOutdated(target, changedFiles(source, since, clock))
+  await using server = createServer({ allowHalfOpen: true }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const near = connect({ port: (server.address() as AddressInfo).port, host: '127.0.0.1', allowHalfOpen: true })
+  const [far] = (await once(server, 'connection')) as [Socket]
+  await Promise.all([
+    sendFolder(far, source, { signal, privileged }).finally(() => far.end()),
+    receiveFolder(near, target, { live: false, privileged, signal, progress: () => undefined }),
+  ])
+  far.destroy()
+  return mark
+}
+
+const withinNode: Copy = (source, target, since, privileged = false) =>
+  copyFolder(source, target, { live: false, since, privileged, clock, signal })
+
+const EVERY_KIND = `
+  mkdir -p private/deep; echo one > private/deep/file; chown -R 999:998 private; chmod 700 private
+  echo two > linked; ln linked private/second-name; ln -s /etc/passwd outside; chown -h 5:6 outside
+  truncate -s 100M holes; echo end >> holes; mkfifo pipe; mknod device c 1 3; echo x > $'not-utf8-\\xff\\n'
+  cp /bin/true program; chown 7 program; chmod 6755 program
+  setfattr -n security.capability -v 0x0100000200040000000000000000000000000000 program
+  setfattr -n user.note -v hello linked; setfacl -m u:1234:rw linked; setfacl -d -m g:55:rx private
+  touch -d '2001-02-03 04:05:06.123456789' linked; chown 70:71 .; chmod 2750 .`
+
+const DESCRIBE = `
+  find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; stat -c '%t:%T' device
+  find . -type f ! -name holes -print0 | sort -z | xargs -0 md5sum
+  find . -print0 | sort -z | xargs -0 getfattr -h -d -m - -e hex`
+
+for (const [way, copy] of Object.entries({ 'within a node': withinNode, 'over a connection': overConnection })) {
+  test(`a copy ${way} keeps owners, modes, times, attributes, ACLs, links, holes and special files`, async () => {
+    const [source, target] = folders()
+    sh(source, EVERY_KIND)
+    await copy(source, target)
+    assert.equal(sh(target, DESCRIBE), sh(source, DESCRIBE))
+    assert.ok(statSync(join(target, 'holes')).blocks < 1_000)
+  })
+
+  test(`a second copy ${way} finds changes that keep the size and the time of a file`, async () => {
+    const [source, target] = folders()
+    sh(source, `${EVERY_KIND}; rm holes`)
+    const mark = await copy(source, target)
+    sh(source, 'touch -r linked /tmp/time-$$; echo new > linked; touch -r /tmp/time-$$ linked; rm /tmp/time-$$')
+    sh(
+      source,
+      'rm -r private/deep pipe; echo file > private/deep; mkdir pipe; cp -p linked x; mv x private/second-name',
+    )
+    await copy(source, target, mark)
+    assert.equal(sh(target, DESCRIBE), sh(source, DESCRIBE))
+  })
+
+  test(`a privileged copy ${way} keeps trusted attributes`, async () => {
+    const [source, target] = folders()
+    sh(source, 'mkdir layer; setfattr -n trusted.overlay.opaque -v y layer')
+    await copy(source, target, undefined, true)
+    assert.equal(sh(target, 'getfattr --only-values -n trusted.overlay.opaque layer'), 'y')
+  })
+}
+
+test('a second copy finds a write to a mapped page that was already dirty before the first copy', async () => {
+  const [source, target] = folders()
+  const script = `import mmap, sys
+file = open('mapped', 'w+b'); file.truncate(4096); pages = mmap.mmap(file.fileno(), 0)
+for line in sys.stdin.buffer: pages[0:3] = line[0:3]; print(flush=True)`
+  const writer = spawn('python3', ['-c', script], { cwd: source })
+  const write = (text: string): Promise<unknown> => (writer.stdin.write(`${text}\n`), once(writer.stdout, 'data'))
+  try {
+    await write('old')
+    const { ctimeMs } = statSync(join(source, 'mapped'))
+    const mark = await withinNode(source, target)
+    await write('new')
+    assert.ok(statSync(join(source, 'mapped')).ctimeMs > ctimeMs)
+    await withinNode(source, target, mark)
+    assert.equal(readFileSync(join(target, 'mapped'), 'latin1').slice(0, 3), 'new')
+  } finally {
+    writer.kill()
+  }
+})
+
+test('all files count as changed after the clock was set, and old files do not otherwise', async () => {
+  const [source] = folders()
+  sh(source, 'echo x > file')
+  const now = await markPass(source, clock)
+  const later = { ...now, wallMs: now.wallMs + 60_000 }
+  assert.deepEqual(await Array.fromAsync(changedFiles(source, later, clock)), [])
+  const setBack = { ...later, bootMs: now.bootMs + 60_000 }
+  assert.deepEqual(await Array.fromAsync(changedFiles(source, setBack, clock)), ['file'])
+})
