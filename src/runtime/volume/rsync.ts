@@ -20,10 +20,10 @@ const OPTIONS = [
 const CONNECTION_OPTIONS = [
   // In seconds without any data. A busy rsync sends signs of life.
   '--timeout=300',
-  // Otherwise holes would travel as zeros.
-  ...['--compress', '--compress-level=1'],
+  '--compress-level=1',
 ]
-const PROGRESS_OPTIONS = ['--info=progress2', '--no-human-readable', '--outbuf=N']
+/** Without compression, holes would travel as zeros. */
+const RECEIVER_OPTIONS = ['--compress', '--info=progress2', '--no-human-readable', '--outbuf=N', '--blocking-io']
 /** rsync's exit codes for files that have changed or vanished while it read them. */
 const CHANGED_WHILE_READ = [23, 24]
 
@@ -88,8 +88,7 @@ export async function receiveFolder(
       'rsync',
       ...OPTIONS,
       ...CONNECTION_OPTIONS,
-      ...PROGRESS_OPTIONS,
-      '--blocking-io',
+      ...RECEIVER_OPTIONS,
       '--rsh',
       SHELL,
       'owner:/volume/',

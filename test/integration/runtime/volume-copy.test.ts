@@ -6,6 +6,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
 import { systemClock } from '../../../src/base/clock.ts'
 import {
@@ -121,7 +122,7 @@ test('all files count as changed after the clock was set, and old files do not o
   sh(source, 'echo x > file')
   const now = await markPass(source, clock)
   const later = { ...now, wallMs: now.wallMs + 60_000 }
-  assert.deepEqual(await Array.fromAsync(changedFiles(source, later, clock)), [])
+  assert.deepEqual(await Readable.from(changedFiles(source, later, clock)).toArray(), [])
   const setBack = { ...later, bootMs: now.bootMs + 60_000 }
-  assert.deepEqual(await Array.fromAsync(changedFiles(source, setBack, clock)), ['file'])
+  assert.deepEqual(await Readable.from(changedFiles(source, setBack, clock)).toArray(), ['file'])
 })
