@@ -734,8 +734,11 @@ export interface Task {
   readonly volumeNodeId: string;
   /** The volumes that the task must find on its node. Written when it is assigned. */
   readonly volumeIds: readonly string[];
-  /** With start-first, the task may use its volumes while the previous task of its slot still runs. */
-  readonly mayOverlap: boolean;
+  /**
+   * The task writes to volumes or host folders, and its service is not start-first. Its node starts it only when no
+   * other container of the slot runs there.
+   */
+  readonly exclusive: boolean;
 }
 
 export interface NodeSpec {
@@ -6116,7 +6119,7 @@ function createBaseTask(): Task {
     drainTo: 0,
     volumeNodeId: "",
     volumeIds: [],
-    mayOverlap: false,
+    exclusive: false,
   };
 }
 
@@ -6188,8 +6191,8 @@ export const Task = {
     for (const v of message.volumeIds) {
       writer.uint32(178).string(v!);
     }
-    if (message.mayOverlap !== false) {
-      writer.uint32(184).bool(message.mayOverlap);
+    if (message.exclusive !== false) {
+      writer.uint32(184).bool(message.exclusive);
     }
     return writer;
   },
@@ -6360,7 +6363,7 @@ export const Task = {
             break;
           }
 
-          message.mayOverlap = reader.bool();
+          message.exclusive = reader.bool();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -6409,7 +6412,7 @@ export const Task = {
     message.drainTo = object.drainTo ?? 0;
     message.volumeNodeId = object.volumeNodeId ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
-    message.mayOverlap = object.mayOverlap ?? false;
+    message.exclusive = object.exclusive ?? false;
     return message;
   },
 };

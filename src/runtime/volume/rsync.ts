@@ -37,7 +37,7 @@ const SENDER_FLAGS = /^rsync --server --sender (-[a-zA-Z]+e[\d.]+[a-zA-Z]*) /
 const LINE_LIMIT = 1_000
 const LINE_TIMEOUT_MS = 60_000
 
-export interface CopyOptions {
+export interface PassOptions {
   /** Containers may be writing to the source, so files that change or vanish are no error. */
   readonly live: boolean
   /** Also copies `trusted.*` attributes, which only containers with CAP_SYS_ADMIN can have set. */
@@ -47,7 +47,7 @@ export interface CopyOptions {
 
 const withPrivilege = (
   capabilities: readonly string[],
-  { privileged }: Omit<CopyOptions, 'live'>,
+  { privileged }: Omit<PassOptions, 'live'>,
 ): readonly string[] => (privileged === true ? [...capabilities, 'CAP_SYS_ADMIN'] : capabilities)
 
 /**
@@ -58,7 +58,7 @@ const withPrivilege = (
 export async function copyFolder(
   source: string,
   target: string,
-  options: CopyOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
+  options: PassOptions & { readonly since: PassMark | undefined; readonly clock: Clock },
 ): Promise<PassMark> {
   const mark = await markPass(source, options.clock)
   await markOutdated(target, changedFiles(source, options.since, options.clock))
@@ -81,7 +81,7 @@ export async function copyFolder(
 export async function receiveFolder(
   connection: Duplex,
   folder: string,
-  options: CopyOptions & { progress(copiedBytes: number): void },
+  options: PassOptions & { progress(copiedBytes: number): void },
 ): Promise<void> {
   const rsync = runConfined({
     command: [
@@ -118,7 +118,7 @@ export async function receiveFolder(
 export async function sendFolder(
   connection: Duplex,
   folder: string,
-  options: Omit<CopyOptions, 'live'>,
+  options: Omit<PassOptions, 'live'>,
 ): Promise<void> {
   const flags = SENDER_FLAGS.exec(await readLine(connection, options.signal))?.[1]
   if (flags === undefined) throw invalidArgument('bad-request', 'the receiver of a volume did not start rsync')
