@@ -5,17 +5,19 @@ import tseslint from 'typescript-eslint'
 /** What each folder may import, in addition to itself, proto/ and base. */
 const ALLOWED = {
   base: [],
+  peer: [],
   'api-types': [],
   'service-spec': ['api-types'],
-  manager: ['overlay/ipam', 'ingress/routes', 'service-spec'],
+  manager: ['peer', 'overlay/ipam', 'ingress/routes', 'service-spec'],
   overlay: [],
   ingress: ['api-types', 'engine/contract.ts'],
   runtime: ['api-types'],
   engine: ['runtime', 'overlay', 'api-types'],
-  worker: ['engine', 'api-types', 'ingress/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
+  worker: ['peer', 'engine', 'api-types', 'ingress/contract.ts', 'overlay/contract.ts', 'runtime', 'service-spec'],
   build: ['engine', 'api-types', 'runtime'],
   plugins: ['engine', 'api-types', 'overlay/contract.ts', 'overlay/ipam', 'runtime'],
   api: [
+    'peer',
     'plugins',
     'build',
     'engine',

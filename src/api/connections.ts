@@ -120,7 +120,7 @@ export class ConnectionLimit {
 
   #connectionOf(socket: Socket): Connection | undefined {
     if (!(socket instanceof TLSSocket)) return this.#all.get(socket)
-    return this.#peers.get(peerOf(socket) ?? '')
+    return this.#all.get(socket) ?? this.#peers.get(peerOf(socket) ?? '')
   }
 }
 

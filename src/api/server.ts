@@ -79,10 +79,11 @@ export interface ServerShare {
   /** Returns false for requests that are not for the API. By default, all requests are. */
   takes?(request: IncomingMessage): boolean
   /**
-   * Called before a request is processed.
+   * Called before a request is processed, with its route, such as `GET /containers/{id}/json`. It may be
+   * asynchronous.
    * @throws permission-denied for a client without permission
    */
-  admit(request: IncomingMessage): void
+  admit(request: IncomingMessage, route: string): unknown
 }
 
 export function createApiServer(components: ApiServerComponents, options: ApiServerOptions): ApiServer {
@@ -204,9 +205,9 @@ async function handle(
     clock,
   })
   try {
-    share?.admit(request)
     if ('refusal' in versioned) throw invalidArgument('api-version', versioned.refusal)
     if (found === undefined) throw notFound('page-not-found', 'page not found')
+    if (share) await share.admit(request, `${found.route.method} ${found.route.path}`)
     const since = found.route.since ?? 0
     if (exchange.version < since) {
       throw invalidArgument(

@@ -7,23 +7,25 @@
  */
 
 /** The classes of containerd's errdefs that the project uses. */
-export type ErrorClass =
-  | 'invalid-argument'
-  | 'not-found'
-  | 'already-exists'
-  | 'conflict'
-  | 'failed-precondition'
-  | 'unauthenticated'
-  | 'permission-denied'
-  | 'unavailable'
-  | 'deadline-exceeded'
-  | 'canceled'
-  | 'not-implemented'
-  | 'not-modified'
-  | 'resource-exhausted'
-  | 'out-of-range'
-  | 'data-loss'
-  | 'internal'
+export const ERROR_CLASSES = [
+  'invalid-argument',
+  'not-found',
+  'already-exists',
+  'conflict',
+  'failed-precondition',
+  'unauthenticated',
+  'permission-denied',
+  'unavailable',
+  'deadline-exceeded',
+  'canceled',
+  'not-implemented',
+  'not-modified',
+  'resource-exhausted',
+  'out-of-range',
+  'data-loss',
+  'internal',
+] as const
+export type ErrorClass = (typeof ERROR_CLASSES)[number]
 
 export interface ErrorDetail {
   readonly class: ErrorClass

@@ -58,20 +58,20 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
   const proxy = cluster.createProxy(basics, { node, engine, images, describe })
 
   const swarm = cluster.createSwarm(basics, {
-    findsTwin: (query) => blobs.twins.finds(query),
+    findsTwin: (query) => peers.twins.finds(query),
     settled: (identity, signal) => untilSettled({ clock, control, agent, clusterEvents }, identity, signal),
   })
   const control = cluster.createControl(basics, { swarm })
-  const blobs = cluster.createBlobs(basics, { machine, node, images, engine, proxy, swarm, control })
+  const peers = cluster.createPeers(basics, { node, control })
   const agent = cluster.createAgent(basics, {
     images,
     engine,
     plane,
     collection,
     swarm,
-    blobs,
+    peers,
     describeNode: () =>
-      cluster.describeThisNode(basics, { machine, plane, plugins, volumes, devices, disk, proxy, swarm, blobs }),
+      cluster.describeThisNode(basics, { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers }),
     features: () => features.flatMap((part) => part.workerFeature ?? []),
   })
   const globalNetworks = cluster.createGlobalNetworks(basics, { control, plugins, swarm })
@@ -84,6 +84,7 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     collection,
     clusterEvents,
     metrics,
+    cluster.createNodeRoutes(basics, { machine, node, peers, images, engine, proxy }),
     { workerFeature: taskLogs },
     { workerFeature: usageReports(proxy) },
     { workerFeature: httpRoutes(proxy) },
@@ -109,20 +110,20 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     swarm,
     agent,
     control,
+    peers,
     metrics,
   })
 
   const stages: Stages = [
     [local.forwardEvents({ bus, engine, images, volumes, describe })],
     [{ start: () => remapping?.start() }, { start: () => plugins.managed.start() }],
-    [plane, images, volumes],
+    [plane, images, volumes, { stop: () => peers.stop() }],
     [{ stop: (options) => plugins.stop(options) }],
     [local.enginePart(basics, { engine })],
     [{ start: () => plugins.follow() }, { stop: (options) => proxy.stop(options) }],
     [
       disk,
       { start: () => builder.start(), stop: () => builder.stop().then(() => buildkit.stop()) },
-      { stop: () => blobs.stop() },
       cluster.membershipPart({ agent, swarm, proxy }),
       ...features,
       api,

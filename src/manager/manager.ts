@@ -44,7 +44,7 @@ import {
   type ManagerCaller,
   type MountedService,
 } from './rpc/index.ts'
-import type { NodeRoleName } from './rpc/identity.ts'
+import type { NodeRoleName } from '../peer/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
 import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
 

@@ -1,6 +1,6 @@
 /** Combines the agent, the assignments, the tasks and the node's network. */
 import { join } from 'node:path'
-import type { Assignments, ManagerAddress, Welcome } from '../../proto/gen/dispatcher.ts'
+import type { Assignments, ManagerAddress, Welcome, NodePeer } from '../../proto/gen/dispatcher.ts'
 import { TaskState, type Node, type NodeDescription, type TaskStatus } from '../../proto/gen/objects.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { messageOf } from '../base/errors.ts'
@@ -87,11 +87,8 @@ export interface NodeWorker extends Startable {
   managers(): readonly ManagerAddress[]
   /** Gives an agent without a session further managers to try. Those that it knows may all have been demoted. */
   suggestManagers(managers: readonly ManagerAddress[]): void
-  /**
-   * Returns whether the managers have told this node about another one: a manager, or a node that shares a network with
-   * it.
-   */
-  isPeer(nodeId: string): boolean
+  /** Returns a manager, or a node that shares a network with this one. Undefined for other nodes. */
+  peer(nodeId: string): NodePeer | undefined
   /** Returns this node's object from the cluster's store. Undefined before the first session. */
   node(): Node | undefined
   /** Sends a new description to the managers. Call this when the node's resources, labels or addresses have changed. */
@@ -293,8 +290,8 @@ class TaskWorker implements NodeWorker {
     return this.#agent?.trouble ?? ''
   }
 
-  isPeer(nodeId: string): boolean {
-    return this.#set.items.peers.has(nodeId)
+  peer(nodeId: string): NodePeer | undefined {
+    return this.#set.items.peers.get(nodeId)
   }
 
   managers(): readonly ManagerAddress[] {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { systemRandom } from '../../src/base/ids.ts'
 import { createRequest, rootSigner, type LeafSubject, type RootMaterial } from '../../src/manager/ca/authority.ts'
 import { CertificateFiles, identityOfPem } from '../../src/manager/ca/index.ts'
-import type { NodeCredentials } from '../../src/manager/rpc/credentials.ts'
+import type { NodeCredentials } from '../../src/peer/credentials.ts'
 import type { TestHost } from './cluster.ts'
 
 /** The CA backdates certificates by this time. */

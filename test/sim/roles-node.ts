@@ -12,7 +12,7 @@ import { MembershipLoop } from '../../src/daemon/node/membership-loop.ts'
 import { addressesOf, NodeIdentityStore, type IdentityFiles } from '../../src/daemon/node/identity-store.ts'
 import type { SwarmRecord } from '../../src/daemon/node/record.ts'
 import { roleName, swarmLocked, type IssuedIdentity } from '../../src/manager/ca/index.ts'
-import type { NodeRoleName } from '../../src/manager/rpc/identity.ts'
+import type { NodeRoleName } from '../../src/peer/identity.ts'
 import type { NodeCredentials } from '../../src/manager/rpc/index.ts'
 import type { WorkerComponents } from '../../src/worker/index.ts'
 import { addressOf, type Method } from './cluster-manager.ts'
@@ -70,7 +70,7 @@ export class SimNode {
       dialAddress: (address) => address,
     }
     new ClusterWorker(
-      { ...components, features: () => [], swarm, blobs: { become: () => Promise.resolve() } },
+      { ...components, features: () => [], swarm, peers: { become: () => Promise.resolve() } },
       OPTIONS,
     ).follow()
     await queue.run(async () => {

@@ -3,10 +3,9 @@
  * come from the proxies: a manager asks every node, through the routes of `nodeHttpRoutes`.
  */
 import { isIP } from 'node:net'
-import pLimit from 'p-limit'
-import { AcmeSettings, NodeState, type CertificateState, type Node } from '../../../proto/gen/objects.ts'
+import { AcmeSettings, type CertificateState } from '../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../proto/gen/control.ts'
-import { invalidArgument, messageOf } from '../../base/errors.ts'
+import { invalidArgument } from '../../base/errors.ts'
 import type {
   AccessLogReply,
   DomainCertificate,
@@ -19,6 +18,7 @@ import type {
   NodeRoute,
 } from '../../api-types/http.ts'
 import { percentile, type HttpProxy } from '../../ingress/index.ts'
+import type { NodeAnswer, Peers } from '../../peer/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import { readBody } from '../fields/index.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
@@ -27,14 +27,12 @@ import { readJson, type RemoteEngine } from './remote-containers.ts'
 export interface HttpRouteDeps {
   readonly control: ControlClient
   readonly proxy: HttpProxy
-  /** Returns undefined for this node itself. */
-  remoteEngine(node: Node): RemoteEngine | undefined
+  readonly peers: Pick<Peers, 'askEach'>
+  remoteEngine(nodeId: string): RemoteEngine
 }
 
 /** Prefix of the routes between nodes. They are not part of the Engine API. */
 const NODE_PREFIX = '/node'
-const NODES_AT_ONCE = 32
-const NODE_TIMEOUT_MS = 10_000
 const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
 const TAIL_LIMIT = 10_000
 
@@ -119,8 +117,8 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
   const acme = settings?.acme ?? AcmeSettings.create()
   const { parseReport } = await import('./http-replies.ts')
-  const answers = settings?.enabled === true ? await askNodes(ctx, deps, () => deps.proxy.report(), parseReport) : []
-  const reports = answers.flatMap(({ value }) => value ?? [])
+  const answers = settings?.enabled === true ? await askNodes(ctx, deps, parseReport) : []
+  const reports = answers.flatMap(({ reply }) => reply ?? [])
   const reply: HttpStatus = {
     Enabled: settings?.enabled ?? false,
     HttpPort: settings?.httpPort ?? 0,
@@ -137,7 +135,11 @@ async function status(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
     DnsSecret: acme.dnsSecret,
     DnsResolver: acme.dnsResolver,
     Certificates: certificates.map(toCertificate),
-    Nodes: answers.map(({ id, name, value, error }) => ({ ID: id, Hostname: name, Problem: value?.Problem ?? error })),
+    Nodes: answers.map(({ nodeId, hostname, reply, error }) => ({
+      ID: nodeId,
+      Hostname: hostname,
+      Problem: error ? error.message : reply.Problem,
+    })),
     Routes: mergeRoutes(reports.flatMap(({ Routes }) => Routes)),
     Warnings: [...new Set([...warnings, ...reports.flatMap(({ Warnings }) => Warnings)])],
   }
@@ -200,51 +202,29 @@ const ownLogs = (ctx: RouteContext, proxy: HttpProxy) => proxy.accessLog.tail(ct
 async function logs(ctx: RouteContext, deps: HttpRouteDeps): Promise<void> {
   const tail = tailOf(ctx)
   const { parseLog } = await import('./http-replies.ts')
-  const answers = await askNodes(ctx, deps, () => ownLogs(ctx, deps.proxy), parseLog)
-  const entries = answers.flatMap(({ name, value = [] }) => value.map((entry) => ({ ...entry, Node: name })))
+  const answers = await askNodes(ctx, deps, parseLog)
+  const entries = answers.flatMap(({ hostname, reply = [] }) => reply.map((entry) => ({ ...entry, Node: hostname })))
   const reply: AccessLogReply = {
     Entries: entries.sort((a, b) => Date.parse(a.Time) - Date.parse(b.Time)).slice(-tail),
-    Warnings: answers.flatMap(({ name, error }) => (error === '' ? [] : `${name}: ${error}`)),
+    Warnings: answers.flatMap(({ hostname, error }) => (error ? `${hostname}: ${error.message}` : [])),
   }
   ctx.json(200, reply)
 }
 
-interface NodeAnswer<T> {
-  readonly id: string
-  readonly name: string
-  readonly value?: T
-  /** Why there is no value, or ''. */
-  readonly error: string
-}
-
-/** Sends the request to every other node, and calls `own` for the answer of this node. */
-async function askNodes<T>(
+/** Sends the request to every node. */
+function askNodes<T>(
   ctx: RouteContext,
   deps: HttpRouteDeps,
-  own: () => Promise<T>,
   parse: (json: unknown) => T,
 ): Promise<readonly NodeAnswer<T>[]> {
-  const ask = async (node: Node): Promise<unknown> => {
-    if (node.status?.state === NodeState.DOWN) throw new Error('the node is down')
-    const engine = deps.remoteEngine(node)
-    if (engine === undefined) return own()
-    const signal = AbortSignal.any([ctx.signal, AbortSignal.timeout(NODE_TIMEOUT_MS)])
-    const path = `${NODE_PREFIX}${ctx.path}?${ctx.query.toString()}`
-    const reply = await engine.ask({ method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal })
+  const path = `${NODE_PREFIX}${ctx.path}?${ctx.query.toString()}`
+  const ask = async (nodeId: string, signal: AbortSignal): Promise<T> => {
+    const request = { method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal }
+    const reply = await deps.remoteEngine(nodeId).ask(request)
     const json = await readJson(reply.body, REPLY_LIMIT_BYTES)
     if (reply.status === 404) throw new Error('its version of Essaim has no HTTP ingress')
     if (reply.status !== 200) throw new Error(`it answers with status ${reply.status}; see its log`)
-    return json
+    return parse(json)
   }
-  const { nodes } = await deps.control.listNodes({ filters: {} }, ctx.signal)
-  const limit = pLimit(NODES_AT_ONCE)
-  const answers = nodes.map(async (node) => {
-    const named = { id: node.id, name: node.description?.hostname ?? node.id }
-    try {
-      return { ...named, value: parse(await limit(() => ask(node))), error: '' }
-    } catch (error) {
-      return { ...named, error: messageOf(error) }
-    }
-  })
-  return Promise.all(answers)
+  return deps.peers.askEach(ask, { signal: ctx.signal })
 }

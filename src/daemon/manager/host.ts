@@ -26,7 +26,7 @@ import {
   type LocalServer,
   type NodeCredentials,
 } from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../manager/rpc/identity.ts'
+import type { NodeIdentity } from '../../peer/identity.ts'
 import { backupKeyBytes, sealBackup } from '../../manager/backup/index.ts'
 import { otherManagersOf, removeMemberRecord, type ManagerConfiguration } from './configuration.ts'
 import { HeapGrowth } from '../process/heap-growth.ts'
@@ -380,7 +380,7 @@ export class ManagerHost {
       dir: path.join(stateDir, 'raft'),
       listen: { host: listen.host, port: raftPort },
       credentials: raftCredentials(credentials),
-      peerPolicy: { organization: identity.clusterId, organizationalUnit: 'swarm-manager' },
+      peerPolicy: { clusterId: identity.clusterId },
       ...(timings ? { timings } : {}),
     }
   }

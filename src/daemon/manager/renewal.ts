@@ -8,7 +8,7 @@ import { issuingRoot, MIN_CERTIFICATE_LIFE_MS, trustRoot } from '../../manager/c
 import { createSigner } from '../../manager/ca/service.ts'
 import type { Manager } from '../../manager/index.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../manager/rpc/identity.ts'
+import type { NodeIdentity } from '../../peer/identity.ts'
 
 export interface ManagerRenewalComponents {
   readonly clock: Clock

@@ -10,7 +10,7 @@ import type { Cluster } from '../../../proto/gen/objects.ts'
 import { CertificateFiles, decideRoot, identityOfPem } from '../../manager/ca/index.ts'
 import type { RaftKeys, RaftNode } from '../../manager/raft/contract.ts'
 import { RotatingCredentials, type NodeCredentials } from '../../manager/rpc/index.ts'
-import type { NodeIdentity } from '../../manager/rpc/identity.ts'
+import type { NodeIdentity } from '../../peer/identity.ts'
 import type { StateBoard } from './state.ts'
 import { newRaftKey, readRaftKeys, writeRaftKeys } from './raft-key-file.ts'
 

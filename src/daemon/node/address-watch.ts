@@ -8,7 +8,7 @@ import type { SwarmRecord } from './record.ts'
 
 /** A change must last this long. A renewed DHCP lease or a replugged cable may remove an address for a moment. */
 const SETTLED_MS = 8_000
-/** Pause after a search that found no twin (see twin-search.ts). */
+/** Pause after a search that found no twin (see peer/twin-search.ts). */
 const SEARCH_PAUSE_MS = 10_000
 
 export class AddressWatch {

@@ -15,7 +15,7 @@ import type {
   WorkerComponents,
 } from '../../worker/index.ts'
 import { createWorker } from '../../worker/index.ts'
-import type { BlobExchange } from './exchange.ts'
+import type { PeerLayer } from '../../peer/index.ts'
 import { ReconcileLoop } from '../../base/reconcile-loop.ts'
 import { nodeTlsInfo } from './tls-info.ts'
 import type { SwarmIdentity } from './contract.ts'
@@ -60,7 +60,7 @@ export interface ClusterWorkerComponents {
   /** Called when the node leaves its cluster, while it still has the cluster's networks. */
   onLeave?(): Promise<void>
   /** Receives each new identity before the worker does. */
-  readonly blobs: Pick<BlobExchange, 'become'>
+  readonly peers: Pick<PeerLayer, 'become'>
 }
 
 /**
@@ -137,9 +137,9 @@ export class ClusterWorker {
 
   async #round(signal: AbortSignal): Promise<void> {
     const identity = this.#identity
-    // Start `BlobExchange` first, so that the node's first description contains its address. If that fails, the agent
+    // Open the node port first, so that the node's first description contains its address. If that fails, the agent
     // starts anyway, and the error is thrown at the end of the round.
-    const blobs = await Promise.allSettled([this.#components.blobs.become(identity)])
+    const listening = await Promise.allSettled([this.#components.peers.become(identity)])
     const wanted = identity && identityForAgent(identity)
     for (
       let step = planAgent(wanted, this.#removed, this.#described);
@@ -152,7 +152,7 @@ export class ClusterWorker {
       this.#described = step.kind === 'leave' ? undefined : wanted
     }
     if (identity !== undefined) this.#shareManagers(identity)
-    if (blobs[0].status === 'rejected') throw blobs[0].reason
+    if (listening[0].status === 'rejected') throw listening[0].reason
   }
 
   /** An agent with a session knows the managers best. Without one, the node's record may know more. */

@@ -7,7 +7,7 @@ import type { RaftTimings } from '../../manager/raft/contract.ts'
 import type { NodeCredentials } from '../../manager/rpc/index.ts'
 import type { ManagerConfiguration } from '../manager/configuration.ts'
 import type { KnownManager } from './record.ts'
-import type { TwinQuery } from './twin-search.ts'
+import type { TwinQuery } from '../../peer/twin-search.ts'
 
 /** The node's identity, as its agent needs it. */
 export interface SwarmIdentity {

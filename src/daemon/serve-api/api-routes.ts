@@ -1,13 +1,12 @@
 /** Creates all routes of the Engine API from the services of this node. */
 import { join } from 'node:path'
-import type { Node } from '../../../proto/gen/objects.ts'
 import { createControlClient, type ControlClient } from '../../api/control-client.ts'
 import { clusterNetworks } from '../../api/convert/networks.ts'
 import { buildRoutes } from '../../api/routes/build.ts'
 import { configRoutes } from '../../api/routes/configs.ts'
 import { containerRoutes } from '../../api/routes/containers.ts'
 import { execRoutes } from '../../api/routes/exec.ts'
-import { withForwarding, type RemoteContainers, type RemoteEngine } from '../../api/routes/remote-containers.ts'
+import { withForwarding, type RemoteContainers } from '../../api/routes/remote-containers.ts'
 import { httpRoutes } from '../../api/routes/http.ts'
 import { distributionRoutes, imageRoutes, type CommitSource } from '../../api/routes/images.ts'
 import { networkRoutes } from '../../api/routes/networks.ts'
@@ -40,11 +39,12 @@ import type { EventBus } from '../events/event-bus.ts'
 import { PRODUCT_ROOT } from '../paths.ts'
 import type { NodePlugins } from '../plugins/node-plugins.ts'
 import type { SwarmNode } from '../node/swarm.ts'
+import type { HttpPeers, Peers } from '../../peer/index.ts'
 import { remoteEngine } from '../node/task-containers.ts'
 import type { ContainerConfig } from '../../api-types/containers.ts'
 import type { ImageConfig } from '../../api-types/images.ts'
 import { readBuildFacts, swarmHeader, swarmInfo, systemInfo, versionReply, type ProductVersion } from './info.ts'
-import { createImageResolver, type ImageResolver } from './image-resolver.ts'
+import { createImageResolver, type OtherManagers, type ImageResolver } from './image-resolver.ts'
 import type { HostInfo } from './host-info.ts'
 import { imagesOfServices } from './service-images.ts'
 import { toolVersions } from './tool-versions.ts'
@@ -71,6 +71,7 @@ export interface RouteParts {
   readonly swarm: SwarmNode
   readonly agent: ClusterWorker
   readonly remote: RemoteContainers
+  readonly peers: Peers & HttpPeers
   /** Returns the warnings of the node's features. */
   readonly warnings: () => readonly string[]
   /** Called after a successful action on a container. */
@@ -82,7 +83,7 @@ const NO_FILTERS: ReadonlyMap<string, readonly string[]> = new Map()
 export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   const { engine, images, volumes, swarm, bus, clock } = parts
   const control = createControlClient({ channel: () => swarm.controlChannel(), errorOf: fromServiceError, clock })
-  const resolver = createImageResolver(images, { control, remoteEngine: (node) => findEngine(parts, node) })
+  const resolver = createImageResolver(images, otherNodes(parts))
   return [
     ...systemRoutes(systemDeps(parts)),
     ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
@@ -143,15 +144,12 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...taskRoutes({ control, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...configRoutes({ control }),
-    ...httpRoutes({ control, proxy: parts.proxy, remoteEngine: (node) => findEngine(parts, node) }),
+    ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),
   ]
 }
 
-/** Returns undefined for this node itself. */
-function findEngine({ clock, swarm }: RouteParts, node: Node): RemoteEngine | undefined {
-  return node.id === swarm.identity()?.nodeId
-    ? undefined
-    : remoteEngine({ clock, identity: () => swarm.identity() }, node)
+function otherNodes({ peers }: RouteParts): OtherManagers {
+  return { peers, remoteEngine: (nodeId) => remoteEngine(peers, nodeId) }
 }
 
 /** Returns the routes for this node's own containers. */

@@ -5,8 +5,7 @@
  * An image that was built or imported here also has a digest, by which other nodes fetch it from this node. So services
  * have fixed image versions even in a cluster without a registry.
  */
-import type { Node } from '../../../proto/gen/objects.ts'
-import type { ControlClient } from '../../api/control-client.ts'
+import type { Peers } from '../../peer/index.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { readJson, type RemoteEngine } from '../../api/routes/remote-containers.ts'
 import { EssaimError } from '../../base/errors.ts'
@@ -28,9 +27,8 @@ export interface ImageResolver {
 type RegistryImages = Pick<ImageService, 'resolve' | 'distribution'>
 
 export interface OtherManagers {
-  readonly control: Pick<ControlClient, 'listNodes'>
-  /** Returns undefined for this node itself. */
-  remoteEngine(node: Node): RemoteEngine | undefined
+  readonly peers: Pick<Peers, 'askEach'>
+  remoteEngine(nodeId: string): RemoteEngine
 }
 
 /**
@@ -90,29 +88,21 @@ export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
 
 /** Returns undefined if this node is a worker, if no manager has the image, or if managers have different ones. */
 async function ofOtherManagers(
-  { control, remoteEngine }: OtherManagers,
+  { peers, remoteEngine }: OtherManagers,
   name: string,
   caller: AbortSignal,
 ): Promise<DistributionInspect | undefined> {
-  const signal = AbortSignal.any([caller, AbortSignal.timeout(MANAGERS_TIMEOUT_MS)])
   const path = `${OWN_IMAGE_PATH}?${new URLSearchParams({ name }).toString()}`
-  const ask = async (node: Node): Promise<DistributionInspect | undefined> => {
-    const reply = await remoteEngine(node)?.ask({
-      method: 'GET',
-      path,
-      headers: {},
-      body: undefined,
-      upgrade: false,
-      signal,
-    })
-    const json: unknown = reply && (await readJson(reply.body))
-    return reply?.status === 200 ? (json as DistributionInspect) : undefined
+  const ask = async (nodeId: string, signal: AbortSignal): Promise<DistributionInspect | undefined> => {
+    const request = { method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal }
+    const reply = await remoteEngine(nodeId).ask(request)
+    const json: unknown = await readJson(reply.body)
+    return reply.status === 200 ? (json as DistributionInspect) : undefined
   }
-  const { nodes } = await control
-    .listNodes({ filters: { role: { values: ['manager'] } } }, signal)
-    .catch(() => ({ nodes: [] }))
-  const answers = await Promise.all(nodes.map((node) => ask(node).catch(() => undefined)))
-  const [first, ...others] = answers.filter((answer) => answer !== undefined)
+  const answers = await peers
+    .askEach(ask, { onlyManagers: true, signal: caller, timeoutMs: MANAGERS_TIMEOUT_MS })
+    .catch(() => [])
+  const [first, ...others] = answers.flatMap(({ reply }) => reply ?? [])
   return others.every(({ Descriptor }) => Descriptor.digest === first?.Descriptor.digest) ? first : undefined
 }
 

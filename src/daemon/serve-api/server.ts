@@ -29,7 +29,7 @@ export function createApi(basics: Basics, { machine, features, control, metrics,
     configuration: () => basics.configuration,
     remote: taskContainers({
       control,
-      clock,
+      peers: parts.peers,
       identity: () => swarm.identity(),
       isManager: () => swarm.status().manager,
     }),

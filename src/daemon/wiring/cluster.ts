@@ -12,6 +12,7 @@ import type { ContainerEngine } from '../../engine/index.ts'
 import { HttpProxy } from '../../ingress/index.ts'
 import { fromServiceError } from '../../manager/rpc/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
+import { PeerLayer } from '../../peer/index.ts'
 import { answerIpamQuery } from '../../plugins/index.ts'
 import type { DeviceCatalog } from '../../runtime/cdi/index.ts'
 import { detachMount } from '../../runtime/container/index.ts'
@@ -27,8 +28,9 @@ import type { Basics, NodePart } from '../node-part.ts'
 import { ClusterWorker, type ClusterWorkerComponents } from '../node/agent.ts'
 import { callManager } from '../node/call-manager.ts'
 import type { SwarmIdentity } from '../node/contract.ts'
-import { BlobExchange, memberCheck } from '../node/exchange.ts'
 import { NetworkAttachments } from '../node/network-attachments.ts'
+import { createBlobSources, serveNodeRoutes } from '../node/node-routes.ts'
+import { storeMembership } from '../node/members.ts'
 import { SwarmNode } from '../node/swarm.ts'
 import { nodeTlsInfo } from '../node/tls-info.ts'
 import { concernsPlugins, globalNetworks } from '../plugins/global-networks.ts'
@@ -100,39 +102,39 @@ export function createControl({ clock }: Basics, { swarm }: { swarm: SwarmNode }
   })
 }
 
-interface BlobNeeds {
+export function createPeers(
+  { configuration, clock, logger }: Basics,
+  { node, control }: { node: NodeAccess; control: ControlClient },
+): PeerLayer {
+  const membership = { ...storeMembership(control), assigned: (nodeId: string) => node.worker()?.peer(nodeId) }
+  return new PeerLayer({ clock, logger: logger.child({ part: 'peer' }), membership }, { port: configuration.nodePort })
+}
+
+interface NodeRoutesNeeds {
   readonly machine: MachineFacts
   readonly node: NodeAccess
+  readonly peers: PeerLayer
   readonly images: NodeImages
   readonly engine: ContainerEngine
   readonly proxy: HttpProxy
-  readonly swarm: SwarmNode
-  readonly control: ControlClient
 }
 
-export function createBlobs({ configuration, clock, logger }: Basics, needs: BlobNeeds): BlobExchange {
-  const { machine, node, images, engine, proxy, swarm, control } = needs
-  return new BlobExchange(
-    {
-      images,
-      clock,
-      logger: logger.child({ part: 'blobs' }),
-      isMember: memberCheck({ control: () => control, isManager: () => swarm.status().manager, worker: node.worker }),
-      containers: () =>
-        createApiServer(
-          {
-            routes: [
-              ...servedToManagers(ownContainerRoutes(engine, clock), engine),
-              ...nodeHttpRoutes(proxy),
-              ownImageRoute(images),
-            ],
-            logger: logger.child({ part: 'managers' }),
-          },
-          { version: machine.version.product },
-        ),
-    },
-    { port: configuration.nodePort },
-  )
+export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNeeds): NodePart {
+  const { machine, node, peers, images, engine, proxy } = needs
+  const routes = [
+    ...servedToManagers(ownContainerRoutes(engine, clock), engine),
+    ...nodeHttpRoutes(proxy),
+    ownImageRoute(images),
+  ]
+  return serveNodeRoutes({
+    peers,
+    images,
+    clock,
+    logger: logger.child({ part: 'blobs' }),
+    identity: node.identity,
+    api: () =>
+      createApiServer({ routes, logger: logger.child({ part: 'managers' }) }, { version: machine.version.product }),
+  })
 }
 
 interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features'> {
@@ -141,7 +143,7 @@ interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'fea
   readonly plane: NetworkPlane
   readonly collection: DiskCollection
   readonly swarm: SwarmNode
-  readonly blobs: BlobExchange
+  readonly peers: PeerLayer
 }
 
 export function createAgent(
@@ -157,7 +159,7 @@ export function createAgent(
       executor: containerExecutor({
         engine,
         images: { ensure: (reference, options) => collection.withRoom(() => images.ensure(reference, options)) },
-        peers: (nodes, ticket) => needs.blobs.sources(nodes, ticket),
+        peers: createBlobSources(needs.peers, clock),
       }),
       onLeave: () => engine.leaveClusterNetworks(),
     },
@@ -191,15 +193,15 @@ interface DescriptionNeeds {
   readonly disk: DiskWatch
   readonly proxy: HttpProxy
   readonly swarm: SwarmNode
-  readonly blobs: BlobExchange
+  readonly peers: PeerLayer
 }
 
 export function describeThisNode({ configuration }: Basics, needs: DescriptionNeeds): Promise<NodeDescription> {
-  const { machine, plane, plugins, volumes, devices, disk, proxy, swarm, blobs } = needs
+  const { machine, plane, plugins, volumes, devices, disk, proxy, swarm, peers } = needs
   return describeNode(
     {
       dataPathAddress: () => swarm.identity()?.dataPathAddress ?? '',
-      peerAddress: () => blobs.address,
+      peerAddress: () => peers.address,
       localSubnets: () => plane.localSubnets(),
       tunnelKey: () => plane.tunnelKey(),
       tls: () => nodeTlsInfo(swarm.identity()?.credentials),

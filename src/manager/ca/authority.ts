@@ -7,7 +7,7 @@ import { createPrivateKey, webcrypto, X509Certificate } from 'node:crypto'
 import * as x509 from '@peculiar/x509'
 import { EssaimError, invalidArgument, messageOf } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
-import { unitOfRole, type NodeRoleName } from '../rpc/identity.ts'
+import { unitOfRole, type NodeRoleName } from '../../peer/identity.ts'
 import { importSigningKey } from './signing-key.ts'
 
 x509.cryptoProvider.set(webcrypto)

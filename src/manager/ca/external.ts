@@ -6,8 +6,8 @@
 import { request as httpsRequest } from 'node:https'
 import { connect } from 'node:tls'
 import { internalError, messageOf, unavailable } from '../../base/errors.ts'
-import type { CredentialSource } from '../rpc/credentials.ts'
-import { MANAGER_UNIT, unitOfRole } from '../rpc/identity.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
+import { MANAGER_UNIT, unitOfRole } from '../../peer/identity.ts'
 import type { LeafSubject, Signer } from './authority.ts'
 import { parseCertificates, leadsTo, normalPem } from '../../base/certificate-chain.ts'
 

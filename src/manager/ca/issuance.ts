@@ -4,7 +4,7 @@ import { invalidArgument, notFound, unauthenticated } from '../../base/errors.ts
 import type { Cluster, ClusterSpec, Node } from '../../../proto/gen/objects.ts'
 import { NodeRole } from '../../../proto/gen/objects.ts'
 import type { Caller } from '../rpc/contract.ts'
-import type { NodeRoleName } from '../rpc/identity.ts'
+import type { NodeRoleName } from '../../peer/identity.ts'
 import { roleOfToken } from './tokens.ts'
 
 export const DEFAULT_CERTIFICATE_LIFE_MS = 90 * 24 * 3_600_000

@@ -5,7 +5,7 @@
 import { failedPrecondition } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import type { Cluster, ClusterSpec, ExternalCa, RootCa } from '../../../proto/gen/objects.ts'
-import type { CredentialSource } from '../rpc/credentials.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import { parseCertificates, isIssuedBy, normalPem } from '../../base/certificate-chain.ts'
 import { externalCasFor, noExternalCa, planRoot, withRotation } from './root-plan.ts'
 

@@ -12,8 +12,8 @@
 import { createPrivateKey, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
 import type { Clock } from '../../base/clock.ts'
 import { permissionDenied, unavailable } from '../../base/errors.ts'
-import { MANAGER_UNIT } from '../rpc/identity.ts'
-import type { CredentialSource } from '../rpc/credentials.ts'
+import { MANAGER_UNIT } from '../../peer/identity.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import { parseCertificates, leadsTo } from '../../base/certificate-chain.ts'
 
 /** A task is prepared within minutes. A day is enough for slow links and clock differences. */

@@ -6,11 +6,9 @@
  * Raft node confirms all waiting reads in one round, so many reads cost as much as one.
  */
 import { hasCode } from '../../base/errors.ts'
+import { onlyReads } from '../../peer/authorisation.ts'
 import type { CallContext, MountedService, UnaryHandler } from '../rpc/contract.ts'
 import { noLeader } from '../rpc/leader-proxy.ts'
-
-/** Methods that only read, recognised by their names as in gRPC's conventions. */
-const READS = /\/(Get|List)[A-Za-z]*$/
 
 /**
  * Wraps the read methods of a service. `confirm` resolves when the local state contains every change that was
@@ -23,7 +21,7 @@ export function linearizable(
   const handlers: Record<string, MountedService['handlers'][string]> = { ...service.handlers }
   for (const [name, method] of Object.entries(service.definition)) {
     const handler = handlers[name] as UnaryHandler<unknown, unknown> | undefined
-    if (handler === undefined || method.requestStream || method.responseStream || !READS.test(method.path)) continue
+    if (handler === undefined || method.requestStream || method.responseStream || !onlyReads(method.path)) continue
     handlers[name] = async (request: unknown, call: CallContext) => {
       await confirmed(confirm, call.signal)
       return handler(request, call)

@@ -25,7 +25,7 @@ import { channelPair, clientChannel, serverChannel, type Channel } from '../disp
 import type { SessionLogs } from '../dispatcher/session-logs.ts'
 import { managerChannelCredentials, managerChannelOptions } from '../rpc/client.ts'
 import { mount, type CallContext, type MessageSink, type MountedService } from '../rpc/contract.ts'
-import type { CredentialSource } from '../rpc/credentials.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import type { Store } from '../store/contract.ts'
 import { LogRequest } from './request.ts'
 import { SessionSide } from './session-side.ts'

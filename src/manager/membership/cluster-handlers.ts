@@ -7,7 +7,7 @@ import type { Cluster, ClusterSpec, JoinTokens, RootCa } from '../../../proto/ge
 import { MIN_CERTIFICATE_LIFE_MS } from '../ca/issuance.ts'
 import { changedRoot } from '../ca/root-change.ts'
 import { newJoinToken, newUnlockKey } from '../ca/tokens.ts'
-import type { CredentialSource } from '../rpc/credentials.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import type { ReadView, Store } from '../store/contract.ts'
 import { outOfSequence, requireSpecSeen } from '../store/spec-lock.ts'

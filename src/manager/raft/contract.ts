@@ -4,6 +4,8 @@
  * `createRaftNode` (node.ts) runs the node on a worker thread. `createLocalRaftNode` (driver/index.ts) runs it on the
  * caller's thread, for the simulator and for tests.
  */
+import type { NodeCredentials } from '../../peer/credentials.ts'
+import type { ExpectedIdentity } from '../../peer/identity.ts'
 
 /** A manager, as the replicated configuration describes it. */
 export interface Member {
@@ -86,20 +88,10 @@ export interface RaftKeys {
   readonly previous?: Uint8Array
 }
 
-/** PEM texts for mutual TLS between managers. */
-export interface RaftCredentials {
-  readonly ca: string
-  readonly certificate: string
-  readonly privateKey: string
-}
+export type RaftCredentials = NodeCredentials
 
-/** Fields that a peer's certificate must have. It must also be signed by the CA and belong to a member. */
-export interface PeerPolicy {
-  /** Organization (O): the cluster's id. */
-  readonly organization?: string
-  /** Organizational unit (OU): the manager role. */
-  readonly organizationalUnit?: string
-}
+/** What a peer's certificate must contain. It must also be a manager's, be signed by the CA, and belong to a member. */
+export type PeerPolicy = Pick<ExpectedIdentity, 'clusterId'>
 
 export interface RefusedNodes {
   /** Ids of the nodes that were removed from the cluster. */

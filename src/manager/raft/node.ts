@@ -25,7 +25,7 @@ import {
   errorToWire,
   pack,
   unpack,
-  type CallName,
+  type RaftCallName,
   type FromThread,
   type ProposalResult,
   type ToThread,
@@ -335,7 +335,7 @@ class ThreadedRaftNode implements RaftNode {
     this.#post({ kind: 'propose', ids: queued.map(({ id }) => id), packed }, [packed])
   }
 
-  #call(name: CallName, argument: unknown, signal?: AbortSignal): Promise<unknown> {
+  #call(name: RaftCallName, argument: unknown, signal?: AbortSignal): Promise<unknown> {
     if (this.#state !== 'running') return Promise.reject(stopped())
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     this.#nextId += 1

@@ -14,7 +14,7 @@ import {
   errorToWire,
   pack,
   unpack,
-  type CallName,
+  type RaftCallName,
   type FromThread,
   type ProposalResult,
   type ToThread,
@@ -212,7 +212,7 @@ class RaftThread {
     if (this.#results.length === 1) this.#deliverSoon()
   }
 
-  async #call(id: number, name: CallName, argument: unknown): Promise<void> {
+  async #call(id: number, name: RaftCallName, argument: unknown): Promise<void> {
     const abort = new AbortController()
     this.#aborts.set(id, abort)
     try {
@@ -226,7 +226,7 @@ class RaftThread {
     }
   }
 
-  async #dispatch(name: CallName, argument: unknown, signal: AbortSignal): Promise<unknown> {
+  async #dispatch(name: RaftCallName, argument: unknown, signal: AbortSignal): Promise<unknown> {
     const driver = this.#driver
     if (driver === undefined) return undefined
     switch (name) {

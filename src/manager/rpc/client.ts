@@ -1,16 +1,10 @@
 /** Calls to a manager, with mutual TLS or over the local socket. */
-import {
-  Client,
-  credentials as grpcCredentials,
-  Metadata,
-  type ChannelCredentials,
-  type ChannelOptions,
-} from '@grpc/grpc-js'
-import { checkServerIdentity, type PeerCertificate } from 'node:tls'
+import { Client, credentials as grpcCredentials, Metadata, type ChannelOptions } from '@grpc/grpc-js'
 import { EssaimError } from '../../base/errors.ts'
 import type { RequestOf, ReplyOf, ServiceDefinitionOf } from './contract.ts'
-import type { NodeCredentials } from './credentials.ts'
-import { parseIdentity, MANAGER_UNIT } from './identity.ts'
+import type { NodeCredentials } from '../../peer/credentials.ts'
+import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../peer/grpc.ts'
+import type { ExpectedIdentity } from '../../peer/identity.ts'
 import {
   KEEPALIVE_TIME_MS,
   KEEPALIVE_TIMEOUT_MS,
@@ -19,6 +13,8 @@ import {
   MAX_REPLY_BYTES,
 } from './limits.ts'
 import { fromServiceError } from './status.ts'
+
+export { managerChannelCredentials }
 
 const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.max_receive_message_length': MAX_REPLY_BYTES,
@@ -35,58 +31,20 @@ const CHANNEL_OPTIONS: ChannelOptions = {
   'grpc.service_config_disable_resolution': 1,
 }
 
-export interface PeerExpectation {
-  /**
-   * Required cluster id (O) in the manager's certificate. Absent if any is accepted, because a joining node does not
-   * know the id yet.
-   */
-  readonly clusterId?: string
-}
-
 /**
  * Opens a channel to a manager, which must have a manager's certificate of this swarm. It connects with the first call.
  */
 export function openManagerChannel(
   address: string,
   credentials: NodeCredentials,
-  expected: PeerExpectation = {},
+  expected: Pick<ExpectedIdentity, 'clusterId'> = {},
 ): Client {
   return new Client(address, managerChannelCredentials(credentials, expected), managerChannelOptions())
 }
 
-/**
- * Returns credentials for generated clients: `new DispatcherClient(address, managerChannelCredentials(…),
- * managerChannelOptions())`.
- */
-export function managerChannelCredentials(
-  credentials: NodeCredentials,
-  expected: PeerExpectation = {},
-): ChannelCredentials {
-  return grpcCredentials.createSsl(
-    Buffer.from(credentials.ca),
-    credentials.privateKey === '' ? null : Buffer.from(credentials.privateKey),
-    credentials.certificate === '' ? null : Buffer.from(credentials.certificate),
-    { checkServerIdentity: (_host, certificate) => checkManager(certificate, expected) },
-  )
-}
-
+/** Returns the options for generated clients, which also need `managerChannelCredentials`. */
 export function managerChannelOptions(): ChannelOptions {
-  return {
-    ...CHANNEL_OPTIONS,
-    // Managers are identified by role and cluster, not by host name, because addresses change.
-    'grpc.ssl_target_name_override': MANAGER_UNIT,
-    'grpc.default_authority': MANAGER_UNIT,
-  }
-}
-
-function checkManager(certificate: PeerCertificate, expected: PeerExpectation): Error | undefined {
-  const wrongName = checkServerIdentity(MANAGER_UNIT, certificate)
-  if (wrongName) return wrongName
-  const identity = parseIdentity(certificate)
-  if (identity?.role !== 'manager') return new Error('the peer is not a manager')
-  if (expected.clusterId !== undefined && identity.clusterId !== expected.clusterId)
-    return new Error('the manager belongs to another swarm')
-  return undefined
+  return { ...CHANNEL_OPTIONS, ...MANAGER_NAME_OPTIONS }
 }
 
 /** Opens a channel to the manager process of this machine. */

@@ -12,7 +12,7 @@ import type {
 } from '@grpc/grpc-js'
 import { EssaimError, messageOf, resourceExhausted } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { refusal, ruleOf } from './authorisation.ts'
+import { refusal, ruleOf } from '../../peer/authorisation.ts'
 import type {
   CallContext,
   Caller,

@@ -30,7 +30,7 @@ export type {
   ServiceDefinitionOf,
   UnaryHandler,
 } from './contract.ts'
-export { RotatingCredentials, type CredentialSource, type NodeCredentials } from './credentials.ts'
+export { RotatingCredentials, type CredentialSource, type NodeCredentials } from '../../peer/credentials.ts'
 export {
   ChannelManagerCaller,
   LeaderProxy,

@@ -10,7 +10,8 @@ import { unavailable, type EssaimError } from '../../base/errors.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { callUnary, openManagerChannel } from './client.ts'
 import type { CallContext, Caller, ServiceDefinitionOf } from './contract.ts'
-import type { CredentialSource } from './credentials.ts'
+import { onlyReads } from '../../peer/authorisation.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import { FORWARD_TIMEOUT_MS, LEADER_WAIT_MS } from './limits.ts'
 import { fromServiceError } from './status.ts'
 
@@ -150,14 +151,10 @@ const RETRY_PAUSE_MS = 250
 
 function mayTryAgain(method: ServiceDefinitionOf[string], failure: EssaimError): boolean {
   if (failure.code === 'not-leader' || failure.code === 'no-leader' || failure.code === 'proposal-dropped') return true
-  if (failure.code === 'leader-replaced') return isRead(method)
+  if (failure.code === 'leader-replaced') return onlyReads(method.path)
   if (failure.code !== 'rpc-failed' || failure.class !== 'unavailable') return false
   // With this message of grpc-js, no connection was established, so nothing was sent.
-  return failure.message.startsWith('No connection established') || isRead(method)
-}
-
-function isRead(method: ServiceDefinitionOf[string]): boolean {
-  return /\/(Get|List)[A-Za-z]*$/.test(method.path)
+  return failure.message.startsWith('No connection established') || onlyReads(method.path)
 }
 
 /** Forwards calls over one channel per manager. The channels are opened again when the certificate changes. */

@@ -25,36 +25,16 @@ export const MAX_WORKER_STREAMS = 4
  */
 export const MAX_ANONYMOUS_MESSAGE_BYTES = 32 * 1024
 export const MAX_ANONYMOUS_STREAMS = 4
-/** 10,000 agents with two connections each, if there is only one manager. */
-export const MAX_CONNECTIONS = 24_000
-/**
- * Limit of connections with an unfinished handshake. Beyond it, the address with the most of them loses its oldest, so
- * that a flood from one client does not block the others.
- */
-export const MAX_HANDSHAKES = 256
-export const HANDSHAKE_TIMEOUT_MS = 5_000
 /**
  * An agent has two connections. A manager has one each for relay, forwarded calls and logs to every other manager.
  * Beyond the limit, the node's oldest connection is closed.
  */
 export const MAX_CONNECTIONS_PER_NODE = 64
 /**
- * Limit of connections without a certificate, from all addresses together. A client with thousands of addresses must
- * not use up the connections that nodes need.
- */
-export const MAX_ANONYMOUS_CONNECTIONS = 1_024
-/**
- * The two methods without a certificate answer within `LEADER_WAIT_MS` and `FORWARD_TIMEOUT_MS`, so no client needs a
- * longer connection.
- */
-export const ANONYMOUS_CONNECTION_LIFE_MS = 120_000
-/**
  * Memory that HTTP/2 may use for one connection, mainly for replies that the client does not read. Beyond it, the
  * connection gets no new streams. Enough for several of the largest replies.
  */
 export const MAX_SESSION_MEMORY_MB = 64
-/** Limit of connections without a certificate from one address. Many nodes may join from behind the same address. */
-export const MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS = 64
 /** A connection without traffic for this long is checked with a ping. Those of agents are kept busy by heartbeats. */
 export const KEEPALIVE_TIME_MS = 30_000
 export const KEEPALIVE_TIMEOUT_MS = 10_000
@@ -70,15 +50,6 @@ export const LOCAL_KEEPALIVE_TIMEOUT_MS = 30_000
  */
 export const ANONYMOUS_CALLS_PER_SECOND = 5
 export const ANONYMOUS_BURST = 60
-/**
- * Limits log lines about the same refusal of one address: three at once, then one in ten minutes. A refused node
- * retries for ever.
- */
-export const WARNINGS_PER_SECOND = 1 / 600
-export const WARNINGS_BURST = 3
-/** Number of addresses remembered for these limits. The address without a call for the longest time is forgotten. */
-export const MAX_RATED_ADDRESSES = 4_096
-
 /**
  * How long a call waits for the election of a leader before it fails. Longer than an election, and short enough for a
  * waiting user.

@@ -1,35 +1,35 @@
 /** The two servers of a manager: the control port with mutual TLS, and the unix socket for its own machine. */
 import { chmod, rename, rm } from 'node:fs/promises'
+import type { TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, setLogger, type ConnectionInjector, type ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../base/clock.ts'
-import { permissionDenied, unauthenticated } from '../../base/errors.ts'
+import { unauthenticated } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { ruleOf } from './authorisation.ts'
+import { ruleOf } from '../../peer/authorisation.ts'
 import type { Caller, MountedService } from './contract.ts'
-import type { NodeRoleName } from './identity.ts'
+import { currentRole, type Handshake, type NodeRoleName } from '../../peer/identity.ts'
 import { localTarget } from './client.ts'
-import type { CredentialSource } from './credentials.ts'
+import type { CredentialSource } from '../../peer/credentials.ts'
 import { addService, type AdapterComponents, type IncomingCall } from './handler-adapter.ts'
 import { forwardedCaller, type LeaderProxy } from './leader-proxy.ts'
 import {
   ANONYMOUS_BURST,
   ANONYMOUS_CALLS_PER_SECOND,
-  WARNINGS_BURST,
-  WARNINGS_PER_SECOND,
   KEEPALIVE_TIME_MS,
   KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
+  MAX_CONNECTIONS_PER_NODE,
   MAX_MESSAGE_BYTES,
   MAX_REPLY_BYTES,
-  MAX_RATED_ADDRESSES,
   MAX_SESSION_MEMORY_MB,
   MAX_ANONYMOUS_MESSAGE_BYTES,
   MAX_ANONYMOUS_STREAMS,
   MAX_STREAMS_PER_CONNECTION,
   MAX_WORKER_STREAMS,
 } from './limits.ts'
+import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../peer/limits.ts'
 import { RateLimit } from '../../base/rate-limit.ts'
-import { TlsListener, type Peer } from './tls-listener.ts'
+import { TlsListener } from '../../peer/listener.ts'
 
 const SERVER_OPTIONS: ServerOptions = {
   'grpc.max_receive_message_length': MAX_MESSAGE_BYTES,
@@ -78,7 +78,10 @@ export class ControlServer {
     anonymous: innerServer(ANONYMOUS_OPTIONS),
   }
   /** Connections with a call that only managers may make. */
-  readonly #privileged = new WeakSet<Peer>()
+  readonly #privileged = new WeakSet<TLSSocket>()
+  /** By `address:port`, which is how grpc-js names the connection of a call. */
+  readonly #connections = new Map<string, { readonly socket: TLSSocket; readonly client: Handshake }>()
+  readonly #at: { readonly host: string; readonly port: number }
   readonly #components: ControlServerComponents
 
   constructor(
@@ -91,13 +94,16 @@ export class ControlServer {
         credentials: components.credentials,
         clock: components.clock,
         logger: components.logger,
-        onConnection: (socket, peer) => {
-          const isNode = peer.kind === 'node' && !components.isRemoved(peer.identity.nodeId)
-          this.#servers[isNode ? peer.identity.role : 'anonymous'].injector.injectConnection(socket)
-        },
+        onConnection: (socket, client) => this.#accept(socket, client),
       },
-      options,
+      {
+        name: 'control port',
+        clusterId: options.clusterId,
+        protocols: ['h2'],
+        maxConnectionsPerNode: MAX_CONNECTIONS_PER_NODE,
+      },
     )
+    this.#at = options
     const rate = new RateLimit(components, {
       perSecond: ANONYMOUS_CALLS_PER_SECOND,
       burst: ANONYMOUS_BURST,
@@ -124,7 +130,7 @@ export class ControlServer {
     setLogger({
       error: (...parts: unknown[]) => this.#components.logger.debug({ parts }, 'message of the gRPC library'),
     })
-    return this.#listener.start()
+    return this.#listener.start(this.#at.host, this.#at.port)
   }
 
   async stop(): Promise<void> {
@@ -148,21 +154,36 @@ export class ControlServer {
    * start. The session of its agent continues.
    */
   demote(nodeId: string): void {
-    this.#listener.disconnect(nodeId, (peer) => this.#privileged.has(peer))
+    this.#listener.disconnect(nodeId, (socket) => this.#privileged.has(socket))
+  }
+
+  #accept(socket: TLSSocket, client: Handshake): void {
+    const address = `${socket.remoteAddress ?? ''}:${String(socket.remotePort ?? 0)}`
+    // Two connections can share the client's address and port if they lead to different addresses of this machine. The
+    // calls of one would then get the rights of the other.
+    if (this.#connections.has(address)) {
+      this.#listener.logRefusal(socket.remoteAddress, 'another connection comes from the same port')
+      socket.destroy()
+      return
+    }
+    this.#connections.set(address, { socket, client })
+    socket.once('close', () => this.#connections.delete(address))
+    const isNode = client.kind === 'node' && !this.#components.isRemoved(client.identity.nodeId)
+    this.#servers[isNode ? client.identity.role : 'anonymous'].injector.injectConnection(socket)
   }
 
   #identify(call: IncomingCall): { readonly caller: Caller; readonly forwardedBy?: string } {
-    const peer = this.#listener.peerOf(call.getPeer())
-    if (!peer) throw unauthenticated('connection-gone', 'the connection has ended')
-    if (peer.kind === 'refused') throw unauthenticated('certificate-refused', peer.reason)
-    if (peer.kind === 'anonymous') return { caller: peer }
-    const { nodeId } = peer.identity
-    if (this.#components.isRemoved(nodeId)) {
-      throw permissionDenied('node-removed', `node ${nodeId} was removed from the swarm`, { facts: { nodeId } })
-    }
-    const role = peer.identity.role === 'manager' ? (this.#components.roleOf(nodeId) ?? 'worker') : 'worker'
-    if (role === 'manager' && ruleOf(call.getPath())?.callers.includes('worker') !== true) this.#privileged.add(peer)
-    const direct: Caller = { kind: 'node', nodeId, role, address: peer.address }
+    const address = call.getPeer()
+    const connection = this.#connections.get(address)
+    if (!connection) throw unauthenticated('connection-gone', 'the connection has ended')
+    const { socket, client } = connection
+    if (client.kind === 'refused') throw unauthenticated('certificate-refused', client.reason)
+    if (client.kind === 'anonymous') return { caller: { kind: 'anonymous', address } }
+    const { nodeId } = client.identity
+    const standing = this.#components.isRemoved(nodeId) ? 'removed' : (this.#components.roleOf(nodeId) ?? 'worker')
+    const role = currentRole(client.identity, standing)
+    if (role === 'manager' && ruleOf(call.getPath())?.callers.includes('worker') !== true) this.#privileged.add(socket)
+    const direct: Caller = { kind: 'node', nodeId, role, address }
     // Only a manager may forward calls of other clients.
     const original = role === 'manager' ? forwardedCaller(call.metadata) : undefined
     return original ? { caller: original, forwardedBy: nodeId } : { caller: direct }

@@ -1,6 +1,5 @@
 /** Opens gRPC connections to a manager with the node's certificate. */
 import { ChannelCredentials, connectivityState, type ChannelOptions, type ClientDuplexStream } from '@grpc/grpc-js'
-import { createSecureContext } from 'node:tls'
 import {
   DispatcherClient,
   type AgentFrame,
@@ -8,13 +7,10 @@ import {
   type HeartbeatReply,
   type HeartbeatRequest,
 } from '../../../proto/gen/dispatcher.ts'
+import type { NodeCredentials } from '../../peer/credentials.ts'
+import { MANAGER_NAME_OPTIONS, managerChannelCredentials } from '../../peer/grpc.ts'
 
-/** The root CA, the node's certificate and its key, as PEM texts. */
-export interface AgentCredentials {
-  readonly ca: string
-  readonly certificate: string
-  readonly privateKey: string
-}
+export type AgentCredentials = NodeCredentials
 
 /**
  * Provides the credentials for each new connection, and renews them in time. Undefined means plain text, for tests on
@@ -28,9 +24,6 @@ export interface CredentialsProvider {
    */
   renew(notice: { readonly rootCaPem: string; readonly role: number; readonly renewNow: boolean }): void
 }
-
-/** The name in every manager's certificate. It is the role, because managers may change their addresses. */
-const MANAGER_SERVER_NAME = 'swarm-manager'
 
 /** Assignment frames are about 1 MiB. The size limits of secrets and configs keep them well below this. */
 const MAX_MESSAGE_BYTES = 8 * 1_048_576
@@ -74,15 +67,5 @@ export const connectDispatcher: ConnectDispatcher = (address, credentials) => {
 
 export function dispatcherClient(address: string, credentials: AgentCredentials | undefined): DispatcherClient {
   if (credentials === undefined) return new DispatcherClient(address, ChannelCredentials.createInsecure(), OPTIONS)
-  const context = createSecureContext({
-    ca: credentials.ca,
-    cert: credentials.certificate,
-    key: credentials.privateKey,
-    minVersion: 'TLSv1.3',
-  })
-  return new DispatcherClient(address, ChannelCredentials.createFromSecureContext(context), {
-    ...OPTIONS,
-    'grpc.ssl_target_name_override': MANAGER_SERVER_NAME,
-    'grpc.default_authority': MANAGER_SERVER_NAME,
-  })
+  return new DispatcherClient(address, managerChannelCredentials(credentials), { ...OPTIONS, ...MANAGER_NAME_OPTIONS })
 }

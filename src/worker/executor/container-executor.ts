@@ -23,7 +23,7 @@ export interface ContainerExecutorComponents {
    * Returns nodes as sources for an image's blobs. `ticket` grants the right to fetch them. If an address or the ticket
    * is '', it has not arrived yet, and the source returns an error. Absent if nodes do not share images.
    */
-  peers?(nodes: readonly { readonly nodeId: string; readonly address: string }[], ticket: string): readonly BlobSource[]
+  peers?(nodeIds: readonly string[], ticket: string): readonly BlobSource[]
 }
 
 export interface ContainerExecutorOptions {
@@ -69,11 +69,8 @@ export function containerExecutor(
   }
 }
 
-function blobPeers(context: ExecutorContext): readonly { readonly nodeId: string; readonly address: string }[] {
-  const own = context.node().id
-  return [...context.assigned().peers.values()]
-    .filter((peer) => peer.nodeId !== own)
-    .map((peer) => ({ nodeId: peer.nodeId, address: peer.peerAddress }))
+function blobPeers(context: ExecutorContext): readonly string[] {
+  return [...context.assigned().peers.keys()].filter((nodeId) => nodeId !== context.node().id)
 }
 
 async function taskContainers(

@@ -49,7 +49,7 @@ class TestNode implements AsyncDisposable {
           noticeRival: () => undefined,
           noticeRemoval: (error) => removed(error),
         },
-        blobs: { become: () => Promise.resolve() },
+        peers: { become: () => Promise.resolve() },
         plane: this.plane,
         clock: systemClock(),
         random: systemRandom,

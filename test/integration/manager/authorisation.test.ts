@@ -10,9 +10,9 @@ import { EssaimError, failedPrecondition } from '../../../src/base/errors.ts'
 import { systemRandom } from '../../../src/base/ids.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../../src/manager/ca/authority.ts'
-import { refusal, ruledPaths } from '../../../src/manager/rpc/authorisation.ts'
+import { refusal, ruledPaths } from '../../../src/peer/authorisation.ts'
 import type { Caller, MountedService, ServiceDefinitionOf } from '../../../src/manager/rpc/contract.ts'
-import type { NodeRoleName } from '../../../src/manager/rpc/identity.ts'
+import type { NodeRoleName } from '../../../src/peer/identity.ts'
 import {
   ControlServer,
   LeaderProxy,

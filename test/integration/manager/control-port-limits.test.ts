@@ -18,11 +18,8 @@ import {
   RotatingCredentials,
   type NodeCredentials,
 } from '../../../src/manager/rpc/index.ts'
-import {
-  MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS,
-  MAX_CONNECTIONS_PER_NODE,
-  MAX_HANDSHAKES,
-} from '../../../src/manager/rpc/limits.ts'
+import { MAX_CONNECTIONS_PER_NODE } from '../../../src/manager/rpc/limits.ts'
+import { MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS, MAX_HANDSHAKES } from '../../../src/peer/limits.ts'
 import {
   frame,
   FrameType,

@@ -43,7 +43,7 @@ import {
 } from '../../../src/manager/rpc/index.ts'
 import { MAX_WORKER_STREAMS } from '../../../src/manager/rpc/limits.ts'
 import type { RequestOf, ReplyOf } from '../../../src/manager/rpc/contract.ts'
-import type { NodeRoleName } from '../../../src/manager/rpc/identity.ts'
+import type { NodeRoleName } from '../../../src/peer/identity.ts'
 import { createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
 

@@ -243,7 +243,7 @@ export class TestNode {
         plane: this.plane,
         executor: () => this.executor,
         features: () => [taskLogs],
-        blobs: { become: () => Promise.resolve() },
+        peers: { become: () => Promise.resolve() },
         describeNode: () =>
           Promise.resolve(
             NodeDescription.fromPartial({

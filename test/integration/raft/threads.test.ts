@@ -43,7 +43,7 @@ async function start(raftId: number, ca: TestCa, mode: RaftStart, keptEntries = 
     keys: { current: new Uint8Array(32).fill(3) },
     listen: { host: '127.0.0.1', port: 0 },
     credentials: await ca.issue(self.nodeId, 'swarm-manager'),
-    peerPolicy: { organization: 'cluster', organizationalUnit: 'swarm-manager' },
+    peerPolicy: { clusterId: 'cluster' },
     tuning: { keptEntries },
     stateMachine: machine,
     logger: silentLogger,

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { NodeList } from '../../../proto/gen/control.ts'
 import { notFound } from '../../../src/base/errors.ts'
 import { createImageResolver, type OtherManagers } from '../../../src/daemon/serve-api/image-resolver.ts'
 import { untilAborted } from '../../../src/base/lifecycle.ts'
@@ -28,10 +27,21 @@ const asked = { auth: {}, signal: new AbortController().signal }
 
 /** @param digests of each manager's image: '' if it has none, an error if it cannot be reached */
 const managersWith = (digests: readonly (string | Error)[]): OtherManagers => ({
-  control: { listNodes: async () => NodeList.fromPartial({ nodes: digests.map((_, ordinal) => ({ ordinal })) }) },
-  remoteEngine: ({ ordinal }) => ({
+  peers: {
+    askEach: (ask) =>
+      Promise.all(
+        digests.map(async (_, index) => {
+          const node = { nodeId: String(index), hostname: '' }
+          return ask(node.nodeId, asked.signal).then(
+            (reply) => ({ ...node, reply }),
+            (error: unknown) => ({ ...node, error: error as Error }),
+          )
+        }),
+      ),
+  },
+  remoteEngine: (nodeId) => ({
     async ask() {
-      const digest = digests[ordinal]
+      const digest = digests[Number(nodeId)]
       if (digest instanceof Error) throw digest
       const body = Readable.from([Buffer.from(JSON.stringify({ Descriptor: { digest } }))])
       return { status: digest === '' ? 404 : 200, headers: {}, upgraded: undefined, body }

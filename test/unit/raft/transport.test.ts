@@ -85,7 +85,7 @@ async function tlsTransports(raftIds: readonly number[]): Promise<readonly Trans
         self: memberAt(raftId),
         listen: { host: '127.0.0.1', port: 0 },
         credentials: await ca.issue(`node${raftId}`, 'swarm-manager'),
-        policy: { organization: 'cluster-a', organizationalUnit: 'swarm-manager' },
+        policy: { clusterId: 'cluster-a' },
         clock: systemClock(),
         random: systemRandom,
         logger: silentLogger,
@@ -511,7 +511,7 @@ describe('a transport over TLS accepts only managers of its cluster', () => {
       organization: 'cluster-b',
       role: 'swarm-manager',
       certifiedAs: 'node2',
-      why: /another cluster/,
+      why: /another swarm/,
     },
     {
       name: 'a certificate of another authority',
@@ -533,7 +533,7 @@ describe('a transport over TLS accepts only managers of its cluster', () => {
         ...common,
         self: memberAt(1),
         credentials: await ca.issue('node1', 'swarm-manager'),
-        policy: { organization: 'cluster-a', organizationalUnit: 'swarm-manager' },
+        policy: { clusterId: 'cluster-a' },
         logger: refusal.logger,
       })
       const bad = createTcpTransport({

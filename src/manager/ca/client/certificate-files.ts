@@ -12,7 +12,7 @@ import path from 'node:path'
 import { readWithSpare, removeWithSpare, writeWithSpare } from '../../../base/checked-file.ts'
 import { writeDurably } from '../../../base/durable-file.ts'
 import { dataLoss, failedPrecondition, hasCode } from '../../../base/errors.ts'
-import type { NodeCredentials } from '../../rpc/credentials.ts'
+import type { NodeCredentials } from '../../../peer/credentials.ts'
 
 const ROOT_FILE = 'swarm-root-ca.crt'
 const CERTIFICATE_FILE = 'swarm-node.crt'

@@ -1,5 +1,5 @@
 /** Decides what a node does with a root certificate that it receives from a manager. Pure. */
-import type { NodeCredentials } from '../../rpc/credentials.ts'
+import type { NodeCredentials } from '../../../peer/credentials.ts'
 import { parseCertificates, leadsTo, samePem } from '../../../base/certificate-chain.ts'
 
 export type RootDecision =

@@ -28,7 +28,7 @@ import {
   type DriverSettings,
   type ResolvedSettings,
 } from './options.ts'
-import { Peers } from './peers.ts'
+import { RaftPeers } from './peers.ts'
 import { Proposals } from './proposals.ts'
 import { Reads } from './reads.ts'
 import { RaftSnapshots } from './snapshots.ts'
@@ -45,7 +45,7 @@ export class RaftDriver implements RaftNode {
   readonly #reads: Reads
   readonly #membership: MemberChanges
   readonly #application: Application
-  readonly #peers: Peers
+  readonly #peers: RaftPeers
   #snapshots: RaftSnapshots | undefined
   #core: RaftCore | undefined
   #store: LogStore | undefined
@@ -73,7 +73,7 @@ export class RaftDriver implements RaftNode {
     this.#reads = new Reads(components.clock, 2 * this.settings.timings.heartbeatMs, firstContext)
     this.#membership = new MemberChanges(this)
     this.#application = new Application(this)
-    this.#peers = new Peers(this)
+    this.#peers = new RaftPeers(this)
   }
 
   get core(): RaftCore {

@@ -15,7 +15,7 @@ export interface PeersHost {
   followAddress(member: Member): void
 }
 
-export class Peers {
+export class RaftPeers {
   readonly #host: PeersHost
   /** The address that each peer reported, by Raft id. The leader replicates changes. */
   readonly #heardFrom = new Map<number, Member>()

@@ -3,7 +3,7 @@ import { EssaimError, messageOf, type ErrorClass } from '../../../base/errors.ts
 import type { LogLevel } from '../../../base/logger.ts'
 import type { RaftCredentials, RaftSettings, RaftStatus, RaftTuning, RefusedNodes } from '../contract.ts'
 
-export type CallName =
+export type RaftCallName =
   | 'stop'
   | 'campaign'
   | 'readIndex'
@@ -31,7 +31,7 @@ export type ToThread =
   | { readonly kind: 'start'; readonly settings: RaftSettings }
   /** Several packed proposals and their ids, in the same order. */
   | { readonly kind: 'propose'; readonly ids: readonly number[]; readonly packed: ArrayBuffer }
-  | { readonly kind: 'call'; readonly id: number; readonly name: CallName; readonly argument: unknown }
+  | { readonly kind: 'call'; readonly id: number; readonly name: RaftCallName; readonly argument: unknown }
   | { readonly kind: 'abort'; readonly id: number }
   | { readonly kind: 'credentials'; readonly credentials: RaftCredentials }
   | { readonly kind: 'tune'; readonly tuning: Partial<RaftTuning> }

@@ -2,12 +2,12 @@
  * Connections between managers, with mutual TLS, or plain TCP if there are no credentials. Also checks the peer's
  * identity.
  */
-import { constants, type X509Certificate } from 'node:crypto'
+import type { X509Certificate } from 'node:crypto'
 import net from 'node:net'
 import tls from 'node:tls'
-import { refusalOfCertificate } from '../../../base/certificate-chain.ts'
-import { permissionDenied } from '../../../base/errors.ts'
 import { PendingConnections } from '../../../base/pending-connections.ts'
+import { identifyClient, identityMismatch, parseIdentity } from '../../../peer/identity.ts'
+import { connectTls, toSecureOptions } from '../../../peer/tls.ts'
 import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
 
 const PROTOCOL = 'essaim-raft/1'
@@ -25,20 +25,8 @@ export function hostOf(address: string): string {
 }
 
 /** Returns why a certificate is refused, or undefined if it belongs to a manager of this cluster and to `nodeId`. */
-export function refusalOf(
-  certificate: tls.PeerCertificate,
-  policy: PeerPolicy,
-  nodeId: string | undefined,
-): string | undefined {
-  // At runtime the subject is missing if the peer sent no certificate, although the type does not say so.
-  const subject = (certificate.subject as Readonly<Record<string, string | string[] | undefined>> | undefined) ?? {}
-  const has = (field: string, wanted: string): boolean => [subject[field]].flat().includes(wanted)
-  if (policy.organization !== undefined && !has('O', policy.organization))
-    return "the peer's certificate belongs to another cluster"
-  if (policy.organizationalUnit !== undefined && !has('OU', policy.organizationalUnit))
-    return "the peer's certificate is not a manager certificate"
-  if (nodeId !== undefined && !has('CN', nodeId)) return `the peer's certificate does not belong to node ${nodeId}`
-  return undefined
+export function refusalOf(certificate: tls.PeerCertificate, policy: PeerPolicy, nodeId: string): string | undefined {
+  return identityMismatch(certificate, { ...policy, role: 'manager', nodeId })
 }
 
 /** Returns the peer's certificate. A destroyed socket has none. */
@@ -49,21 +37,10 @@ export function certificateOf(socket: RaftSocket): X509Certificate | undefined {
 /** Returns whether the peer was removed or demoted. Uses only its certificate, not its hello message. */
 export function standingOf(socket: RaftSocket, { removed, demoted }: RefusedNodes): 'removed' | 'demoted' | undefined {
   const certificate = certificateOf(socket)
-  const nodeId = /^CN=(.*)$/m.exec(certificate?.subject ?? '')?.[1]
+  const nodeId = certificate && parseIdentity(certificate.toLegacyObject())?.nodeId
   if (certificate === undefined || nodeId === undefined) return undefined
   if (removed.includes(nodeId)) return 'removed'
   return certificate.validFromDate.getTime() <= (demoted[nodeId] ?? -Infinity) ? 'demoted' : undefined
-}
-
-function secureOptions(credentials: RaftCredentials): tls.SecureContextOptions {
-  return {
-    ca: credentials.ca,
-    cert: credentials.certificate,
-    key: credentials.privateKey,
-    minVersion: 'TLSv1.3',
-    // A resumed session could continue after its certificate has expired.
-    secureOptions: constants.SSL_OP_NO_TICKET,
-  }
 }
 
 /**
@@ -80,22 +57,9 @@ export function connectTo(
     const socket = net.connect({ ...target, noDelay: true }, () => onOpen(socket))
     return socket
   }
-  const socket = tls.connect(
-    {
-      ...target,
-      ...secureOptions(credentials),
-      ALPNProtocols: [PROTOCOL],
-      // Managers are identified by their node id, not by name or address.
-      checkServerIdentity: (_host, certificate) => {
-        const refusal = refusalOf(certificate, policy, peer.nodeId)
-        return refusal === undefined
-          ? undefined
-          : permissionDenied('raft-peer-refused', `manager ${peer.address}: ${refusal}`)
-      },
-    },
-    () => onOpen(socket),
-  )
-  socket.setNoDelay(true)
+  const expected = { ...policy, role: 'manager', nodeId: peer.nodeId } as const
+  const socket = connectTls({ ...target, ALPNProtocols: [PROTOCOL] }, credentials, expected)
+  socket.once('secureConnect', () => onOpen(socket))
   return socket
 }
 
@@ -125,7 +89,7 @@ export function listenOn(
       ? undefined
       : tls.createServer(
           {
-            ...secureOptions(credentials),
+            ...toSecureOptions(credentials),
             requestCert: true,
             // Checked below. Otherwise Node.js would close the connection before its address could be logged.
             rejectUnauthorized: false,
@@ -133,12 +97,12 @@ export function listenOn(
             handshakeTimeout: CONNECT_TIMEOUT_MS,
           },
           (socket) => {
-            if (socket.authorized) {
+            const client = identifyClient(socket, {})
+            if (client.kind === 'node') {
               onConnection(socket)
               return
             }
-            // At runtime this is a code, although the type is Error.
-            onRefused(socket.remoteAddress ?? '', refusalOfCertificate(String(socket.authorizationError)))
+            onRefused(socket.remoteAddress ?? '', client.kind === 'refused' ? client.reason : 'no certificate')
             socket.on('error', () => undefined)
             socket.destroy()
           },
@@ -164,7 +128,7 @@ export function listenOn(
       resolve({
         port: bound.port,
         known: (socket) => pending.known(socket),
-        setCredentials: (renewed) => secure?.setSecureContext(secureOptions(renewed)),
+        setCredentials: (renewed) => secure?.setSecureContext(toSecureOptions(renewed)),
         close: () => {
           pending.destroyAll()
           return new Promise((closed) => server.close(() => closed()))

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { toKind, refusal, ruledPaths, ruleOf, type CallerKind } from '../../../../src/manager/rpc/authorisation.ts'
-import type { Caller } from '../../../../src/manager/rpc/contract.ts'
-import { managerServices } from '../../../kit/rpc-services.ts'
+import { toKind, refusal, ruledPaths, ruleOf, type CallerKind } from '../../../src/peer/authorisation.ts'
+import type { Caller } from '../../../src/manager/rpc/contract.ts'
+import { managerServices } from '../../kit/rpc-services.ts'
 
 const CALLERS: Readonly<Record<CallerKind, Caller>> = {
   local: { kind: 'local' },

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { createServer } from 'node:tls'
-import { TwinSearch } from '../../../../src/daemon/node/twin-search.ts'
-import { newTestCa } from '../../raft/test-ca.ts'
+import { TwinSearch } from '../../../src/peer/twin-search.ts'
+import { newTestCa } from '../raft/test-ca.ts'
 
 const [ca, foreignCa] = [await newTestCa('cluster'), await newTestCa('cluster')]
 const own = await ca.issue('this', 'swarm-worker')

@@ -6,7 +6,7 @@
  * private key, and also works on a locked manager.
  */
 import { randomUUID } from 'node:crypto'
-import { connect } from 'node:tls'
+import { connectTls } from './tls.ts'
 
 /** Time limit for an answer. It delays the start of a node whose address has really changed. */
 const ANSWER_TIMEOUT_MS = 4_000
@@ -40,13 +40,8 @@ export class TwinSearch {
     const servername = randomUUID()
     this.#underWay.add(servername)
     const isNode = await new Promise<boolean>((resolve) => {
-      const socket = connect({
-        host,
-        port: this.#port,
-        servername,
-        ca: rootCaPem,
-        checkServerIdentity: () => undefined,
-      })
+      const onlyRoot = { ca: rootCaPem, certificate: '', privateKey: '' }
+      const socket = connectTls({ host, port: this.#port, servername }, onlyRoot, { nodeId })
       const limit = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
       const finish = (found: boolean): void => {
         resolve(found)
@@ -54,7 +49,7 @@ export class TwinSearch {
       }
       limit.addEventListener('abort', () => finish(false))
       socket.on('error', () => finish(false))
-      socket.once('secureConnect', () => finish(socket.getPeerCertificate().subject.CN === nodeId))
+      socket.once('secureConnect', () => finish(true))
     })
     return this.#underWay.delete(servername) && isNode
   }

@@ -1,0 +1,124 @@
+/**
+ * HTTP between nodes, over the peer layer. Serves this node's image blobs to nodes with a ticket, and the containers of
+ * its tasks to managers. A ticket is a manager's signed permission for one node to read one image
+ * (manager/ca/tickets.ts).
+ */
+import { createServer, type IncomingMessage, type Server } from 'node:http'
+import type { Socket } from 'node:net'
+import type { Dispatcher } from 'undici'
+import type { ApiServer } from '../../api/server.ts'
+import type { Clock } from '../../base/clock.ts'
+import { unavailable } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { checkTicket } from '../../manager/ca/tickets.ts'
+import type { HttpPeers, OwnNode } from '../../peer/index.ts'
+import {
+  httpPeer,
+  PEER_PATH,
+  requireLeastRate,
+  serveBlobs,
+  type BlobSource,
+  type PeerRequest,
+  type Permit,
+} from '../../runtime/registry/index.ts'
+import type { NodePart } from '../node-part.ts'
+
+/** Short, so that an unreachable node does not delay the next source of an image. */
+const CONNECT_TIMEOUT_MS = 3_000
+const ANSWER_TIMEOUT_MS = 10_000
+
+export interface NodeRoutesComponents {
+  readonly peers: HttpPeers
+  readonly images: Parameters<typeof serveBlobs>[0]['images']
+  readonly clock: Clock
+  readonly logger: Logger
+  identity(): OwnNode | undefined
+  /** Returns the API that managers use. Each of its routes needs a row in `NODE_ROUTES`. */
+  api(): ApiServer
+}
+
+export function serveNodeRoutes(components: NodeRoutesComponents): NodePart {
+  const sockets = new Set<Socket>()
+  let server: Server | undefined
+  components.peers.onHttp((socket) => {
+    sockets.add(socket.once('close', () => sockets.delete(socket)))
+    server ??= createNodeServer(components)
+    server.emit('connection', socket)
+  })
+  return {
+    stop() {
+      components.peers.onHttp((socket) => socket.destroy())
+      for (const socket of sockets) socket.destroy()
+      server?.close()
+    },
+  }
+}
+
+function createNodeServer(components: NodeRoutesComponents): Server {
+  const { peers, images, clock, logger } = components
+  const api = components.api()
+  const server = createServer(api.httpOptions)
+  const sendBlob = serveBlobs({ images, clock, logger, authorise: (...asked) => permit(components, ...asked) })
+  const isForBlob = ({ url = '' }: IncomingMessage): boolean => url.startsWith(PEER_PATH)
+  server.on('request', (request, response) => {
+    if (isForBlob(request)) sendBlob(request, response)
+  })
+  api.serve(server, {
+    takes: (request) => !isForBlob(request),
+    admit: ({ socket }, route) => peers.admit(socket, route),
+  })
+  // The server has no port of its own. This event starts its check of the time limit for headers.
+  server.emit('listening')
+  return server
+}
+
+async function permit(
+  { peers, identity, clock }: NodeRoutesComponents,
+  ticket: string,
+  request: PeerRequest,
+): Promise<Permit> {
+  const { nodeId } = await peers.admit((request as IncomingMessage).socket, `GET ${PEER_PATH}{digest}`)
+  const own = identity()
+  if (own === undefined) throw unavailable('no-swarm', 'this node is not part of a swarm')
+  const targetDigest = checkTicket(ticket, {
+    rootPem: own.credentials.ca,
+    nodeId,
+    isManager: (issuer) => own.managers.some((manager) => manager.nodeId === issuer),
+    nowMs: clock.wallMs(),
+  })
+  return { nodeId, targetDigest }
+}
+
+/** Returns a function that offers other nodes as sources for a pull, in the given order. */
+export function createBlobSources(
+  peers: Pick<HttpPeers, 'connectHttp'>,
+  clock: Clock,
+): (nodeIds: readonly string[], ticket: string) => readonly BlobSource[] {
+  let agent: Promise<Dispatcher> | undefined
+  const dispatcher = (): Promise<Dispatcher> => (agent ??= createAgent(peers, clock))
+  const noTicket = (): Promise<never> =>
+    Promise.reject(unavailable('peer-not-ready', 'no manager has issued a ticket for the image yet'))
+  return (nodeIds, ticket) =>
+    nodeIds.map((nodeId) => {
+      const name = `node ${nodeId}`
+      // The suffix keeps an id of digits from being read as an IP address.
+      return ticket === ''
+        ? { name, open: noTicket }
+        : httpPeer({ name, origin: `https://${nodeId}.node`, ticket, dispatcher })
+    })
+}
+
+async function createAgent(peers: Pick<HttpPeers, 'connectHttp'>, clock: Clock): Promise<Dispatcher> {
+  // Loaded at first use, because it takes 6 MB and a node that has all its images never needs it.
+  const undici = await import('../../runtime/registry/undici.ts')
+  return new undici.Agent({
+    connect({ hostname }, done) {
+      peers.connectHttp(hostname.replace(/\.node$/, ''), { timeoutMs: CONNECT_TIMEOUT_MS }).then(
+        (socket) => done(null, socket),
+        (error: unknown) => done(error as Error, null),
+      )
+    },
+    headersTimeout: ANSWER_TIMEOUT_MS,
+    bodyTimeout: ANSWER_TIMEOUT_MS,
+  }).compose(requireLeastRate(clock))
+}

@@ -1,0 +1,187 @@
+/**
+ * The authorisation table: who may make each call between nodes. A call without a row is refused.
+ *
+ * The Raft port has no rows. It serves only managers, and has no calls to choose from.
+ */
+import { permissionDenied, unauthenticated, type EssaimError } from '../base/errors.ts'
+
+export type CallerKind = 'local' | 'manager' | 'worker' | 'anonymous'
+
+export interface Rule {
+  readonly callers: readonly CallerKind[]
+  /** True if the call changes nothing. It can be repeated after a lost reply, and a leader confirms its term first. */
+  readonly reads: boolean
+}
+
+export interface MethodRule extends Rule {
+  /**
+   * `leader`: other managers forward the call to the leader. `any`: every manager serves the call itself. Streams are
+   * never forwarded.
+   */
+  readonly servedBy: 'leader' | 'any'
+}
+
+const CONTROL: MethodRule = { callers: ['local', 'manager'], reads: false, servedBy: 'leader' }
+const CONTROL_STREAM: MethodRule = { callers: ['local', 'manager'], reads: false, servedBy: 'any' }
+const AGENT: MethodRule = { callers: ['worker', 'manager'], reads: false, servedBy: 'any' }
+const AGENT_WRITE: MethodRule = { callers: ['worker', 'manager'], reads: false, servedBy: 'leader' }
+const BETWEEN_MANAGERS: MethodRule = { callers: ['manager'], reads: false, servedBy: 'any' }
+const LOCAL: MethodRule = { callers: ['local'], reads: false, servedBy: 'any' }
+
+const reading = (rule: MethodRule): MethodRule => ({ ...rule, reads: true })
+
+/** The gRPC methods of a manager, on the control port and on its local socket. */
+const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> = {
+  'essaim.v1.Control': {
+    GetCluster: reading(CONTROL),
+    UpdateCluster: CONTROL,
+    ListNodes: reading(CONTROL),
+    GetNode: reading(CONTROL),
+    UpdateNode: CONTROL,
+    RemoveNode: CONTROL,
+    CreateService: CONTROL,
+    ListServices: reading(CONTROL),
+    GetService: reading(CONTROL),
+    UpdateService: CONTROL,
+    RemoveService: CONTROL,
+    IssueWebhook: CONTROL,
+    WatchTagQueries: LOCAL,
+    AnswerTagQuery: LOCAL,
+    ListTasks: reading(CONTROL),
+    GetTask: reading(CONTROL),
+    CreateNetwork: CONTROL,
+    ListNetworks: reading(CONTROL),
+    GetNetwork: reading(CONTROL),
+    GetNetworkUsage: reading(CONTROL),
+    RemoveNetwork: CONTROL,
+    ReportNetworkDriver: CONTROL,
+    WatchIpamQueries: LOCAL,
+    AnswerIpamQuery: LOCAL,
+    CreateSecret: CONTROL,
+    ListSecrets: reading(CONTROL),
+    GetSecret: reading(CONTROL),
+    UpdateSecret: CONTROL,
+    RemoveSecret: CONTROL,
+    CreateConfig: CONTROL,
+    ListConfigs: reading(CONTROL),
+    GetConfig: reading(CONTROL),
+    UpdateConfig: CONTROL,
+    RemoveConfig: CONTROL,
+    GetHttp: reading(CONTROL),
+    UpdateHttp: CONTROL,
+    ImportHttp: CONTROL,
+    ListHttpImports: reading(CONTROL),
+    RemoveHttpImports: CONTROL,
+    Watch: reading(CONTROL_STREAM),
+    Logs: reading(CONTROL_STREAM),
+  },
+  'essaim.v1.NetworkAttachments': { Attach: AGENT_WRITE, Detach: AGENT_WRITE },
+  'essaim.v1.Webhooks': { Trigger: AGENT_WRITE },
+  'essaim.v1.Dispatcher': { Session: AGENT, Heartbeat: AGENT },
+  'essaim.v1.DispatcherRelay': { Relay: BETWEEN_MANAGERS },
+  'essaim.v1.LogRelay': { Subscribe: reading(BETWEEN_MANAGERS) },
+  'essaim.v1.CA': {
+    GetRootCACertificate: { callers: ['anonymous', 'worker', 'manager'], reads: true, servedBy: 'any' },
+    IssueCertificate: { callers: ['anonymous', 'worker', 'manager'], reads: false, servedBy: 'leader' },
+    GetCertificateStatus: reading(AGENT),
+  },
+  'essaim.v1.Membership': {
+    Join: { callers: ['manager'], reads: false, servedBy: 'leader' },
+    Leave: { callers: ['manager'], reads: false, servedBy: 'leader' },
+  },
+  'essaim.v1.LocalManager': {
+    GetState: reading(LOCAL),
+    GetMetrics: reading(LOCAL),
+    Watch: reading(LOCAL),
+    Unlock: LOCAL,
+    GetUnlockKey: reading(LOCAL),
+    GetIdentity: reading(LOCAL),
+    RenewCertificate: LOCAL,
+    Snapshot: LOCAL,
+    Stop: LOCAL,
+    Leave: LOCAL,
+  },
+}
+
+const NODES: readonly CallerKind[] = ['worker', 'manager']
+const MANAGERS: readonly CallerKind[] = ['manager']
+
+/** The calls and streams on the node port (`Peers`). */
+export const NODE_CALLS = {
+  'node.find': { callers: NODES, reads: true },
+  'relay.listen': { callers: NODES, reads: false },
+  'relay.connect': { callers: NODES, reads: false },
+  'relay.answer': { callers: NODES, reads: false },
+} as const satisfies Record<string, Rule>
+
+export type CallName = keyof typeof NODE_CALLS
+
+/** The HTTP routes on the node port. A blob also needs a ticket, and a container must belong to a task. */
+export const NODE_ROUTES: Readonly<Record<string, Rule>> = {
+  'GET /v1/blobs/{digest}': { callers: NODES, reads: true },
+  'GET /containers/{id}/json': { callers: MANAGERS, reads: true },
+  'GET /containers/{id}/top': { callers: MANAGERS, reads: true },
+  'GET /containers/{id}/logs': { callers: MANAGERS, reads: true },
+  'GET /containers/{id}/changes': { callers: MANAGERS, reads: true },
+  'GET /containers/{id}/stats': { callers: MANAGERS, reads: true },
+  'POST /containers/{id}/attach': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/resize': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/wait': { callers: MANAGERS, reads: true },
+  'HEAD /containers/{id}/archive': { callers: MANAGERS, reads: true },
+  'GET /containers/{id}/archive': { callers: MANAGERS, reads: true },
+  'PUT /containers/{id}/archive': { callers: MANAGERS, reads: false },
+  'POST /containers/{id}/exec': { callers: MANAGERS, reads: false },
+  'POST /exec/{id}/start': { callers: MANAGERS, reads: false },
+  'POST /exec/{id}/resize': { callers: MANAGERS, reads: false },
+  'GET /exec/{id}/json': { callers: MANAGERS, reads: true },
+  'GET /node/http': { callers: MANAGERS, reads: true },
+  'GET /node/http/logs/{name}': { callers: MANAGERS, reads: true },
+  'GET /node/image': { callers: MANAGERS, reads: true },
+}
+
+/** By gRPC path, for example `/essaim.v1.Control/GetCluster`. */
+const METHODS: ReadonlyMap<string, MethodRule> = new Map(
+  Object.entries(SERVICES).flatMap(([service, methods]) =>
+    Object.entries(methods).map(([method, rule]) => [`/${service}/${method}`, rule] as const),
+  ),
+)
+
+function findRule(call: string): Rule | undefined {
+  const tables: readonly Readonly<Record<string, Rule>>[] = [NODE_CALLS, NODE_ROUTES]
+  return METHODS.get(call) ?? tables.find((table) => Object.hasOwn(table, call))?.[call]
+}
+
+/** Returns the rule of a gRPC method by its path. A manager does not start if one of its methods has none. */
+export function ruleOf(path: string): MethodRule | undefined {
+  return METHODS.get(path)
+}
+
+/** Returns the paths of all gRPC methods in the table. */
+export function ruledPaths(): readonly string[] {
+  return [...METHODS.keys()]
+}
+
+export function onlyReads(call: string): boolean {
+  return findRule(call)?.reads === true
+}
+
+/** The part of a verified caller that decides its rights. A node has the role from `currentRole`. */
+export type Principal =
+  { readonly kind: 'local' | 'anonymous' } | { readonly kind: 'node'; readonly role: 'worker' | 'manager' }
+
+export function toKind(caller: Principal): CallerKind {
+  return caller.kind === 'node' ? caller.role : caller.kind
+}
+
+/** Returns why the client may not make the call, or undefined if it may. */
+export function refusal(call: string, caller: Principal): EssaimError | undefined {
+  const rule = findRule(call)
+  if (!rule) return permissionDenied('method-unknown', `method ${call} has no authorisation rule`)
+  const kind = toKind(caller)
+  if (rule.callers.includes(kind)) return undefined
+  if (kind === 'anonymous')
+    return unauthenticated('certificate-required', `a certificate of this swarm is required to call ${call}`)
+  return permissionDenied('role-not-authorized', `Permission denied: a ${kind} is not authorized to call ${call}`, {
+    facts: { method: call, caller: kind },
+  })
+}

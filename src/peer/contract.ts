@@ -1,0 +1,109 @@
+/** What the parts of a node see of the peer layer. */
+import type { Socket } from 'node:net'
+import type { CallName } from './authorisation.ts'
+import type { NodeCredentials } from './credentials.ts'
+import type { NodeIdentity, NodeRoleName } from './identity.ts'
+
+/** A verified caller, with the role that it has now. */
+export interface NodeCaller {
+  readonly nodeId: string
+  readonly role: NodeRoleName
+}
+
+export interface PeerContext {
+  readonly caller: NodeCaller
+  /** Aborts when the connection closes. That also happens when the caller loses the right to make this call. */
+  readonly signal: AbortSignal
+}
+
+export interface StreamContext extends PeerContext {
+  /** Tells the caller that the stream is open, and returns it. An error thrown before this reaches the caller. */
+  accept(): Socket
+}
+
+/** The request comes from another machine: check its shape, and that this caller may use what it names. */
+export type CallHandler = (request: unknown, context: PeerContext) => Promise<unknown>
+/** The stream is ended when the promise resolves, and destroyed when it rejects. */
+export type StreamHandler = (request: unknown, context: StreamContext) => Promise<void>
+
+export interface PeerCallOptions {
+  readonly signal?: AbortSignal | undefined
+  /** Time limit, including the time to connect. Default: 10,000. With Infinity, a lost node still ends the call. */
+  readonly timeoutMs?: number
+}
+
+export interface AskOptions extends PeerCallOptions {
+  readonly onlyManagers?: boolean
+}
+
+/** A node's reply, or why there is none. */
+export type NodeAnswer<Reply = unknown> = { readonly nodeId: string; readonly hostname: string } & (
+  { readonly reply: Reply; readonly error?: undefined } | { readonly reply?: undefined; readonly error: Error }
+)
+
+export interface Peers {
+  /**
+   * Calls a node, which may be this one. Request and reply are JSON, of at most 64 KiB and 16 MiB.
+   *
+   * @throws the handler's `EssaimError`; unavailable `node-unreachable`, after which the call may or may not have run;
+   * not-found `node-not-found`; not-implemented `call-unknown` if the node does not serve the call
+   */
+  call(nodeId: string, name: CallName, request: unknown, options?: PeerCallOptions): Promise<unknown>
+  /**
+   * Opens a byte stream with a connection of its own. Each direction can end separately. The time limit is for opening
+   * it; the signal also destroys it later. A node that fails looks like one that ends the stream, so the protocol on
+   * the stream must confirm success.
+   *
+   * @throws as `call`
+   */
+  stream(nodeId: string, name: CallName, request: unknown, options?: PeerCallOptions): Promise<Socket>
+  /** Calls all nodes, and returns an answer for each within the time limit. Works only on a manager. */
+  askAll(name: CallName, request: unknown, options?: AskOptions): Promise<readonly NodeAnswer[]>
+  /** Works as `askAll`, with a function that asks one node. */
+  askEach<Reply>(
+    ask: (nodeId: string, signal: AbortSignal) => Promise<Reply>,
+    options?: AskOptions,
+  ): Promise<readonly NodeAnswer<Reply>[]>
+  onCall(name: CallName, handler: CallHandler): void
+  onStream(name: CallName, handler: StreamHandler): void
+  /** Returns the ids of the managers. Empty outside a cluster. */
+  managers(): readonly string[]
+}
+
+/** HTTP on the node port, for images and for the Engine API's routes. Nodes of every version speak it. */
+export interface HttpPeers {
+  /** Opens a connection for HTTP/1.1. The signal only stops the attempt. @throws as `Peers.call` */
+  connectHttp(nodeId: string, options?: PeerCallOptions): Promise<Socket>
+  /** Sets the receiver of HTTP connections. It must call `admit` for each request. */
+  onHttp(serve: (socket: Socket) => void): void
+  /**
+   * Authorises a request by its row in `NODE_ROUTES`.
+   *
+   * @throws permission-denied; unavailable if it is not known whether the caller is still in the cluster
+   */
+  admit(socket: Socket, route: string): Promise<NodeCaller>
+}
+
+/** This node in its cluster. */
+export interface OwnNode extends NodeIdentity {
+  readonly credentials: NodeCredentials
+  readonly advertiseAddress: string
+  readonly managers: readonly { readonly nodeId: string }[]
+}
+
+export interface NodeContact {
+  readonly nodeId: string
+  readonly hostname: string
+  /** `host:port` of its node port; '' if it has not reported one. */
+  readonly peerAddress: string
+}
+
+/** What this node knows about the others without asking another node's port. */
+export interface Membership {
+  /** Returns a node that the agent's session reports: a manager, or a node that shares a network with this one. */
+  assigned(nodeId: string): NodeContact | undefined
+  /** Reads a node from the cluster's store. Undefined if it has no such node. Called only on a manager. */
+  find(nodeId: string, signal: AbortSignal): Promise<NodeContact | undefined>
+  /** Reads all nodes from the store. Called only on a manager. */
+  list(signal: AbortSignal | undefined): Promise<readonly (NodeContact & { readonly isDown: boolean })[]>
+}

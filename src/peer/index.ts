@@ -1,0 +1,12 @@
+/**
+ * Calls between nodes. See docs/design/peer.md.
+ *
+ * - `identity.ts` decides who is at the other end of a connection, and `authorisation.ts` what it may call. The
+ *   manager's control port uses both; Raft uses the first.
+ * - `Peers` calls a node by its id, over the node port. It also reaches nodes behind NAT.
+ *
+ * To add a call, add a row to `NODE_CALLS`, and register its handler with `onCall` or `onStream`.
+ */
+export type { CallName } from './authorisation.ts'
+export type * from './contract.ts'
+export { PeerLayer } from './peer-layer.ts'

@@ -1,0 +1,41 @@
+/** Limits for the clients of the control port and the node port. Each is far above what a healthy node needs. */
+
+/** 10,000 agents with two connections each, if there is only one manager. */
+export const MAX_CONNECTIONS = 24_000
+/**
+ * Limit of connections with an unfinished handshake. Beyond it, the address with the most of them loses its oldest, so
+ * that a flood from one client does not block the others.
+ */
+export const MAX_HANDSHAKES = 256
+export const HANDSHAKE_TIMEOUT_MS = 5_000
+/**
+ * Limit of connections without a certificate, from all addresses together. A client with thousands of addresses must
+ * not use up the connections that nodes need.
+ */
+export const MAX_ANONYMOUS_CONNECTIONS = 1_024
+/**
+ * The two methods without a certificate answer within the time limits for finding and asking the leader, so no client needs a
+ * longer connection.
+ */
+export const ANONYMOUS_CONNECTION_LIFE_MS = 120_000
+/** Limit of connections without a certificate from one address. Many nodes may join from behind the same address. */
+export const MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS = 64
+/**
+ * Limits log lines about the same refusal of one address: three at once, then one in ten minutes. A refused node
+ * retries for ever.
+ */
+export const WARNINGS_PER_SECOND = 1 / 600
+export const WARNINGS_BURST = 3
+/** Number of addresses remembered for these limits. The address without a call for the longest time is forgotten. */
+export const MAX_RATED_ADDRESSES = 4_096
+
+/**
+ * Connections of one node to another's node port. Each stream, such as `docker logs -f`, has its own. Beyond the limit,
+ * the oldest is closed.
+ */
+export const MAX_NODE_PORT_CONNECTIONS = 1_024
+/**
+ * After this time without traffic, the kernel probes a connection of the node port. That keeps its entry in a NAT
+ * router, and closes it about 10 s later if the other machine is gone.
+ */
+export const KEEP_ALIVE_MS = 10_000

@@ -1,0 +1,277 @@
+/** Joins the node port, the dialer, the directory and the relay. */
+import type { Socket } from 'node:net'
+import { addAbortSignal } from 'node:stream'
+import type { TLSSocket } from 'node:tls'
+import pLimit from 'p-limit'
+import type { Clock, Timer } from '../base/clock.ts'
+import { EssaimError, invalidArgument, messageOf, notFound, unavailable } from '../base/errors.ts'
+import { SerialQueue, untilAborted } from '../base/lifecycle.ts'
+import type { Logger } from '../base/logger.ts'
+import type { CallName } from './authorisation.ts'
+import { Dialer, exchange, type Protocol, type Tunnel } from './client.ts'
+import type {
+  AskOptions,
+  CallHandler,
+  PeerCallOptions,
+  HttpPeers,
+  NodeContact,
+  Membership,
+  NodeAnswer,
+  NodeCaller,
+  OwnNode,
+  Peers,
+  StreamHandler,
+} from './contract.ts'
+import { Directory } from './directory.ts'
+import { CALL_PROTOCOL, HTTP_PROTOCOL, type Frame } from './frames.ts'
+import type { Standing } from './identity.ts'
+import { NodePort } from './node-port.ts'
+import { Relay, RelayLines } from './relay.ts'
+import { PeerServer } from './server.ts'
+import { TwinSearch } from './twin-search.ts'
+
+const CALL_TIMEOUT_MS = 10_000
+/** How often open streams are authorised again. */
+const RECHECK_PERIOD_MS = 2_000
+const NODES_AT_ONCE = 64
+
+export interface PeerLayerComponents {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly membership: Membership
+}
+
+export class PeerLayer implements Peers, HttpPeers {
+  readonly twins: TwinSearch
+  readonly #components: PeerLayerComponents
+  readonly #wantedPort: number
+  readonly #queue = new SerialQueue()
+  readonly #server: PeerServer
+  readonly #dialer: Dialer
+  readonly #relay: Relay
+  readonly #lines: RelayLines
+  #directory: Directory
+  #own: OwnNode | undefined
+  #port: NodePort | undefined
+  #recheck: Timer | undefined
+
+  constructor(components: PeerLayerComponents, options: { readonly port: number }) {
+    const { clock, logger } = components
+    this.#components = components
+    this.#wantedPort = options.port
+    this.twins = new TwinSearch(options.port)
+    this.#directory = this.#createDirectory()
+    this.#server = new PeerServer({ clock, logger, standing: (nodeId) => this.#standing(nodeId) })
+    this.#dialer = new Dialer({ clock, own: () => this.#requireOwn(), tunnels: (nodeId) => this.#tunnels(nodeId) })
+    this.#relay = new Relay(this)
+    this.#lines = new RelayLines({
+      clock,
+      logger,
+      open: async (managerId, stream, signal) => (await this.#askManager(managerId, { stream }, signal)).socket,
+      accept: (socket) => (this.#port ? this.#port.accept(socket) : void socket.destroy()),
+    })
+    this.onCall('node.find', async (nodeId) => {
+      if (typeof nodeId !== 'string') throw invalidArgument('bad-request', 'the request must be a node id')
+      if (this.#own?.role !== 'manager') throw unavailable('not-a-manager', 'this node is not a manager')
+      const member = await this.#directory.find(nodeId)
+      return member ? { hostname: member.hostname, peerAddress: member.peerAddress } : null
+    })
+  }
+
+  /** `host:port` for the node's description. '' outside a cluster. */
+  get address(): string {
+    return this.#port?.address ?? ''
+  }
+
+  /** Adopts the node's identity, and listens while it has one. Call this again after each change, and after a failure. */
+  become(own: OwnNode | undefined): Promise<void> {
+    return this.#queue.run(async () => {
+      const before = this.#own
+      this.#own = own
+      if (before?.nodeId !== own?.nodeId) this.#directory = this.#createDirectory()
+      if (before?.nodeId !== own?.nodeId || before?.advertiseAddress !== own?.advertiseAddress) await this.#close()
+      if (own === undefined) return
+      if (this.#port === undefined) await this.#listen(own)
+      else this.#port.renew(own)
+      this.#server.recheck()
+      this.#lines.follow(this.#otherManagers())
+    })
+  }
+
+  stop(): Promise<void> {
+    return this.become(undefined)
+  }
+
+  managers(): readonly string[] {
+    return this.#own?.managers.map(({ nodeId }) => nodeId) ?? []
+  }
+
+  onCall(name: CallName, handler: CallHandler): void {
+    this.#server.onCall(name, handler)
+  }
+
+  onStream(name: CallName, handler: StreamHandler): void {
+    this.#server.onStream(name, handler)
+  }
+
+  onHttp(serve: (socket: Socket) => void): void {
+    this.#server.serveHttp = serve
+  }
+
+  admit(socket: Socket, route: string): Promise<NodeCaller> {
+    return this.#server.admit(socket, route)
+  }
+
+  call(nodeId: string, call: CallName, request: unknown, options: PeerCallOptions = {}): Promise<unknown> {
+    return this.#reach(nodeId, CALL_PROTOCOL, options, async (socket, signal) => {
+      const reply = await exchange(socket, { call, request }, signal)
+      socket.destroy()
+      return reply
+    })
+  }
+
+  stream(nodeId: string, stream: CallName, request: unknown, options: PeerCallOptions = {}): Promise<Socket> {
+    return this.#reach(nodeId, CALL_PROTOCOL, options, async (socket, signal) => {
+      await exchange(socket, { stream, request }, signal)
+      return options.signal ? addAbortSignal(options.signal, socket) : socket
+    })
+  }
+
+  connectHttp(nodeId: string, options: PeerCallOptions = {}): Promise<Socket> {
+    return this.#reach(nodeId, HTTP_PROTOCOL, options, async (socket) => socket)
+  }
+
+  askAll(name: CallName, request: unknown, options: AskOptions = {}): Promise<readonly NodeAnswer[]> {
+    return this.askEach((nodeId, signal) => this.call(nodeId, name, request, { ...options, signal }), options)
+  }
+
+  async askEach<Reply>(
+    ask: (nodeId: string, signal: AbortSignal) => Promise<Reply>,
+    options: AskOptions = {},
+  ): Promise<readonly NodeAnswer<Reply>[]> {
+    const signal = withTimeLimit(options)
+    const nodes = await this.#components.membership.list(signal)
+    const limit = pLimit(NODES_AT_ONCE)
+    const chosen = nodes.filter(({ nodeId }) => options.onlyManagers !== true || this.managers().includes(nodeId))
+    const answers = chosen.map(async ({ nodeId, hostname, isDown }): Promise<NodeAnswer<Reply>> => {
+      if (isDown) return { nodeId, hostname, error: unavailable('node-down', 'the node is down') }
+      try {
+        const asked = limit(() => (signal.aborted ? Promise.reject(signal.reason as Error) : ask(nodeId, signal)))
+        return { nodeId, hostname, reply: await untilAborted(asked, signal) }
+      } catch (error) {
+        const late = unavailable('node-unreachable', 'the node has not answered in time')
+        return { nodeId, hostname, error: signal.aborted || !(error instanceof Error) ? late : error }
+      }
+    })
+    return Promise.all(answers)
+  }
+
+  /** Connects to a node and uses the connection. Reports each failure of the transport as `node-unreachable`. */
+  async #reach<T>(
+    nodeId: string,
+    protocol: Protocol,
+    options: PeerCallOptions,
+    use: (socket: TLSSocket, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const signal = withTimeLimit(options)
+    let name = nodeId
+    try {
+      const node = await untilAborted(this.#find(nodeId), signal)
+      if (node === undefined) throw notFound('node-not-found', `node ${nodeId} is not in the swarm`)
+      if (node.hostname !== '') name = `${node.hostname} (${nodeId})`
+      return await use(await this.#dialer.connect(node, protocol, signal), signal)
+    } catch (error) {
+      options.signal?.throwIfAborted()
+      if (error instanceof EssaimError) throw error
+      const why = signal.aborted ? 'it has not answered in time' : messageOf(error)
+      throw unavailable('node-unreachable', `cannot reach node ${name}: ${why}`, { cause: error, facts: { nodeId } })
+    }
+  }
+
+  async #find(nodeId: string): Promise<NodeContact | undefined> {
+    if (nodeId !== this.#requireOwn().nodeId) return this.#directory.find(nodeId)
+    return { nodeId, hostname: '', peerAddress: this.#port?.localAddress ?? '' }
+  }
+
+  async #standing(nodeId: string): Promise<Standing> {
+    if (this.managers().includes(nodeId)) return 'manager'
+    return (await this.#find(nodeId)) === undefined ? 'removed' : 'worker'
+  }
+
+  #tunnels(target: string): readonly Tunnel[] {
+    const throughOthers = this.#otherManagers()
+      .filter((managerId) => managerId !== target)
+      .map((managerId): Tunnel => async (signal) => {
+        return (await this.#askManager(managerId, { stream: 'relay.connect', request: target }, signal)).socket
+      })
+    return this.#relay.reaches(target) ? [(signal) => this.#relay.open(target, signal)] : throughOthers
+  }
+
+  /** Makes a request without a relay or a lookup at another node, because those are built on this. */
+  async #askManager(nodeId: string, request: Frame, stop: AbortSignal): Promise<{ socket: Socket; reply: unknown }> {
+    const signal = withTimeLimit({ signal: stop })
+    signal.throwIfAborted()
+    const manager = this.#components.membership.assigned(nodeId)
+    if (manager === undefined) throw new Error(`the address of manager ${nodeId} is not known yet`)
+    const socket = await this.#dialer.connectDirectly(manager, CALL_PROTOCOL, signal)
+    return { socket, reply: await exchange(socket, request, signal) }
+  }
+
+  #createDirectory(): Directory {
+    const { clock, membership } = this.#components
+    return new Directory({
+      clock,
+      assigned: (nodeId) => membership.assigned(nodeId),
+      lookUp: (nodeId, signal) =>
+        this.#own?.role === 'manager' ? membership.find(nodeId, signal) : this.#findAtManagers(nodeId, signal),
+    })
+  }
+
+  async #findAtManagers(nodeId: string, signal: AbortSignal): Promise<NodeContact | undefined> {
+    const asked = this.#otherManagers().map(async (managerId) => {
+      const { socket, reply } = await this.#askManager(managerId, { call: 'node.find', request: nodeId }, signal)
+      socket.destroy()
+      return reply as Omit<NodeContact, 'nodeId'> | null
+    })
+    const found = await Promise.any(asked).catch(() => asked[0] ?? Promise.reject(new Error('no manager is known')))
+    return found === null ? undefined : { ...found, nodeId }
+  }
+
+  #otherManagers(): readonly string[] {
+    return this.managers().filter((nodeId) => nodeId !== '' && nodeId !== this.#own?.nodeId)
+  }
+
+  #requireOwn(): OwnNode {
+    if (this.#own === undefined) throw unavailable('no-swarm', 'this node is not part of a swarm')
+    return this.#own
+  }
+
+  async #listen(own: OwnNode): Promise<void> {
+    const { clock, logger } = this.#components
+    const port = new NodePort(
+      {
+        clock,
+        logger,
+        serve: (socket, identity) => this.#server.serve(socket, identity),
+        onServerName: (name) => this.twins.heard(name),
+      },
+      own,
+    )
+    await port.start(this.#wantedPort)
+    this.#port = port
+    this.#recheck = clock.every(RECHECK_PERIOD_MS, () => this.#server.recheck())
+  }
+
+  async #close(): Promise<void> {
+    const port = this.#port
+    this.#port = undefined
+    this.#recheck?.clear()
+    this.#lines.follow([])
+    await port?.stop()
+  }
+}
+
+function withTimeLimit({ signal, timeoutMs = CALL_TIMEOUT_MS }: PeerCallOptions): AbortSignal {
+  const limit = timeoutMs === Infinity ? undefined : AbortSignal.timeout(timeoutMs)
+  return AbortSignal.any([limit, signal].filter((each) => each !== undefined))
+}
