@@ -8,7 +8,7 @@
  *     scripts/install-test-packages.sh bench
  *     npm run bench -- files [--json] [--rounds 3] [--megabytes 200] [--files 5000] [--only REGEXP] [--alone]
  */
-import { randomBytes } from 'node:crypto'
+import { randomBytes, randomUUID } from 'node:crypto'
 import { appendFileSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -58,17 +58,26 @@ if (existsSync(PLUGINS)) symlinkSync(PLUGINS, join(config, 'cli-plugins'))
 /** Path for the output of `cp`, `export` and `save`. It is removed before each measurement. */
 const out = join(folder, 'out')
 
-async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic'): Promise<void> {
+async function build(engine: BenchEngine, builder: 'BuildKit' | 'classic', ...flags: readonly string[]): Promise<void> {
   const command = builder === 'BuildKit' ? ['buildx', 'build'] : ['build']
   const { status, stderr } = await runCommand(
     DOCKER,
-    ['-H', `unix://${engine.socket}`, ...command, '-t', 'context', context],
+    ['-H', `unix://${engine.socket}`, ...command, ...flags, '-t', 'context', context],
     {
       env: { DOCKER_CONFIG: config, HOME: folder, DOCKER_BUILDKIT: builder === 'BuildKit' ? '1' : '0' },
     },
   )
   if (status !== 0) throw new Error(`${engine.kind}: ${stderr}`)
 }
+
+/** Returns an action that builds a RUN step on top of the context. Its command is new each time, and so are its files. */
+const buildRun =
+  (command: string): Action =>
+  async (engine) => {
+    const dockerfile = join(folder, 'run.Dockerfile')
+    writeFileSync(dockerfile, `FROM ${pair.image}\nCOPY . /context/\nRUN ${command} && echo ${randomUUID()} >/id\n`)
+    await build(engine, 'BuildKit', '--network', 'none', '--file', dockerfile)
+  }
 
 type Action = (engine: BenchEngine) => Promise<unknown>
 
@@ -147,6 +156,8 @@ const OPERATIONS: Readonly<Record<string, readonly Action[]>> = {
     async () => appendFileSync(join(context, 'changed'), '.'),
     (engine) => build(engine, 'BuildKit'),
   ],
+  'RUN that writes a large file': [built, buildRun(`busybox head -c ${megabytes * 2 ** 20} /dev/urandom >/large`)],
+  'RUN that writes small files': [built, buildRun('busybox cp -r /context /copy')],
   'cp in, large file': [withLarge, removeData('large'), docker('cp', large, 'large:/data')],
   'cp out, large file': [withLarge, docker('cp', 'large:/data', out)],
   commit: [withLarge, remove('rmi', 'committed'), docker('commit', 'large', 'committed')],
