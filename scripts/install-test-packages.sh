@@ -17,8 +17,8 @@ declare -A packages=(
   [vagrant]=vagrant [libvirtd]=libvirt-daemon-system [virsh]=libvirt-clients [dnsmasq]=dnsmasq-base [iptables]=iptables
   [qemu-system-x86_64]=qemu-system-x86 [qemu-img]=qemu-utils [debootstrap]=debootstrap [ssh]=openssh-client
 )
-# Additional package for `npm run test:systems`.
-[ "${1:-}" != systems ] || packages+=([debootstrap]=debootstrap)
+# Additional packages for `npm run test:systems` and `npm run release`.
+[ "${1:-}" != systems ] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg)
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a
 # separate folder, so that only tests use them.
 from_debian_13() {

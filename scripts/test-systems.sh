@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `npm run test:systems` tests the Debian package on each supported system. debootstrap creates the systems' root
+# `npm run test:systems` builds a release, and installs it on each supported system. debootstrap creates the systems' root
 # folders, which are cached for the next run. All systems use this machine's kernel.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
@@ -7,7 +7,12 @@ cd "$(dirname "$(readlink -f "$0")")/.."
 cache=${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}
 scripts/install-test-packages.sh systems
 scripts/install-modules.sh
-node_modules/node/bin/node scripts/build.ts
+# The release is built here, because it downloads Node.js for the other architecture and the tests have no network.
+work=$(mktemp -d)
+trap 'gpgconf --homedir "$work" --kill all; rm -rf "$work"' EXIT
+gpg --homedir "$work" --batch --quiet --passphrase '' --quick-generate-key 'Essaim test' ed25519 sign
+export ESSAIM_TEST_RELEASE=$work/release
+ESSAIM_SIGNING_KEY=$(gpg --homedir "$work" --armor --export-secret-keys) scripts/release.sh --draft --out "$ESSAIM_TEST_RELEASE"
 [ $# -gt 0 ] || set -- bookworm trixie noble
 for suite; do
   echo "==> $suite"

@@ -4,7 +4,8 @@
 set -euo pipefail
 suite=$1 cache=$2
 here=$(readlink -f "$0")
-root=$cache/$suite-$(sha256sum "$here" | cut -c 1-12)
+depends=$(sed -n 's/^Depends: //p' "${here%/*}/../../deploy/package/debian/essaim/control")
+root=$cache/$suite-$(cat "$here" - <<<"$depends" | sha256sum | cut -c 1-12)
 if [ -e "$root" ]; then echo "$root"; exit; fi
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/build.XXXXXX")
@@ -29,7 +30,7 @@ debootstrap "${options[@]}" "$suite" "$work/root" "$mirror" "$script" >"$cache/$
 # debootstrap installs the first of several alternatives, which is the wrong one for some packages.
 cp /etc/resolv.conf "$work/root/etc/resolv.conf"
 chroot "$work/root" sh -ec 'apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends crun conmon haproxy nftables iproute2 ca-certificates curl busybox-static xz-utils procps
-  apt-get clean' >>"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
+  DEBIAN_FRONTEND=noninteractive apt-get satisfy -y -qq --no-install-recommends "$0" haproxy ca-certificates curl busybox-static xz-utils procps
+  apt-get clean' "$depends" >>"$cache/$suite.log" 2>&1 || { tail -n 20 "$cache/$suite.log" >&2; exit 1; }
 mv "$work/root" "$root"
 echo "$root"

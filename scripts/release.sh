@@ -1,0 +1,113 @@
+#!/usr/bin/env bash
+# `npm run release` builds the packages for amd64 and arm64, and adds them to a signed apt repository in a folder.
+# docs/design/releasing.md describes the procedure.
+set -euo pipefail
+shopt -s nullglob
+# Keep the key out of the environment of npm and the build.
+key=${ESSAIM_SIGNING_KEY:-}
+unset ESSAIM_SIGNING_KEY
+ARCHITECTURES=(amd64 arm64)
+
+usage() {
+  cat <<'USAGE'
+usage: ESSAIM_SIGNING_KEY=$(gpg --armor --export-secret-keys ID) npm run release -- [--out FOLDER] [--draft]
+
+  --out FOLDER  the repository (default: out/release); packages of earlier releases in it stay available
+  --draft       allow changed files, and a version without a tag or a section in CHANGELOG.md; compress less
+USAGE
+}
+fail() { printf 'release: %s\n' "$*" >&2; exit 1; }
+
+out='' draft=no
+while [ $# -gt 0 ]; do
+  case "$1" in
+    --out) [ $# -ge 2 ] || fail '--out takes a folder'; out=$(readlink -m "$2"); shift ;;
+    --draft) draft=yes ;;
+    -h | --help) usage; exit ;;
+    *) usage >&2; fail "unknown option '$1'" ;;
+  esac
+  shift
+done
+cd "$(dirname "$(readlink -f "$0")")/.."
+out=${out:-$PWD/out/release}
+node=node_modules/node/bin/node
+
+check_source() {
+  [ -z "$(git status --porcelain)" ] || fail 'the checkout has changes that are not committed'
+  grep -q "^## ${version//./\\.} " CHANGELOG.md || fail "CHANGELOG.md has no heading '## $version (DATE)'"
+  git tag --points-at HEAD | grep -qxF "v$version" || fail "this commit does not have the tag v$version"
+}
+
+sign() { gpg --homedir "$work/keys" --batch --quiet --yes --digest-algo SHA512 "$@"; }
+
+# Signs once now, so that a useless key fails before the build.
+import_key() {
+  mkdir -m 700 "$work/keys"
+  printf '%s\n' "$key" | sign --import || fail 'ESSAIM_SIGNING_KEY is not an OpenPGP key'
+  sign --clearsign --output /dev/null <<<trial || fail 'ESSAIM_SIGNING_KEY cannot sign: it must be a valid secret key without a passphrase'
+}
+
+build_packages() {
+  local architecture compression=xz
+  [ $draft = no ] || compression=zstd
+  $node scripts/build.ts
+  for architecture in "${ARCHITECTURES[@]}"; do
+    $node deploy/package/main.ts --arch "$architecture" --compression $compression --out "$work/new/pool"
+  done
+}
+
+# Writes apt's lists and the checksums, and signs them. Runs in the repository's folder.
+write_lists() {
+  local architecture folder
+  for architecture in "${ARCHITECTURES[@]}"; do
+    folder=dists/stable/main/binary-$architecture
+    mkdir -p "$folder"
+    apt-ftparchive --arch "$architecture" packages pool >"$folder/Packages"
+    gzip --keep --no-name "$folder/Packages"
+  done
+  local field fields=()
+  for field in Origin=Essaim Label=Essaim Suite=stable Codename=stable Components=main "Architectures=${ARCHITECTURES[*]}"; do
+    fields+=(-o "APT::FTPArchive::Release::$field")
+  done
+  apt-ftparchive "${fields[@]}" release dists/stable >"$work/Release"
+  sign --clearsign --output dists/stable/InRelease "$work/Release"
+  sha256sum pool/*.deb >SHA256SUMS
+  sign --armor --detach-sign SHA256SUMS
+  sign --armor --output essaim.asc --export
+}
+
+# Takes over the packages of earlier releases. They are about to be signed again, so they must be the ones that were
+# signed before.
+keep_earlier_packages() {
+  local package packages=("$out"/pool/*.deb)
+  [ ${#packages[@]} -gt 0 ] || return 0
+  [ ! -e "$out/pool/essaim_${version}_amd64.deb" ] || fail "$out has version $version already: a published package must not change"
+  sign --verify "$out/SHA256SUMS.asc" "$out/SHA256SUMS" 2>/dev/null || fail "$out/SHA256SUMS was not signed with this key"
+  for package in "${packages[@]}"; do cp --preserve=timestamps "$package" "$work/new/pool/"; done
+  (cd "$work/new" && sha256sum pool/*.deb | sort | cmp -s - <(sort "$out/SHA256SUMS")) ||
+    fail "the packages in $out/pool differ from $out/SHA256SUMS"
+}
+
+[ -n "$key" ] || { usage >&2; fail 'ESSAIM_SIGNING_KEY is not set'; }
+for program in apt-ftparchive gpg gpg-agent; do
+  command -v $program >/dev/null || fail "$program is missing: apt-get install apt-utils gnupg"
+done
+scripts/install-modules.sh
+version=$($node --print 'require("./package.json").version')
+[ $draft = yes ] || check_source
+
+work=$(mktemp -d)
+trap 'gpgconf --homedir "$work/keys" --kill all; rm -rf "$work"' EXIT
+# A web server reads the files as another user.
+umask 022
+mkdir -p "$work/new/pool"
+import_key
+keep_earlier_packages
+build_packages
+(cd "$work/new" && write_lists)
+# Nothing has changed in the folder so far. Packages come first, so that no list names a missing one.
+mkdir -p "$out/pool"
+cp "$work/new/pool/"*"_${version}_"*.deb "$out/pool"
+rm -r "$work/new/pool"
+cp --recursive "$work/new/." "$out"
+echo "$out has version $version, signed with the key $(sign --with-colons --list-keys | awk -F: '$1 == "fpr" { print $10; exit }')"
