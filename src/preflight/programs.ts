@@ -36,6 +36,7 @@ export const PROGRAMS: readonly Check[] = [
   program('conmon', 'monitoring containers while the daemon is stopped', 'conmon'),
   program('nft', 'checking the kernel and inspecting the rules', 'nftables', limited),
   program('tar', 'layers, docker cp, import and export', 'tar'),
+  program('prlimit', 'limiting the memory of tar', 'util-linux'),
   program('haproxy', 'the HTTP ingress', 'haproxy', limited, '-v'),
   program('rsync', 'moving volumes to other nodes', 'rsync', limited),
   program('bwrap', 'confining the programs that copy volumes', 'bubblewrap', limited),
