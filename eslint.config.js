@@ -8,7 +8,7 @@ const ALLOWED = {
   peer: [],
   'api-types': [],
   'service-spec': ['api-types'],
-  manager: ['peer', 'overlay/ipam', 'ingress/routes', 'service-spec'],
+  manager: ['peer', 'overlay/ipam', 'ingress/routes', 'service-spec', 'syntax'],
   overlay: [],
   ingress: ['api-types', 'engine/contract.ts'],
   runtime: ['api-types'],

@@ -290,6 +290,11 @@ export interface AttachNetworkRequest {
   /** Plain addresses that the user chose. */
   readonly addresses: readonly string[];
   readonly aliases: readonly string[];
+  readonly hostname?:
+    | string
+    | undefined;
+  /** Name of the container's Compose project, or "". */
+  readonly stack?: string | undefined;
 }
 
 /** Settings that are absent keep their value. */
@@ -389,6 +394,17 @@ export interface LogsReply_MissingLog {
   readonly taskId: string;
   readonly nodeId: string;
   readonly reason: string;
+}
+
+export interface RegistryLoginRequest {
+  /** The service's id or name. */
+  readonly reference: string;
+  readonly image: string;
+}
+
+export interface RegistryLogin {
+  /** The service's stored X-Registry-Auth; "" if it has none for the registry of the image. */
+  readonly registryAuth: string;
 }
 
 function createBaseEmpty(): Empty {
@@ -2667,7 +2683,15 @@ export const UpdateConfigRequest = {
 };
 
 function createBaseAttachNetworkRequest(): AttachNetworkRequest {
-  return { network: "", containerId: "", containerName: "", addresses: [], aliases: [] };
+  return {
+    network: "",
+    containerId: "",
+    containerName: "",
+    addresses: [],
+    aliases: [],
+    hostname: undefined,
+    stack: undefined,
+  };
 }
 
 export const AttachNetworkRequest = {
@@ -2686,6 +2710,12 @@ export const AttachNetworkRequest = {
     }
     for (const v of message.aliases) {
       writer.uint32(42).string(v!);
+    }
+    if (message.hostname !== undefined) {
+      writer.uint32(50).string(message.hostname);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(58).string(message.stack);
     }
     return writer;
   },
@@ -2732,6 +2762,20 @@ export const AttachNetworkRequest = {
 
           message.aliases.push(reader.string());
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2751,6 +2795,8 @@ export const AttachNetworkRequest = {
     message.containerName = object.containerName ?? "";
     message.addresses = object.addresses?.map((e) => e) || [];
     message.aliases = object.aliases?.map((e) => e) || [];
+    message.hostname = object.hostname ?? undefined;
+    message.stack = object.stack ?? undefined;
     return message;
   },
 };
@@ -3730,6 +3776,107 @@ export const LogsReply_MissingLog = {
   },
 };
 
+function createBaseRegistryLoginRequest(): RegistryLoginRequest {
+  return { reference: "", image: "" };
+}
+
+export const RegistryLoginRequest = {
+  encode(message: RegistryLoginRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.reference !== "") {
+      writer.uint32(10).string(message.reference);
+    }
+    if (message.image !== "") {
+      writer.uint32(18).string(message.image);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RegistryLoginRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRegistryLoginRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.reference = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.image = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RegistryLoginRequest>): RegistryLoginRequest {
+    return RegistryLoginRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RegistryLoginRequest>): RegistryLoginRequest {
+    const message = createBaseRegistryLoginRequest() as any;
+    message.reference = object.reference ?? "";
+    message.image = object.image ?? "";
+    return message;
+  },
+};
+
+function createBaseRegistryLogin(): RegistryLogin {
+  return { registryAuth: "" };
+}
+
+export const RegistryLogin = {
+  encode(message: RegistryLogin, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.registryAuth !== "") {
+      writer.uint32(10).string(message.registryAuth);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): RegistryLogin {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseRegistryLogin() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.registryAuth = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<RegistryLogin>): RegistryLogin {
+    return RegistryLogin.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<RegistryLogin>): RegistryLogin {
+    const message = createBaseRegistryLogin() as any;
+    message.registryAuth = object.registryAuth ?? "";
+    return message;
+  },
+};
+
 export type ControlService = typeof ControlService;
 export const ControlService = {
   getCluster: {
@@ -3830,6 +3977,16 @@ export const ControlService = {
     requestDeserialize: (value: Buffer) => RemoveRequest.decode(value),
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
+  getRegistryLogin: {
+    path: "/essaim.v1.Control/GetRegistryLogin",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: RegistryLoginRequest) => Buffer.from(RegistryLoginRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => RegistryLoginRequest.decode(value),
+    responseSerialize: (value: RegistryLogin) => Buffer.from(RegistryLogin.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => RegistryLogin.decode(value),
   },
   issueWebhook: {
     path: "/essaim.v1.Control/IssueWebhook",
@@ -4118,6 +4275,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getService: handleUnaryCall<GetRequest, Service>;
   updateService: handleUnaryCall<UpdateServiceRequest, ServiceReply>;
   removeService: handleUnaryCall<RemoveRequest, Empty>;
+  /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
+  getRegistryLogin: handleUnaryCall<RegistryLoginRequest, RegistryLogin>;
   issueWebhook: handleUnaryCall<WebhookRequest, Webhook>;
   /** Only for the essaimd of this manager's machine. */
   watchTagQueries: handleServerStreamingCall<Empty, TagQuery>;
@@ -4303,6 +4462,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  /** For essaimd, which looks up the new image of a service. Clients never receive the login. */
+  getRegistryLogin(
+    request: RegistryLoginRequest,
+    callback: (error: ServiceError | null, response: RegistryLogin) => void,
+  ): ClientUnaryCall;
+  getRegistryLogin(
+    request: RegistryLoginRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: RegistryLogin) => void,
+  ): ClientUnaryCall;
+  getRegistryLogin(
+    request: RegistryLoginRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: RegistryLogin) => void,
   ): ClientUnaryCall;
   issueWebhook(
     request: WebhookRequest,

@@ -165,7 +165,13 @@ export interface AssignmentChange {
     | { readonly $case: "httpCertificate"; readonly value: HttpCertificate }
     | { readonly $case: "httpChallenge"; readonly value: HttpChallenge }
     | { readonly $case: "volume"; readonly value: Volume }
+    | { readonly $case: "overlaySubnets"; readonly value: OverlaySubnets }
     | undefined;
+}
+
+/** The subnets of all overlays of the cluster, in CIDR notation. Every node gets them, and keeps its own networks apart. */
+export interface OverlaySubnets {
+  readonly subnets: readonly string[];
 }
 
 /** Where the proxy listens. A port is 0 while a service publishes it. */
@@ -250,6 +256,8 @@ export interface ServiceEndpoint {
   readonly mode: ResolutionMode;
   /** Ports of the routing mesh. Only set on the ingress network. */
   readonly ports: readonly PortConfig[];
+  /** Name of the service's stack, or "". */
+  readonly stack: string;
 }
 
 /** A task on one network. */
@@ -263,8 +271,12 @@ export interface TaskEndpoint {
   /** `web.1.<task id>`. */
   readonly name: string;
   readonly aliases: readonly string[];
-  /** True if the task is running, healthy and not draining. Only then is it in DNS and in the load balancers. */
+  /** True if the task is running, healthy and not draining. Only then do its service's names and ports lead to it. */
   readonly serving: boolean;
+  /** The container's hostname and short id, as far as they are known. */
+  readonly hostnames: readonly string[];
+  /** Name of the task's stack or Compose project, or "". */
+  readonly stack: string;
 }
 
 /** Log lines that a manager asks an agent for. */
@@ -1518,6 +1530,9 @@ export const AssignmentChange = {
       case "volume":
         Volume.encode(message.item.value, writer.uint32(122).fork()).ldelim();
         break;
+      case "overlaySubnets":
+        OverlaySubnets.encode(message.item.value, writer.uint32(242).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -1627,6 +1642,13 @@ export const AssignmentChange = {
 
           message.item = { $case: "volume", value: Volume.decode(reader, reader.uint32()) };
           continue;
+        case 30:
+          if (tag !== 242) {
+            break;
+          }
+
+          message.item = { $case: "overlaySubnets", value: OverlaySubnets.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1681,6 +1703,54 @@ export const AssignmentChange = {
     if (object.item?.$case === "volume" && object.item?.value !== undefined && object.item?.value !== null) {
       message.item = { $case: "volume", value: Volume.fromPartial(object.item.value) };
     }
+    if (object.item?.$case === "overlaySubnets" && object.item?.value !== undefined && object.item?.value !== null) {
+      message.item = { $case: "overlaySubnets", value: OverlaySubnets.fromPartial(object.item.value) };
+    }
+    return message;
+  },
+};
+
+function createBaseOverlaySubnets(): OverlaySubnets {
+  return { subnets: [] };
+}
+
+export const OverlaySubnets = {
+  encode(message: OverlaySubnets, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.subnets) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): OverlaySubnets {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseOverlaySubnets() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.subnets.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<OverlaySubnets>): OverlaySubnets {
+    return OverlaySubnets.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<OverlaySubnets>): OverlaySubnets {
+    const message = createBaseOverlaySubnets() as any;
+    message.subnets = object.subnets?.map((e) => e) || [];
     return message;
   },
 };
@@ -2319,7 +2389,7 @@ export const NodePeer = {
 };
 
 function createBaseServiceEndpoint(): ServiceEndpoint {
-  return { serviceId: "", networkId: "", name: "", aliases: [], virtualAddress: "", mode: 0, ports: [] };
+  return { serviceId: "", networkId: "", name: "", aliases: [], virtualAddress: "", mode: 0, ports: [], stack: "" };
 }
 
 export const ServiceEndpoint = {
@@ -2344,6 +2414,9 @@ export const ServiceEndpoint = {
     }
     for (const v of message.ports) {
       PortConfig.encode(v!, writer.uint32(58).fork()).ldelim();
+    }
+    if (message.stack !== "") {
+      writer.uint32(66).string(message.stack);
     }
     return writer;
   },
@@ -2404,6 +2477,13 @@ export const ServiceEndpoint = {
 
           message.ports.push(PortConfig.decode(reader, reader.uint32()));
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2425,12 +2505,24 @@ export const ServiceEndpoint = {
     message.virtualAddress = object.virtualAddress ?? "";
     message.mode = object.mode ?? 0;
     message.ports = object.ports?.map((e) => PortConfig.fromPartial(e)) || [];
+    message.stack = object.stack ?? "";
     return message;
   },
 };
 
 function createBaseTaskEndpoint(): TaskEndpoint {
-  return { taskId: "", networkId: "", serviceId: "", nodeId: "", address: "", name: "", aliases: [], serving: false };
+  return {
+    taskId: "",
+    networkId: "",
+    serviceId: "",
+    nodeId: "",
+    address: "",
+    name: "",
+    aliases: [],
+    serving: false,
+    hostnames: [],
+    stack: "",
+  };
 }
 
 export const TaskEndpoint = {
@@ -2458,6 +2550,12 @@ export const TaskEndpoint = {
     }
     if (message.serving !== false) {
       writer.uint32(64).bool(message.serving);
+    }
+    for (const v of message.hostnames) {
+      writer.uint32(74).string(v!);
+    }
+    if (message.stack !== "") {
+      writer.uint32(82).string(message.stack);
     }
     return writer;
   },
@@ -2525,6 +2623,20 @@ export const TaskEndpoint = {
 
           message.serving = reader.bool();
           continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.hostnames.push(reader.string());
+          continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2547,6 +2659,8 @@ export const TaskEndpoint = {
     message.name = object.name ?? "";
     message.aliases = object.aliases?.map((e) => e) || [];
     message.serving = object.serving ?? false;
+    message.hostnames = object.hostnames?.map((e) => e) || [];
+    message.stack = object.stack ?? "";
     return message;
   },
 };

@@ -520,6 +520,8 @@ export interface PortConfig {
   /** 0: chosen by the allocator (ingress) or the node (host). */
   readonly publishedPort: number;
   readonly mode: PublishMode;
+  /** IPv4 address or subnet. Only nodes with such an address publish the port, and only there. Absent: all addresses. */
+  readonly hostAddress?: string | undefined;
 }
 
 export interface EndpointSpec {
@@ -4334,7 +4336,7 @@ export const TaskSpec = {
 };
 
 function createBasePortConfig(): PortConfig {
-  return { name: "", protocol: 0, targetPort: 0, publishedPort: 0, mode: 0 };
+  return { name: "", protocol: 0, targetPort: 0, publishedPort: 0, mode: 0, hostAddress: undefined };
 }
 
 export const PortConfig = {
@@ -4353,6 +4355,9 @@ export const PortConfig = {
     }
     if (message.mode !== 0) {
       writer.uint32(40).int32(message.mode);
+    }
+    if (message.hostAddress !== undefined) {
+      writer.uint32(50).string(message.hostAddress);
     }
     return writer;
   },
@@ -4399,6 +4404,13 @@ export const PortConfig = {
 
           message.mode = reader.int32() as any;
           continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.hostAddress = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4418,6 +4430,7 @@ export const PortConfig = {
     message.targetPort = object.targetPort ?? 0;
     message.publishedPort = object.publishedPort ?? 0;
     message.mode = object.mode ?? 0;
+    message.hostAddress = object.hostAddress ?? undefined;
     return message;
   },
 };

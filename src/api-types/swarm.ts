@@ -195,6 +195,8 @@ export interface PortConfig {
   readonly TargetPort?: number
   readonly PublishedPort?: number
   readonly PublishMode?: string
+  /** Essaim only. */
+  readonly HostIP?: string
 }
 
 export interface EndpointSpec {

@@ -51,6 +51,9 @@ export const VOLUMES_LEVEL = 6
 /** Needed for `HttpSettings.imported` and `HttpSettings.redirects_to_https`, which an earlier build drops. */
 export const HTTP_IMPORT_LEVEL = 6
 
+/** Needed for `PortConfig.host_address`. An earlier build drops this field, and publishes the port to everybody. */
+export const PORT_ADDRESS_LEVEL = 6
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

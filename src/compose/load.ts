@@ -5,8 +5,8 @@
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
 import { invalidArgument } from '../base/errors.ts'
-import { parseEnvFile } from '../syntax/entries.ts'
 import { readDocument, type ComposeDocument, type DocumentOptions } from './document.ts'
+import { parseEnvFile } from './env-file.ts'
 import { dirname, isAbsolute, readText, resolve, type ComposeFolder } from './files.ts'
 import type { Environment } from './interpolate.ts'
 import { mergeTrees, withoutPath, type Tree } from './merge.ts'
@@ -17,6 +17,8 @@ export interface ComposeFile {
   /** The folder of the first file. Relative paths start there. */
   readonly folder: ComposeFolder
   readonly tree: Tree
+  /** The client's variables, and those of the file `.env`. */
+  readonly environment: Environment
 }
 
 export type ComposeLoadOptions = DocumentOptions
@@ -29,8 +31,26 @@ export function loadComposeFiles(files: readonly string[], options: ComposeLoadO
   if (first === undefined) throw invalidArgument('compose-file', 'Specify a Compose file (with --compose-file)')
   const start = options.folder.workingDir
   const workingDir = first === '-' ? start : dirname(resolve(start, first))
-  const whole = withoutIncludes(loadTogether(files, { ...options, workingDir, depth: 0 }))
-  return { folder: { ...options.folder, workingDir }, tree: whole }
+  const environment = withEnvFiles(options, workingDir)
+  const whole = withoutIncludes(loadTogether(files, { ...options, environment, workingDir, depth: 0 }))
+  return { folder: { ...options.folder, workingDir }, tree: whole, environment }
+}
+
+/**
+ * Adds the variables of files to the environment, whose own variables take precedence.
+ *
+ * @param paths by default `.env` in `workingDir`, if it exists
+ */
+function withEnvFiles(
+  { folder, environment }: DocumentOptions,
+  workingDir: string,
+  paths?: readonly string[],
+): Environment {
+  const files = paths ?? [resolve(workingDir, '.env')].filter((path) => folder.read(path) !== undefined)
+  const fromFiles: Record<string, string> = {}
+  for (const path of files)
+    Object.assign(fromFiles, parseEnvFile(readText(folder, path), path, { ...fromFiles, ...environment }))
+  return { ...fromFiles, ...environment }
 }
 
 interface Loading extends ComposeLoadOptions {
@@ -117,19 +137,15 @@ function includedTree(file: string, entry: Tree, loading: Loading): Tree {
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
   const folder = parseText(entry['project_directory'])
   const workingDir = folder === undefined ? dirname(first) : resolve(loading.workingDir, folder)
-  const environment = includedEnvironment(entry, loading)
+  const environment = withEnvFiles(
+    loading,
+    workingDir,
+    parseList(entry['env_file'])?.map((path) => resolve(loading.workingDir, path)),
+  )
   return treeFrom(
     workingDir,
     withoutIncludes(loadTogether(paths, { ...loading, environment, workingDir, depth: loading.depth + 1 })),
   )
-}
-
-/** Returns the environment for an included file. The client's variables take precedence over those of `env_file`. */
-function includedEnvironment(entry: Tree, { environment, folder, workingDir }: Loading): Environment {
-  const fromFiles = (parseList(entry['env_file']) ?? [])
-    .flatMap((path) => parseEnvFile(readText(folder, resolve(workingDir, path)), environment))
-    .map((line) => line.split(/=(.*)/s, 2) as [string, string])
-  return { ...Object.fromEntries(fromFiles), ...environment }
 }
 
 const RESOURCES = ['services', 'networks', 'volumes', 'secrets', 'configs'] as const

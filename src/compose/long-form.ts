@@ -21,7 +21,7 @@ type Change = (value: unknown, place: string) => unknown
  *
  * @param environment the client's variables, for variables that a service names without a value
  */
-export function longForm({ tree: whole, folder }: ComposeFile, environment: Environment): Tree {
+export function longForm({ tree: whole, folder, environment }: ComposeFile): Tree {
   const file: Change = (value) => resolve(folder.workingDir, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, service]) => [
@@ -144,15 +144,21 @@ const DEPLOY = part(
     placement: part(['constraints', 'preferences', 'max_replicas_per_node']),
   },
 )
-const PORT = ['mode', 'target', 'published', 'protocol']
+const PORT = ['mode', 'host_ip', 'target', 'published', 'protocol']
 
 function ports(value: unknown, place: string): unknown {
   if (!Array.isArray(value)) return value
   return value.flatMap((entry: unknown) => {
     if (isRecord(entry)) return [part(PORT)(entry, place)]
-    return shortPort(place, String(entry), () => undefined).map((port) =>
+    return shortPort(place, String(entry)).map((port) =>
       part(PORT)(
-        { mode: port.PublishMode, target: port.TargetPort, published: port.PublishedPort, protocol: port.Protocol },
+        {
+          mode: port.PublishMode,
+          host_ip: port.HostIP,
+          target: port.TargetPort,
+          published: port.PublishedPort,
+          protocol: port.Protocol,
+        },
         place,
       ),
     )

@@ -3,7 +3,7 @@ import { invalidArgument } from '../base/errors.ts'
 import { isRecord } from './schema.ts'
 import { parseBool, parseText, type Tree } from './values.ts'
 
-export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
+export { STACK_LABEL as NAMESPACE_LABEL } from '../base/stack-labels.ts'
 export const IMAGE_LABEL = 'com.docker.stack.image'
 
 /** Networks that exist on every node. Services have no DNS names in them. */

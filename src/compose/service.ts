@@ -6,7 +6,7 @@ import { ALL_DEVICES, isDeviceName } from '../base/device-requests.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import { capabilities } from '../syntax/capabilities.ts'
-import { parseServicePort } from '../syntax/ports.ts'
+import { toHostIp, parseServicePort } from '../syntax/ports.ts'
 import { splitWords } from '../syntax/words.ts'
 import { hostEntry } from '../syntax/entries.ts'
 import type { PortConfigObject } from '../syntax/ports.ts'
@@ -129,7 +129,7 @@ export function serviceSpec(name: string, service: Tree, context: ServiceContext
     RollbackConfig: updateConfig(`${place}.deploy.rollback_config`, deploy['rollback_config']),
     EndpointSpec: given({
       Mode: parseText(deploy['endpoint_mode']),
-      Ports: ports(place, service['ports'], context.warn),
+      Ports: ports(place, service['ports']),
     }),
   })
 }
@@ -206,7 +206,7 @@ const credentials = (value: Tree): Record<string, unknown> | undefined =>
 
 /** Returns the variables sorted by name. A name without a value removes the image's variable. */
 function environment(service: Tree, context: ServiceContext): readonly string[] | undefined {
-  const variables = readVariables(service, context.folder, context.environment)
+  const variables = readVariables(service, context.folder, context.environment, context.warn)
   return variables.size === 0
     ? undefined
     : [...variables].map(([name, value]) => (value === null ? name : `${name}=${value}`)).sort()
@@ -425,15 +425,10 @@ function updateConfig(place: string, value: unknown): Record<string, unknown> | 
   })
 }
 
-/**
- * Parses `[address:][published:]target[/protocol]`. Calls `warn` when an address is given: as in Docker, a service is
- * published on all addresses.
- */
-export function shortPort(place: string, text: string, warn: (text: string) => void): readonly PortConfigObject[] {
-  const [, address, port = text] = /^(\[[^\]]*\]|[^:]+):([^:]*:[^:]+)$/.exec(text) ?? []
-  if (address !== undefined) warn(`ignoring IP-address (${text}) service will listen on '0.0.0.0'`)
+/** Parses `[address:][published:]target[/protocol]`. */
+export function shortPort(place: string, text: string): readonly PortConfigObject[] {
   try {
-    return parseServicePort(port)
+    return parseServicePort(text)
   } catch (cause) {
     throw invalidArgument(
       'compose-file',
@@ -443,10 +438,10 @@ export function shortPort(place: string, text: string, warn: (text: string) => v
   }
 }
 
-function ports(place: string, value: unknown, warn: (text: string) => void): readonly Record<string, unknown>[] {
+function ports(place: string, value: unknown): readonly Record<string, unknown>[] {
   if (!Array.isArray(value)) return []
   const all = value.flatMap((entry: unknown): readonly Record<string, unknown>[] => {
-    if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry), warn).map((port) => ({ ...port }))
+    if (!isRecord(entry)) return shortPort(`${place}.ports`, String(entry)).map((port) => ({ ...port }))
     const target = parseNumber(entry['target'])
     if (target === undefined) throw invalidArgument('compose-file', `${place}.ports: target is required`)
     const published = parseNumber(entry['published'])
@@ -455,8 +450,6 @@ function ports(place: string, value: unknown, warn: (text: string) => void): rea
         'compose-file',
         `${place}.ports: published must be a single port, not ${JSON.stringify(entry['published'])}`,
       )
-    if (entry['host_ip'] !== undefined)
-      warn(`ignoring IP-address (${String(entry['host_ip'])} of port ${target}) service will listen on '0.0.0.0'`)
     return [
       given({
         Name: parseText(entry['name']),
@@ -464,6 +457,7 @@ function ports(place: string, value: unknown, warn: (text: string) => void): rea
         TargetPort: target,
         PublishedPort: published,
         PublishMode: parseText(entry['mode']) ?? 'ingress',
+        ...toHostIp(parseText(entry['host_ip'])),
       }),
     ]
   })

@@ -29,13 +29,14 @@ export interface Stack {
   readonly warnings: readonly string[]
 }
 
-export interface ConvertOptions {
+interface ConvertOptions {
   readonly namespace: string
   readonly environment: Environment
 }
 
-export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
-  const { tree: compose } = file
+export function toStack(file: ComposeFile, { namespace }: { readonly namespace: string }): Stack {
+  const { tree: compose, environment } = file
+  const options = { namespace, environment }
   const warnings: string[] = []
   const secrets = new Map(
     Object.entries(tree(compose['secrets'])).map(([key, value]) => [

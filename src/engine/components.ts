@@ -26,6 +26,9 @@ export interface AttachmentRequest {
   readonly network: string
   readonly containerId: string
   readonly containerName: string
+  readonly hostname: string
+  /** Name of the container's Compose project, or ''. */
+  readonly stack: string
   /** IPv4 address chosen by the user, without a prefix length. */
   readonly address?: string
   /** IPv6 address chosen by the user, without a prefix length. */

@@ -11,6 +11,7 @@ import {
   type Labels,
 } from '../ingress/routes/index.ts'
 import type { ReadView } from './store/contract.ts'
+import { STACK_LABEL } from '../base/stack-labels.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
 
@@ -113,7 +114,7 @@ function secretFor(path: string, service: Service, view: ReadView): Secret | und
   const mounted = runtime?.$case === 'container' ? runtime.value.secrets : []
   const own = mounted.find(({ file }) => file?.name === name || file?.name === path)
   if (own !== undefined) return view.get('secret', own.objectId)
-  const stack = labelsOf(service)['com.docker.stack.namespace'] ?? ''
+  const stack = labelsOf(service)[STACK_LABEL] ?? ''
   return view.byName('secret', `${stack}_${name}`)[0] ?? view.byName('secret', name)[0]
 }
 

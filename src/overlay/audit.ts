@@ -6,6 +6,7 @@ import type { ConnectionWatch } from './connection-watch.ts'
 import type { PlaneState } from './plane-state.ts'
 import type { Programmer } from './programmer.ts'
 import type { SandboxRepair } from './sandbox-repair.ts'
+import { hasLimitedPorts } from './plan/desired.ts'
 
 /**
  * Number of containers that are checked in one task of the plane's queue. Each takes about 0.3 ms, so that other
@@ -81,8 +82,8 @@ export class Audit {
       return
     }
     await this.#hostRules()
-    // Another program may have released ports that the mesh needs.
-    if (forgot || state.noticeKeys('mesh').length > 0) await cluster.programNow()
+    // Another program may have released ports that the mesh needs, and the host's addresses may have changed.
+    if (forgot || state.noticeKeys('mesh').length > 0 || hasLimitedPorts(state.cluster)) await cluster.programNow()
   }
 
   async #containers(ids: readonly string[]): Promise<void> {

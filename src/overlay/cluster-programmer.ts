@@ -4,7 +4,7 @@ import { EssaimError, messageOf } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
 import type { Kernel } from './linux/kernel.ts'
-import { addressesOf, meshPorts } from './plan/desired.ts'
+import { addressesOf, hasLimitedPorts, meshPorts } from './plan/desired.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { ContainerFailures, Programmer } from './programmer.ts'
@@ -12,6 +12,7 @@ import { learnEncryption } from './host-settings.ts'
 import type { FlowsToEnd } from './store.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
+import { ownAddresses } from './plan/host-addresses.ts'
 
 /** Pause after each programming. Changes during the pause wait for its end, and are programmed together. */
 const MERGE_MS = 50
@@ -67,7 +68,7 @@ export class ClusterProgrammer {
     this.#listeners.push(listener)
   }
 
-  /** Sets the cluster's state. DNS names and new sandboxes use it at once. The kernel gets it within the merge time. */
+  /** Sets the cluster's state. New sandboxes and most DNS names use it at once, the kernel within the merge time. */
   apply(next: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
@@ -77,6 +78,7 @@ export class ClusterProgrammer {
     if (this.#ended.size > 0)
       for (const endpoint of next?.endpoints ?? [])
         for (const address of addressesOf(next, endpoint)) this.#ended.delete(address)
+    state.noteNewVips(next)
     state.setCluster(next)
     const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
     this.schedule(Math.max(0, MERGE_MS - pausedMs))
@@ -154,7 +156,9 @@ export class ClusterProgrammer {
     await learnEncryption(this.#o.kernel, state)
     await this.#holdMeshPorts()
     const flows = { dead: [...this.#ended], moved: [...this.#moved], silent: [...this.#silent] }
-    const failures = await programmer.program(state.model(), repair === undefined ? {} : { repair })
+    const model = state.model()
+    const failures = await programmer.program(model, repair === undefined ? {} : { repair })
+    state.noteProgrammedVips(model.cluster)
     // Save the flows first. The new state no longer has their addresses, so after a crash they could not be found.
     if (hasFlows(flows)) state.store.saveFlowsToEnd(flows)
     state.store.saveCluster(cluster)
@@ -224,18 +228,19 @@ export class ClusterProgrammer {
    * and a notice is shown.
    */
   async #holdMeshPorts(): Promise<void> {
-    const { state, ports } = this.#o
+    const { state, ports, kernel } = this.#o
+    if (hasLimitedPorts(state.cluster)) state.hostAddresses = ownAddresses(await kernel.observe('', 'brief'))
     const wanted = new RecordSet<MeshPort>(['protocol', 'publishedPort'], meshPorts(state.model()))
     for (const held of [...state.heldMeshPorts]) {
-      if (wanted.has(held)) continue
-      await ports.release([binding(held.protocol, held.publishedPort)])
+      if (wanted.has(held) && wanted.get(held)?.hostAddress === held.hostAddress) continue
+      await ports.release([toBinding(held)])
       state.heldMeshPorts.delete(held)
     }
     const keyOf = (port: MeshPort): NoticeKey => ({ topic: 'mesh', subject: `${port.publishedPort}/${port.protocol}` })
     for (const port of wanted) {
       if (state.heldMeshPorts.has(port)) continue
       try {
-        await ports.hold([binding(port.protocol, port.publishedPort)])
+        await ports.hold([toBinding(port)])
         state.heldMeshPorts.add(port)
         state.withdrawNotice(keyOf(port))
       } catch (thrown) {
@@ -252,6 +257,6 @@ export class ClusterProgrammer {
 
 const hasFlows = ({ dead, moved, silent = [] }: FlowsToEnd): boolean => dead.length + moved.length + silent.length > 0
 
-function binding(protocol: HostPortBinding['protocol'], port: number): HostPortBinding {
-  return { protocol, containerPort: port, hostAddress: '', hostPort: port }
+function toBinding({ protocol, publishedPort, hostAddress = '' }: MeshPort): HostPortBinding {
+  return { protocol, containerPort: publishedPort, hostAddress, hostPort: publishedPort }
 }

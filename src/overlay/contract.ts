@@ -64,7 +64,10 @@ export type PortProtocol = 'tcp' | 'udp' | 'sctp'
 export interface HostPortBinding {
   readonly protocol: PortProtocol
   readonly containerPort: number
-  /** Address on the host. '' for all addresses, '0.0.0.0' for all IPv4 and '::' for all IPv6 addresses. */
+  /**
+   * Address on the host. '' for all addresses, '0.0.0.0' for all IPv4 and '::' for all IPv6 addresses. The plane
+   * replaces an IPv4 subnet with the host's address in it.
+   */
   readonly hostAddress: string
   /** Port on the host. 0 lets the plane choose one from 32768–60999. */
   readonly hostPort: number
@@ -151,6 +154,8 @@ export interface SandboxRequest {
   readonly containerId: string
   readonly containerName: string
   readonly hostname: string
+  /** Name of the container's stack or Compose project. Its names come first for the container. */
+  readonly stack?: string
   readonly dns: DnsOptions
   readonly endpoints: readonly EndpointRequest[]
   readonly ports: readonly HostPortBinding[]
@@ -196,6 +201,8 @@ export interface ClusterNetworkState {
   readonly proxyPorts?: readonly number[]
   /** The overlays. */
   readonly networks: readonly NetworkDefinition[]
+  /** The subnets of all overlays, also of those that this node does not use. */
+  readonly overlaySubnets?: readonly string[]
   /** The cluster's networks that are not overlays. While containers use one, the plane has a local copy with its id. */
   readonly templates?: readonly NetworkDefinition[]
   readonly peers: readonly {
@@ -213,6 +220,7 @@ export interface ClusterNetworkState {
     readonly networkId: string
     readonly name: string
     readonly aliases: readonly string[]
+    readonly stack?: string
     /** Address without prefix length; absent in dnsrr mode. */
     readonly virtualAddress?: string
     readonly mode: 'vip' | 'dnsrr'
@@ -221,6 +229,8 @@ export interface ClusterNetworkState {
       readonly protocol: PortProtocol
       readonly publishedPort: number
       readonly targetPort: number
+      /** IPv4 address or subnet of the nodes. All addresses by default. */
+      readonly hostAddress?: string
     }[]
   }[]
   readonly endpoints: readonly {
@@ -232,10 +242,10 @@ export interface ClusterNetworkState {
     readonly address: string
     readonly name: string
     readonly aliases: readonly string[]
-    /**
-     * Whether the endpoint is in DNS and receives traffic for the service. Otherwise it can only be reached by its
-     * address.
-     */
+    /** The container's hostname and short id. */
+    readonly hostnames?: readonly string[]
+    readonly stack?: string
+    /** Whether the endpoint receives traffic for the service. Otherwise only its own names and address lead to it. */
     readonly serving: boolean
     /**
      * Set when the endpoint's node does not answer. Connections that still wait for their first answer are moved to

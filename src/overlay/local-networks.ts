@@ -98,7 +98,7 @@ export class LocalNetworks {
     const { kernel, state, pools, owner } = this.#o
     const host = await kernel.observe('', 'host')
     const routed = foreignSubnets(host, (alias) => alias.startsWith(`${ALIAS_PREFIX} ${owner} `))
-    return { existing: state.allNetworks(), pools, host, routed }
+    return { existing: state.allNetworks(), pools, host, routed, overlaySubnets: state.cluster?.overlaySubnets ?? [] }
   }
 
   async create(asked: NetworkRequest): Promise<NetworkDefinition> {
@@ -117,7 +117,11 @@ export class LocalNetworks {
     const existing = context.existing.filter((network) => network.id !== id)
     state.putNetwork({
       ...template,
-      ...planLocalNetwork(withConfiguration(template, existing), { ...context, existing }),
+      ...planLocalNetwork(withConfiguration(template, existing), {
+        ...context,
+        existing,
+        ...(template.global && { overlaySubnets: [] }),
+      }),
     })
   }
 

@@ -18,6 +18,8 @@ export interface NetworkPlaneOptions {
   readonly defaultPools?: readonly LocalPool[]
   /** `--allow-direct-routing`: whether other machines reach published ports at the containers' own addresses, too. */
   readonly directRouting?: boolean
+  /** `--filter-published-ports`: whether the host's firewall must allow connections to published ports. */
+  readonly filtersPorts?: boolean
   /** `--mtu` for local networks; 1500 by default. */
   readonly mtu?: number
   /** `--dns`, `--dns-search`, `--dns-opt`: defaults for containers that have no such settings. */

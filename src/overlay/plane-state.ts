@@ -45,8 +45,10 @@ export class PlaneState {
   unrouted: UnroutedLinks = { ip: [], ip6: [] }
   #cluster: ClusterNetworkState | undefined
   #names: NameTable | undefined
+  #newVips = new Set<string>()
   defaultBridgeName = DEFAULT_BRIDGE
   pathMtu = 1500
+  hostAddresses: readonly string[] = []
   /** Whether the kernel has WireGuard. Checked only when an encrypted network needs it. */
   encrypts = true
   readonly tunnelKeys: TunnelKeys
@@ -66,6 +68,21 @@ export class PlaneState {
     this.#names = undefined
   }
 
+  /**
+   * Keeps the VIPs that `next` adds out of DNS until the kernel has their rules. The kernel would never translate a UDP
+   * flow that began before.
+   */
+  noteNewVips(next: ClusterNetworkState | undefined): void {
+    const programmed = vipsOf(this.#cluster).difference(this.#newVips)
+    this.#newVips = vipsOf(next).difference(programmed)
+  }
+
+  noteProgrammedVips(programmed: ClusterNetworkState | undefined): void {
+    if (this.#newVips.size === 0) return
+    this.#newVips = this.#newVips.difference(vipsOf(programmed))
+    this.#names = undefined
+  }
+
   model(): Model {
     const dead = new Map<string, string[]>()
     for (const { networkId, address } of this.#dead) {
@@ -82,6 +99,7 @@ export class PlaneState {
       cluster: this.#cluster,
       tunnelKeys: this.tunnelKeys,
       encrypts: this.encrypts,
+      hostAddresses: this.hostAddresses,
       heldMeshPorts: this.heldMeshPorts,
       dead,
       throttled: [...this.throttled.keys()].flatMap((id) => this.sandbox(id)?.endpoints ?? []),
@@ -90,7 +108,7 @@ export class PlaneState {
   }
 
   names(): NameTable {
-    this.#names ??= new NameTable(this.model())
+    this.#names ??= new NameTable(this.model(), this.#newVips)
     return this.#names
   }
 
@@ -219,3 +237,6 @@ export class PlaneState {
     return Array.from(this.#notices, ({ notice }) => notice)
   }
 }
+
+const vipsOf = (cluster: ClusterNetworkState | undefined): Set<string> =>
+  new Set(cluster?.services.flatMap((service) => service.virtualAddress ?? []))

@@ -138,6 +138,7 @@ export class Plane implements NetworkPlane {
       owner: this.#owner,
       madeLinks: () => state.madeLinks(),
       ownsRules: this.#options.ownsRules ?? true,
+      filtersPorts: this.#options.filtersPorts ?? false,
     })
     const addresses = new AddressBook()
     const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))

@@ -2,7 +2,7 @@
 import type { EssaimError } from '../base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
-import type { KernelStep } from './model/steps.ts'
+import type { KernelStep, UdpPort } from './model/steps.ts'
 import {
   deadOf6,
   desiredLinks,
@@ -26,6 +26,7 @@ import { planChange, planFresh, planRemoval, planWhole, type Ruleset, type Table
 import { changeText } from './model/ruleset-text.ts'
 import { IPV6 } from './rules/words.ts'
 import type { FlowsToEnd } from './store.ts'
+import { changedPorts, udpPortsOf, type UdpPorts } from './plan/udp-ports.ts'
 
 interface Applied {
   readonly links: HostLinks
@@ -77,6 +78,8 @@ export interface ProgrammerOptions {
    * it.
    */
   readonly ownsRules: boolean
+  /** See `NetworkPlaneOptions`. */
+  readonly filtersPorts?: boolean
 }
 
 /** Errors by container id. The namespaces of these containers are not in the wanted state. */
@@ -100,10 +103,8 @@ const NOTHING_APPLIED: Applied = { links: NO_LINKS, host: undefined, bridge: und
 const FRESH_CONTAINER: AppliedContainer = { rules: undefined, meshRoutes: new Map() }
 const UNKNOWN_CONTAINER: AppliedContainer = { rules: 'unknown', meshRoutes: new Map() }
 
-const openFirewall = ({ bridges }: HostLinks): KernelStep => ({
-  do: 'firewall.open',
-  bridges: [...bridges.keys()].sort(),
-})
+const redirection = (ports: readonly UdpPort[]): readonly KernelStep[] =>
+  ports.length === 0 ? [] : [{ do: 'flows.redirect', ports }]
 
 export class Programmer {
   readonly #kernel: Kernel
@@ -115,6 +116,9 @@ export class Programmer {
 
   readonly #madeLinks: () => MadeLinks
   readonly #ownsRules: boolean
+  readonly #filtersPorts: boolean
+  /** The ports whose flows are known to be right. `invalidate` keeps them, so that no closed port is forgotten. */
+  #udpPorts: UdpPorts = new Map()
   /** Expected descriptions of tables, for comparison with the kernel's. */
   readonly #descriptions = new WeakMap<Ruleset, string>()
 
@@ -122,6 +126,7 @@ export class Programmer {
     this.#kernel = options.kernel
     this.#madeLinks = options.madeLinks
     this.#ownsRules = options.ownsRules
+    this.#filtersPorts = options.filtersPorts ?? false
     this.#owner = options.owner
   }
 
@@ -222,7 +227,7 @@ export class Programmer {
         await this.#kernel.run([{ do: 'nft.settle', ns: '', generation }])
         return round > 0
       }
-      await this.#kernel.run(this.#hostRulesSteps(changes, false))
+      await this.#kernel.run([...this.#hostRulesSteps(changes, false), ...redirection([...this.#udpPorts.values()])])
     }
     return true
   }
@@ -242,8 +247,18 @@ export class Programmer {
    * @returns the firewall's tables that still drop such packets
    */
   async openFirewall(): Promise<readonly string[]> {
-    const [names] = (await this.#kernel.run([openFirewall(this.#applied?.links ?? NO_LINKS)])) as [readonly string[]]
+    const [names] = (await this.#kernel.run([this.#firewallStep(this.#applied?.links ?? NO_LINKS)])) as [
+      readonly string[],
+    ]
     return names
+  }
+
+  #firewallStep({ bridges }: HostLinks): KernelStep {
+    return {
+      do: 'firewall.open',
+      bridges: [...bridges.keys()].sort(),
+      ...(this.#filtersPorts && { filtersPorts: true }),
+    }
   }
 
   #hostRulesSteps(changes: readonly TableChange[], whole: boolean): readonly KernelStep[] {
@@ -253,7 +268,8 @@ export class Programmer {
   planHost(model: Model, vanishing: ReadonlySet<string> = new Set()): HostProgramme {
     const before = this.#applied ?? NOTHING_APPLIED
     const links = desiredLinks(model)
-    const host = hostRuleset(hostRulesInput(model))
+    const input = hostRulesInput(model)
+    const host = hostRuleset(input)
     const bridgeInput = bridgeRulesInput(model)
     const bridge = bridgeInput === undefined ? undefined : bridgeRuleset(bridgeInput)
     const changes = [planChange(before.host, host)]
@@ -270,13 +286,18 @@ export class Programmer {
         before.host === undefined,
       ),
     ]
-    if ([...links.bridges.keys()].some((name) => !before.links.bridges.has(name))) rules.push(openFirewall(links))
+    if ([...links.bridges.keys()].some((name) => !before.links.bridges.has(name))) rules.push(this.#firewallStep(links))
+    const udpPorts = udpPortsOf(input, input6)
+    rules.push(...redirection(changedPorts(this.#udpPorts, udpPorts)))
     const tables = { host, bridge, host6 }
     return {
       ...planLinks(before.links, links, vanishing),
       rules,
       tables,
-      commit: () => void (this.#applied = { links, ...tables }),
+      commit: () => {
+        this.#applied = { links, ...tables }
+        this.#udpPorts = udpPorts
+      },
     }
   }
 

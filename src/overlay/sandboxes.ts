@@ -41,6 +41,7 @@ import {
   resolverSteps,
   wantsResolver,
 } from './sandbox-parts.ts'
+import { addressWithin, ownAddresses } from './plan/host-addresses.ts'
 
 export interface SandboxesOptions {
   readonly state: PlaneState
@@ -99,6 +100,7 @@ export class Sandboxes {
       containerId: request.containerId,
       containerName: request.containerName,
       hostname: request.hostname,
+      ...(request.stack && { stack: request.stack }),
       taskId: request.taskId ?? '',
       netnsPath: shared ? '' : join(this.#o.netnsDir, request.containerId),
       dns: request.dns,
@@ -204,7 +206,7 @@ export class Sandboxes {
       .map((port): HostPortBinding => ({ ...port, hostAddress: '', hostPort: 0 }))
     const network = this.#o.state.find(record.endpoints[0]?.networkId ?? '')
     const fallback = network?.options[OPTION_HOST_BINDING] ?? this.#o.defaultHostAddress
-    const bindings = [...request.ports, ...all].map((port) =>
+    const bindings = [...(await this.#withoutSubnets(request.ports)), ...all].map((port) =>
       port.hostAddress === '' && fallback !== '0.0.0.0' ? { ...port, hostAddress: fallback } : port,
     )
     const networks = {
@@ -220,6 +222,18 @@ export class Sandboxes {
         `${record.containerName} (${record.endpoints[0]?.endpointId ?? ''})`
       throw withMessagePrefix(thrown, prefix)
     }
+  }
+
+  /** @throws failed-precondition `address-not-local` if the host has no address in the subnet of a port */
+  async #withoutSubnets(ports: readonly HostPortBinding[]): Promise<readonly HostPortBinding[]> {
+    if (!ports.some(({ hostAddress }) => hostAddress.includes('/'))) return ports
+    const own = ownAddresses(await this.#o.kernel.observe('', 'brief'))
+    return ports.map((port) => {
+      const hostAddress = port.hostAddress.includes('/') ? addressWithin(port.hostAddress, own) : port.hostAddress
+      if (hostAddress !== undefined) return { ...port, hostAddress }
+      const message = `cannot publish port ${port.containerPort}: this node has no address in ${port.hostAddress}`
+      throw failedPrecondition('address-not-local', message)
+    })
   }
 
   async #build(
@@ -459,16 +473,11 @@ export class Sandboxes {
     try {
       await this.#o.programmer.ensureKnown()
       const host = this.#o.programmer.planHost(this.#o.state.model(), this.#vanishing)
-      const published = record.ports.some((port) => port.protocol === 'udp')
-      const dead = record.endpoints.flatMap(endpointAddresses)
-      // A client that keeps sending would keep its flow to the removed container forever.
-      const flows: KernelStep[] = published ? [{ do: 'flows.reset', ns: '', dead: [], moved: dead }] : []
       await this.#o.kernel.run([
         ...host.rules,
         ...host.removals,
         ...record.endpoints.flatMap((endpoint) => returnSteps(record.netnsPath, endpoint)),
         remove,
-        ...flows,
         ...host.links,
         ...host.entries,
         ...host.retractions,

@@ -44,6 +44,7 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
     GetService: reading(CONTROL),
     UpdateService: CONTROL,
     RemoveService: CONTROL,
+    GetRegistryLogin: CONTROL,
     IssueWebhook: CONTROL,
     WatchTagQueries: LOCAL,
     AnswerTagQuery: LOCAL,

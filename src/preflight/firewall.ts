@@ -40,6 +40,17 @@ const UNCONDITIONAL_DROP = /^\t\t(?:counter packets \d+ bytes \d+ )?(?:drop|reje
 const acceptsPort = (table: string, port: string): boolean =>
   new RegExp(`\\bdport\\b.*\\b${port}\\b.*\\baccept\\b`).test(table)
 
+/**
+ * Returns whether ufw is enabled, but does not decide about published ports. Their packets are forwarded, and so never
+ * meet ufw's rules for incoming packets. With `filter-published-ports`, Essaim's chain accepts only known connections.
+ */
+function bypassesUfw(ruleset: string, legacy: string): boolean {
+  const isEnabled = /jump ufw-user-input\b/.test(ruleset) || /-j ufw-user-input\b/.test(legacy)
+  const isFiltered =
+    /chain ESSAIM-FORWARD \{[^}]*(ct state|conntrack)/.test(ruleset) || /^-A ESSAIM-FORWARD .*--ctstate/m.test(legacy)
+  return isEnabled && !isFiltered
+}
+
 /** @param legacy output of `iptables-legacy -S`, or '' when it has no table */
 export function judgeFirewall(ruleset: string, legacy: string): Judgement {
   const droppersAt = (hook: Hook): readonly string[] => {
@@ -52,15 +63,21 @@ export function judgeFirewall(ruleset: string, legacy: string): Judgement {
       : tables
   }
   const [forward, input] = [droppersAt('forward'), droppersAt('input')]
-  if (forward.length + input.length === 0) return fit('allows packets between nodes and forwarded packets')
+  const isBypassed = bypassesUfw(ruleset, legacy)
+  if (forward.length + input.length === 0 && !isBypassed)
+    return fit('allows packets between nodes and forwarded packets')
   const details = [
     ...(forward.length > 0 ? [`${forward.join(' and ')} drops forwarded packets`] : []),
     ...(input.length > 0 ? [`${input.join(' and ')} drops incoming packets`] : []),
+    ...(isBypassed ? ['published ports are open to everybody, also after `ufw deny PORT`'] : []),
   ]
   const remedies = [
     ...(forward.length > 0 ? ['allow forwarding from and to the bridges docker0 (or essaim0), br-* and ov*'] : []),
     ...(input.length > 0
       ? ['accept 2377/tcp, 2378/tcp, 7946/tcp, 4789/udp and, for encrypted networks, 4790/udp from the other nodes']
+      : []),
+    ...(isBypassed
+      ? ['to let ufw decide, set "filter-published-ports": true in daemon.json, and use `ufw route allow`']
       : []),
   ]
   return limited(details.join('; '), remedies.join('; '))

@@ -20,6 +20,7 @@ import {
   type Codec,
 } from './codec.ts'
 import { NETWORK, TASK } from './task.ts'
+import { PORT_ADDRESS_LEVEL } from '../base/feature-level.ts'
 
 const REPLICATED = table({ replicas: 1 }, [
   row('Replicas', 'replicas', always(integer), 'number of tasks; default 1', {
@@ -111,12 +112,29 @@ const RESOLUTION_MODE = endpointChoice('resolution mode', { vip: VIP, dnsrr: DNS
 const LAST_PORT = 65_535
 const PORT_NUMBER = checked(integer, 'bad-endpoint', (port) => (port < 0 || port > LAST_PORT) && `invalid port ${port}`)
 
+const OCTET = String.raw`(25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`
+const IPV4_OR_SUBNET = new RegExp(String.raw`^${OCTET}(\.${OCTET}){3}(/(3[0-2]|[12]\d|[1-9]))?$`)
 const PORT = table(stored.PortConfig.create(), [
   row('Name', 'name', text, 'name of the port'),
   row('Protocol', 'protocol', PROTOCOL, 'tcp, udp or sctp', { example: 'udp' }),
   row('TargetPort', 'targetPort', PORT_NUMBER, 'port in the container'),
   row('PublishedPort', 'publishedPort', PORT_NUMBER, 'port on the nodes; 0: any free port'),
   row('PublishMode', 'mode', PUBLISH_MODE, "ingress: on every node; host: on the task's node", { example: 'host' }),
+  row(
+    'HostIP',
+    'hostAddress',
+    zeroAsOmitted(text),
+    'IPv4 address or subnet of the nodes; default: all addresses (Essaim)',
+    {
+      own: true,
+      level: PORT_ADDRESS_LEVEL,
+      example: '127.0.0.1',
+      validate: (address) =>
+        address !== '' &&
+        (address === '0.0.0.0' || !IPV4_OR_SUBNET.test(address)) &&
+        `EndpointSpec: HostIP must be an IPv4 address or subnet of the nodes, such as 127.0.0.1 or 10.1.0.0/16, not "${address}"`,
+    },
+  ),
 ])
 
 function portsProblem(ports: readonly stored.PortConfig[]): string | false {

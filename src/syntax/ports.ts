@@ -11,6 +11,8 @@ export interface PortConfigObject {
   readonly TargetPort?: number
   readonly PublishedPort?: number
   readonly PublishMode?: string
+  /** Essaim only. */
+  readonly HostIP?: string
 }
 
 const PROTOCOLS = ['tcp', 'udp', 'sctp']
@@ -22,7 +24,8 @@ function portNumber(flag: string, text: string, value: string): number {
 }
 
 /**
- * Parses `published=8080,target=80,protocol=tcp,mode=host` or `8080:80/tcp`. A range of ports gives several entries.
+ * Parses `published=8080,target=80,protocol=tcp,mode=host` or `[address:]8080:80/tcp`. A range of ports gives several
+ * entries.
  *
  * @param option name of the flag, for errors
  */
@@ -41,6 +44,7 @@ function parseLong(text: string): PortConfigObject {
     else if (key === 'mode' && ['ingress', 'host'].includes(value)) port.PublishMode = value
     else if (key === 'mode')
       throw flagError('publish', text, `invalid publish mode value (${value}): must be either 'ingress' or 'host'`)
+    else if (key === 'host_ip') Object.assign(port, toHostIp(value))
     else if (key === 'target') port.TargetPort = portNumber('publish', text, value)
     else if (key === 'published') port.PublishedPort = portNumber('publish', text, value)
     else throw flagError('publish', text, `invalid field key ${key}`)
@@ -55,8 +59,6 @@ function parseShort(text: string, option: string): readonly PortConfigObject[] {
   if (found === null || !PROTOCOLS.includes(protocol.toLowerCase()))
     throw flagError(option, text, found === null ? `invalid containerPort: ${text}` : `invalid proto: ${protocol}`)
   const published = second ?? first ?? ''
-  if (second !== undefined)
-    throw flagError('publish', text, 'a service is published on every address: hostip is not supported')
   const named = parseRange(text, target)
   const hosts = published === '' ? [] : parseRange(text, published)
   // A single container port can be published at several ports.
@@ -72,7 +74,14 @@ function parseShort(text: string, option: string): readonly PortConfigObject[] {
     TargetPort,
     PublishedPort: hosts[index] ?? 0,
     PublishMode: 'ingress',
+    ...toHostIp(second === undefined ? '' : first),
   }))
+}
+
+/** Returns the field for the address of a service's port. The addresses that mean "all" need none. */
+export function toHostIp(text = ''): Pick<PortConfigObject, 'HostIP'> {
+  const address = text.replace(/^\[|\]$/g, '')
+  return ['', '0.0.0.0', '::'].includes(address) ? {} : { HostIP: address }
 }
 
 function parseRange(text: string, range: string): readonly number[] {

@@ -115,8 +115,9 @@ export class ManagerApi implements AsyncDisposable {
         control,
         resolveImage: async (image) =>
           image.startsWith('known')
-            ? { reference: `${image}@${DIGEST}`, platforms: [{ architecture: 'amd64', os: 'linux' }] }
-            : undefined,
+            ? { pinned: { reference: `${image}@${DIGEST}`, platforms: [{ architecture: 'amd64', os: 'linux' }] } }
+            : {},
+        hasPulled: () => false,
         localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
         generateName: () => `bold_bee${(names += 1)}`,
       }),

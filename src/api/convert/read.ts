@@ -82,11 +82,18 @@ function keepUnknownFields(node: Node, sent: Values, current: Values, version: n
 }
 
 /**
- * Returns the item of `before` with the same `Target`, or {}. This finds the current version of a mount, whose newer
- * options an older client cannot send.
+ * Finds the current version of a mount or a port, whose newer options the client cannot send. Returns {} for other
+ * items.
  */
-function sameItem({ Target }: Values, before: readonly Values[]): Values {
-  return before.find((each) => Target !== undefined && each['Target'] === Target) ?? {}
+function sameItem(item: Values, before: readonly Values[]): Values {
+  const key = itemKey(item)
+  return before.find((each) => key !== undefined && itemKey(each) === key) ?? {}
+}
+
+function itemKey({ Target, TargetPort, PublishedPort, Protocol }: Values): unknown {
+  if (TargetPort === undefined) return Target
+  // A port that now leads to another target must not lose its address, and become open to everybody.
+  return JSON.stringify([Protocol || 'tcp', PublishedPort || [TargetPort]]).toLowerCase()
 }
 
 function readObject(node: Node, value: unknown, path: string, version: number): Readonly<Record<string, unknown>> {

@@ -144,7 +144,9 @@ function hasLabels(network: NetworkResource, labels: readonly string[]): boolean
  * prefix.
  */
 async function find(ctx: RouteContext, deps: NetworkRouteDeps, reference: string): Promise<NetworkResource> {
-  const local = deps.plane.network(reference)
+  const known = deps.plane.network(reference)
+  // `service create --network host` asks with this scope. Both the node and the cluster have a network of that name.
+  const local = ctx.query.text('scope') === 'swarm' && known?.scope === 'local' ? undefined : known
   const exact = local !== undefined && (local.id === reference || local.name === reference)
   if (exact && local.scope === 'local') return localNetworkToJson(local)
   const cluster = deps.cluster()

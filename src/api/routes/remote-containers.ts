@@ -34,6 +34,7 @@ const FORWARDED: ReadonlySet<string> = new Set([
   'POST /exec/{id}/resize',
   'GET /exec/{id}/json',
 ])
+const INSPECTS = 'GET /containers/{id}/json'
 const CREATES_EXEC = 'POST /containers/{id}/exec'
 /** Routes with a JSON body to forward. The bodies of the others are ignored. */
 const WITH_JSON: ReadonlySet<string> = new Set([CREATES_EXEC, 'POST /exec/{id}/start'])
@@ -47,6 +48,9 @@ const SHORT_ID_LENGTH = 12
 const MAX_EXECS = 4_096
 /** Maximum size of a node's response to creating an exec, in bytes. */
 const MAX_REPLY_BYTES = 64 * 1024
+
+/** The same for a container's description. A request to create a container has the same limit. */
+const MAX_INSPECT_BYTES = 16 * 1024 * 1024
 
 export interface RemoteRequest {
   readonly method: string
@@ -134,6 +138,7 @@ async function forwardContainer(ctx: RouteContext, route: ApiRoute, parts: Parts
   const found = await findTask(ctx, parts)
   if (found === undefined) await route.handle(ctx)
   else if (keyOf(route) === CREATES_EXEC) await createExec(ctx, route, found, parts.execs)
+  else if (keyOf(route) === INSPECTS) await inspect(ctx, route, found)
   else await forward(ctx, route, found.engine, found.containerId)
 }
 
@@ -202,6 +207,12 @@ async function createExec(
     if (execs.size > MAX_EXECS && oldest !== undefined) execs.delete(oldest)
   }
   ctx.json(answer.status, reply)
+}
+
+/** Answers with `ctx.json`, so that `withClusterFields` can add to the answer. */
+async function inspect(ctx: RouteContext, route: ApiRoute, { engine, containerId }: RemoteContainer): Promise<void> {
+  const answer = await ask(ctx, route, engine, containerId)
+  ctx.json(answer.status, await readJson(answer.body, MAX_INSPECT_BYTES))
 }
 
 /** Reads the answer of another node. @throws unavailable `node-answer` */
@@ -299,7 +310,11 @@ async function findOwnTask(
   const containers = (await engine.list(ALL_TASKS)).filter(({ Labels }) => {
     const name = Labels['com.docker.swarm.task.name'] ?? ''
     const slot = name.slice(0, name.lastIndexOf('.'))
-    return [Labels[TASK_LABEL], slot, Labels['com.docker.swarm.service.name']].includes(reference)
+    const isTaskId = reference.length >= SHORT_ID_LENGTH && Labels[TASK_LABEL]?.startsWith(reference) === true
+    return (
+      isTaskId ||
+      [slot, Labels['com.docker.swarm.service.name'], Labels['com.docker.swarm.service.id']].includes(reference)
+    )
   })
   const [best] = containers.sort(
     (left, right) =>

@@ -1,33 +1,19 @@
 /** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
-import { MountType, Placement, type Mount, type ServiceSpec, type TaskSpec } from '../../../proto/gen/objects.ts'
+import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../base/errors.ts'
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../api-types/swarm.ts'
-import type { ControlClient } from '../control-client.ts'
 import { serviceSpecFromJson, serviceToJson, withDefaults } from '../convert/services.ts'
 import { checkFilterKeys, follows, type ApiRoute, type RouteContext } from '../route.ts'
 import { writeClusterLogs } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
+import { pinImages, type PinnedSpec, type PinningDeps } from './image-pinning.ts'
 
-export interface PinnedImage {
-  /** For example `name:tag@sha256:…`. */
-  readonly reference: string
-  readonly platforms: readonly { readonly architecture: string; readonly os: string }[]
-}
-
-export interface ServiceRouteDeps {
-  readonly control: ControlClient
+export interface ServiceRouteDeps extends PinningDeps {
   /** False leaves the names of images as the client sent them. */
   readonly pinsImages: boolean
-  /**
-   * Returns an image's digest from the registry, or else from this node or another manager. Returns undefined when none
-   * of them has the image.
-   *
-   * @param registryAuth the header X-Registry-Auth, or ''
-   */
-  resolveImage(image: string, registryAuth: string, signal: AbortSignal): Promise<PinnedImage | undefined>
   /** Returns the name of a network that only exists on this node, by its name or id. */
   localNetworkName(reference: string): string | undefined
   /** Returns a name such as `adjective_name`, for services without one. */
@@ -35,11 +21,6 @@ export interface ServiceRouteDeps {
 }
 
 const FILTERS = ['id', 'name', 'label', 'mode', 'runtime']
-/**
- * First API version in which clients resolve the digest themselves, and warn the user if this fails. For older clients,
- * the daemon returns the warning.
- */
-const CLIENT_PINS_SINCE = 30
 const STATUS_SINCE = 41
 
 export function serviceRoutes(deps: ServiceRouteDeps): readonly ApiRoute[] {
@@ -131,11 +112,7 @@ async function logs(ctx: RouteContext, { control }: ServiceRouteDeps): Promise<v
  *
  * @param current the current spec, for an update
  */
-async function readSpec(
-  ctx: RouteContext,
-  deps: ServiceRouteDeps,
-  current?: ServiceSpec,
-): Promise<{ readonly spec: ServiceSpec; readonly warnings: readonly string[] }> {
+async function readSpec(ctx: RouteContext, deps: ServiceRouteDeps, current?: ServiceSpec): Promise<PinnedSpec> {
   const header = ctx.headers['x-registry-auth']
   const registryAuth = typeof header === 'string' ? header : ''
   const sent = serviceSpecFromJson(await requiredBody(ctx), {
@@ -145,84 +122,7 @@ async function readSpec(
     ...(current && { current }),
   })
   if (sent.task !== undefined) checkTaskSettings(sent.task)
-  const resolve = (image: string): Promise<PinnedImage | undefined> =>
-    deps.resolveImage(image, registryAuth, ctx.signal)
-  if (!deps.pinsImages || (await staysUnpinned(ctx, sent, current, resolve))) return { spec: sent, warnings: [] }
-  // Mounted images are resolved without credentials: `registryAuth` is only for the registry of the service's image.
-  const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
-  const runtime = spec.task?.runtime
-  if (spec.task === undefined || runtime?.$case !== 'container') return { spec, warnings: [] }
-  if (runtime.value.image === '' || runtime.value.image.includes('@')) return { spec, warnings: [] }
-  const image = withFollowedTag(runtime.value.image, spec)
-  const found = await resolve(image)
-  const resolved = found ?? pinnedBefore(image, current)
-  if (resolved === undefined) return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
-  const { placement } = spec.task
-  const platforms =
-    placement === undefined || placement.platforms.length === 0 ? resolved.platforms : placement.platforms
-  const task = {
-    ...spec.task,
-    placement: { ...(placement ?? Placement.create()), platforms },
-    runtime: { $case: 'container', value: { ...runtime.value, image: resolved.reference } } as const,
-  }
-  const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
-  return { spec: { ...spec, task }, warnings: found === undefined ? [stale] : [] }
-}
-
-/**
- * Returns whether the user wants an image without a digest (`--no-resolve-image`). `essaim` says so in the query.
- * Docker's client does not, but it pins images itself unless it has that option, or the lookup fails.
- */
-async function staysUnpinned(
-  ctx: RouteContext,
-  { task, annotations }: ServiceSpec,
-  current: ServiceSpec | undefined,
-  resolve: (image: string) => Promise<PinnedImage | undefined>,
-): Promise<boolean> {
-  const image = task?.runtime?.$case === 'container' ? task.runtime.value.image : ''
-  // Image updates compare digests.
-  if (image.includes('@') || annotations?.labels['essaim.update'] !== undefined) return false
-  if (!ctx.query.flag('resolveImage', true)) return true
-  if (ctx.version < CLIENT_PINS_SINCE || ctx.headers['user-agent']?.startsWith('Docker-Client/') !== true) return false
-  // After a failed lookup, the service must keep its digest.
-  return pinnedBefore(image, current) === undefined || (await resolve(image)) !== undefined
-}
-
-/**
- * Returns the version of the image that the service has now. Without it, deploying a stack while its registry is down
- * would replace all tasks with ones that cannot start.
- */
-function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
-  const { runtime, placement } = current?.task ?? {}
-  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return undefined
-  return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
-}
-
-/** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
-async function withPinnedMounts(
-  spec: ServiceSpec,
-  resolve: (image: string) => Promise<PinnedImage | undefined>,
-): Promise<ServiceSpec> {
-  if (spec.task?.runtime?.$case !== 'container') return spec
-  const container = spec.task.runtime.value
-  const mounts: Mount[] = []
-  for (const mount of container.mounts) {
-    const resolved = mount.type === MountType.IMAGE ? await resolve(mount.source) : undefined
-    mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
-  }
-  return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
-}
-
-/** Adds `:latest` for a service with image updates. After pinning, `name@digest` would have no tag to follow. */
-function withFollowedTag(image: string, { annotations }: ServiceSpec): string {
-  return annotations?.labels['essaim.update'] === undefined || /:[^/]+$/.test(image) ? image : `${image}:latest`
-}
-
-function digestWarning(image: string): string {
-  return (
-    `image ${image} could not be accessed on a registry to record\nits digest. Each node will access ${image} independently,\n` +
-    'possibly leading to different nodes running different\nversions of the image.\n'
-  )
+  return deps.pinsImages ? pinImages(ctx, deps, sent, current) : { spec: sent, warnings: [] }
 }
 
 /**

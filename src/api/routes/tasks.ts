@@ -42,8 +42,13 @@ async function list(ctx: RouteContext, { control, localNodeId }: TaskRouteDeps):
 }
 
 async function inspect(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {
-  const task = await control.getTask({ reference: ctx.params['id'] ?? '' }, ctx.signal)
-  ctx.json(200, taskToJson(task, taskSpecToJson(task.spec), await fetchNetworks([task], control, ctx.signal)))
+  ctx.json(200, await fetchTaskJson(control, ctx.params['id'] ?? '', ctx.signal))
+}
+
+/** Returns a task as `inspect` shows it. */
+export async function fetchTaskJson(control: ControlClient, reference: string, signal: AbortSignal): Promise<object> {
+  const task = await control.getTask({ reference }, signal)
+  return taskToJson(task, taskSpecToJson(task.spec), await fetchNetworks([task], control, signal))
 }
 
 async function logs(ctx: RouteContext, { control }: TaskRouteDeps): Promise<void> {

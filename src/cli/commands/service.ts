@@ -123,7 +123,7 @@ const update: CommandSpec = {
         network,
       })
       const image = String((spec['TaskTemplate'] as { ContainerSpec: { Image: string } }).ContainerSpec.Image)
-      await sendUpdate(cli, service, withOwnFields(spec), {
+      await sendUpdate(cli, service, withOwnFields(spec, service.Spec), {
         resolveImage: options['image'] !== undefined && options['resolveImage'] !== false,
         auth: options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined,
       })
@@ -174,17 +174,29 @@ function portsText(ports: readonly PortConfigObject[]): string {
     .sort(
       (a, b) => (a.Protocol ?? '').localeCompare(b.Protocol ?? '') || (a.PublishedPort ?? 0) - (b.PublishedPort ?? 0),
     )
-  const ranges: { protocol: string; published: [number, number]; target: [number, number] }[] = []
-  for (const { Protocol = 'tcp', PublishedPort = 0, TargetPort = 0 } of sorted) {
+  const ranges: { address: string; protocol: string; published: [number, number]; target: [number, number] }[] = []
+  for (const { Protocol = 'tcp', PublishedPort = 0, TargetPort = 0, HostIP: address = '*' } of sorted) {
     const last = ranges.at(-1)
-    if (last?.protocol === Protocol && PublishedPort === last.published[1] + 1 && TargetPort === last.target[1] + 1) {
+    if (
+      last?.protocol === Protocol &&
+      last.address === address &&
+      PublishedPort === last.published[1] + 1 &&
+      TargetPort === last.target[1] + 1
+    ) {
       last.published[1] = PublishedPort
       last.target[1] = TargetPort
     } else
-      ranges.push({ protocol: Protocol, published: [PublishedPort, PublishedPort], target: [TargetPort, TargetPort] })
+      ranges.push({
+        address,
+        protocol: Protocol,
+        published: [PublishedPort, PublishedPort],
+        target: [TargetPort, TargetPort],
+      })
   }
   const span = ([from, to]: [number, number]): string => (from === to ? String(from) : `${from}-${to}`)
-  return ranges.map(({ protocol, published, target }) => `*:${span(published)}->${span(target)}/${protocol}`).join(', ')
+  return ranges
+    .map(({ address, protocol, published, target }) => `${address}:${span(published)}->${span(target)}/${protocol}`)
+    .join(', ')
 }
 
 const imageName = (image: string): string =>

@@ -1,29 +1,32 @@
 /** The commands `essaim stack …`. */
 import { text as readText } from 'node:stream/consumers'
-import { EssaimError, failedPrecondition, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
+import { EssaimError, invalidArgument, messageOf, notFound } from '../../base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, OptionValues, Cli } from '../command.ts'
 import { currentFolder } from '../stack/folder.ts'
 import { loadComposeFiles } from '../../compose/load.ts'
 import { toStack, type Dependency, type Stack } from '../../compose/stack.ts'
-import { NODE_NETWORKS, IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
+import { IMAGE_LABEL, NAMESPACE_LABEL } from '../../compose/names.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { withOwnFields } from '../service/spec.ts'
 import { showConvergence } from '../service/progress.ts'
 import { startOrder, untilReady } from '../stack/dependencies.ts'
-import { createFiles, failing, FILE_KINDS, pruneFiles, type ChosenFile, type StackFileKind } from '../stack/files.ts'
+import {
+  createFiles,
+  failing,
+  FILE_KINDS,
+  pruneFiles,
+  reportLeftover,
+  type ChosenFile,
+  type StackFileKind,
+} from '../stack/files.ts'
 import type { NamedObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
-
-interface NetworkObject {
-  readonly Id: string
-  readonly Name: string
-  readonly Driver: string
-  readonly Scope: string
-}
+import { checkNetworks, createNetworks, pruneNetworks, type NetworkObject } from '../stack/networks.ts'
+import { changedVolumes } from '../../compose/differences.ts'
 
 const ofStack = (
   namespace: string,
@@ -83,66 +86,44 @@ const deploy: CommandSpec = {
       environment: cli.env,
       stdin: await readStdin(cli, files),
     })
-    const stack = toStack(loaded, { namespace, environment: cli.env })
+    const stack = toStack(loaded, { namespace })
     for (const warning of stack.warnings) cli.stderr.write(`${warning}\n`)
     if (options['detach'] === undefined)
       cli.stderr.write(
         'Since --detach=false was not specified, tasks will be created in the background.\nIn a future release, --detach=false will become the default.\n',
       )
     const client = cli.client()
-    if (options['prune'] === true) await prune(cli, client, namespace, stack)
-    await createNetworks(cli, client, namespace, stack)
+    const prunes = options['prune'] === true
+    const missing = await checkNetworks(cli, client, namespace, stack)
+    await pruneServices(cli, client, namespace, stack, prunes)
+    await createNetworks(cli, client, missing)
     const chosen = {
       secret: await createFiles(cli, client, 'secret', stack.secrets),
       config: await createFiles(cli, client, 'config', stack.configs),
     }
     const services = await deployServices(cli, client, { namespace, stack, files: chosen, options })
-    for (const kind of FILE_KINDS) await pruneFiles(cli, client, kind, namespace, chosen[kind])
+    for (const kind of FILE_KINDS) await pruneFiles(cli, client, kind, { namespace, chosen: chosen[kind], prunes })
     if (options['detach'] === false)
       for (const id of services) await showConvergence(cli, id, { quiet: options['quiet'] === true })
+    await pruneNetworks(cli, client, namespace, stack, prunes)
     return 0
   },
 }
 
-async function prune(cli: Cli, client: EngineClient, namespace: string, stack: Stack): Promise<void> {
+async function pruneServices(
+  cli: Cli,
+  client: EngineClient,
+  namespace: string,
+  stack: Stack,
+  prunes: boolean,
+): Promise<void> {
   const names = new Set(stack.services.map((service) => String(service['Name'])))
   const existing = await client.json<ServiceObject[]>('GET', '/services', { query: { filters: ofStack(namespace) } })
   for (const service of existing.filter(({ Spec }) => !names.has(Spec.Name))) {
-    cli.stdout.write(`Removing service ${service.Spec.Name}\n`)
-    await client.json('DELETE', `/services/${service.ID}`)
-  }
-}
-
-async function createNetworks(cli: Cli, client: EngineClient, namespace: string, stack: Stack): Promise<void> {
-  const existing = await client.json<NetworkObject[]>('GET', '/networks', { query: { filters: ofStack(namespace) } })
-  for (const network of stack.networks) {
-    if (network.external) await checkExternal(client, network.name)
-    else if (!existing.some(({ Name }) => Name === network.name)) {
-      cli.stdout.write(`Creating network ${network.name}\n`)
-      await failing(
-        `failed to create network ${network.name}`,
-        client.json('POST', '/networks/create', { body: network.request }),
-      )
-    }
-  }
-}
-
-async function checkExternal(client: EngineClient, name: string): Promise<void> {
-  if (NODE_NETWORKS.includes(name)) return
-  try {
-    const network = await client.json<NetworkObject>('GET', `/networks/${encodeURIComponent(name)}`)
-    if (network.Scope !== 'swarm') {
-      throw failedPrecondition(
-        'network-scope',
-        `network "${name}" is declared as external, but it is not in the right scope: "${network.Scope}" instead of "swarm"`,
-      )
-    }
-  } catch (error) {
-    if (!(error instanceof EssaimError) || error.class !== 'not-found') throw error
-    throw notFound(
-      'network',
-      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed`,
-    )
+    if (prunes) {
+      cli.stdout.write(`Removing service ${service.Spec.Name}\n`)
+      await client.json('DELETE', `/services/${service.ID}`)
+    } else reportLeftover(cli, 'service', service.Spec.Name)
   }
 }
 
@@ -230,9 +211,13 @@ async function deployService(
     return ID
   }
   cli.stdout.write(`Updating service ${name} (id: ${known.ID})\n`)
+  for (const volume of changedVolumes(spec, known.Spec))
+    cli.stderr.write(
+      `volume ${volume} has other driver_opts than before; nodes that already have it keep the old ones\n`,
+    )
   const request = {
     query: { ...query, version: known.Version.Index },
-    body: withOwnFields(withKeptFields(spec, known, options['resolveImage'] as string)),
+    body: withOwnFields(withKeptFields(spec, known, options['resolveImage'] as string), known.Spec),
     headers,
   }
   const reply = await failing(
@@ -413,7 +398,7 @@ const config: CommandSpec = {
       skipInterpolation: options['skipInterpolation'] === true,
     })
     cli.stdout.write(
-      stringify(options['skipInterpolation'] === true ? loaded.tree : longForm(loaded, cli.env), {
+      stringify(options['skipInterpolation'] === true ? loaded.tree : longForm(loaded), {
         version: '1.1',
       }),
     )

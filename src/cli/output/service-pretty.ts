@@ -177,7 +177,8 @@ function ports({ Endpoint }: ServiceObject): Lines {
     ...values.map(
       (port) =>
         ` PublishedPort = ${port.PublishedPort ?? 0}\n  Protocol = ${port.Protocol ?? 'tcp'}\n` +
-        `  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? 'ingress'} `,
+        `  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? 'ingress'} ` +
+        (port.HostIP === undefined ? '' : `\n  HostIP = ${port.HostIP}`),
     ),
   ]
 }

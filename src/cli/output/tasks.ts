@@ -105,6 +105,8 @@ function formatError(task: TaskObject, noTrunc: boolean): string {
 
 function formatPorts(task: TaskObject): string {
   return (task.Status.PortStatus?.Ports ?? [])
-    .map((port) => `*:${port.PublishedPort ?? 0}->${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`)
+    .map(
+      (port) => `${port.HostIP ?? '*'}:${port.PublishedPort ?? 0}->${port.TargetPort ?? 0}/${port.Protocol ?? 'tcp'}`,
+    )
     .join(',')
 }

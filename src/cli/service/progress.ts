@@ -6,12 +6,15 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { failedPrecondition } from '../../base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
+import { createdAtMs, finalTasks, hasFailed, slotKeyOf } from './outcome.ts'
 
 /** The same interval as Docker's. */
 const POLL_MS = 200
 /** As in Docker, only the overall line is shown when there are more tasks. */
 const MAX_TASK_LINES = 20
 const DEFAULT_MONITOR_MS = 5_000
+/** An ended task may be from before this update. The leader begins to replace it well within this time. */
+const REPLACEMENT_MS = 2_000
 
 const STATES = [
   'new',
@@ -41,7 +44,8 @@ export interface ProgressOptions {
 
 /**
  * Resolves when the service has converged.
- * @throws failed-precondition when its update or rollback was paused, or its update was rolled back
+ * @throws failed-precondition when its update or rollback was paused, its update was rolled back, or a task has
+ * failed and is not restarted
  */
 export async function showConvergence(cli: Cli, serviceId: string, options: ProgressOptions): Promise<void> {
   const screen = createScreen(cli, options.quiet)
@@ -65,8 +69,9 @@ export async function showConvergence(cli: Cli, serviceId: string, options: Prog
     if (!converged) stableSince = undefined
     else {
       stableSince ??= cli.now()
-      const left = monitorMs(service) - (cli.now() - stableSince)
-      if (left <= 0 || isJob(service)) {
+      const left = Math.max(monitorMs(service), view.hasEnded ? REPLACEMENT_MS : 0) - (cli.now() - stableSince)
+      if (left <= 0 || view.isCertain) {
+        failWhenTaskFailed(service, view.failure)
         screen.verify(isJob(service) ? 'job complete' : `Service ${options.name ?? serviceId} converged`)
         return
       }
@@ -84,6 +89,15 @@ function isJob({ Spec: { Mode } }: ServiceObject): boolean {
   return Mode?.ReplicatedJob !== undefined || Mode?.GlobalJob !== undefined
 }
 
+function failWhenTaskFailed({ Spec }: ServiceObject, task: TaskObject | undefined): void {
+  if (task === undefined) return
+  const reason = task.Status.Err ?? task.Status.State
+  throw failedPrecondition(
+    'task-failed',
+    `service ${Spec.Name} has failed and is not restarted: task ${task.ID}: ${reason}`,
+  )
+}
+
 function failWhenStopped({ UpdateStatus: status }: ServiceObject): void {
   if (status?.State === 'paused') throw failedPrecondition('paused', `service update paused: ${status.Message ?? ''}`)
   if (status?.State === 'rollback_paused')
@@ -97,7 +111,7 @@ function failWhenStopped({ UpdateStatus: status }: ServiceObject): void {
 function failWhenRolledBack({ UpdateStatus, PreviousSpec, Spec }: ServiceObject, tasks: readonly TaskObject[]): void {
   // An automatic rollback clears `PreviousSpec`. A rollback that the user has asked for sets it, and is no failure.
   if (UpdateStatus?.State !== 'rollback_completed' || PreviousSpec !== undefined) return
-  const failed = tasks.filter((task) => task.Status.Err).sort((a, b) => rank(b) - rank(a))[0]
+  const failed = tasks.filter((task) => task.Status.Err).sort((a, b) => createdAtMs(b) - createdAtMs(a))[0]
   const reason = failed === undefined ? '' : `: task ${failed.ID}: ${failed.Status.Err ?? ''}`
   throw failedPrecondition('rolled-back', `the update of service ${Spec.Name} has failed and was rolled back${reason}`)
 }
@@ -118,7 +132,13 @@ interface TaskLine {
 interface View {
   readonly overall: string
   readonly lines: readonly TaskLine[]
+  /** Whether each slot has a running task, or has ended for good. */
   readonly done: boolean
+  /** A task that has failed and is not restarted. */
+  readonly failure: TaskObject | undefined
+  /** Whether nothing can change the result any more. */
+  readonly isCertain: boolean
+  readonly hasEnded: boolean
 }
 
 function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: readonly NodeObject[]): View {
@@ -126,21 +146,22 @@ function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: rea
   const alive = new Set(nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID))
   const job = isJob(service)
   const iteration = service.JobStatus?.JobIteration.Index
-  const current = tasks.filter((task) =>
-    job
-      ? (task as { JobIteration?: { Index: number } }).JobIteration?.Index === iteration
-      : (task.DesiredState === 'running' || task.DesiredState === 'ready') &&
-        (task.NodeID === undefined || task.NodeID === '' || alive.has(task.NodeID)),
-  )
+  const keyOf = slotKeyOf(service)
+  const ofRun = tasks.filter((task) => !job || task.JobIteration?.Index === iteration)
+  const final = finalTasks(ofRun, keyOf)
+  const isWanted = (task: TaskObject): boolean =>
+    (task.DesiredState === 'running' || task.DesiredState === 'ready') && (!task.NodeID || alive.has(task.NodeID))
   const bySlot = new Map<string, TaskObject>()
-  for (const task of current) {
-    const key = Mode?.ReplicatedJob === undefined ? slotKey(task) : String(task.Slot ?? 0)
-    const known = bySlot.get(key)
-    if (known === undefined || rank(task) > rank(known)) bySlot.set(key, task)
+  for (const task of ofRun.filter((each) => job || isWanted(each) || final.includes(each))) {
+    const known = bySlot.get(keyOf(task))
+    if (known === undefined || createdAtMs(task) > createdAtMs(known)) bySlot.set(keyOf(task), task)
   }
   const total = Mode?.Replicated?.Replicas ?? Mode?.ReplicatedJob?.TotalCompletions ?? bySlot.size
   const slots = [...bySlot].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
-  const finished = slots.filter(([, task]) => task.Status.State === (job ? 'complete' : 'running')).length
+  const failed = final.filter(hasFailed)
+  const finished = slots.filter(
+    ([, task]) => task.Status.State === (job ? 'complete' : 'running') || (final.includes(task) && !hasFailed(task)),
+  ).length
   const lines =
     total > MAX_TASK_LINES
       ? []
@@ -152,13 +173,12 @@ function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: rea
   return {
     overall: `overall progress: ${finished} out of ${total} tasks`,
     lines,
-    done: finished === total && bySlot.size <= Math.max(total, finished),
+    done: finished + failed.length === total && bySlot.size <= total,
+    failure: failed[0],
+    isCertain: job && total > 0 && failed.length === 0,
+    hasEnded: final.length > 0,
   }
 }
-
-const slotKey = (task: TaskObject): string => ((task.Slot ?? 0) > 0 ? String(task.Slot) : (task.NodeID ?? ''))
-
-const rank = (task: TaskObject): number => Date.parse(task.CreatedAt)
 
 function describe(task: TaskObject): string {
   const state = task.Status.State

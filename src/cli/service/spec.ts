@@ -57,12 +57,21 @@ async function applyOptions(original: Json, input: Input): Promise<Json> {
   return spec
 }
 
+const PORTS_PATH = ['EndpointSpec', 'Ports']
+
 /**
  * Adds zero values for the missing fields that Docker does not have. In an update, the engine keeps such a field if the
  * request omits it. Adds no object that the spec does not have.
  */
-export function withOwnFields(original: Json): Json {
+export function withOwnFields(original: Json, current: Json): Json {
+  const portsOf = (each: Json): readonly Json[] => (fieldAt(each, PORTS_PATH) as Json[] | undefined) ?? []
   let spec = original
+  if (portsOf(current).some((port) => port['HostIP'] !== undefined))
+    spec = withField(
+      spec,
+      PORTS_PATH,
+      portsOf(spec).map((port) => ({ HostIP: '', ...port })),
+    )
   for (const { path, zero } of SERVICE_OPTIONS) {
     if (zero !== undefined && fieldAt(spec, path.slice(0, -1)) && fieldAt(spec, path) === undefined)
       spec = withField(spec, path, zero)

@@ -9,6 +9,7 @@ import { failedPrecondition, invalidArgument } from '../../base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { Dependency } from '../../compose/stack.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
+import { finalTasks, hasFailed, slotKeyOf } from '../service/outcome.ts'
 
 /** Docker's interval for reading the state of a service. */
 const POLL_MS = 200
@@ -49,7 +50,8 @@ export async function untilReady(cli: Cli, { service: name, condition }: Depende
     const client = cli.client()
     const [services, tasks] = await Promise.all([
       client.json<ServiceObject[]>('GET', '/services', { query: { filters: { name: [name] }, status: true } }),
-      client.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [name] } } }),
+      // A migration that has completed in its previous version does not count.
+      client.json<TaskObject[]>('GET', '/tasks', { query: { filters: { service: [name], '_up-to-date': ['true'] } } }),
     ])
     const service = services.find(({ Spec }) => Spec.Name === name)
     if (service === undefined)
@@ -66,7 +68,6 @@ export async function untilReady(cli: Cli, { service: name, condition }: Depende
   }
 }
 
-const ENDED: readonly string[] = ['failed', 'rejected', 'complete', 'shutdown', 'orphaned', 'remove']
 const STARTED: readonly string[] = ['starting', 'running', 'complete']
 
 /**
@@ -78,7 +79,7 @@ export function stateOf(
   service: ServiceObject,
   tasks: readonly TaskObject[],
 ): 'ready' | 'waiting' | { readonly failed: string } {
-  const { Mode, TaskTemplate } = service.Spec
+  const { Mode } = service.Spec
   const job = Mode?.ReplicatedJob !== undefined || Mode?.GlobalJob !== undefined
   const current = job
     ? tasks.filter((task) => task.JobIteration?.Index === service.JobStatus?.JobIteration.Index)
@@ -96,10 +97,11 @@ export function stateOf(
   if (condition === 'service_completed_successfully') {
     if (having(['complete']) >= wanted) return 'ready'
   } else if (having(condition === 'service_healthy' ? ['running', 'complete'] : STARTED) >= wanted) return 'ready'
-  // All tasks have ended, at least one has failed, and the restart policy allows no retry.
-  const once = (TaskTemplate['RestartPolicy'] as { Condition?: string } | undefined)?.Condition === 'none'
-  const failure = current.find((task) => ['failed', 'rejected'].includes(task.Status.State))
-  if (once && failure !== undefined && current.every((task) => ENDED.includes(task.Status.State)))
+  // After a failed update, the remaining tasks are not replaced.
+  const { State: update = '', Message: message = update } = service.UpdateStatus ?? {}
+  if (update.endsWith('paused')) return { failed: `did not become ${condition}: ${message}` }
+  const failure = finalTasks(current, slotKeyOf(service)).find(hasFailed)
+  if (failure !== undefined)
     return { failed: `did not become ${condition}: ${failure.Status.Err ?? failure.Status.State}` }
   return 'waiting'
 }

@@ -148,28 +148,40 @@ async function updateIfSameData(
   }
 }
 
-/** Removes old versions that no service uses and no rollback would need. */
+export function reportLeftover(cli: Cli, kind: string, name: string): void {
+  cli.stderr.write(`${kind} ${name} is not in the file; --prune removes it\n`)
+}
+
+interface Pruning {
+  readonly namespace: string
+  readonly chosen: ReadonlyMap<string, ChosenFile>
+  /** Whether to remove objects that the file no longer has. Otherwise they are reported. */
+  readonly prunes: boolean
+}
+
+/** Removes old versions, and objects that the file no longer has. Keeps what a service or its rollback needs. */
 export async function pruneFiles(
   cli: Cli,
   client: EngineClient,
   kind: StackFileKind,
-  namespace: string,
-  chosen: ReadonlyMap<string, ChosenFile>,
+  { namespace, chosen, prunes }: Pruning,
 ): Promise<void> {
   const objects = await client.json<NamedObject[]>('GET', `/${kind}s`, {
     query: { filters: { label: [`${NAMESPACE_LABEL}=${namespace}`] } },
   })
-  const stale = [...chosen].flatMap(([base, { id }]) =>
-    versionsOf(base, objects)
-      .filter(({ object }) => object.ID !== id)
-      .map(({ object }) => object),
-  )
+  const ofFile = new Set([...chosen.keys()].flatMap((base) => versionsOf(base, objects).map(({ object }) => object)))
+  if (!prunes) for (const object of objects) if (!ofFile.has(object)) reportLeftover(cli, kind, object.Spec.Name)
+  const currentIds = new Set([...chosen.values()].map(({ id }) => id))
+  const stale = objects.filter((object) => !currentIds.has(object.ID) && (prunes || ofFile.has(object)))
   if (stale.length === 0) return
   const services = await client.json<ServiceObject[]>('GET', '/services')
   const used = new Set(
     services.flatMap(({ Spec, PreviousSpec }) => [...referencesOf(kind, Spec), ...referencesOf(kind, PreviousSpec)]),
   )
-  for (const { ID, Spec } of stale) {
+  for (const object of stale) {
+    const { ID, Spec } = object
+    if (used.has(ID) && !ofFile.has(object))
+      cli.stderr.write(`${kind} ${Spec.Name} stays, because a service uses it or needs it for a rollback\n`)
     if (used.has(ID)) continue
     cli.stdout.write(`Removing ${kind} ${Spec.Name}\n`)
     // A service may have started to use it in the meantime. The engine then refuses the removal.

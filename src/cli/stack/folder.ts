@@ -12,7 +12,9 @@ function read(path: string): Uint8Array | undefined {
   try {
     return readFileSync(path)
   } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
+    // Python's virtual environments are often a folder named `.env`.
+    const code = systemErrorCode(error)
+    if (code === 'ENOENT' || (code === 'EISDIR' && path.endsWith('/.env'))) return undefined
     throw invalidArgument('compose-file', `open ${path}: ${messageOf(error)}`)
   }
 }

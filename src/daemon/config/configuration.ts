@@ -60,6 +60,7 @@ export interface Configuration {
   /** Host address for published ports that specify none. */
   readonly hostAddress: string
   readonly directRouting: boolean
+  readonly filtersPorts: boolean
   readonly networkDefaults: NetworkDefaults
   readonly hostGatewayAddresses: readonly string[]
   readonly genericResources: readonly GenericResource[]
@@ -251,6 +252,7 @@ export function toConfiguration(settings: Settings): Configuration {
     mtu: checkedRange('mtu', number('mtu', 0), 0, 65_535),
     hostAddress: checkedAddress('ip', text('ip') || '0.0.0.0'),
     directRouting: flag('allow-direct-routing'),
+    filtersPorts: flag('filter-published-ports'),
     networkDefaults: parseNetworkDefaults(list('default-network-opt')),
     hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
     genericResources: parseGenericResources(list('node-generic-resource')),

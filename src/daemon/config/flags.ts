@@ -230,6 +230,12 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: harmless("dockerd's feature flags other than cdi do not apply"),
   },
   {
+    name: 'filter-published-ports',
+    kind: 'flag',
+    help: "Let the host's firewall decide who reaches published ports (Essaim only)",
+    disposition: implemented,
+  },
+  {
     name: 'fixed-cidr',
     kind: 'text',
     value: 'CIDR',

@@ -39,6 +39,7 @@ export function networkSettings(configuration: Configuration): Partial<NetworkPl
   return {
     bridge,
     directRouting,
+    filtersPorts: configuration.filtersPorts,
     ...(mtu !== 0 && { mtu }),
     defaultHostAddress: configuration.hostAddress,
     defaultPools: configuration.addressPools,

@@ -48,6 +48,7 @@ import { createImageResolver, type OtherManagers, type ImageResolver } from './i
 import type { HostInfo } from './host-info.ts'
 import { imagesOfServices } from './service-images.ts'
 import { toolVersions } from './tool-versions.ts'
+import { withClusterFields } from '../../api/routes/cluster-fields.ts'
 
 export interface RouteParts {
   /** Returns the current configuration. SIGHUP changes some settings. */
@@ -86,7 +87,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
   const resolver = createImageResolver(images, otherNodes(parts))
   return [
     ...systemRoutes(systemDeps(parts)),
-    ...withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote),
+    ...withClusterFields(withForwarding(ownContainerRoutes(engine, clock), engine, parts.remote), control),
     ...imageRoutes({
       images,
       imagesOfServices: () => imagesOfServices(swarm, control),
@@ -138,6 +139,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
       // As in dockerd, this variable turns off the resolution of tags to digests.
       pinsImages: process.env['DOCKER_SERVICE_PREFER_OFFLINE_IMAGE'] !== '1',
       resolveImage: (image, registryAuth, signal) => resolver.resolve(image, registryAuth, signal),
+      hasPulled: (image) => resolver.hasPulled(image),
       localNetworkName: (reference) => localNetwork(plane, reference),
       generateName: () => madeUpName(systemRandom, 0),
     }),

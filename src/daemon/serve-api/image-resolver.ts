@@ -4,15 +4,18 @@
  *
  * An image that was built or imported here also has a digest, by which other nodes fetch it from this node. So services
  * have fixed image versions even in a cluster without a registry.
+ *
+ * If the registry refuses us, a copy that was pulled from it may be outdated. It is never used silently.
  */
 import type { Peers } from '../../peer/index.ts'
 import type { ApiRoute } from '../../api/route.ts'
 import { readJson, type RemoteEngine } from '../../api/routes/remote-containers.ts'
-import { EssaimError } from '../../base/errors.ts'
+import { EssaimError, messageOf } from '../../base/errors.ts'
 import type { AuthConfig, DistributionInspect } from '../../api-types/images.ts'
 import { parseRegistryAuth } from '../../api-types/registry-auth.ts'
-import type { PinnedImage } from '../../api/routes/services.ts'
+import type { ImageLookup } from '../../api/routes/image-pinning.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
+import { familiarName, isImageId, parseReference } from '../../runtime/image/reference.ts'
 
 export interface ImageResolver {
   /** Answers `GET /distribution/…/json`, which clients call before they create a service. */
@@ -20,8 +23,9 @@ export interface ImageResolver {
     reference: string,
     options: { readonly auth: AuthConfig; readonly signal: AbortSignal },
   ): Promise<DistributionInspect>
-  /** Returns undefined if neither the registry nor a manager has the image. */
-  resolve(image: string, registryAuth: string, signal: AbortSignal): Promise<PinnedImage | undefined>
+  resolve(image: string, registryAuth: string, signal: AbortSignal): Promise<ImageLookup>
+  /** Returns whether this node has an image of this name from its registry. */
+  hasPulled(image: string): boolean
 }
 
 type RegistryImages = Pick<ImageService, 'resolve' | 'distribution'>
@@ -44,35 +48,52 @@ const MANAGERS_TIMEOUT_MS = 3_000
 const OWN_IMAGE_PATH = '/node/image'
 const MANIFEST_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 
+/** A manager's copy of an image. `Pulled` says that it is from the registry in its name, or was pushed there. */
+type Copy = DistributionInspect & { readonly Pulled?: boolean }
+
+interface Answer {
+  readonly found: Copy | undefined
+  /** Why the registry has not named the image. */
+  readonly error?: unknown
+}
+
+const isRefusal = (error: unknown): boolean =>
+  error instanceof EssaimError &&
+  (error.class === 'unauthenticated' ||
+    ['registry-denied', 'pull-denied', 'registry-rate-limited'].includes(error.code))
+
 export function createImageResolver(images: RegistryImages, managers: OtherManagers): ImageResolver {
-  const distribution: ImageResolver['distribution'] = async (reference, { auth, signal }) => {
+  const ask = async (reference: string, auth: AuthConfig, signal: AbortSignal): Promise<Answer> => {
     const local = localImage(images, reference)
     try {
-      return await images.distribution(reference, {
-        auth,
-        signal: local === undefined ? signal : AbortSignal.any([signal, timeoutFor(local)]),
-      })
+      const limited = local === undefined ? signal : AbortSignal.any([signal, timeoutFor(local)])
+      return { found: await images.distribution(reference, { auth, signal: limited }) }
     } catch (error) {
       if (signal.aborted) throw error
-      const found = local === undefined ? await ofOtherManagers(managers, reference, signal) : ofLocalImage(local)
-      if (found === undefined) throw error
-      return found
+      return { found: local ? toCopy(local, reference) : await ofOtherManagers(managers, reference, signal), error }
     }
   }
   return {
-    distribution,
+    async distribution(reference, { auth, signal }) {
+      const { found, error } = await ask(reference, auth, signal)
+      // Docker Hub also refuses names that it does not have, such as those of images that were built here.
+      if (found === undefined || (found.Pulled && isRefusal(error))) throw error
+      const { Pulled: _, ...shown } = found
+      return shown
+    },
     async resolve(image, registryAuth, signal) {
-      if (image.includes('@')) return { reference: image, platforms: [] }
-      try {
-        const { Descriptor, Platforms } = await distribution(image, { auth: parseRegistryAuth(registryAuth), signal })
-        return {
-          reference: `${image}@${Descriptor.digest}`,
-          platforms: (Platforms ?? []).map(({ architecture, os }) => ({ architecture, os })),
-        }
-      } catch (error) {
-        if (error instanceof EssaimError && !signal.aborted) return undefined
-        throw error
+      if (image.includes('@')) return { pinned: { reference: image, platforms: [] } }
+      const { found, error } = await ask(image, parseRegistryAuth(registryAuth), signal)
+      if (found === undefined && !(error instanceof EssaimError)) throw error
+      const platforms = (found?.Platforms ?? []).map(({ architecture, os }) => ({ architecture, os }))
+      return {
+        ...(found && { pinned: { reference: `${image}@${found.Descriptor.digest}`, platforms } }),
+        ...(isRefusal(error) && (found === undefined || found.Pulled) && { refusal: messageOf(error) }),
       }
+    },
+    hasPulled(image) {
+      const local = localImage(images, image)
+      return local !== undefined && isPulled(local, image)
     },
   }
 }
@@ -82,7 +103,10 @@ export function ownImageRoute(images: Pick<ImageService, 'resolve'>): ApiRoute {
   return {
     method: 'GET',
     path: OWN_IMAGE_PATH,
-    handle: async (ctx) => ctx.json(200, ofLocalImage(images.resolve(ctx.query.text('name') ?? ''))),
+    async handle(ctx) {
+      const name = ctx.query.text('name') ?? ''
+      ctx.json(200, toCopy(images.resolve(name), name))
+    },
   }
 }
 
@@ -91,7 +115,7 @@ async function ofOtherManagers(
   { peers, remoteEngine }: OtherManagers,
   name: string,
   caller: AbortSignal,
-): Promise<DistributionInspect | undefined> {
+): Promise<Copy | undefined> {
   const path = `${OWN_IMAGE_PATH}?${new URLSearchParams({ name }).toString()}`
   const ask = async (nodeId: string, signal: AbortSignal): Promise<DistributionInspect | undefined> => {
     const request = { method: 'GET', path, headers: {}, body: undefined, upgrade: false, signal }
@@ -119,8 +143,13 @@ function localImage(images: RegistryImages, reference: string): ResolvedImage | 
   }
 }
 
-function ofLocalImage(image: ResolvedImage): DistributionInspect {
+function isPulled({ repoDigests }: ResolvedImage, name: string): boolean {
+  return !isImageId(name) && repoDigests.some((each) => each.startsWith(`${familiarName(parseReference(name))}@`))
+}
+
+function toCopy(image: ResolvedImage, name: string): Copy {
   return {
+    Pulled: isPulled(image, name),
     Descriptor: { mediaType: MANIFEST_TYPE, digest: image.targetDigest, size: 0 },
     Platforms: [
       {

@@ -149,7 +149,8 @@ function check(context: EngineContext, complete: CompleteRequest, ofTask: boolea
   for (const mapping of hostConfig.Devices ?? []) grantedDevices(mapping)
   deviceRequestsOf(hostConfig)
   securityOptions(hostConfig.SecurityOpt ?? [])
-  checkHostAddresses(portBindings(hostConfig))
+  // The managers have checked the addresses of a task, which may also be subnets.
+  if (!ofTask) checkHostAddresses(portBindings(hostConfig))
   exposedPorts(config)
   for (const mode of [hostConfig.NetworkMode, hostConfig.PidMode, hostConfig.IpcMode]) {
     const other = /^container:(.+)$/.exec(mode)?.[1]

@@ -7,6 +7,7 @@ import type { EndpointSettings } from '../../api-types/containers.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { Attachment, ClusterNetworks } from '../components.ts'
 import type { Container } from '../container.ts'
+import { stackOf } from '../../base/stack-labels.ts'
 
 export interface AttachmentParts {
   readonly plane: Pick<NetworkPlane, 'network'>
@@ -48,6 +49,8 @@ export async function attachOne(
       network,
       containerId: container.id,
       containerName: facts.name,
+      hostname: facts.config.Hostname,
+      stack: stackOf(facts.config.Labels),
       aliases: [...new Set([shortId(container.id), ...(settings.Aliases ?? [])])],
       ...(address ? { address } : {}),
       ...(address6 ? { address6 } : {}),

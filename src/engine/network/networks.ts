@@ -14,6 +14,7 @@ import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/capabilit
 import type { Container } from '../container.ts'
 import { parseLink } from './links.ts'
 import { exposedPorts, portBindings, portMap } from './ports.ts'
+import { stackOf } from '../../base/stack-labels.ts'
 
 export type NetworkKind = 'host' | 'none' | 'shared' | 'sandbox'
 
@@ -70,6 +71,7 @@ export function sandboxRequest(container: Container, plane: NetworkPlane, dns: D
     containerId: container.id,
     containerName: facts.name,
     hostname: config.Hostname,
+    stack: stackOf(config.Labels),
     dns: {
       nameservers: pick(hostConfig.Dns, dns.nameservers),
       search: pick(hostConfig.DnsSearch, dns.search),

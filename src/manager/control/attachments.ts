@@ -14,6 +14,8 @@ import { mount, type CallContext, type Handlers, type MountedService } from '../
 import type { Store } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
+import { STACK_LABEL } from '../../base/stack-labels.ts'
+import { HOSTNAME_LABEL } from '../hostnames.ts'
 
 type AttachmentParts = Pick<ControlParts, 'store' | 'clock' | 'random'>
 
@@ -121,7 +123,10 @@ function attachment(id: string, nodeId: string, request: AttachNetworkRequest, n
   return Task.fromPartial({
     id,
     nodeId,
-    annotations: { name: request.containerName },
+    annotations: {
+      name: request.containerName,
+      labels: { [HOSTNAME_LABEL]: request.hostname ?? '', [STACK_LABEL]: request.stack ?? '' },
+    },
     desiredState: TaskState.RUNNING,
     status: { state: TaskState.NEW, message: 'created', timestampMs: nowMs },
     spec: {

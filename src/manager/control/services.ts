@@ -4,6 +4,8 @@ import type {
   Empty,
   GetRequest,
   ListRequest,
+  RegistryLogin,
+  RegistryLoginRequest,
   RemoveRequest,
   ServiceList,
   ServiceList_TaskCounts,
@@ -38,6 +40,8 @@ import { redactService } from './redact.ts'
 import { find } from './references.ts'
 import { badField, nameTaken } from './refusals.ts'
 import { isJob, validateServiceSpec } from './validate/service.ts'
+import { checkPortAddresses, portWarnings } from './ports.ts'
+import { canonical } from '../../syntax/image-reference.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'mode', 'runtime']
 const MODE_NAMES: Readonly<Record<string, string>> = {
@@ -61,7 +65,7 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
         const service = newService(id, accepted, clock.wallMs())
         requireIngress(view, service)
         checkHttpPorts(view, service)
-        const warnings = checkLabels(view, service)
+        const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
         view.create('service', withStatuses(service, clock.wallMs()))
         return warnings
       })
@@ -76,7 +80,9 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
         const next = request.rollback ? rolledBack(view, service, clock.wallMs()) : withNewSpec(view, service, request)
         requireIngress(view, next)
         checkHttpPorts(view, next)
-        const warnings = request.rollback ? [] : [...checkLabels(view, next), ...ignoredReplicas(service, next)]
+        const warnings = request.rollback
+          ? []
+          : [...checkLabels(view, next), ...portWarnings(view, next), ...ignoredReplicas(service, next)]
         const updated = withNextIteration(withStatuses(next, clock.wallMs()), clock.wallMs())
         view.update('service', request.rollback ? updated : withForcedRun(service, updated, view, clock.wallMs()))
         return { id: service.id, warnings }
@@ -94,6 +100,10 @@ export function serviceHandlers({ store, clock, random }: ControlParts) {
         const service = find(view, 'service', reference)
         return redactService({ ...service, updateStatus: service.updateStatus ?? startFailure(view, service) })
       })
+    },
+
+    async getRegistryLogin({ reference, image }: RegistryLoginRequest): Promise<RegistryLogin> {
+      return store.view((view) => ({ registryAuth: loginFor(image, find(view, 'service', reference).spec) }))
     },
 
     async listServices(request: ListRequest): Promise<ServiceList> {
@@ -146,6 +156,7 @@ function acceptSpec(view: ReadView, spec: ServiceSpec & { readonly task: TaskSpe
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
   requireFieldLevels(accepted, view.cluster()?.featureLevel ?? 0)
   checkReferences(view, accepted.task)
+  checkPortAddresses(view, accepted)
   checkPorts(view, accepted.endpoint?.ports ?? [], serviceId)
   return accepted
 }
@@ -221,6 +232,18 @@ function withNextIteration(service: Service, nowMs: number): Service {
     : { ...service, jobStatus: { iteration: jobStatus.iteration + 1, lastExecutionMs: nowMs } }
 }
 
+/** Returns the credentials in a spec if they are for the registry of this image. No other registry may see them. */
+function loginFor(image: string, spec: ServiceSpec | undefined): string {
+  const runtime = spec?.task?.runtime
+  const registryOf = (name: string): string =>
+    canonical(name)
+      .replace(/^index\.docker\.io\//, 'docker.io/')
+      .replace(/\/.*/, '')
+  return runtime?.$case === 'container' && registryOf(runtime.value.image) === registryOf(image)
+    ? runtime.value.registryAuth
+    : ''
+}
+
 /** Keeps the stored credentials if the update contains none, because clients never receive them. */
 function withRegistryAuth(spec: ServiceSpec, service: Service, from: string): ServiceSpec {
   const runtime = spec.task?.runtime
@@ -230,8 +253,7 @@ function withRegistryAuth(spec: ServiceSpec, service: Service, from: string): Se
   if (from === 'previous-spec' && service.previousSpec === undefined) {
     throw failedPrecondition('no-previous-spec', 'service does not have a previous spec')
   }
-  const source = (from === 'previous-spec' ? service.previousSpec : service.spec)?.task?.runtime
-  const registryAuth = source?.$case === 'container' ? source.value.registryAuth : ''
+  const registryAuth = loginFor(runtime.value.image, from === 'previous-spec' ? service.previousSpec : service.spec)
   return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...runtime.value, registryAuth } } } }
 }
 

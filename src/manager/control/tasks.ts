@@ -81,9 +81,11 @@ export function tasksOfContainer(view: ReadView, reference: string): readonly Ta
   const [, serviceName = '', slot = ''] = SLOT.exec(reference) ?? []
   const [service] = slot === '' ? [] : view.byName('service', serviceName)
   if (service !== undefined) return [...view.tasks({ serviceId: service.id, slot: Number(slot) })].filter(isAlive)
-  const [whole] = view.byName('service', reference)
+  const whole = view.get('service', reference) ?? view.byName('service', reference)[0]
   if (whole !== undefined) return [...view.tasks({ serviceId: whole.id })].filter(isAlive)
-  if (!/^[0-9a-f]{1,64}$/.test(reference)) return []
+  // `service ps` shows this much of an id. A shorter prefix could be meant as a name.
+  const begun = reference.length >= 12 ? view.byIdPrefix('task', reference, 1) : []
+  if (begun.length > 0 || !/^[0-9a-f]{1,64}$/.test(reference)) return begun
   // There is no index of container ids, because such requests are rare.
   return [...view.list('task')].filter((task) => task.status?.container?.containerId.startsWith(reference) === true)
 }

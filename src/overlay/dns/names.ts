@@ -1,5 +1,11 @@
-/** Maps names to addresses for each network. Pure: built from the model and used by the DNS server. */
+/**
+ * Maps names to addresses for each network. Pure: built from the model and used by the DNS server.
+ *
+ * Several services and containers can claim one name. A client then gets, in this order: the claims of its own stack,
+ * the claims with the best `Rank`, and those on its first network. The addresses of equal claims are joined.
+ */
 import { shortId } from '../../base/ids.ts'
+import type { ClusterNetworkState } from '../contract.ts'
 import { addressPart } from '../ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../ipam/ipv6.ts'
 import { backendsOf, clusterAddresses } from '../plan/desired.ts'
@@ -17,12 +23,23 @@ export interface NameEntry {
   readonly ttlS: number
 }
 
+/** A lower rank wins. Hostnames also resolve before a task is healthy, because peers may need each other for that. */
+const Rank = { NAME: 0, HOSTNAME: 1, HOSTNAME_NOT_SERVING: 2 } as const
+
+interface Claim {
+  readonly rank: (typeof Rank)[keyof typeof Rank]
+  /** Name of the stack or Compose project, if any. */
+  readonly stack: string | undefined
+  /** IPv4 and IPv6 addresses, except those that `partnerOf` computes. */
+  readonly addresses: readonly string[]
+  readonly ttlS: number
+}
+
 interface NetworkNames {
   readonly name: string
   /** Whether the cluster provides the names. */
   readonly isShared: boolean
-  /** Entries by name, with IPv4 and IPv6 addresses. The IPv6 addresses that `partnerOf` computes are not stored. */
-  readonly entries: Map<string, Omit<NameEntry, 'addresses6'>>
+  readonly claims: Map<string, Claim[]>
   /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
   readonly partnerOf: (address: string) => string | undefined
   /** Names for PTR answers, by address. */
@@ -32,9 +49,12 @@ interface NetworkNames {
 /** The names on all networks of this node, for one version of the model. */
 export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
+  /** Has no hostnames: a task may have its node's hostname, which other networks must still look up outside. */
   readonly #allNames = new Set<string>()
+  readonly #stacksOfTasks = new Map<string, string | undefined>()
 
-  constructor(model: Model) {
+  /** @param newVips VIPs that the kernel does not translate yet. Their names have no address */
+  constructor(model: Model, newVips: ReadonlySet<string> = new Set()) {
     for (const network of [...model.networks, ...(model.cluster?.networks ?? [])]) {
       const pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
       const partnerOf = (address: string): string | undefined =>
@@ -42,26 +62,29 @@ export class NameTable {
       this.#networks.set(network.id, {
         name: network.name.toLowerCase(),
         isShared: hasClusterAddresses(network),
-        entries: new Map(),
+        claims: new Map(),
         pointers: new Map(),
         partnerOf,
       })
     }
-    for (const sandbox of model.sandboxes) this.#addSandbox(model, sandbox)
-    this.#addCluster(model)
-    for (const network of this.#networks.values()) for (const name of network.entries.keys()) this.#allNames.add(name)
+    if (model.cluster !== undefined) {
+      this.#addServices(model.cluster, newVips)
+      this.#addEndpoints(model.cluster)
+    }
+    const clustered = clusterAddresses(model.cluster)
+    for (const sandbox of model.sandboxes) this.#addSandbox(sandbox, clustered)
   }
 
-  #put(networkId: string, names: readonly string[], addresses: readonly string[], ttlS: number): void {
-    const network = this.#networks.get(networkId)
-    if (network === undefined) return
+  #put(networkId: string, names: readonly string[], claim: Claim): void {
+    const claims = this.#networks.get(networkId)?.claims
+    if (claims === undefined) return
     for (const given of names) {
       const name = given.toLowerCase()
       if (name === '') continue
-      const known = network.entries.get(name)
-      // Several containers can share an alias. The answer then has all their addresses.
-      const merged = known === undefined ? addresses : [...new Set([...known.addresses, ...addresses])]
-      network.entries.set(name, { addresses: merged, ttlS: known === undefined ? ttlS : Math.min(ttlS, known.ttlS) })
+      if (claim.rank === Rank.NAME) this.#allNames.add(name)
+      const others = claims.get(name)
+      if (others === undefined) claims.set(name, [claim])
+      else others.push(claim)
     }
   }
 
@@ -72,81 +95,96 @@ export class NameTable {
     }
   }
 
-  #addSandbox(model: Model, sandbox: SandboxRecord): void {
-    const clustered = clusterAddresses(model.cluster)
+  /** A task that an earlier build has started has its stack only in the cluster's state. */
+  #stackOf(sandbox: SandboxRecord): string | undefined {
+    return this.#stacksOfTasks.get(sandbox.taskId) || sandbox.stack
+  }
+
+  #addSandbox(sandbox: SandboxRecord, clustered: ReturnType<typeof clusterAddresses>): void {
     for (const endpoint of sandbox.endpoints) {
-      const isShared = endpoint.driver === 'overlay' || this.#networks.get(endpoint.networkId)?.isShared === true
-      if (isShared) {
-        // The cluster's state tells which tasks are serving. The short id is only known on this node.
-        this.#put(endpoint.networkId, [shortId(sandbox.containerId)], [endpoint.address], BRIEF_TTL_S)
-        if (clustered.has(endpoint)) continue
-      }
+      const { networkId } = endpoint
+      const isShared = endpoint.driver === 'overlay' || this.#networks.get(networkId)?.isShared === true
       const addresses = isShared ? [endpoint.address] : endpointAddresses(endpoint)
-      this.#put(endpoint.networkId, namesOf(sandbox, endpoint.aliases), addresses, BRIEF_TTL_S)
-      for (const address of addresses) this.#putPointer(endpoint.networkId, address, sandbox.containerName)
+      const claim = { stack: this.#stackOf(sandbox), addresses, ttlS: BRIEF_TTL_S }
+      // This node knows these names before the managers do.
+      const hostnames = [sandbox.hostname, shortId(sandbox.containerId)]
+      this.#put(networkId, hostnames, { ...claim, rank: Rank.HOSTNAME_NOT_SERVING })
+      // The cluster's state tells which tasks are serving.
+      if (isShared && clustered.has(endpoint)) continue
+      this.#put(networkId, namesOf(sandbox, endpoint.aliases), { ...claim, rank: Rank.NAME })
+      for (const address of addresses) this.#putPointer(networkId, address, sandbox.containerName)
     }
   }
 
-  #addCluster(model: Model): void {
-    const { cluster } = model
-    if (cluster === undefined) return
+  #addServices(cluster: ClusterNetworkState, newVips: ReadonlySet<string>): void {
     const backends = backendsOf(cluster)
     for (const service of cluster.services) {
-      const tasks = backends.get(service)?.addresses ?? []
+      const { networkId, stack, virtualAddress: vip } = service
+      const tasks = { rank: Rank.NAME, stack, addresses: backends.get(service)?.addresses ?? [], ttlS: BRIEF_TTL_S }
       const names = [service.name, ...service.aliases]
-      if (service.mode === 'vip' && service.virtualAddress !== undefined) {
-        this.#put(service.networkId, names, [service.virtualAddress], STABLE_TTL_S)
-        this.#putPointer(service.networkId, service.virtualAddress, service.name)
-      } else this.#put(service.networkId, names, tasks, BRIEF_TTL_S)
+      if (service.mode === 'vip' && vip !== undefined) {
+        this.#put(networkId, names, { ...tasks, addresses: newVips.has(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
+        this.#putPointer(networkId, vip, service.name)
+      } else this.#put(networkId, names, tasks)
       this.#put(
-        service.networkId,
+        networkId,
         names.map((name) => `tasks.${name}`),
         tasks,
-        BRIEF_TTL_S,
       )
     }
+  }
+
+  #addEndpoints(cluster: ClusterNetworkState): void {
     for (const endpoint of cluster.endpoints) {
-      if (!endpoint.serving) continue
+      const { networkId, name, stack, serving, hostnames = [] } = endpoint
       const address = addressPart(endpoint.address)
-      const own = endpoint.serviceId === '' ? [endpoint.name, ...endpoint.aliases] : [endpoint.name]
-      this.#put(endpoint.networkId, own, [address], BRIEF_TTL_S)
-      this.#putPointer(endpoint.networkId, address, endpoint.name)
+      const claim = { stack, addresses: [address], ttlS: BRIEF_TTL_S }
+      const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
+      this.#put(networkId, [name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
+      this.#put(networkId, hostnames, { ...claim, rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING })
+      this.#putPointer(networkId, address, name)
+      this.#stacksOfTasks.set(endpoint.taskId, stack)
     }
   }
 
-  #entry(networkId: string, name: string): NameEntry | undefined {
-    const network = this.#networks.get(networkId)
-    if (network === undefined) return undefined
-    const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
-    const found = network.entries.get(name) ?? network.entries.get(bare)
-    return (
-      found && {
-        addresses: found.addresses.filter((address) => !isIpv6Text(address)),
-        addresses6: found.addresses.flatMap((address) =>
-          isIpv6Text(address) ? address : (network.partnerOf(address) ?? []),
-        ),
-        ttlS: found.ttlS,
-      }
-    )
+  /** Returns the entry for a plain name or `<name>.<network>`, as a client in this stack sees it on these networks. */
+  #entry(networkIds: readonly string[], name: string, stack: string | undefined): NameEntry | undefined {
+    const all = networkIds.flatMap((id) => {
+      const network = this.#networks.get(id)
+      if (network === undefined) return []
+      const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
+      return (network.claims.get(name) ?? network.claims.get(bare) ?? []).map((claim) => ({ ...claim, network }))
+    })
+    const own = stack ? all.filter((claim) => claim.stack === stack) : []
+    const candidates = own.length > 0 ? own : all
+    const [best] = candidates.toSorted((left, right) => left.rank - right.rank)
+    if (best === undefined) return undefined
+    const equal = candidates.filter(({ rank, network }) => rank === best.rank && network === best.network)
+    const addresses = [...new Set(equal.flatMap((claim) => claim.addresses))]
+    return {
+      addresses: addresses.filter((address) => !isIpv6Text(address)),
+      addresses6: addresses.flatMap((address) =>
+        isIpv6Text(address) ? address : (best.network.partnerOf(address) ?? []),
+      ),
+      ttlS: equal.some(({ ttlS }) => ttlS === BRIEF_TTL_S) ? BRIEF_TTL_S : STABLE_TTL_S,
+    }
   }
 
-  /**
-   * Returns the entry for a name as this sandbox sees it. Its networks are searched in order, for the plain name and
-   * for `<name>.<network>`. Its links come first.
-   */
+  /** Returns the entry for a name as this sandbox sees it. Its links come first. */
   lookup(sandbox: SandboxRecord, asked: string): NameEntry | undefined {
     const name = asked.toLowerCase()
+    const stack = this.#stackOf(sandbox)
     const endpoints = sandbox.endpoints.filter((endpoint) => !endpoint.ingress)
     for (const { networkId, links } of endpoints) {
       const link = links?.find(({ alias }) => alias.toLowerCase() === name)
-      const found = link && this.#entry(networkId, link.name.toLowerCase())
+      const found = link && this.#entry([networkId], link.name.toLowerCase(), stack)
       if (found !== undefined) return found
     }
-    for (const { networkId } of endpoints) {
-      const found = this.#entry(networkId, name)
-      if (found !== undefined) return found
-    }
-    return undefined
+    return this.#entry(
+      endpoints.map(({ networkId }) => networkId),
+      name,
+      stack,
+    )
   }
 
   /** Returns the name `<name>.<network>` for an address on one of the sandbox's networks. */
@@ -181,8 +219,8 @@ export class NameTable {
 }
 
 /**
- * Returns the names by which other containers on a network find this one. The hostname of a task is left out: its
- * service often has the same name, which must resolve to all tasks.
+ * Returns the names by which other containers on a network find this one. The hostname of a task is left out: it
+ * has a lower rank, because its service often has the same name.
  */
 export function namesOf(
   {

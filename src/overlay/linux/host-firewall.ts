@@ -2,8 +2,8 @@
  * Adds a chain to the filter table of iptables. There, dockerd and ufw make the kernel drop forwarded packets unless a
  * rule accepts them. An `accept` in the plane's own table does not change that.
  *
- * The chain is called at the end of FORWARD, right before the policy. Packets that an administrator, DOCKER-USER or ufw
- * refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
+ * The chain is called at the end of FORWARD, right before the policy. Forwarded packets that an administrator,
+ * DOCKER-USER or ufw refuses are therefore still refused. Packets that the chain accepts are also checked by the plane's own table.
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -41,27 +41,30 @@ function run(program: string, args: readonly string[], input = ''): string {
  * Lets packets of the plane's bridges pass.
  *
  * @param dropping nftables tables that have a forward chain with the policy `drop`
+ * @param rules the result of `forwardRules`
  * @returns the tables, including legacy ones, that still drop these packets
  */
-export function openForward(
-  dropping: readonly string[],
-  bridges: readonly string[],
-  links: readonly ObservedLink[],
-): readonly string[] {
-  const rules = forwardRules(bridges, links)
+export function openForward(dropping: readonly string[], rules: readonly string[]): readonly string[] {
   return [...dropping, ...legacyTablesThatDrop()].filter((table) => !addRules(PROGRAMS[table], rules))
 }
 
 /**
  * Returns the chain's rules in the format of `iptables -S`. Packets to bridges of other engines are left to the policy,
  * which protects their containers.
+ *
+ * @param filtersPorts whether new connections from other machines to published ports are left to the policy, too
  */
-export function forwardRules(bridges: readonly string[], links: readonly ObservedLink[]): readonly string[] {
+export function forwardRules(
+  bridges: readonly string[],
+  links: readonly ObservedLink[],
+  filtersPorts = false,
+): readonly string[] {
+  const known = filtersPorts ? ' -m conntrack --ctstate RELATED,ESTABLISHED' : ''
   const others = links.filter(
     ({ name, kind, alias }) => kind === 'bridge' && !alias.startsWith(`${ALIAS_PREFIX} `) && DOCKER_BRIDGE.test(name),
   )
   return [
-    ...bridges.map((name) => `-A ${CHAIN} -o ${name} -j ACCEPT`),
+    ...bridges.map((name) => `-A ${CHAIN} -o ${name}${known} -j ACCEPT`),
     ...others.map(({ name }) => `-A ${CHAIN} -o ${name} -j RETURN`),
     ...bridges.map((name) => `-A ${CHAIN} -i ${name} -j ACCEPT`),
   ]

@@ -208,6 +208,8 @@ export type KernelStep = Tolerant &
          */
         readonly probeMark?: number
       }
+    /** Deletes the host's UDP flows to these ports that do not lead to their targets. */
+    | { readonly do: 'flows.redirect'; readonly ports: readonly UdpPort[] }
     /** Makes room in the host's connection table. Returns the id of the container whose flows were deleted, if any. */
     | { readonly do: 'flows.trim'; readonly size: number; readonly owners: ReadonlyMap<string, string> }
     | { readonly do: 'neighbours.enlarge'; readonly entries: number }
@@ -220,7 +222,7 @@ export type KernelStep = Tolerant &
         readonly table: string
       }
     /** Lets packets of these bridges pass the host's firewall. Returns the tables that still drop them. */
-    | { readonly do: 'firewall.open'; readonly bridges: readonly string[] }
+    | { readonly do: 'firewall.open'; readonly bridges: readonly string[]; readonly filtersPorts?: true }
     /** Returns a `RulesState`: whether another program has changed the rules since the plane last wrote all of them. */
     | { readonly do: 'nft.check'; readonly ns: string }
     /** Returns the number of transactions that have changed the rules. */
@@ -305,4 +307,14 @@ export interface ObservedWireguard {
   readonly port: number
   /** Peers: the public key, and the only address that the peer may use as source. */
   readonly peers: readonly (readonly [publicKey: string, address: string])[]
+}
+
+/** A published UDP port of the host, and where it leads. */
+export interface UdpPort {
+  readonly family: 4 | 6
+  /** '' for all addresses of the host. */
+  readonly address: string
+  readonly port: number
+  readonly targets: readonly string[]
+  readonly targetPort: number
 }

@@ -43,6 +43,7 @@ import {
 } from '../model/names.ts'
 import { directAccess, passagesOf } from './publishing.ts'
 import { RecordSet } from './record-set.ts'
+import { addressWithin } from './host-addresses.ts'
 
 /** Returns this node's own entry among the peers. */
 export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['peers'][number] | undefined {
@@ -283,7 +284,11 @@ export function backendsOf(cluster: ClusterNetworkState): Backends {
   return found
 }
 
-/** Returns the published ports of the mesh with their backends. */
+/** Returns whether a port of the mesh is limited to some addresses of the nodes. */
+export const hasLimitedPorts = (cluster: ClusterNetworkState | undefined): boolean =>
+  cluster?.services.some(({ ports }) => ports.some((port) => port.hostAddress !== undefined)) === true
+
+/** Returns the ports of the mesh that this node publishes, with their backends. */
 export function meshPorts(model: Model): readonly RulesMeshPort[] {
   const { cluster } = model
   const ingress = overlaysInUse(model).find((network) => network.ingress)
@@ -293,12 +298,11 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
     .filter((service) => service.networkId === ingress.id)
     .flatMap((service) => {
       const addresses = backends.get(service)?.addresses ?? []
-      return service.ports.map((port) => ({
-        protocol: port.protocol,
-        publishedPort: port.publishedPort,
-        targetPort: port.targetPort,
-        backends: addresses,
-      }))
+      return service.ports.flatMap((port): readonly RulesMeshPort[] => {
+        if (port.hostAddress === undefined) return [{ ...port, backends: addresses }]
+        const hostAddress = addressWithin(port.hostAddress, model.hostAddresses ?? [])
+        return hostAddress === undefined ? [] : [{ ...port, hostAddress, backends: addresses }]
+      })
     })
 }
 

@@ -65,7 +65,7 @@ function planSubnets(network: NetworkRequest, family: Family, context: LocalCont
   const given = onBridge && network.externalBridge ? subnetsOfBridge(network, family, asked[0], context) : asked
   return (given.length > 0 ? given : [{ subnet: freeSubnet(network.name, family, context) }]).map((each) => {
     const planned = checkedSubnet(each, onBridge || !network.internal)
-    refuseOverlap(planned.subnet, context.existing)
+    refuseOverlap(planned.subnet, context)
     return planned
   })
 }

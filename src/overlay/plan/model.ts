@@ -47,6 +47,8 @@ export interface SandboxRecord {
   readonly containerId: string
   readonly containerName: string
   readonly hostname: string
+  /** See `SandboxRequest`. Absent in records of older versions. */
+  readonly stack?: string
   readonly taskId: string
   /** Path of the network namespace; '' when the container uses the host's. */
   readonly netnsPath: string
@@ -73,6 +75,8 @@ export interface TunnelKeys {
 export interface MeshPort {
   readonly protocol: HostPortBinding['protocol']
   readonly publishedPort: number
+  /** The only address of the host at which the port is open. */
+  readonly hostAddress?: string
 }
 
 export interface Model {
@@ -90,6 +94,8 @@ export interface Model {
   readonly tunnelKeys: TunnelKeys
   /** Whether the kernel has WireGuard. Otherwise encrypted networks are not created. */
   readonly encrypts: boolean
+  /** The host's own IPv4 addresses. They are read only while a port of the mesh needs them. */
+  readonly hostAddresses?: readonly string[]
   /** Ports of the mesh for which this node has a socket. */
   readonly heldMeshPorts: RecordSet<MeshPort>
   /** Addresses of ended endpoints by network. */
@@ -172,10 +178,11 @@ function byPriority(endpoints: readonly EndpointRecord[]): EndpointRecord | unde
 
 /**
  * Returns the endpoint that receives the container's published ports: the one with the default route, among bridge and
- * overlay networks.
+ * overlay networks. A task without such a network receives them on the ingress network.
  */
 export function publishingEndpoint(endpoints: readonly EndpointRecord[]): EndpointRecord | undefined {
-  return gatewayEndpoint(endpoints.filter((endpoint) => endpoint.driver === 'bridge' || endpoint.driver === 'overlay'))
+  const bridged = endpoints.filter((endpoint) => endpoint.driver === 'bridge' || endpoint.driver === 'overlay')
+  return gatewayEndpoint(bridged) ?? bridged.find((endpoint) => endpoint.ingress)
 }
 
 /**

@@ -11,10 +11,14 @@ export interface LocalPool {
   readonly size: number
 }
 
-/** Docker's pools: 172.17 to 172.31 in /16, then 192.168.0.0/16 in /20. */
+/**
+ * Docker's ranges, which Docker divides into only 31 subnets. Here, the first seven are as in Docker. The others have
+ * 509 addresses for containers, which makes room for 1,152 more networks.
+ */
 const DEFAULT_POOLS: readonly LocalPool[] = [
-  ...Array.from({ length: 15 }, (_, index) => ({ base: `172.${17 + index}.0.0/16`, size: 16 })),
-  { base: '192.168.0.0/16', size: 20 },
+  ...Array.from({ length: 7 }, (_, index) => ({ base: `172.${17 + index}.0.0/16`, size: 16 })),
+  { base: '172.24.0.0/13', size: 23 },
+  { base: '192.168.0.0/16', size: 23 },
 ]
 
 export interface SubnetContext {
@@ -23,6 +27,8 @@ export interface SubnetContext {
   readonly pools: readonly LocalPool[]
   /** Subnets that the host has routes to, in CIDR notation. */
   readonly routed: readonly string[]
+  /** Subnets of the cluster's overlays. A task of any of them may come to this node. */
+  readonly overlaySubnets?: readonly string[]
 }
 
 /**
@@ -34,7 +40,9 @@ export function freeSubnet(name: string, family: Family, context: SubnetContext)
   const configured = context.pools.filter(({ base }) => Prefix.parse(base)?.family === family)
   if (family === 6 && configured.length === 0) return formatCidr6(uniqueLocalSubnet(name))
   const taken = context.existing.flatMap(({ configOnly, subnets }) => (configOnly ? [] : subnets.filter(isOwned)))
-  const avoid = [...taken.map(({ subnet }) => subnet), ...context.routed].flatMap((text) => Prefix.parse(text) ?? [])
+  const avoid = [...taken.map(({ subnet }) => subnet), ...context.routed, ...(context.overlaySubnets ?? [])].flatMap(
+    (text) => Prefix.parse(text) ?? [],
+  )
   for (const { base, size } of configured.length > 0 ? configured : DEFAULT_POOLS) {
     const free = Prefix.parse(base)?.firstFree(size, avoid)
     if (free !== undefined) return free.text
@@ -77,7 +85,10 @@ function isOwned({ subnet }: SubnetDefinition): boolean {
 }
 
 /** @throws permission-denied `subnet-overlaps` if the host would have two routes to an address of the subnet */
-export function refuseOverlap(subnet: string, existing: readonly NetworkDefinition[]): void {
+export function refuseOverlap(
+  subnet: string,
+  { existing, overlaySubnets }: Pick<SubnetContext, 'existing' | 'overlaySubnets'>,
+): void {
   // Link-local addresses are not routed, so every network can have the same ones.
   if (subnet.startsWith('fe80:')) return
   const other = existing.find(
@@ -87,12 +98,12 @@ export function refuseOverlap(subnet: string, existing: readonly NetworkDefiniti
       !configOnly &&
       subnets.some((each) => isOwned(each) && cidrTextsOverlap(each.subnet, subnet)),
   )
-  if (other === undefined) return
+  if (other === undefined && !overlaySubnets?.some((each) => cidrTextsOverlap(each, subnet))) return
   throw permissionDenied(
     'subnet-overlaps',
     'invalid pool request: Pool overlaps with other one on this address space',
     {
-      facts: { subnet, network: other.name },
+      facts: { subnet, network: other?.name ?? 'an overlay' },
     },
   )
 }

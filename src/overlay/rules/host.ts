@@ -42,6 +42,8 @@ export interface RulesMeshPort {
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly publishedPort: number
   readonly targetPort: number
+  /** The only address of the host at which the port is open. */
+  readonly hostAddress?: string
   /** Addresses of the backends on the ingress network, in order. */
   readonly backends: readonly string[]
 }
@@ -116,14 +118,13 @@ export function hostRuleset(input: HostRulesInput, words = IPV4): Ruleset {
   const ingress = input.bridges
     .filter((bridge) => bridge.kind === 'ingress' && ip === 'ip')
     .map((bridge) => bridge.name)
-  builder.chain(
-    'e_dnat',
-    [
-      'meta l4proto . th dport vmap @e_pub',
-      `dnat ${ip} to meta l4proto . ${ip} daddr . th dport map @e_fwd_addr`,
-      `dnat ${ip} to meta l4proto . th dport map @e_fwd`,
-    ].map((rule, index) => (index === 0 ? rule : `meta l4proto { tcp, udp, sctp } ${rule}`)),
-  )
+  const isLimited = input.mesh.some((port) => port.hostAddress !== undefined)
+  builder.chain('e_dnat', [
+    'meta l4proto . th dport vmap @e_pub',
+    ...(isLimited ? ['meta l4proto . ip daddr . th dport vmap @e_pub_addr'] : []),
+    `meta l4proto { tcp, udp, sctp } dnat ${ip} to meta l4proto . ${ip} daddr . th dport map @e_fwd_addr`,
+    `meta l4proto { tcp, udp, sctp } dnat ${ip} to meta l4proto . th dport map @e_fwd`,
+  ])
   for (const port of input.mesh) {
     if (port.backends.length === 0) continue
     builder.chain(meshChainName(port.protocol, port.publishedPort), balanceRules(port.backends, port.targetPort))
@@ -203,7 +204,7 @@ function encryptedOnly({ vxlanPort, encryptedVnis }: HostRulesInput, by: 'iifnam
 
 /** Returns the rules for packets to the host's own addresses. */
 function inputRules(
-  { vxlanPort }: HostRulesInput,
+  { vxlanPort, mesh }: HostRulesInput,
   ingress: readonly string[],
   { family: ip }: FamilyWords,
 ): readonly string[] {
@@ -221,6 +222,9 @@ function inputRules(
     // Ports of the mesh without a backend are refused at once. Otherwise the connection would wait in the socket's
     // queue.
     'meta l4proto . th dport @e_mesh_ports goto e_reset',
+    ...(mesh.some((port) => port.hostAddress)
+      ? ['meta l4proto . ip daddr . th dport @e_mesh_ports_addr goto e_reset']
+      : []),
   ]
 }
 
@@ -285,26 +289,32 @@ function addPortSets(builder: RulesetBuilder, input: HostRulesInput, { address }
     `type inet_proto . ${address} . inet_service : ${address} . inet_service`,
     bound.map((forward) => [`${forward.protocol} . ${forward.hostAddress} . ${forward.hostPort}`, target(forward)]),
   )
-  builder.map(
-    'e_pub',
-    'type inet_proto . inet_service : verdict',
-    input.mesh
-      .filter((port) => port.backends.length > 0)
-      .map((port) => [
-        portKey(port.protocol, port.publishedPort),
-        `goto ${meshChainName(port.protocol, port.publishedPort)}`,
-      ]),
+  addMeshSets(
+    builder,
+    input.mesh.filter((port) => port.hostAddress === undefined),
+    '',
+    'inet_proto . inet_service',
   )
-  builder.set(
-    'e_mesh_ports',
-    'type inet_proto . inet_service',
-    input.mesh.map((port) => portKey(port.protocol, port.publishedPort)),
-  )
+  const limited = input.mesh.filter((port) => port.hostAddress !== undefined)
+  if (limited.length > 0) addMeshSets(builder, limited, '_addr', `inet_proto . ${address} . inet_service`)
   builder.set(
     'e_relayed',
     'type inet_proto . inet_service',
     new Set(input.relayed.map(({ protocol, port }) => portKey(protocol, port))),
   )
+}
+
+function addMeshSets(builder: RulesetBuilder, ports: readonly RulesMeshPort[], suffix: string, type: string): void {
+  const keyOf = ({ protocol, hostAddress, publishedPort }: RulesMeshPort): string =>
+    [protocol, ...(hostAddress === undefined ? [] : [hostAddress]), publishedPort].join(' . ')
+  builder.map(
+    `e_pub${suffix}`,
+    `type ${type} : verdict`,
+    ports
+      .filter((port) => port.backends.length > 0)
+      .map((port) => [keyOf(port), `goto ${meshChainName(port.protocol, port.publishedPort)}`]),
+  )
+  builder.set(`e_mesh_ports${suffix}`, `type ${type}`, ports.map(keyOf))
 }
 
 function addAddressSets(builder: RulesetBuilder, input: HostRulesInput, { address }: FamilyWords): void {

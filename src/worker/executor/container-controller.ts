@@ -15,19 +15,17 @@ import type { TaskDependencies } from '../dependencies/index.ts'
 import { exitText, type Exit } from '../tasks/transitions.ts'
 import {
   clusterAddresses,
-  containerName,
   containerRequest,
   containerSpec,
   hostPorts,
   imagesOf,
   portKey,
-  templateContext,
-  type TaskNode,
   type TaskNetworks,
 } from './container-request.ts'
 import type { TaskController, TaskCounters, TaskFacts, TaskLogEntry } from './contract.ts'
 import { HealthWatch } from './health-watch.ts'
 import { memoryFiles } from './memory-files.ts'
+import { containerName, templateContext, type TaskNode } from '../../service-spec/templates.ts'
 
 /** The functions of the image service (`runtime/image`) that tasks need. */
 export interface TaskImages {

@@ -15,32 +15,7 @@ import { invalidArgument } from '../../base/errors.ts'
 import type { ContainerCreateRequest, EndpointSettings, HostConfig, Sent } from '../../api-types/containers.ts'
 import { containerSettings } from '../../service-spec/index.ts'
 import { isPredefined } from '../network/cluster-state.ts'
-import { expandTemplate, type TemplateContext } from './templates.ts'
-
-export interface TaskNode {
-  readonly id: string
-  readonly hostname: string
-  readonly os: string
-  readonly architecture: string
-}
-
-/** Returns `web.1.<task id>`, or `web.<node id>.<task id>` for a global service. */
-export function containerName(task: Task): string {
-  if (task.annotations !== undefined && task.annotations.name !== '') return task.annotations.name
-  return `${task.serviceAnnotations?.name ?? ''}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
-}
-
-export function templateContext(task: Task, node: TaskNode): TemplateContext {
-  return {
-    service: {
-      id: task.serviceId,
-      name: task.serviceAnnotations?.name ?? '',
-      labels: task.serviceAnnotations?.labels ?? {},
-    },
-    node,
-    task: { id: task.id, name: containerName(task), slot: task.slot > 0 ? String(task.slot) : task.nodeId },
-  }
-}
+import { containerName, expandTemplate, templateContext, type TaskNode } from '../../service-spec/templates.ts'
 
 export function containerSpec(task: Task): ContainerSpec {
   if (task.spec?.runtime?.$case !== 'container')
@@ -133,7 +108,7 @@ function portBindings(ports: readonly PortConfig[]): Record<string, { HostIp: st
   const bindings: Record<string, { HostIp: string; HostPort: string }[]> = {}
   for (const port of ports) {
     const list = (bindings[portKey(port)] ??= [])
-    list.push({ HostIp: '', HostPort: port.publishedPort === 0 ? '' : String(port.publishedPort) })
+    list.push({ HostIp: port.hostAddress ?? '', HostPort: port.publishedPort === 0 ? '' : String(port.publishedPort) })
   }
   return bindings
 }

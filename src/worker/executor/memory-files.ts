@@ -3,7 +3,7 @@ import type { Config, ContainerSpec, FileReference, Secret } from '../../../prot
 import { notFound } from '../../base/errors.ts'
 import type { MemoryFile } from '../../engine/contract.ts'
 import type { TaskDependencies } from '../dependencies/index.ts'
-import { expandTemplate, type PayloadFunctions, type TemplateContext } from './templates.ts'
+import { expandTemplate, type PayloadFunctions, type TemplateContext } from '../../service-spec/templates.ts'
 
 const DEFAULT_MODE = 0o444
 /** Mode bits that a mounted file can have. */

@@ -34,6 +34,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     ...facts,
     ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
     networks: overlays.map(definition),
+    overlaySubnets: [...items.overlaySubnets.values()].flatMap(({ subnets }) => subnets),
     ...(templates.length > 0 && { templates: templates.map(template) }),
     peers: [...items.peers.values()].map((peer) => ({
       nodeId: peer.nodeId,
@@ -47,6 +48,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
       networkId: service.networkId,
       name: service.name,
       aliases: service.aliases,
+      stack: service.stack,
       mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
       ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
       ports: service.ports.map(meshPort),
@@ -126,7 +128,8 @@ function subnet(config: {
 }
 
 function meshPort(port: PortConfig): ClusterNetworkState['services'][number]['ports'][number] {
-  return { protocol: PROTOCOLS[port.protocol] ?? 'tcp', publishedPort: port.publishedPort, targetPort: port.targetPort }
+  const { publishedPort, targetPort, hostAddress } = port
+  return { protocol: PROTOCOLS[port.protocol] ?? 'tcp', publishedPort, targetPort, ...(hostAddress && { hostAddress }) }
 }
 
 /** Returns the address of a CIDR without the prefix length. */

@@ -5,7 +5,14 @@
  * Every write is synced. Writes that arrive during another write share the next one. A failed write, as on a full disk,
  * is repeated with the next write or by `retry`.
  */
-import { HttpListeners, ManagerList, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
+import {
+  HttpListeners,
+  ManagerList,
+  NodePeer,
+  OverlaySubnets,
+  ServiceEndpoint,
+  TaskEndpoint,
+} from '../../../proto/gen/dispatcher.ts'
 import { Config, Network, Task, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
@@ -42,6 +49,7 @@ const CODECS: Readonly<Record<KeptKind, Codec>> = {
   networks: codec(Network),
   volumes: codec(Volume),
   peers: codec(NodePeer),
+  overlaySubnets: codec(OverlaySubnets),
   services: codec(ServiceEndpoint),
   endpoints: codec(TaskEndpoint),
   httpListeners: codec(HttpListeners),
@@ -225,6 +233,7 @@ async function keptState(
     networks: new Map<string, Network>(),
     volumes: new Map<string, Volume>(),
     peers: new Map<string, NodePeer>(),
+    overlaySubnets: new Map<string, OverlaySubnets>(),
     services: new Map<string, ServiceEndpoint>(),
     endpoints: new Map<string, TaskEndpoint>(),
     httpListeners: new Map<string, HttpListeners>(),

@@ -11,6 +11,7 @@ import type {
   HttpListeners,
   HttpService,
   NodePeer,
+  OverlaySubnets,
   ServiceEndpoint,
   TaskEndpoint,
 } from '../../../proto/gen/dispatcher.ts'
@@ -23,6 +24,8 @@ export interface AssignedItems {
   readonly networks: ReadonlyMap<string, Network>
   readonly volumes: ReadonlyMap<string, Volume>
   readonly peers: ReadonlyMap<string, NodePeer>
+  /** Has at most one entry. */
+  readonly overlaySubnets: ReadonlyMap<string, OverlaySubnets>
   /** By `<service id>/<network id>`. */
   readonly services: ReadonlyMap<string, ServiceEndpoint>
   /** By `<task id>/<network id>`. */
@@ -66,6 +69,7 @@ export type FrameVerdict =
 const NETWORK_KINDS: ReadonlySet<ItemKind> = new Set<ItemKind>([
   'networks',
   'peers',
+  'overlaySubnets',
   'services',
   'endpoints',
   'httpListeners',
@@ -78,6 +82,7 @@ const emptyItems = (): MutableItems => ({
   networks: new Map(),
   volumes: new Map(),
   peers: new Map(),
+  overlaySubnets: new Map(),
   services: new Map(),
   endpoints: new Map(),
   tickets: new Map(),
@@ -181,6 +186,9 @@ function applyChange(items: MutableItems, change: AssignmentChange, out: ItemCha
       return
     case 'peer':
       put('peers', items.peers, item.value.nodeId, item.value)
+      return
+    case 'overlaySubnets':
+      put('overlaySubnets', items.overlaySubnets, '', item.value)
       return
     case 'service':
       put('services', items.services, `${item.value.serviceId}/${item.value.networkId}`, item.value)

@@ -82,7 +82,7 @@ test('every documented syntax has the same meaning as in docker', async () => {
   assert.equal(docker.status, 0, docker.stderr)
   const [wanted, given] = [
     parse(docker.stdout),
-    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}),
+    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' })),
   ].map((whole) => (whole as { services: Record<string, unknown> }).services)
   Object.keys(MORE_FORMS).forEach((what, at) => assert.deepEqual(given?.[`s${at}`], wanted?.[`s${at}`], what))
 })
@@ -96,7 +96,7 @@ test('a file in its long form is as docker prints it', async () => {
   })
   assert.equal(docker.status, 0, docker.stderr)
   assert.deepEqual(
-    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' }), {}),
+    longForm(loadComposeFiles([file], { folder: currentFolder(), environment: {}, stdin: '' })),
     parse(docker.stdout),
   )
 })

@@ -1,7 +1,7 @@
 /** The forms of service settings that the Compose reference documents, each with a name. */
 export const FORMS: Readonly<Record<string, string>> = {
   'ports in short':
-    'ports: ["3000", "3001-3002", "8000:8000", "9090-9091:8080-8081", "49100:22", "127.0.0.1:8001:8001", "127.0.0.1:5000-5001:5000-5001", "6060:6060/udp", "132:132/sctp"]',
+    'ports: ["3000", "3001-3002", "8000:8000", "9090-9091:8080-8081", "49100:22", "0.0.0.0:8001:8001", "0.0.0.0:5000-5001:5000-5001", "6060:6060/udp", "132:132/sctp"]',
   'ports in parts':
     'ports: [{ target: 80, published: 8080, protocol: tcp, mode: host }, { target: 53, protocol: udp }, { target: 54 }, { target: 90, published: 8090, mode: ingress }]',
   'ports as numbers': 'ports: [3100, 3101]',
@@ -96,7 +96,7 @@ export const FORMS: Readonly<Record<string, string>> = {
   'an image of a registry': 'image: registry.example:5000/team/demo',
   variables: 'command: echo ${NOPE:-dflt} $$X ${NOPE-e} ${FROM_CLIENT} $FROM_CLIENT',
   'a range of ports for one of the service': 'ports: ["3200-3202:80"]',
-  'an empty variable that the client has': 'environment: { FROM_CLIENT: "", EMPTY: "" }',
+  'an empty variable': 'environment: { EMPTY: "" }',
   'a command that would need a shell': 'command: echo a && echo b',
   'secrets in another order': 'secrets: [s, filed]',
   sizes: 'deploy: { resources: { limits: { memory: 1.5g }, reservations: { memory: 1048576k } } }',
@@ -121,7 +121,7 @@ export const FILES: Readonly<Record<string, string>> = {
   'secret.txt': 'hush',
   'config.txt': 'page',
   'vars.env': '# comment\nFROM_FILE=1\nBOTH=file\nFROM_CLIENT\n',
-  'more.env': 'BOTH=more\nQUOTED="a b"\n',
+  'more.env': 'BOTH=more\nSPACES=a b\n',
 }
 
 /** What the forms refer to. */

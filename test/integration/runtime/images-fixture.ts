@@ -141,7 +141,7 @@ export interface RegistrySettings {
 /** The password `secret`. The registry only supports bcrypt. */
 const HTPASSWD = 'tester:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\n'
 
-export function htpasswd(place: ScratchArea): string {
+export function htpasswd(place: Pick<ScratchArea, 'folder'>): string {
   const path = join(place.folder, 'htpasswd')
   writeFileSync(path, HTPASSWD)
   return `  htpasswd:\n    realm: essaim-test\n    path: ${path}\n`

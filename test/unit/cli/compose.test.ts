@@ -39,13 +39,12 @@ const loaded = (place: string, ...files: readonly string[]): Stack =>
       files.map((file) => join(place, file)),
       { folder: currentFolder(), environment: ENVIRONMENT },
     ),
-    { namespace: 's', environment: ENVIRONMENT },
+    { namespace: 's' },
   )
 
 const stack = (text: string): Stack =>
   toStack(loadComposeFiles([written(text)], { folder: currentFolder(), environment: ENVIRONMENT }), {
     namespace: 's',
-    environment: ENVIRONMENT,
   })
 
 /** Converts a file with one service that has these lines. */
@@ -149,11 +148,11 @@ describe('a service is converted to a request', () => {
     ],
     [
       'a port at one address',
-      'ports: ["127.0.0.1:8080:80", "[::1]::81"]',
+      'ports: ["127.0.0.1:8080:80", "[::]::81"]',
       'EndpointSpec.Ports',
       [
         { Protocol: 'tcp', TargetPort: 81, PublishedPort: 0, PublishMode: 'ingress' },
-        { Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080, PublishMode: 'ingress' },
+        { Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080, PublishMode: 'ingress', HostIP: '127.0.0.1' },
       ],
     ],
     [
@@ -597,15 +596,6 @@ test('unsupported options are reported once per service', () => {
   assert.match(warnings[0] ?? '', /web.*(build.*container_name|container_name.*build)/)
 })
 
-test('a host address in a published port is ignored with a warning', () => {
-  const { warnings } = stack('services: { web: { image: x, ports: ["127.0.0.1:8080:80"] } }')
-  assert.deepEqual(warnings, ["ignoring IP-address (127.0.0.1:8080:80) service will listen on '0.0.0.0'"])
-  assert.match(
-    stack('services: { web: { image: x, ports: [{ target: 80, host_ip: 127.0.0.1 }] } }').warnings.join(),
-    /^ignoring IP-address \(127\.0\.0\.1 of port 80\)/,
-  )
-})
-
 describe('extends and include', () => {
   const names = ({ services }: Stack): readonly unknown[] => services.map((each) => each['Name'])
 
@@ -743,9 +733,8 @@ describe('extends and include', () => {
     const file = written('services: { web: { image: x }, debug: { image: x, profiles: [dev, test] } }')
     const chosen = (profiles: string): readonly unknown[] =>
       names(
-        toStack(loadComposeFiles([file], { folder: currentFolder(), environment: {} }), {
+        toStack(loadComposeFiles([file], { folder: currentFolder(), environment: { COMPOSE_PROFILES: profiles } }), {
           namespace: 's',
-          environment: { COMPOSE_PROFILES: profiles },
         }),
       )
     assert.deepEqual(names(stack('services: { web: { image: x }, debug: { image: x, profiles: [dev] } }')), ['s_web'])

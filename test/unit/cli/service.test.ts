@@ -73,11 +73,18 @@ test('every option sets a field that the API reads', () => {
 })
 
 test('an update sends every Essaim-only field, so that a stack file can unset it', () => {
-  const sent = withOwnFields({
-    TaskTemplate: { ContainerSpec: {}, Placement: {}, Resources: { Limits: {}, Reservations: {} } },
-  })
+  const sent = withOwnFields(
+    {
+      TaskTemplate: { ContainerSpec: {}, Placement: {}, Resources: { Limits: {}, Reservations: {} } },
+      EndpointSpec: { Ports: [{ TargetPort: 80 }] },
+    },
+    { EndpointSpec: { Ports: [{ TargetPort: 80, HostIP: '127.0.0.1' }] } },
+  )
   for (const { path } of SERVICE_FIELDS.filter(({ own }) => own)) {
-    const value = path.split('.').reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
+    const value = path
+      .replace('[]', '.0')
+      .split('.')
+      .reduce<unknown>((parent, name) => (parent as typeof sent | undefined)?.[name], sent)
     assert.notEqual(value, undefined, `${path} needs a row with own() in src/cli/service/options.ts`)
   }
 })

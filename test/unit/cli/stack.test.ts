@@ -134,7 +134,7 @@ describe('dependency conditions', () => {
   test('a failed dependency that is not restarted is an error', () => {
     assert.deepEqual(
       stateOf('service_completed_successfully', once, [
-        task(1, 'failed', { Status: { State: 'failed', Err: 'task: non-zero exit (3)' } }),
+        task(1, 'failed', { DesiredState: 'shutdown', Status: { State: 'failed', Err: 'task: non-zero exit (3)' } }),
       ]),
       { failed: 'did not become service_completed_successfully: task: non-zero exit (3)' },
     )

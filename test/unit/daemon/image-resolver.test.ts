@@ -71,7 +71,7 @@ test('an image of other managers is used if they agree about it', async () => {
   }
   const pinnedWith = async (...digests: readonly (string | Error)[]): Promise<string | undefined> => {
     const resolver = createImageResolver({ resolve: missing, distribution: missing }, managersWith(digests))
-    return (await resolver.resolve('web:1', '', asked.signal))?.reference
+    return (await resolver.resolve('web:1', '', asked.signal)).pinned?.reference
   }
   assert.equal(await pinnedWith('', new Error('down'), 'sha256:4', 'sha256:4'), 'web:1@sha256:4')
   assert.equal(await pinnedWith('sha256:4', 'sha256:5'), undefined)

@@ -160,6 +160,73 @@ function ask(who: SandboxRecord, name: string, type: 'A' | 'AAAA' | 'PTR' = 'A',
     .join(' ')
 }
 
+describe('a name that several claim', () => {
+  type Cluster = NonNullable<Model['cluster']>
+  const service = (networkId: string, stack: string, virtualAddress?: string): Cluster['services'][number] => ({
+    serviceId: stack,
+    networkId,
+    name: `${stack}_db`,
+    aliases: ['db'],
+    stack,
+    ports: [],
+    ...(virtualAddress === undefined ? { mode: 'dnsrr' } : { mode: 'vip', virtualAddress }),
+  })
+  const task = (address: string, stack: string, serving: boolean): Cluster['endpoints'][number] => ({
+    taskId: address,
+    networkId: 'mesh',
+    serviceId: 'other',
+    nodeId: 'n2',
+    address: `${address}/24`,
+    name: 'other.1',
+    aliases: [],
+    hostnames: ['db'],
+    stack,
+    serving,
+  })
+  const client = { ...sandbox('client', endpoint('mesh', '10.2.0.3'), endpoint('own', '10.4.0.3')), stack: 'one' }
+  const [one, two, three] = [
+    service('mesh', 'one', '10.2.0.101'),
+    service('mesh', 'two', '10.2.0.102'),
+    service('mesh', 'three', '10.2.0.103'),
+  ]
+  const rows: readonly [string, Partial<Cluster>, string][] = [
+    ['means the own stack on a shared network', { services: [one, two] }, '10.2.0.101'],
+    ['means the own stack on a later network', { services: [two, service('own', 'one', '10.4.0.101')] }, '10.4.0.101'],
+    ['means the own stack even if that has no task', { services: [two, service('mesh', 'one')] }, ''],
+    ['means all others if the own stack lacks it', { services: [two, three] }, '10.2.0.102 10.2.0.103'],
+    [
+      'means a service before a hostname',
+      { services: [one], endpoints: [task('10.2.0.7', 'one', true)] },
+      '10.2.0.101',
+    ],
+    [
+      'means an own hostname before a foreign service',
+      { services: [two], endpoints: [task('10.2.0.7', 'one', false)] },
+      '10.2.0.7',
+    ],
+    [
+      'means the task that serves before its successor',
+      { endpoints: [task('10.2.0.7', '', false), task('10.2.0.8', '', true)] },
+      '10.2.0.8',
+    ],
+  ]
+  const tableWith = (parts: Partial<Cluster>, newVips?: ReadonlySet<string>): NameTable => {
+    const networks = [network('mesh', 'overlay'), network('own', 'overlay')]
+    return new NameTable(
+      { ...model, cluster: { ...model.cluster!, networks, services: [], endpoints: [], ...parts } },
+      newVips,
+    )
+  }
+  for (const [what, parts, expected] of rows)
+    it(what, () => assert.equal(tableWith(parts).lookup(client, 'db')?.addresses.join(' '), expected))
+
+  it('has no address while the kernel lacks the rules for its VIP', () =>
+    assert.deepEqual(tableWith({ services: [one, two] }, new Set(['10.2.0.101'])).lookup(client, 'db')?.addresses, []))
+
+  it('is looked up outside if it is only a hostname on another network', () =>
+    assert.equal(tableWith({ endpoints: [task('10.2.0.7', '', true)] }).isPrivate('db'), false))
+})
+
 describe('names', () => {
   const rows: readonly [string, SandboxRecord, string, 'A' | 'AAAA' | 'PTR', string][] = [
     ['a container by its name', alice, 'bob', 'A', '10.1.0.3'],
@@ -177,7 +244,7 @@ describe('names', () => {
     ['a service by its alias', bob, 'www', 'A', '10.2.0.200'],
     ['the tasks that serve, by tasks.', bob, 'tasks.web', 'A', '10.2.0.7'],
     ['a task by its name', bob, 'web.1.t1', 'A', '10.2.0.7'],
-    ['a task that does not serve has none', bob, 'web.2.t2', 'A', 'forward'],
+    ['a task that does not serve yet, by its name', bob, 'web.2.t2', 'A', '10.2.0.8'],
     ['a service is not for those who are not on its network', alice, 'web', 'A', 'NXDOMAIN'],
     ['the tasks of a service are unknown outside its networks', alice, 'tasks.web', 'A', 'NXDOMAIN'],
     ['a dotted alias of another network may exist outside', dave, 'api.example.com', 'A', 'forward'],

@@ -64,9 +64,15 @@ describe('CIDR', () => {
 describe('subnets from pools', () => {
   const local = (...routed: string[]): string => freeSubnet('x', 4, { existing: [], pools: [], routed })
 
-  it('the choice of a subnet gives 172.17.0.0/16 first, and 192.168.0.0/20 when all /16 subnets are used', () => {
+  it('the choice of a subnet gives 172.17.0.0/16 first, and 192.168.0.0/16 last', () => {
     assert.equal(local(), '172.17.0.0/16')
-    assert.equal(local('172.16.0.0/12'), '192.168.0.0/20')
+    assert.equal(local('172.16.0.0/12'), '192.168.0.0/23')
+  })
+
+  it('the default pools have room for 1,000 networks, also in the default network of AWS', () => {
+    const taken = ['172.31.0.0/16', '172.16.0.0/13', '172.24.0.0/14', '172.28.0.0/15']
+    const skipped = 7 + 512 + 256
+    for (let count = skipped; count < 1_000; count += 1) taken.push(local(...taken))
   })
 
   it('the choice of a subnet fails when everything is taken', () => {

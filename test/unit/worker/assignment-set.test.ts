@@ -29,6 +29,8 @@ const endpoint = (taskId: string, networkId: string): AssignmentChange => ({
       name: '',
       aliases: [],
       serving: true,
+      hostnames: [],
+      stack: '',
     },
   },
 })

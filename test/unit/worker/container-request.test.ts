@@ -9,14 +9,9 @@ import {
   type ContainerSpec,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import {
-  clusterAddresses,
-  containerName,
-  containerRequest,
-  templateContext,
-} from '../../../src/worker/executor/container-request.ts'
+import { clusterAddresses, containerRequest } from '../../../src/worker/executor/container-request.ts'
 import { memoryFiles } from '../../../src/worker/executor/memory-files.ts'
-import { expandTemplate } from '../../../src/worker/executor/templates.ts'
+import { containerName, expandTemplate, templateContext } from '../../../src/service-spec/templates.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 
 const NODE = { id: 'node1', hostname: 'host1', os: 'linux', architecture: 'x86_64' }

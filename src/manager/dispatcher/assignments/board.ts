@@ -10,7 +10,19 @@ import type { Network, Node, Service, Task, Volume } from '../../../../proto/gen
 import type { Change, Commit, ReadView } from '../../store/contract.ts'
 import { concernedNodes, volumeKeys } from '../../store/index.ts'
 import { HttpChannel } from './http-channel.ts'
-import { isDown, meshPorts, networksOfService, removedVolume, toPeer, samePeer, upsert, volumeKey } from './items.ts'
+import {
+  SUBNETS_KEY,
+  overlaySubnetsOf,
+  toSubnetsItem,
+  isDown,
+  meshPorts,
+  networksOfService,
+  removedVolume,
+  toPeer,
+  samePeer,
+  upsert,
+  volumeKey,
+} from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
 
@@ -23,7 +35,7 @@ export class AssignmentBoard {
   readonly #feeds = new Map<string, NodeFeed>()
   readonly #channels = new Map<string, NetworkChannel>()
   readonly #peers = new Map<string, NodePeer>()
-  readonly #down = new Set<string>()
+  readonly #nodes = new Map<string, Node>()
   readonly #meshServices = new Set<string>()
   readonly #http = new HttpChannel()
   /**
@@ -37,6 +49,7 @@ export class AssignmentBoard {
   readonly #issueTicket: FeedContext['issueTicket']
   #ingressId: string | undefined
   #ingressWanted = false
+  #subnets: readonly string[] = []
 
   /** `onDirty` is called at least once when changes wait for `flush`. */
   constructor(store: BoardStore, onDirty: () => void, issueTicket: FeedContext['issueTicket']) {
@@ -53,6 +66,7 @@ export class AssignmentBoard {
       for (const service of view.list('service')) if (meshPorts(service).length > 0) this.#meshServices.add(service.id)
       this.#http.refresh(view)
     })
+    this.#refreshSubnets()
     this.#ingressWanted = this.#needsIngress()
   }
 
@@ -77,6 +91,7 @@ export class AssignmentBoard {
     })
     if (this.#ingressWanted && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
     for (const [key, change] of this.#http.items()) feed.put(key, change)
+    if (this.#subnets.length > 0) feed.put(SUBNETS_KEY, toSubnetsItem(this.#subnets))
     return feed
   }
 
@@ -113,7 +128,7 @@ export class AssignmentBoard {
         this.#dirtyChannels.add(changed)
         this.#onDirty()
       })
-      for (const task of view.tasks({ networkId })) channel.setTask(task.id, task, this.#down.has(task.nodeId))
+      for (const task of view.tasks({ networkId })) channel.setTask(task.id, task, this.#nodes.get(task.nodeId))
       for (const service of view.servicesUsing('network', networkId)) channel.setService(service.id, service)
       if (channel.ingress) {
         for (const id of this.#meshServices) channel.setService(id, view.get('service', id))
@@ -131,11 +146,19 @@ export class AssignmentBoard {
       for (const [key, change] of this.#store.view((view) => this.#http.refresh(view)))
         for (const feed of this.#feeds.values()) feed.put(key, change)
     }
+    if (commit.changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
     const wanted = this.#needsIngress()
     if (wanted !== this.#ingressWanted && this.#ingressId !== undefined) {
       this.#ingressWanted = wanted
       for (const feed of this.#feeds.values()) feed.setIngress(this.#ingressId, wanted)
     }
+  }
+
+  #refreshSubnets(): void {
+    const subnets = this.#store.view((view) => overlaySubnetsOf(view.list('network')))
+    if (subnets.join() === this.#subnets.join()) return
+    this.#subnets = subnets
+    for (const feed of this.#feeds.values()) feed.put(SUBNETS_KEY, toSubnetsItem(subnets))
   }
 
   #applyChange(change: Change): void {
@@ -171,10 +194,10 @@ export class AssignmentBoard {
     this.#feeds.get(task.nodeId)?.setTask(task.id, current)
     if (previous !== undefined && previous.nodeId !== task.nodeId)
       this.#feeds.get(previous.nodeId)?.setTask(task.id, undefined)
-    const down = this.#down.has(task.nodeId)
-    for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, current, down)
+    const node = this.#nodes.get(task.nodeId)
+    for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, current, node)
     for (const attachment of previous?.networks ?? [])
-      this.#channels.get(attachment.networkId)?.setTask(task.id, current, down)
+      this.#channels.get(attachment.networkId)?.setTask(task.id, current, node)
   }
 
   #setVolume(volume: Volume, previous: Volume | undefined, gone: boolean): void {
@@ -228,7 +251,10 @@ export class AssignmentBoard {
       }
     }
     this.#setManager(nodeId, node?.manager !== undefined)
-    this.#setDown(nodeId, isDown(node))
+    const wasDown = isDown(this.#nodes.get(nodeId))
+    if (node === undefined) this.#nodes.delete(nodeId)
+    else this.#nodes.set(nodeId, node)
+    if (wasDown !== isDown(node)) this.#refreshEndpoints(nodeId, node)
   }
 
   #setManager(nodeId: string, manager: boolean): void {
@@ -241,13 +267,10 @@ export class AssignmentBoard {
     }
   }
 
-  #setDown(nodeId: string, down: boolean): void {
-    if (this.#down.has(nodeId) === down) return
-    if (down) this.#down.add(nodeId)
-    else this.#down.delete(nodeId)
+  #refreshEndpoints(nodeId: string, node: Node | undefined): void {
     this.#store.view((view) => {
       for (const task of view.tasks({ nodeId })) {
-        for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, task, down)
+        for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, task, node)
       }
     })
   }

@@ -3,7 +3,12 @@
  *
  * A removed item contains only its ids. Keys are unique over all items of a node.
  */
-import type { AssignmentChange, NodePeer, ServiceEndpoint, TaskEndpoint } from '../../../../proto/gen/dispatcher.ts'
+import {
+  ServiceEndpoint,
+  TaskEndpoint,
+  type AssignmentChange,
+  type NodePeer,
+} from '../../../../proto/gen/dispatcher.ts'
 import {
   Config,
   MountType,
@@ -20,6 +25,8 @@ import {
   type PortConfig,
   type Service,
 } from '../../../../proto/gen/objects.ts'
+import { stackOf } from '../../../base/stack-labels.ts'
+import { hostnamesOf } from '../../hostnames.ts'
 
 /** The objects that a task needs on its node while it may run. */
 export interface TaskUses {
@@ -87,12 +94,9 @@ export function taskName(task: Task): string {
   return `${service}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
 }
 
-/**
- * Returns a task's endpoint on one network, or undefined if it has no address there. Endpoints on a node that is down
- * are removed until the node returns, so that connections to them fail at once.
- */
-export function toEndpoint(task: Task, networkId: string, nodeDown: boolean): TaskEndpoint | undefined {
-  if (nodeDown || !isLive(task)) return undefined
+/** Returns a task's endpoint on one network, or undefined if it has no address there. */
+export function toEndpoint(task: Task, networkId: string, node: Node | undefined): TaskEndpoint | undefined {
+  if (!isLive(task)) return undefined
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
@@ -106,6 +110,8 @@ export function toEndpoint(task: Task, networkId: string, nodeDown: boolean): Ta
     name: taskName(task),
     aliases: attachment.aliases,
     serving: stateOf(task) === TaskState.RUNNING && wanted && !task.draining,
+    hostnames: hostnamesOf(task, node),
+    stack: stackOf((task.serviceAnnotations ?? task.annotations)?.labels),
   }
 }
 
@@ -140,6 +146,7 @@ export function toServiceEndpoint(service: Service, networkId: string, ingress: 
     virtualAddress: mode === ResolutionMode.VIP ? (virtual?.address ?? '') : '',
     mode,
     ports,
+    stack: stackOf(service.spec?.annotations?.labels),
   }
 }
 
@@ -168,7 +175,8 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
     a.address === b.address &&
     a.nodeId === b.nodeId &&
     a.name === b.name &&
-    a.aliases.join() === b.aliases.join()
+    a.aliases.join() === b.aliases.join() &&
+    a.hostnames.join() === b.hostnames.join()
   )
 }
 
@@ -178,6 +186,7 @@ export function sameService(a: ServiceEndpoint | undefined, b: ServiceEndpoint |
     a.name === b.name &&
     a.virtualAddress === b.virtualAddress &&
     a.mode === b.mode &&
+    a.stack === b.stack &&
     a.aliases.join() === b.aliases.join() &&
     portsText(a.ports) === portsText(b.ports)
   )
@@ -196,9 +205,21 @@ export function samePeer(a: NodePeer | undefined, b: NodePeer): boolean {
 }
 
 function portsText(ports: readonly PortConfig[]): string {
-  return ports.map((port) => `${port.protocol}/${port.publishedPort}/${port.targetPort}/${port.mode}`).join()
+  return ports
+    .map((port) => [port.protocol, port.hostAddress, port.publishedPort, port.targetPort, port.mode].join('/'))
+    .join()
 }
 
+/** Returns the subnets of all networks whose addresses the managers assign. */
+export function overlaySubnetsOf(networks: Iterable<Network>): readonly string[] {
+  const configs = [...networks].flatMap((network) => (network.nodeLocal ? [] : (network.ipam?.configs ?? [])))
+  return configs.map(({ subnet }) => subnet).sort()
+}
+
+export const toSubnetsItem = (subnets: readonly string[]): AssignmentChange =>
+  upsert({ $case: 'overlaySubnets', value: { subnets } })
+
+export const SUBNETS_KEY = 'subnets'
 export const taskKey = (id: string): string => `t:${id}`
 export const secretKey = (id: string): string => `s:${id}`
 export const configKey = (id: string): string => `c:${id}`
@@ -235,12 +256,12 @@ export const removedPeer = (nodeId: string): AssignmentChange =>
 export const removedService = (serviceId: string, networkId: string): AssignmentChange =>
   removal({
     $case: 'service',
-    value: { serviceId, networkId, name: '', aliases: [], virtualAddress: '', mode: ResolutionMode.VIP, ports: [] },
+    value: ServiceEndpoint.fromPartial({ serviceId, networkId }),
   })
 export const removedEndpoint = (taskId: string, networkId: string): AssignmentChange =>
   removal({
     $case: 'endpoint',
-    value: { taskId, networkId, serviceId: '', nodeId: '', address: '', name: '', aliases: [], serving: false },
+    value: TaskEndpoint.fromPartial({ taskId, networkId }),
   })
 
 /**
@@ -252,6 +273,7 @@ export function estimateBytes(change: AssignmentChange): number {
   if (item?.$case === 'httpService' || item?.$case === 'httpCertificate') return JSON.stringify(item.value).length
   if (change.removed || item === undefined) return 64
   if (item.$case === 'secret' || item.$case === 'config') return 256 + (item.value.spec?.data.length ?? 0)
+  if (item.$case === 'overlaySubnets') return item.value.subnets.join().length
   if (item.$case === 'volume') return Volume.encode(item.value).pos
   return item.$case === 'task' ? 2_048 : 256
 }

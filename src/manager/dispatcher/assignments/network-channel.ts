@@ -5,9 +5,10 @@
  * updated by commits. Changes wait in `pending` until the board passes them to the subscribers.
  */
 import type { AssignmentChange, ServiceEndpoint, TaskEndpoint } from '../../../../proto/gen/dispatcher.ts'
-import type { Network, Service, Task } from '../../../../proto/gen/objects.ts'
+import type { Network, Node, Service, Task } from '../../../../proto/gen/objects.ts'
 import {
   endpointKey,
+  isDown,
   toEndpoint,
   networkKey,
   removedEndpoint,
@@ -79,11 +80,15 @@ export class NetworkChannel {
     }
   }
 
-  /** Sets or removes (undefined) a task. */
-  setTask(taskId: string, task: Task | undefined, nodeDown: boolean): void {
+  /**
+   * Sets or removes (undefined) a task. Endpoints on a node that is down are removed until the node returns, so that
+   * connections to them fail at once.
+   */
+  setTask(taskId: string, task: Task | undefined, node: Node | undefined): void {
     const before = this.endpoints.get(taskId)
-    const after = task && toEndpoint(task, this.id, nodeDown)
-    const known = this.#setOfDownNode(taskId, nodeDown ? task && toEndpoint(task, this.id, false) : undefined)
+    const endpoint = task && toEndpoint(task, this.id, node)
+    const after = isDown(node) ? undefined : endpoint
+    const known = this.#setOfDownNode(taskId, isDown(node) ? endpoint : undefined)
     const key = endpointKey(taskId, this.id)
     if (sameEndpoint(before, after)) {
       if (!known) this.#put(key, removedEndpoint(taskId, this.id))

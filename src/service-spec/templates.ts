@@ -5,11 +5,19 @@
  * Secrets and configs may also use the functions `secret`, `config` and `env` with one quoted name. Any other
  * placeholder is an error that names it.
  */
-import { invalidArgument } from '../../base/errors.ts'
+import type { Task } from '../../proto/gen/objects.ts'
+import { invalidArgument } from '../base/errors.ts'
+
+export interface TaskNode {
+  readonly id: string
+  readonly hostname: string
+  readonly os: string
+  readonly architecture: string
+}
 
 export interface TemplateContext {
   readonly service: { readonly id: string; readonly name: string; readonly labels: Readonly<Record<string, string>> }
-  readonly node: { readonly id: string; readonly hostname: string; readonly os: string; readonly architecture: string }
+  readonly node: TaskNode
   readonly task: { readonly id: string; readonly name: string; readonly slot: string }
 }
 
@@ -23,6 +31,24 @@ export interface PayloadFunctions {
 const ACTION = /\{\{(-\s)?\s*([^{}]*?)\s*(\s-)?\}\}/g
 const INDEX = /^index\s+\.Service\.Labels\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
 const CALL = /^(secret|config|env)\s+("(?:[^"\\]|\\.)*"|`[^`]*`)$/
+
+/** Returns `web.1.<task id>`, or `web.<node id>.<task id>` for a global service. */
+export function containerName(task: Task): string {
+  if (task.annotations !== undefined && task.annotations.name !== '') return task.annotations.name
+  return `${task.serviceAnnotations?.name ?? ''}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
+}
+
+export function templateContext(task: Task, node: TaskNode): TemplateContext {
+  return {
+    service: {
+      id: task.serviceId,
+      name: task.serviceAnnotations?.name ?? '',
+      labels: task.serviceAnnotations?.labels ?? {},
+    },
+    node,
+    task: { id: task.id, name: containerName(task), slot: task.slot > 0 ? String(task.slot) : task.nodeId },
+  }
+}
 
 export function expandTemplate(text: string, context: TemplateContext, functions?: PayloadFunctions): string {
   if (!text.includes('{{')) return text
@@ -47,7 +73,7 @@ function evaluate(expression: string, context: TemplateContext, functions: Paylo
   const field = fieldOf(expression, context)
   if (field !== undefined) return field
   const index = INDEX.exec(expression)
-  if (index?.[1] !== undefined) return context.service.labels[unquote(index[1])] ?? ''
+  if (index?.[1] !== undefined) return labelOf(context.service.labels, unquote(index[1])) ?? ''
   const call = CALL.exec(expression)
   if (call?.[1] !== undefined && call[2] !== undefined && functions !== undefined) {
     return functions[call[1] as keyof PayloadFunctions](unquote(call[2]))
@@ -82,9 +108,22 @@ function fieldOf(expression: string, { service, node, task }: TemplateContext): 
       return task.slot
   }
   const prefix = '.Service.Labels.'
-  return expression.startsWith(prefix) ? (service.labels[expression.slice(prefix.length)] ?? '<no value>') : undefined
+  return expression.startsWith(prefix)
+    ? (labelOf(service.labels, expression.slice(prefix.length)) ?? '<no value>')
+    : undefined
 }
 
+const labelOf = (labels: Readonly<Record<string, string>>, name: string): string | undefined =>
+  Object.hasOwn(labels, name) ? labels[name] : undefined
+
 function unquote(literal: string): string {
-  return literal.startsWith('`') ? literal.slice(1, -1) : (JSON.parse(literal) as string)
+  return literal.startsWith('`') ? literal.slice(1, -1) : parseQuoted(literal)
+}
+
+function parseQuoted(literal: string): string {
+  try {
+    return JSON.parse(literal) as string
+  } catch (cause) {
+    throw invalidArgument('bad-template', `template: ${literal} is not a valid string`, { cause })
+  }
 }

@@ -1,0 +1,164 @@
+/** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
+import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { EssaimError, permissionDenied } from '../../base/errors.ts'
+import type { ControlClient } from '../control-client.ts'
+import type { RouteContext } from '../route.ts'
+
+export interface PinnedImage {
+  /** For example `name:tag@sha256:…`. */
+  readonly reference: string
+  readonly platforms: readonly { readonly architecture: string; readonly os: string }[]
+}
+
+export interface ImageLookup {
+  /** The image in its registry, or else on this node or another manager. Absent if none of them has it. */
+  readonly pinned?: PinnedImage
+  /** Why the registry has refused to answer. `pinned` is then a copy that may be outdated. */
+  readonly refusal?: string
+}
+
+export interface PinningDeps {
+  readonly control: ControlClient
+  /** @param registryAuth the header X-Registry-Auth, or '' */
+  resolveImage(image: string, registryAuth: string, signal: AbortSignal): Promise<ImageLookup>
+  /** Returns whether this node has an image of this name from its registry. */
+  hasPulled(image: string): boolean
+}
+
+export interface PinnedSpec {
+  readonly spec: ServiceSpec
+  readonly warnings: readonly string[]
+}
+
+/**
+ * First API version in which clients resolve the digest themselves, and warn the user if this fails. For older clients,
+ * the daemon returns the warning.
+ */
+const CLIENT_PINS_SINCE = 30
+
+/**
+ * Pins the images of a spec, as far as they can be resolved.
+ *
+ * @param current the current spec, for an update
+ * @throws permission-denied `registry-refused` if the service would otherwise keep an old version of its image
+ */
+export async function pinImages(
+  ctx: RouteContext,
+  deps: PinningDeps,
+  sent: ServiceSpec,
+  current?: ServiceSpec,
+): Promise<PinnedSpec> {
+  if (sent.task?.runtime?.$case !== 'container') return { spec: sent, warnings: [] }
+  const { image: named, registryAuth } = sent.task.runtime.value
+  const isPinned = named === '' || named.includes('@')
+  const storedAuth = isPinned || registryAuth !== '' || current === undefined ? '' : await fetchLogin(ctx, deps, named)
+  const mayKnowMore = storedAuth !== '' || pinnedBefore(named, current) !== undefined || deps.hasPulled(named)
+  if (!isPinned && (await staysUnpinned(ctx, deps, sent, mayKnowMore))) return { spec: sent, warnings: [] }
+  // Mounted images are resolved without credentials: those are only for the registry of the service's image.
+  const spec = await withPinnedMounts(sent, (image) => deps.resolveImage(image, '', ctx.signal))
+  if (isPinned) return { spec, warnings: [] }
+  const image = withFollowedTag(named, spec)
+  const lookup = await deps.resolveImage(image, registryAuth || storedAuth, ctx.signal)
+  const { pinned, warnings } = chooseVersion(image, lookup, pinnedBefore(image, current))
+  if (pinned !== undefined) return { spec: withImage(spec, pinned), warnings }
+  return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [] }
+}
+
+function chooseVersion(
+  image: string,
+  { pinned, refusal }: ImageLookup,
+  before: PinnedImage | undefined,
+): { readonly pinned: PinnedImage | undefined; readonly warnings: readonly string[] } {
+  if (refusal === undefined) {
+    const stale = `image ${image} is neither in a registry that answers nor on a manager; the service keeps its version`
+    return { pinned: pinned ?? before, warnings: pinned === undefined ? [stale] : [] }
+  }
+  const refused = `the registry refuses to name the current version of ${image} (${refusal})`
+  if (before === undefined)
+    return { pinned, warnings: [`${refused}; the service gets a manager's copy, which may be older`] }
+  throw permissionDenied(
+    'registry-refused',
+    `${refused}; log in and add --with-registry-auth, or name a digest, or deploy with --resolve-image changed`,
+  )
+}
+
+/** Returns the login that the service has for the registry of this image, or ''. */
+async function fetchLogin(ctx: RouteContext, { control }: PinningDeps, image: string): Promise<string> {
+  try {
+    return (await control.getRegistryLogin({ reference: ctx.params['id'] ?? '', image }, ctx.signal)).registryAuth
+  } catch (error) {
+    // The leader runs an earlier build.
+    if (error instanceof EssaimError && error.class === 'not-implemented') return ''
+    throw error
+  }
+}
+
+function withImage(spec: ServiceSpec, { reference, platforms }: PinnedImage): ServiceSpec {
+  if (spec.task?.runtime?.$case !== 'container') return spec
+  const placement = spec.task.placement ?? Placement.create()
+  const task = {
+    ...spec.task,
+    placement: placement.platforms.length === 0 ? { ...placement, platforms } : placement,
+    runtime: { $case: 'container', value: { ...spec.task.runtime.value, image: reference } } as const,
+  }
+  return { ...spec, task }
+}
+
+/**
+ * Returns whether the user wants an image without a digest (`--no-resolve-image`). `essaim` says so in the query.
+ * Docker's client does not, but it pins images itself unless it has that option, or its lookup fails.
+ *
+ * @param mayKnowMore whether this daemon could find a version after the client's lookup has failed
+ */
+async function staysUnpinned(
+  ctx: RouteContext,
+  deps: PinningDeps,
+  { task, annotations }: ServiceSpec,
+  mayKnowMore: boolean,
+): Promise<boolean> {
+  // Image updates compare digests.
+  if (task?.runtime?.$case !== 'container' || annotations?.labels['essaim.update'] !== undefined) return false
+  if (!ctx.query.flag('resolveImage', true)) return true
+  if (ctx.version < CLIENT_PINS_SINCE || ctx.headers['user-agent']?.startsWith('Docker-Client/') !== true) return false
+  if (!mayKnowMore) return true
+  const { image, registryAuth } = task.runtime.value
+  const { pinned, refusal } = await deps.resolveImage(image, registryAuth, ctx.signal)
+  return pinned !== undefined && refusal === undefined
+}
+
+/**
+ * Returns the version of the image that the service has now. Without it, deploying a stack while its registry is down
+ * would replace all tasks with ones that cannot start.
+ */
+function pinnedBefore(image: string, current: ServiceSpec | undefined): PinnedImage | undefined {
+  const { runtime, placement } = current?.task ?? {}
+  if (runtime?.$case !== 'container' || !runtime.value.image.startsWith(`${image}@`)) return undefined
+  return { reference: runtime.value.image, platforms: placement?.platforms ?? [] }
+}
+
+/** Pins mounted images to their digests, so that all nodes use the same files and can fetch them from each other. */
+async function withPinnedMounts(
+  spec: ServiceSpec,
+  resolve: (image: string) => Promise<ImageLookup>,
+): Promise<ServiceSpec> {
+  if (spec.task?.runtime?.$case !== 'container') return spec
+  const container = spec.task.runtime.value
+  const mounts: Mount[] = []
+  for (const mount of container.mounts) {
+    const resolved = mount.type === MountType.IMAGE ? (await resolve(mount.source)).pinned : undefined
+    mounts.push({ ...mount, source: resolved?.reference ?? mount.source })
+  }
+  return { ...spec, task: { ...spec.task, runtime: { $case: 'container', value: { ...container, mounts } } } }
+}
+
+/** Adds `:latest` for a service with image updates. After pinning, `name@digest` would have no tag to follow. */
+function withFollowedTag(image: string, { annotations }: ServiceSpec): string {
+  return annotations?.labels['essaim.update'] === undefined || /:[^/]+$/.test(image) ? image : `${image}:latest`
+}
+
+function digestWarning(image: string): string {
+  return (
+    `image ${image} could not be accessed on a registry to record\nits digest. Each node will access ${image} independently,\n` +
+    'possibly leading to different nodes running different\nversions of the image.\n'
+  )
+}

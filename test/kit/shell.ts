@@ -1,0 +1,38 @@
+/** A user's shell, in which `docker` and `essaim` talk to one host. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { DOCKER, PRODUCT, runCommand, type CommandResult, type TestHost } from './cluster.ts'
+
+export class Shell implements Disposable {
+  /** The current folder, which also holds the client's logins. */
+  readonly folder = mkdtempSync(join(tmpdir(), 'shell-'))
+  readonly #host: TestHost
+
+  constructor(host: TestHost) {
+    this.#host = host
+  }
+
+  /** Runs a script until a command fails. Does not reject for a non-zero status. */
+  try(script: string): Promise<CommandResult> {
+    const PATH = `${PRODUCT}/bin:${dirname(DOCKER)}:${process.env['PATH'] ?? ''}`
+    const env = { PATH, DOCKER_HOST: `unix://${this.#host.socket}`, DOCKER_CONFIG: this.folder }
+    return runCommand('sh', ['-ec', `cd ${this.folder}\n${script}`], { env })
+  }
+
+  /** Runs a script and returns its trimmed output. Rejects if a command fails. */
+  async run(script: string): Promise<string> {
+    const { status, stdout, stderr } = await this.try(script)
+    assert.equal(status, 0, `${script}: ${stderr}${stdout}`)
+    return stdout.trim()
+  }
+
+  write(name: string, text: string): void {
+    writeFileSync(join(this.folder, name), text)
+  }
+
+  [Symbol.dispose](): void {
+    rmSync(this.folder, { recursive: true, force: true })
+  }
+}
