@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import type { TraceStep } from '../api-types/http.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
-import { hostsOf, type Middleware, type Route } from './routes/index.ts'
+import { hostsOf, mayRedirect, type Middleware, type Route } from './routes/index.ts'
 
 export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
   readonly url: URL
@@ -33,6 +33,10 @@ export async function trace(proxy: TracedProxy, { url, ...request }: TraceReques
     'ok',
     `${route.id} matches with priority ${route.router.priority}: ${route.router.rule}`,
   )
+  const { redirectsToHttps, httpsPort } = proxy.assignment.listeners
+  const redirects = scheme === 'http' && redirectsToHttps && httpsPort !== 0 && mayRedirect(route)
+  if (redirects && certificateStep(proxy, url.hostname).Result === 'ok')
+    return [...entry, router, step('redirect', 'ok', 'redirects to HTTPS, because the host has a certificate')]
   if (route.problem !== '') return [...entry, router, step('labels', 'failed', `answers 503: ${route.problem}`)]
   const middlewares = await Promise.all(route.middlewares.map((middleware) => middlewareSteps(proxy, middleware)))
   return [...entry, router, ...middlewares.flat(), ...(await taskSteps(proxy, route))]
@@ -124,6 +128,12 @@ function describe(middleware: Middleware): string {
       return `answers 429 above ${middleware.requests} open requests per ${middleware.key.subject}`
     case 'allowClients':
       return `answers 403 to clients outside ${middleware.ranges.join(', ')}`
+    case 'allowHosts':
+      return `answers 500 for hosts other than ${middleware.hosts.join(', ')}`
+    case 'bodyLimit':
+      return `limits bodies to ${middleware.requestBytes || 'any number of'} bytes in requests, and ${middleware.responseBytes || 'any number'} in responses`
+    case 'stripPattern':
+      return `removes what matches ${middleware.patterns.join(' or ')} from the start of the path`
     case 'redirectScheme':
       return `redirects other schemes to ${middleware.scheme}`
     case 'redirect':

@@ -1,7 +1,16 @@
 /** The sections of HAProxy's configuration that accept requests and choose their backend. */
 import { WEBHOOK_PATH } from '../../api-types/swarm.ts'
 import type { Scheme } from '../routes/index.ts'
-import { ambiguityRules, hasCapitals, matchingRules, SCHEMES, TABLE_FILE, type PlacedRoute } from './matching.ts'
+import {
+  ambiguityRules,
+  HAS_HTTPS,
+  hasCapitals,
+  matchingRules,
+  ROUTED_HOST,
+  SCHEMES,
+  TABLE_FILE,
+  type PlacedRoute,
+} from './matching.ts'
 import { redirect, urlWith } from './middlewares.ts'
 import { IS_PLAIN_PATH, READ_LOOSELY, READ_TARGET } from './readings.ts'
 import { socketFile, word } from './syntax.ts'
@@ -11,6 +20,7 @@ export interface Listeners {
   readonly ports: Readonly<Record<Scheme, number>>
   readonly hasIpv6: boolean
   readonly trustedProxies: readonly string[]
+  readonly redirectsToHttps: boolean
 }
 
 export const CERTIFICATE_LIST = '../certificates.list'
@@ -89,6 +99,7 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     'http-request del-header connection',
     ...forwardingHeaders(scheme, listeners),
     ...matchingRules(routes, scheme),
+    ...(scheme === 'http' ? redirectCertified(listeners) : []),
     ...(hasCapitals(routes) ? [] : [`http-request allow if ${IS_ORDINARY}`]),
     ...CHECK_UPGRADE,
     ...(scheme === 'http' ? [ANSWER_CHALLENGE] : []),
@@ -98,6 +109,27 @@ function frontendRules(scheme: Scheme, listeners: Listeners, routes: readonly Pl
     ...READ_LOOSELY,
     ...ambiguityRules(routes, scheme),
     `use_backend %[var(txn.route,successor-${scheme}),field(1,:)]`,
+  ]
+}
+
+/** The table has this key, followed by the name and `?`, for each name of a certificate. */
+export const CERTIFIED = 'certified:'
+
+/** Returns the rules that redirect plain requests for hosts with a certificate. */
+function redirectCertified({ redirectsToHttps, ports }: Listeners): readonly string[] {
+  if (!redirectsToHttps || ports.https === 0) return []
+  const isCertified = (converter: string): string =>
+    `acl certified ${word(`${ROUTED_HOST},regsub(${converter}),concat(?),map_beg(${TABLE_FILE})`)} -m found`
+  const conditions = [
+    `{ var(txn.route) -m sub ${HAS_HTTPS} } certified`,
+    // A trusted proxy may have received the request over HTTPS. A redirect would then never end.
+    '{ req.hdr(x-forwarded-proto) -m str http }',
+    `!{ path -m beg ${CHALLENGE_PATH} ${WEBHOOK_PATH} }`,
+  ]
+  return [
+    isCertified(`^,${CERTIFIED}`),
+    isCertified(`"^[^.]*",${CERTIFIED}*`),
+    ...redirect(urlWith('https', ports.https), false, conditions.join(' ')),
   ]
 }
 

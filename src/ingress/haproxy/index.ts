@@ -187,13 +187,13 @@ export class Haproxy {
   }
 
   #wanted({ listeners, routes, certificates, challenges }: ProxyState): Wanted {
-    const { httpPort, httpsPort, trustedProxies } = listeners
+    const { httpPort, httpsPort, trustedProxies, redirectsToHttps } = listeners
     for (const port of this.busyPorts) if (port !== httpPort && port !== httpsPort) this.busyPorts.delete(port)
     const usable = (port: number): number => (this.busyPorts.has(port) ? 0 : port)
     const ports = { http: usable(httpPort), https: usable(httpsPort) }
     const files = certificates.map((certificate) => [this.#fileOf(certificate), certificate] as const)
     return {
-      listeners: { ports, trustedProxies, hasIpv6: existsSync('/proc/net/if_inet6') },
+      listeners: { ports, trustedProxies, redirectsToHttps, hasIpv6: existsSync('/proc/net/if_inet6') },
       routes: this.#quarantine.filter(
         routes.map(({ route, servers }) => ({ route, servers, profile: toProfile(route) })),
       ),

@@ -8,7 +8,7 @@
  */
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import type { Route } from '../routes/index.ts'
-import { CERTIFICATE_LIST, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
+import { CERTIFICATE_LIST, CERTIFIED, CHALLENGE_PATH, frontendSections, type Listeners } from './frontends.ts'
 import { conditionsKey, routeTable, TABLE_FILE } from './matching.ts'
 import { PLAIN_PROFILE, type Profile } from './profile.ts'
 
@@ -92,6 +92,8 @@ function toLayout(
   rest: Pick<Layout, 'frontends' | 'spares'>,
 ): Layout {
   const table = routeTable(backends)
+  for (const { domains } of listeners.redirectsToHttps ? certificates.values() : [])
+    for (const domain of domains) table.set(`${CERTIFIED}${domain}?`, 'yes')
   for (const { token, keyAuthorization } of challenges) {
     // Both come from the certificate authority, and must be base64url (RFC 8555, section 8.3).
     if ([token, keyAuthorization].every((text) => /^[\w.-]{1,512}$/.test(text)))

@@ -12,7 +12,7 @@
  * The path is the decoded one (readings.ts). The value is the backend and the route's priority. All other rules become conditions in the configuration. They
  * replace the result of the table if their priority is higher.
  */
-import { isExactHost, isGuard, isPlainTerm, PRIORITY_LIMIT } from '../routes/index.ts'
+import { isExactHost, isGuard, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
 import { AFTER_HOST, DECODED, IS_ODD_PATH, LOOSE, loosen, REFUSE, type PathReading } from './readings.ts'
 import { bounded, fingerprint, matches } from './syntax.ts'
@@ -66,10 +66,13 @@ function tableEntry(scheme: Scheme, term: Term): DividedRule['entries'][number] 
 /** Marks a route that refuses some or all requests. */
 const GUARDED = ':guarded'
 
-/** Returns `<backend>:<priority>`, then maybe `GUARDED`, and last the route's internal name if its requests may wait. */
+/** Marks a route whose plain requests may be redirected. */
+export const HAS_HTTPS = ':https'
+
+/** Returns `<backend>:<priority>`, then maybe `GUARDED` and `HAS_HTTPS`, and last the route's internal name if its requests may wait. */
 function valueOf({ route, backend }: PlacedRoute): string {
   const guarded = route.problem !== '' || route.middlewares.some(isGuard) ? GUARDED : ''
-  return `${backend}:${route.router.priority}${guarded}${waitsForTasks(route) ? `:${fingerprint(route.id)}` : ''}`
+  return `${backend}:${route.router.priority}${guarded}${mayRedirect(route) ? HAS_HTTPS : ''}${waitsForTasks(route) ? `:${fingerprint(route.id)}` : ''}`
 }
 
 export function routeTable(routes: readonly PlacedRoute[]): Map<string, string> {

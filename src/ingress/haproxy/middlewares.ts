@@ -2,6 +2,7 @@
 import { escapePattern, isLimit, type Headers, type LimitKey, type Middleware } from '../routes/index.ts'
 import { ROUTED_HOST } from './matching.ts'
 import { NORMAL_PATH, NORMALISE, REFUSE_DOT_DOT } from './readings.ts'
+import { BUFFER_BYTES } from './script.ts'
 import { argument, bounded, fingerprint, literal, matches, word } from './syntax.ts'
 
 export interface Rules {
@@ -27,12 +28,27 @@ const SCHEME = 'req.hdr(x-forwarded-proto)'
 
 /** A full table of counters takes about 15 MB. HAProxy then removes the oldest entries. */
 const COUNTER_TABLE = 'stick-table type binary len 20 size 100k'
-const TOO_MANY = 'http-request return status 429 content-type text/plain string "Too Many Requests\\n"'
+const LENGTH_REQUIRED = 'return status 411 content-type text/plain string "Length Required\\n"'
+const TOO_MANY = 'return status 429 content-type text/plain string "Too Many Requests\\n"'
+
+/** Where a middleware stands in its router's list. */
+interface Place {
+  /** The start of the names of its variables. */
+  readonly variable: string
+  /** The number of its counter, if it is a limit. */
+  readonly counter: number
+  /** The actions of the earlier `errors` middlewares, which see its answers. */
+  readonly pages: readonly string[]
+}
 
 /** Returns the rules of the middleware at `position` in the router's list. The position makes its variables unique. */
 export function rulesOf(middleware: Middleware, position: number, all: readonly Middleware[]): Rules {
   const variable = `txn.step${position}`
   const counter = all.slice(0, position).filter(isLimit).length
+  const pages = all
+    .slice(0, position)
+    .flatMap((each, at) => (each.kind === 'errorPage' ? pageAction(each, `txn.step${at}`) : []))
+  const place: Place = { variable, counter, pages }
   switch (middleware.kind) {
     case 'headers':
       return {
@@ -44,21 +60,27 @@ export function rulesOf(middleware: Middleware, position: number, all: readonly 
     case 'cors':
       return cors(middleware, variable)
     case 'basicAuth':
-      return basicAuth(middleware)
+      return basicAuth(middleware, place)
     case 'forwardAuth':
-      return forwardAuth(middleware, variable)
+      return forwardAuth(middleware, place)
     case 'allowClients':
-      return allowClients(middleware, `allowed${position}`)
+      return allowClients(middleware, `allowed${position}`, place)
+    case 'allowHosts':
+      return allowHosts(middleware, `allowed${position}`, place)
+    case 'bodyLimit':
+      return bodyLimit(middleware, place)
     case 'rateLimit':
-      return rateLimit(middleware, variable, counter)
+      return rateLimit(middleware, place)
     case 'openLimit':
-      return openLimit(middleware, variable, counter)
+      return openLimit(middleware, place)
     case 'redirectScheme':
       return redirectScheme(middleware)
     case 'redirect':
       return redirectByPattern(middleware, variable)
     case 'stripPrefix':
       return stripPrefix(middleware, variable)
+    case 'stripPattern':
+      return stripPattern(middleware, variable)
     case 'addPrefix':
       return { request: [`http-request set-path ${word(`${literal(middleware.prefix)}%[path]`)}`] }
     case 'replacePath':
@@ -66,11 +88,23 @@ export function rulesOf(middleware: Middleware, position: number, all: readonly 
     case 'compress':
       return compress(middleware)
     case 'errorPage':
-      return errorPage(middleware)
+      return errorPage(middleware, variable)
   }
 }
 
 const isSet = (variable: string): string => `{ var(${variable}) -m found }`
+
+/** The status with which a middleware is about to refuse the request. The script reads it. */
+const REFUSAL = 'txn.refusal'
+
+/** Returns the rules that answer by `action` if the condition holds, unless an error page replaces that answer. */
+function refuse({ pages }: Pick<Place, 'pages'>, status: number, action: string, condition: string): readonly string[] {
+  if (pages.length === 0) return [`http-request ${action} if ${condition}`]
+  return [`http-request set-var(${REFUSAL}) int(${status}) if ${condition}`, ...answerRefusal([...pages, action])]
+}
+
+const answerRefusal = (actions: readonly string[]): readonly string[] =>
+  actions.map((action) => `http-request ${action} if ${isSet(REFUSAL)}`)
 
 function setHeaders(phase: string, headers: Headers): readonly string[] {
   return headers.map(([name, value]) =>
@@ -107,7 +141,8 @@ function cors({ origins, preflight }: Of<'cors'>, allowed: string): Rules {
   }
 }
 
-function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>): Rules {
+function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>, place: Place): Rules {
+  const isRefused = '!{ var(txn.login) -m str valid }'
   const hashes = [...new Map(users.map(({ name, hash }) => [name, hash]))]
   // crypt(3) checks these through a user list. The script checks the other hashes of htpasswd itself.
   const listed = hashes.filter(([, hash]) => /^\$\d/.test(hash))
@@ -125,7 +160,9 @@ function basicAuth({ users, realm, userHeader, removesHeader }: Of<'basicAuth'>)
       ),
       `http-request lua.check_password ${list} if ${isSet('txn.hash')}`,
       'http-request deny deny_status 429 if { var(txn.login) -m str busy }',
-      `http-request auth realm ${word(realm)} unless { var(txn.login) -m str valid }`,
+      // An error page needs this header too, or the browser would not ask for the password.
+      `http-request set-var-fmt(txn.challenge) ${word(literal(`Basic realm="${realm}"`))} if ${isRefused}`,
+      ...refuse(place, 401, `auth realm ${word(realm)}`, isRefused),
       ...(userHeader === '' ? [] : [`http-request set-header ${userHeader} %[http_auth_user]`]),
       ...withoutLookalikes([userHeader]),
       ...(removesHeader ? ['http-request del-header authorization'] : []),
@@ -142,7 +179,7 @@ function withoutLookalikes(trusted: readonly string[]): readonly string[] {
   return trusted.length > 0 && trusted.every(isPlain) ? ['option http-restrict-req-hdr-names delete'] : []
 }
 
-function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
+function forwardAuth(login: Of<'forwardAuth'>, { variable, pages }: Place): Rules {
   const { server, path, route, requestHeaders, responseHeaders, cookies } = login
   // The comma keeps an empty list from being an empty word.
   const lists = [requestHeaders, responseHeaders, cookies].map((names) => `,${names.join()}`)
@@ -157,8 +194,9 @@ function forwardAuth(login: Of<'forwardAuth'>, variable: string): Rules {
   return {
     request: [
       `http-request lua.forward_auth ${words.join(' ')}`,
+      ...answerRefusal([...pages, 'lua.send_refusal']),
       // HAProxy continues with the next rule if a script fails.
-      `http-request deny deny_status 503 unless ${isSet(variable)}`,
+      ...refuse({ pages }, 503, 'deny deny_status 503', `!${isSet(variable)}`),
       ...withoutLookalikes(responseHeaders),
     ],
     response: cookies
@@ -180,7 +218,8 @@ function track(key: LimitKey, variable: string, counter: number, table: string):
 }
 
 /** Refused requests are not counted, so a client that sends too fast still gets the allowed rate. */
-function rateLimit({ requests, windowMs, key }: Of<'rateLimit'>, variable: string, counter: number): Rules {
+function rateLimit({ requests, windowMs, key }: Of<'rateLimit'>, place: Place): Rules {
+  const { variable, counter } = place
   const table = `rates-${windowMs}`
   const retryAfter = `hdr retry-after ${Math.ceil(windowMs / requests / 1_000)}`
   return {
@@ -188,25 +227,66 @@ function rateLimit({ requests, windowMs, key }: Of<'rateLimit'>, variable: strin
     section: `backend ${table}\n${COUNTER_TABLE} expire ${2 * windowMs} store gpc0,gpc0_rate(${windowMs})`,
     request: [
       ...track(key, variable, counter, table),
-      `${TOO_MANY} ${retryAfter} if { sc_gpc0_rate(${counter}) ge ${requests} }`,
+      ...refuse(place, 429, `${TOO_MANY} ${retryAfter}`, `{ sc_gpc0_rate(${counter}) ge ${requests} }`),
       `http-request sc-inc-gpc0(${counter})`,
     ],
   }
 }
 
-function openLimit({ requests, key }: Of<'openLimit'>, variable: string, counter: number): Rules {
+function openLimit({ requests, key }: Of<'openLimit'>, place: Place): Rules {
+  const { variable, counter } = place
   return {
     // An entry does not expire while a request uses it.
     section: `backend open-requests\n${COUNTER_TABLE} expire 1s store conn_cur`,
     request: [
       ...track(key, variable, counter, 'open-requests'),
-      `${TOO_MANY} if { sc_conn_cur(${counter}) gt ${requests} }`,
+      ...refuse(place, 429, TOO_MANY, `{ sc_conn_cur(${counter}) gt ${requests} }`),
     ],
   }
 }
 
-function allowClients({ ranges }: Of<'allowClients'>, acl: string): Rules {
-  return { request: [...ranges.map((range) => `acl ${acl} src ${word(range)}`), `http-request deny unless ${acl}`] }
+function allowClients({ ranges }: Of<'allowClients'>, acl: string, place: Place): Rules {
+  return {
+    request: [...ranges.map((range) => `acl ${acl} src ${word(range)}`), ...refuse(place, 403, 'deny', `!${acl}`)],
+  }
+}
+
+/** The status is that of Traefik. */
+function allowHosts({ hosts }: Of<'allowHosts'>, acl: string, place: Place): Rules {
+  const allowed = hosts.map((host) => `acl ${acl} req.fhdr(host) -i -m str -- ${word(host)}`)
+  return { request: [...allowed, ...refuse(place, 500, 'deny deny_status 500', `!${acl}`)] }
+}
+
+/** A request of this size has arrived completely when `wait-for-body` ends, because it does not fill the buffer. */
+const BUFFERED_BYTES = BUFFER_BYTES - 8_192
+
+/**
+ * HAProxy cannot count a body while it passes. So a body without `Content-Length` must fit into the buffer. (A filter in
+ * Lua could count it, but cannot abort the request.)
+ */
+function bodyLimit({ requestBytes, responseBytes }: Of<'bodyLimit'>, place: Place): Rules {
+  const hasNoLength = '!{ req.hdr(content-length) -m found }'
+  const request = [
+    `http-request wait-for-body time 60s if ${hasNoLength}`,
+    ...refuse(
+      place,
+      413,
+      'deny deny_status 413',
+      `{ req.hdr_val(content-length) gt ${requestBytes} } || { req.body_len gt ${requestBytes} }`,
+    ),
+    `http-request set-var(${place.variable}) req.hdrs,length if ${hasNoLength}`,
+    ...refuse(
+      place,
+      411,
+      LENGTH_REQUIRED,
+      `${hasNoLength} { req.body_len,add(${place.variable}) gt ${BUFFERED_BYTES} }`,
+    ),
+  ]
+  const isTooLarge = `!{ method HEAD } { res.hdr_val(content-length) gt ${responseBytes} }`
+  return {
+    request: requestBytes === 0 ? [] : request,
+    response: responseBytes === 0 ? [] : [`http-response deny deny_status 500 if ${isTooLarge}`],
+  }
 }
 
 /** Methods other than GET and HEAD get a status that tells the client to keep its method and body. */
@@ -229,7 +309,7 @@ function redirectScheme({ scheme, port, permanent }: Of<'redirectScheme'>): Rule
 
 /** Returns a converter that works like Go's `ReplaceAllString`, which Traefik uses. */
 function substitute(pattern: string, replacement: string): string {
-  const converted = replacement.replaceAll(/\\|\$\$|\$\d|\$\{\d\}/g, (sign) =>
+  const converted = replacement.replaceAll(/\\|\$\$|\$\{\d\}/g, (sign) =>
     sign === '$$' ? '$' : `\\${sign.replaceAll(/[${}]/g, '')}`,
   )
   // Unlike Go, HAProxy would let `(.*)` match a second time, with the empty rest of the text.
@@ -266,6 +346,29 @@ function stripPrefix({ prefixes }: Of<'stripPrefix'>, found: string): Rules {
   }
 }
 
+/** Like `stripPrefix`, this removes only whole segments. */
+function stripPattern({ patterns }: Of<'stripPattern'>, found: string): Rules {
+  const rules = patterns.flatMap((pattern) => {
+    const prefix = `^(?:${pattern})(?<=.)(?:(?<=/)|(?=/|$))`
+    const isFirst = `!${isSet(found)} ${matches(NORMAL_PATH, 'reg', bounded(prefix))}`
+    const replace = (search: string, text: string): string =>
+      word(`path,regsub(${argument(bounded(search))},${argument(text)})`)
+    return [
+      `http-request set-path %[${NORMAL_PATH}] if ${isFirst} !${matches('path', 'reg', bounded(prefix))}`,
+      `http-request set-var(${found}_rest) ${replace(`${prefix}/*`, '/')} if ${isFirst}`,
+      `http-request set-var(${found}) ${replace(`(${prefix}).*`, '\\1')} if ${isFirst}`,
+    ]
+  })
+  return {
+    request: [
+      ...NORMALISE,
+      ...rules,
+      `http-request add-header x-forwarded-prefix %[var(${found})] if ${isSet(found)}`,
+      `http-request set-path %[var(${found}_rest)] if ${isSet(found)}`,
+    ],
+  }
+}
+
 function replacePath({ pattern, replacement }: Of<'replacePath'>, path: string): Rules {
   const replaced = word(`${NORMAL_PATH},${substitute(pattern, replacement)},ltrim(/)`)
   return {
@@ -285,14 +388,24 @@ function compress({ included, excluded }: Of<'compress'>): Rules {
   return { request: ['compression algo gzip', ...types.map((type) => `compression type ${word(type)}`)] }
 }
 
-function errorPage({ statuses, service, path }: Of<'errorPage'>): Rules {
-  const page = `lua.error_page ${fingerprint(service)} ${word(path)}`
-  const covers503 = statuses.some(([first, last]) => first <= 503 && last >= 503)
+/** Returns the action that answers with the page, if the status is one of the middleware's. */
+function pageAction({ statuses, service, path, rewrites }: Of<'errorPage'>, variable: string): string {
+  const lists = [statuses, rewrites].map((ranges) => `,${ranges.map((range) => range.join('-')).join()}`)
+  return `lua.error_page ${fingerprint(service)} ${word(path)} ${lists.join(' ')} ${variable}`
+}
+
+function errorPage(middleware: Of<'errorPage'>, variable: string): Rules {
+  const page = pageAction(middleware, variable)
   return {
+    // The request is gone when the response arrives.
+    request: [
+      `http-request set-var(${variable}) req.hdrs`,
+      `http-request set-var-fmt(${variable}_url) %[${SCHEME}]://%[req.fhdr(host)]%[pathq]`,
+    ],
     response: [
       // Without a task, there is no response whose status could be tested.
-      ...(covers503 ? [`http-request ${page} if { nbsrv eq 0 }`] : []),
-      ...statuses.map(([first, last]) => `http-response ${page} if { status ${first}:${last} }`),
+      `http-request ${page} if { nbsrv eq 0 }`,
+      ...middleware.statuses.map(([first, last]) => `http-response ${page} if { status ${first}:${last} }`),
     ],
   }
 }

@@ -198,15 +198,42 @@ end
 
 local function is_success(answer) return answer.status // 100 == 2 end
 
+-- Finds the status in a list such as ",404-404,500-599". Returns the third number of that range, or "".
+local function find_range(list, status)
+  for first, last, third in list:gmatch("(%d+)-(%d+)-?(%d*)") do
+    if status >= tonumber(first) and status <= tonumber(last) then return third end
+  end
+end
+
+-- Returns the visitor's headers, without those that would ask for a part of the page or announce a body.
+local function page_headers(text)
+  local headers = {}
+  for name, value in text:gmatch("([^:\r\n]+): ([^\r]*)") do
+    if not (HOP_HEADERS[name] or name:find("^if%-") or name == "range" or name == "expect" or name == "x-forwarded-for") then
+      headers[name] = headers[name] or {}
+      table.insert(headers[name], value)
+    end
+  end
+  return headers
+end
+
+local function escape_query(text)
+  return (text:gsub("[^%w._~-]", function(byte) return ("%%%02X"):format(byte:byte()) end))
+end
+
 -- If the page cannot be fetched or is too large, the client gets the original response.
-core.register_action("error_page", { "http-req", "http-res" }, function(txn, route, path)
-  local status = txn.f:status() or 503
-  local host = (txn:get_var("txn.key") or ""):match(":([^:]*)") or ""
-  local page = fetch(route, (path:gsub("{status}", status)), { host = { host } }, 5)
-  if not (page and is_success(page) and page.body) then return end
-  local headers = { ["content-type"] = page.headers["content-type"] or { "text/html" } }
-  txn:done(txn:reply({ status = status, headers = headers, body = page.body }))
-end, 2)
+core.register_action("error_page", { "http-req", "http-res" }, function(txn, route, path, statuses, rewrites, variable)
+  local original = txn:get_var("txn.refusal") or txn.f:status() or 503
+  if not find_range(statuses, original) then return end
+  local status = tonumber(find_range(rewrites, original) or original)
+  local values = { status = status, originalStatus = original, url = escape_query(txn:get_var(variable .. "_url")) }
+  local page = fetch(route, (path:gsub("{(%a+)}", values)), page_headers(txn:get_var(variable)), 5)
+  -- A login form may come with 403, and an error page with its own status.
+  if not (page and page.body) or (page.status == 404 or page.status >= 500) and page.status ~= status then return end
+  if status == 401 and txn:get_var("txn.challenge") then page.headers["www-authenticate"] = { txn:get_var("txn.challenge") } end
+  page.status = status
+  txn:done(txn:reply(page))
+end, 5)
 
 local PROXY_FACTS = set_of("x-forwarded-proto,x-forwarded-port,x-forwarded-prefix")
 
@@ -233,11 +260,16 @@ local function login_headers(txn, host, chosen, is_trusting)
   return headers
 end
 
--- Sets the variable if the login service allows the request. Otherwise the client gets that service's answer.
+-- Sets the variable if the login service allows the request. Otherwise keeps its answer for send_refusal.
 core.register_action("forward_auth", { "http-req" }, function(txn, route, host, path, asked, copied, cookies, variable, trust)
   local answer = fetch(route, path, login_headers(txn, host, set_of(asked), trust == "true"), 30)
   if not answer then return end
-  if not is_success(answer) then return txn:done(txn:reply(answer)) end
+  if not is_success(answer) then
+    local challenges = answer.headers["www-authenticate"]
+    if challenges then txn:set_var("txn.challenge", table.concat(challenges, ", ")) end
+    txn:set_priv(answer)
+    return txn:set_var("txn.refusal", answer.status)
+  end
   for name in pairs(set_of(copied)) do
     txn.http:req_del_header(name)
     for _, value in ipairs(answer.headers[name] or {}) do txn.http:req_add_header(name, value) end
@@ -251,4 +283,6 @@ core.register_action("forward_auth", { "http-req" }, function(txn, route, host, 
   end
   txn:set_var(variable, true)
 end, 8)
+
+core.register_action("send_refusal", { "http-req" }, function(txn) txn:done(txn:reply(txn:get_priv())) end)
 `

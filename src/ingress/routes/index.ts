@@ -10,7 +10,7 @@ export { addImport, importedItems, importedService, itemOf } from './imported.ts
 export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Declarations, Router } from './labels.ts'
-export { linkRoutes, warningsOf, type Route, type RouteSource } from './link.ts'
+export { linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } from './link.ts'
 export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
 export {
   escapePattern,

@@ -14,7 +14,7 @@ export interface Router {
   readonly name: string
   readonly rule: string
   readonly terms: readonly Term[]
-  /** The highest priority wins. The default is the length of the rule. */
+  /** The highest priority wins. The default is the length of the rule in bytes. */
   readonly priority: number
   readonly schemes: readonly Scheme[]
   /** The names of each certificate that the router needs. */
@@ -123,6 +123,8 @@ export function certificateRequests({ routers }: Pick<Declarations, 'routers'>):
   return [...new Map(sets.map((names) => [names.join(), names])).values()]
 }
 
+const byteLength = (text: string): number => new TextEncoder().encode(text).length
+
 type DeclaredRouter = Omit<Router, 'entryMiddlewares'> & { readonly tlsOptions: string }
 
 class LabelReader {
@@ -211,7 +213,7 @@ class LabelReader {
       () => labels.read('rule', (text) => parseRule(text, syntax)) ?? (rule === '' ? [] : parseRule(rule)),
     )
     const schemes = orElse<readonly Scheme[]>(['http', 'https'], () => this.#schemes(labels))
-    const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || rule.length)
+    const priority = orElse(NaN, () => labels.integer('priority', -PRIORITY_LIMIT, PRIORITY_LIMIT) || byteLength(rule))
     const details = {
       certificates: orElse([], () => (schemes.includes('https') ? readCertificates(labels.below('tls'), terms) : [])),
       tlsOptions: orElse('', () => labels.text('tls.options') ?? ''),
@@ -272,10 +274,12 @@ class LabelReader {
         ? this.#settings.defaultSchemes.includes(scheme)
         : names.some((name) => known.get(name) === scheme),
     )
+    const { http } = this.#settings.entryPoints
     const warn = (why: string): unknown => this.#warnings.push(labels.invalid('entrypoints', why).message)
     if (names.some((name) => !known.has(name)))
       warn(`names an entry point that does not exist; use ${[...known.keys()].join(', ')}, or ${IMPORT_ADVICE}`)
-    else if (schemes.length === 0) warn('must include https, because the router uses TLS')
+    else if (schemes.length === 0 && !('redirects' in http && http.redirects))
+      warn('must include https, because the router uses TLS')
     return schemes
   }
 }

@@ -312,3 +312,11 @@ export function warningsOf(source: RouteSource, routes: readonly Route[]): reado
     ...broken.map(({ router, problem }) => `router ${router.name} serves no requests: ${problem}`),
   ]
 }
+
+/** Returns whether the route's plain requests may be redirected: its source has the same rule for HTTPS. */
+export function mayRedirect({ source, router, middlewares }: Route): boolean {
+  // The user's own redirect may be permanent, or have another port.
+  if (!router.schemes.includes('http') || middlewares.some(({ kind }) => kind === 'redirectScheme')) return false
+  const isTwin = ({ rule, schemes }: Router): boolean => rule === router.rule && schemes.includes('https')
+  return isTwin(router) || source.declarations.routers.some(isTwin)
+}

@@ -50,6 +50,9 @@ export type Middleware =
       readonly trustsHeaders: boolean
     }
   | { readonly kind: 'allowClients'; readonly ranges: readonly string[] }
+  | { readonly kind: 'allowHosts'; readonly hosts: readonly string[] }
+  /** 0 means no limit. */
+  | { readonly kind: 'bodyLimit'; readonly requestBytes: number; readonly responseBytes: number }
   | { readonly kind: 'rateLimit'; readonly requests: number; readonly windowMs: number; readonly key: LimitKey }
   | { readonly kind: 'openLimit'; readonly requests: number; readonly key: LimitKey }
   | {
@@ -60,6 +63,7 @@ export type Middleware =
     }
   | { readonly kind: 'redirect'; readonly pattern: string; readonly replacement: string; readonly permanent: boolean }
   | { readonly kind: 'stripPrefix'; readonly prefixes: readonly string[] }
+  | { readonly kind: 'stripPattern'; readonly patterns: readonly string[] }
   | { readonly kind: 'addPrefix'; readonly prefix: string }
   | { readonly kind: 'replacePath'; readonly pattern: string; readonly replacement: string }
   | { readonly kind: 'compress'; readonly included: readonly string[]; readonly excluded: readonly string[] }
@@ -68,7 +72,10 @@ export type Middleware =
       readonly statuses: readonly (readonly [first: number, last: number])[]
       /** The name of a Traefik service. `linkRoutes` replaces it with the id of the route to that service. */
       readonly service: string
+      /** Path and query of the page, with `{status}`, `{originalStatus}` and `{url}`. */
       readonly path: string
+      /** The client gets another status for these ranges. */
+      readonly rewrites: readonly (readonly [first: number, last: number, status: number])[]
     }
 
 /** A middleware, or the name of one that a chain includes. */
@@ -88,6 +95,7 @@ type Reader = (labels: LabelTree) => readonly MiddlewareEntry[]
 const READERS: Readonly<Record<string, Reader>> = {
   addprefix: (labels) => [{ kind: 'addPrefix', prefix: labels.path('prefix') ?? labels.missing('prefix') }],
   basicauth: basicAuth,
+  buffering: bodyLimit,
   chain: (labels) =>
     labels.text('middlewares') === undefined ? labels.missing('middlewares') : labels.list('middlewares'),
   compress: (labels) => [
@@ -95,7 +103,13 @@ const READERS: Readonly<Record<string, Reader>> = {
   ],
   errors: errorPage,
   forwardauth: forwardAuth,
-  headers: (labels) => [...tlsRedirect(labels), headers(labels), ...hsts(labels), ...cors(labels)],
+  headers: (labels) => [
+    ...allowHosts(labels),
+    ...tlsRedirect(labels),
+    headers(labels),
+    ...hsts(labels),
+    ...cors(labels),
+  ],
   inflightreq: (labels) => {
     const [requests = 0, key] = [labels.integer('amount', 0, MOST_REQUESTS), limitKey(labels, 'host')]
     return requests === 0 ? [] : [{ kind: 'openLimit', requests, key }]
@@ -118,8 +132,14 @@ const READERS: Readonly<Record<string, Reader>> = {
   },
   replacepathregex: (labels) => [{ kind: 'replacePath', ...rewrite(labels) }],
   stripprefix: (labels) => {
+    // Read the label only so that it causes no warning. The rest of a path always starts with a slash.
+    labels.flag('forceslash')
     if (labels.text('prefixes', /^\//, 'paths that start with "/"') === undefined) labels.missing('prefixes')
     return [{ kind: 'stripPrefix', prefixes: labels.list('prefixes') }]
+  },
+  stripprefixregex: (labels) => {
+    const patterns = labels.list('regex')
+    return [{ kind: 'stripPattern', patterns: patterns.length > 0 ? patterns : labels.missing('regex') }]
   },
 }
 
@@ -127,7 +147,7 @@ const READERS: Readonly<Record<string, Reader>> = {
  * Unsupported middlewares that do not decide who has access. A route works without them, and their labels cause
  * warnings. Any other unknown middleware may be a login, so its routes refuse all requests.
  */
-const DISPENSABLE = new Set(['buffering', 'circuitbreaker', 'contenttype', 'retry'])
+const DISPENSABLE = new Set(['circuitbreaker', 'contenttype', 'retry'])
 
 /** @throws invalid-argument `http-label` */
 export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
@@ -141,9 +161,42 @@ export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
 
 function rewrite(labels: LabelTree): { readonly pattern: string; readonly replacement: string } {
   const pattern = labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex')
-  const allowed = 'text in which "$" is followed by the number of a group, as in ${1}'
-  const replacement = labels.text('replacement', /^([^$]|\$\$|\$\d|\$\{\d\})*$/, allowed) ?? ''
+  const groups = groupNames(pattern)
+  // As in Go, a name is as long as possible, and one without a group stands for nothing: `$1x` is not `${1}x`.
+  const replacement = (labels.text('replacement') ?? '').replaceAll(/\$(\$|\w+|\{\w+\})?/g, (_, reference = '$') => {
+    if (reference === '$') return '$$'
+    const name = String(reference).replaceAll(/[{}]/g, '')
+    const number = /^(0|[1-9]\d*)$/.test(name) ? Number(name) : groups.indexOf(name)
+    if (number < 0 || number >= groups.length) return ''
+    if (number > 9) throw labels.invalid('replacement', 'can refer only to the first nine groups')
+    return `\${${number}}`
+  })
   return { pattern, replacement }
+}
+
+/** Returns the name of each group of a regular expression, by its number. A group without a name has ''. */
+function groupNames(pattern: string): readonly string[] {
+  const parts = pattern.matchAll(
+    /\\Q.*?(?:\\E|$)|\\.|\[\^?\]?(?:\\.|\[:\^?\w+:\]|[^\\\]])*\]|(\((?:\?P?<(\w+)>|(?!\?)))/g,
+  )
+  return ['', ...parts.flatMap(([, group, name = '']) => (group === undefined ? [] : [name]))]
+}
+
+/** The proxy passes bodies on as they arrive. So only the limits of `buffering` have an effect. */
+function bodyLimit(labels: LabelTree): readonly Middleware[] {
+  const bytes = (key: string): number => labels.integer(key, 0, Number.MAX_SAFE_INTEGER) ?? 0
+  // Read these labels only so that they cause no warning.
+  for (const key of ['memrequestbodybytes', 'memresponsebodybytes']) labels.text(key)
+  return [
+    { kind: 'bodyLimit', requestBytes: bytes('maxrequestbodybytes'), responseBytes: bytes('maxresponsebodybytes') },
+  ]
+}
+
+function allowHosts(labels: LabelTree): readonly Middleware[] {
+  const hosts = labels.list('allowedhosts')
+  // Read the label only so that it causes no warning. Only `Host` counts, because a visitor can send any other header.
+  labels.list('hostsproxyheaders')
+  return hosts.length === 0 ? [] : [{ kind: 'allowHosts', hosts }]
 }
 
 function allowClients(labels: LabelTree): readonly Middleware[] {
@@ -156,16 +209,17 @@ function allowClients(labels: LabelTree): readonly Middleware[] {
 }
 
 /**
- * Traefik uses a token bucket, and the proxy a sliding window. The window is as long as the bucket takes to fill, and
- * at least one period. So the long-term rate is the same, and every burst that Traefik allows is allowed.
+ * Traefik uses a token bucket, and the proxy a sliding window. The window is as long as the bucket takes to fill, so
+ * the burst and the long-term rate are the same. Without `burst`, Traefik delays requests that come together. The proxy
+ * cannot, so it allows those of one period at once.
  */
 function rateLimit(labels: LabelTree): readonly Middleware[] {
   const average = labels.integer('average', 0, MOST_REQUESTS) ?? 0
-  const burst = labels.integer('burst', 0, MOST_REQUESTS) ?? 1
+  const burst = labels.integer('burst', 0, MOST_REQUESTS) || average
   const periodMs = labels.durationMs('period') || 1_000
   const key = limitKey(labels, 'client')
   if (average === 0) return []
-  const requests = Math.min(Math.max(average, burst), Math.floor((average * LONGEST_WINDOW_MS) / periodMs))
+  const requests = Math.min(burst, Math.floor((average * LONGEST_WINDOW_MS) / periodMs))
   return [{ kind: 'rateLimit', requests, windowMs: Math.ceil((requests * periodMs) / average), key }]
 }
 
@@ -186,7 +240,9 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
   if (labels.text('authresponseheadersregex'))
     throw labels.invalid('authresponseheadersregex', 'is not supported; list the names in authresponseheaders')
   if (labels.flag('forwardbody')) throw labels.invalid('forwardbody', 'is not supported')
-  // Read the label only so that it causes no warning. The proxy always leaves redirects as they are.
+  // Read these labels only so that they cause no warning. The proxy always leaves redirects as they are, and has its own
+  // limit for the answer.
+  labels.text('maxresponsebodysize')
   labels.flag('preservelocationheader')
   const headerNames = (key: string): readonly string[] => labels.tokens(key).map((name) => name.toLowerCase())
   return [
@@ -203,12 +259,23 @@ function forwardAuth(labels: LabelTree): readonly Middleware[] {
   ]
 }
 
+/** There are about 40 status codes for errors. */
+const RANGE_LIMIT = 64
+
 function errorPage(labels: LabelTree): readonly Middleware[] {
   const allowed = 'status codes or ranges, such as 404,500-599'
   if (labels.text('status', /^(\d{3}(-\d{3})?(, *|$))+$/, allowed) === undefined) labels.missing('status')
-  const statuses = labels.list('status').map((range) => [Number(range.slice(0, 3)), Number(range.slice(-3))] as const)
+  const toRange = (range: string) => [Number(range.slice(0, 3)), Number(range.slice(-3))] as const
+  const rewritten = labels.below('statusrewrites')
+  const rewrites = rewritten.keys().map((range) => {
+    if (!/^\d{3}(-\d{3})?$/.test(range)) throw rewritten.invalid(range, 'must end with a status code or a range')
+    return [...toRange(range), rewritten.integer(range, 200, 599) ?? 0] as const
+  })
+  const statuses = labels.list('status').map(toRange)
+  if (statuses.length > RANGE_LIMIT || rewrites.length > RANGE_LIMIT)
+    throw labels.invalid('status', `and statusrewrites may each have at most ${RANGE_LIMIT} codes or ranges`)
   const service = labels.text('service') ?? labels.missing('service')
-  return [{ kind: 'errorPage', statuses, service, path: labels.path('query') ?? '/' }]
+  return [{ kind: 'errorPage', statuses, service, path: labels.path('query') ?? '/', rewrites }]
 }
 
 /** The hashes of htpasswd. A bcrypt cost above 12 would block a thread of the proxy for too long. */
@@ -252,9 +319,10 @@ function headers(labels: LabelTree): Middleware {
     'content-security-policy': labels.text('contentsecuritypolicy'),
     'content-security-policy-report-only': labels.text('contentsecuritypolicyreportonly'),
     'referrer-policy': labels.text('referrerpolicy'),
+    'feature-policy': labels.text('featurepolicy'),
     'permissions-policy': labels.text('permissionspolicy'),
     'access-control-allow-credentials': labels.flag('accesscontrolallowcredentials') && 'true',
-    'access-control-expose-headers': labels.text('accesscontrolexposeheaders'),
+    'access-control-expose-headers': labels.list('accesscontrolexposeheaders').join(),
   })
   return {
     kind: 'headers',
@@ -282,8 +350,8 @@ function hsts(labels: LabelTree): readonly Middleware[] {
 function cors(labels: LabelTree): readonly Middleware[] {
   const origins = labels.list('accesscontrolalloworiginlist')
   const preflight = present({
-    'access-control-allow-methods': labels.text('accesscontrolallowmethods'),
-    'access-control-allow-headers': labels.text('accesscontrolallowheaders'),
+    'access-control-allow-methods': labels.list('accesscontrolallowmethods').join(),
+    'access-control-allow-headers': labels.list('accesscontrolallowheaders').join(),
     'access-control-max-age': labels.text('accesscontrolmaxage'),
   })
   // Read the label only so that it causes no warning. A response that depends on the origin always has `Vary: Origin`.

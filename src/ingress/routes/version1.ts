@@ -3,6 +3,8 @@ import type { Labels } from './label-tree.ts'
 
 const OLD_ROUTER = /^traefik\.frontend\./i
 const OLD_SERVICE = /^traefik\.(port$|protocol$|backend\.|frontend\.passhostheader$)/i
+/** Labels such as `traefik.admin.port` declare a further router with its service. */
+const OLD_SEGMENT = /^traefik\.[^.]+\.(port|protocol|frontend\.(rule|priority|entrypoints|passhostheader))$/i
 const OLD_ACCESS_CONTROL = /^traefik\.frontend\.(auth\.|whitelist)/i
 
 /**
@@ -20,6 +22,7 @@ export function fromVersion1(labels: Labels, name: string): Labels {
   const open = [...routers].filter((router) => !has(`traefik.http.routers.${router}.middlewares`))
   const isKept = (key: string): boolean => {
     if (OLD_SERVICE.test(key)) return !hasServices
+    if (OLD_SEGMENT.test(key)) return !hasRules
     return !hasRules || !OLD_ROUTER.test(key) || (OLD_ACCESS_CONTROL.test(key) && open.length > 0)
   }
   const kept = Object.fromEntries(Object.entries(labels).filter(([key]) => isKept(key)))
