@@ -59,10 +59,10 @@ async function essaim(line: string): Promise<string> {
 }
 
 /** Runs the commands below a heading of the page, and returns their output. */
-async function follow(heading: string): Promise<string> {
+async function follow(heading: string, page = PAGE): Promise<string> {
   let output = ''
-  for (const line of commandsOf(PAGE).get(heading) ?? assert.fail(heading)) {
-    const [program, ...args] = line.split(' ')
+  for (const line of commandsOf(page).get(heading) ?? assert.fail(heading)) {
+    const [program, ...args] = line.replace('dynamic.yml', join(rootfs.folder, 'dynamic.yml')).split(' ')
     if (program === 'essaim') output += await essaim(args.join(' '))
     else if (program === 'docker') output += await manager.docker(...args)
   }
@@ -192,6 +192,57 @@ test('a container on an internal network cannot use the proxy to reach other ser
   }
   assert.match(await visitFrom('open', '198.19.1'), /example\/api:1/)
   assert.equal(await visitFrom('closed', '198.19.2', '--internal'), '')
+})
+
+test('moving from Traefik works as the guide says', async () => {
+  const page = join(ROOT, 'docs/guides/from-traefik.md')
+  const example = /```yaml\n(.*?)```/s.exec(readFileSync(page, 'utf8'))![1]!
+  // The machine outside is the published port of a service here, and the office is the visitor.
+  const file = example.replace('192.0.2.10', manager.address).replace('192.0.2.0/24', '198.18.60.1')
+  writeFileSync(join(rootfs.folder, 'dynamic.yml'), file)
+  const create = (name: string, ...more: string[]) =>
+    manager.docker('service', 'create', '--detach', '--name', name, ...more)
+  const flags = [
+    '--entrypoints.public.address=:443',
+    '--entrypoints.public.http.middlewares=mark@docker',
+    '--providers.swarm.exposedByDefault=false',
+    '--api',
+  ]
+  const mark = '--label=traefik.http.middlewares.mark.headers.customResponseHeaders.X-Mark=imported'
+  await create('traefik', '--replicas=0', mark, 'essaim/demo:1', ...flags)
+  await create('nas', '--publish', '5000:80', 'essaim/demo:1')
+  await essaim('service update --detach --route-add own.test=80 nas')
+  await manager.docker(
+    'service',
+    'update',
+    '--detach',
+    '--label-add=traefik.http.routers.admin.middlewares=office@file',
+    'admin_app',
+  )
+  await expect('https://admin.test/', /503$/)
+  await eventually('the advice', async () => /office@file.*essaim http import/.test(await essaim('http status')))
+  assert.match(
+    await follow("Import Traefik's configuration", page),
+    /entrypoint\/public +works\n.*router\/nas +works\n/s,
+  )
+  await expect('https://nas.example.org/', /x-mark: imported.*answers client/s, ['--include'])
+  assert.match(await follow('Check the routes', page), /answers 403 to clients outside 198\.18\.60\.1/)
+  await follow('Remove Traefik', page)
+  await expect('https://admin.test/', /x-mark: imported.*adminer/s, ['--include'])
+  await expect('https://own.test/', /answers client/)
+  writeFileSync(
+    join(rootfs.folder, 'plugin.toml'),
+    '[http.middlewares.office.plugin.bouncer]\nenabled = true\n[tracing]\n',
+  )
+  const partly = await tryEssaim(`http import ${join(rootfs.folder, 'plugin.toml')}`)
+  assert.equal(partly.status, 1)
+  assert.match(partly.stderr, /middleware\/office: its routes answer 503.*tracing is not imported/s)
+  await expect('https://nas.example.org/', /503$/)
+  assert.match(await follow('Change or remove imported items', page), /middleware\/office +refuses requests/)
+  await expect('https://nas.example.org/', /404 page not found/)
+  assert.match((await tryEssaim('http imported rm router/nas')).stderr, /router\/nas was not imported/)
+  await essaim(`http imported rm ${(await essaim('http imported ls -q')).trim().replaceAll('\n', ' ')}`)
+  assert.equal(await essaim('http imported ls -q'), '')
 })
 
 test('the proxy serves while essaimd is away, and gets changes when it is back', async () => {

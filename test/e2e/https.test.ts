@@ -102,6 +102,22 @@ test('every node presents the ordered certificate, and a refusal is explained', 
   assert.match(listed, /^app until \d{4}-\d\d-\d\d\nblocked self-signed\n$/)
 })
 
+test('a host with a certificate redirects plain requests, until that is turned off', async () => {
+  const until = (answer: RegExp) =>
+    eventually(`the answer ${answer.source}`, async () => {
+      const flags = ['--connect-to', `::${living.at(-1)!.address}:`, '--write-out', '%{http_code} %{redirect_url}']
+      return answer.test(await cluster.curl('http://app.example.org/', ...flags))
+    })
+  await shell("docker service update --detach --label-add 'traefik.http.routers.both.rule=Host(`app.example.org`)' app")
+  await eventually('the router', async () => /^both .*http,https/m.test(await shell('essaim http ls')))
+  await until(/302 https:\/\/app.example.org\/$/)
+  await shell('essaim http enable --redirect-to-https=false')
+  await until(/200$/)
+  await follow('Redirect plain requests')
+  await until(/302 https:/)
+  await shell('docker service update --detach --label-rm traefik.http.routers.both.rule app')
+})
+
 test('a plain container of a worker gets a certificate', async () => {
   const labels = [
     'traefik.enable=true',

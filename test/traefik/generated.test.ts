@@ -223,9 +223,7 @@ for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
     const verdicts = results.map(({ request, traefik, essaim }) => {
       const found = differences(traefik, essaim)
       if (found.length === 0) return essaim.status === 404 ? 'unrouted' : 'equal'
-      const labels = [traefik, essaim].flatMap(
-        ({ received }) => services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? [],
-      )
+      const labels = [traefik, essaim].map(({ received }) => services[`r${Number(received?.task.split('.')[3]) - 1}`])
       return (
         knownDifference(request, traefik, essaim) ??
         `FAULT ${JSON.stringify(request)} ${found.join('; ')} ${JSON.stringify([...new Set(labels)])}`

@@ -92,7 +92,7 @@ export function parseRoutes(
   settings = DEFAULT_SETTINGS,
 ): Declarations {
   if (!wantsRoutes(labels)) return NOTHING
-  if (settings.needsEnable && !Object.keys(labels).some((key) => key.toLowerCase() === 'traefik.enable'))
+  if (settings.needsEnable && !Object.entries(labels).some(isExplicit))
     return {
       ...NOTHING,
       warnings: ['label traefik.enable=true is missing, which the imported exposedByDefault asks for'],
@@ -102,6 +102,13 @@ export function parseRoutes(
     return { ...NOTHING, warnings: [`there are more than ${LABEL_LIMIT} Traefik labels, so none has an effect`] }
   const defaultName = name.toLowerCase().replaceAll(/[^a-z\d]+/g, '-')
   return withinLimits(new LabelReader(LabelTree.of(fromVersion1(own, defaultName)), settings, defaultName).read(ports))
+}
+
+/** Is true for `traefik.enable`, and for a rule from the option `--route`, which names its router after the host. */
+function isExplicit([key, value]: readonly [string, string]): boolean {
+  const router = /^traefik\.http\.routers\.([\w-]+)-[\da-f]{4}\.rule$/.exec(key)?.[1]
+  const host = /^Host\(`([^`]+)`/.exec(value)?.[1]?.toLowerCase().replaceAll(/\W+/g, '-')
+  return key.toLowerCase() === 'traefik.enable' || (host !== undefined && router?.startsWith(host) === true)
 }
 
 /** Reads an imported configuration. `settings` must have been read from it. Never throws. */
