@@ -7,7 +7,7 @@ declare -A packages=(
   [crun]=crun [runc]=runc [conmon]=conmon [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [xz]=xz-utils [bzip2]=bzip2 [zstd]=zstd
   [rsync]=rsync [bwrap]=bubblewrap [getfattr]=attr [getfacl]=acl [python3]=python3-minimal
   [protoc]=protobuf-compiler [docker-registry]=docker-registry [skopeo]=skopeo [conntrack]=conntrack [curl]=curl [openssl]=openssl
-  [haproxy]=haproxy [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
+  [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
@@ -43,6 +43,9 @@ from_debian_13() {
   image=$(basename "$(dirname "$recipe")")
   [ "$image" = base ] || "$(dirname "$0")"/../test/apps/build-image.sh "$image" >/dev/null || echo "cannot build the image $image" >&2
 done
+# HAProxy 3.0 with its libraries, for `npm run test:haproxy-3`.
+[ "${1:-}" != haproxy-3 ] || from_debian_13 usr haproxy-3/usr haproxy libc6 libcrypt1 libgcc-s1 libjemalloc2 liblua5.4-0 \
+  libopentracing-c-wrapper0t64 libopentracing1 libpcre2-8-0 libssl3t64 libstdc++6 libzstd1 zlib1g
 missing=()
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")

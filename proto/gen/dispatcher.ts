@@ -199,6 +199,8 @@ export interface HttpService {
   /** Whether the leader needs to know the service's traffic, and whether it stops the last task without traffic. */
   readonly autoscaled: boolean;
   readonly scalesToZero: boolean;
+  /** Name of its stack, or "". Unset if the leader is below feature level 6. */
+  readonly stack?: string | undefined;
 }
 
 export interface HttpService_LabelsEntry {
@@ -1834,7 +1836,16 @@ export const HttpListeners = {
 };
 
 function createBaseHttpService(): HttpService {
-  return { id: "", name: "", labels: {}, ports: [], userFiles: {}, autoscaled: false, scalesToZero: false };
+  return {
+    id: "",
+    name: "",
+    labels: {},
+    ports: [],
+    userFiles: {},
+    autoscaled: false,
+    scalesToZero: false,
+    stack: undefined,
+  };
 }
 
 export const HttpService = {
@@ -1861,6 +1872,9 @@ export const HttpService = {
     }
     if (message.scalesToZero !== false) {
       writer.uint32(56).bool(message.scalesToZero);
+    }
+    if (message.stack !== undefined) {
+      writer.uint32(98).string(message.stack);
     }
     return writer;
   },
@@ -1937,6 +1951,13 @@ export const HttpService = {
 
           message.scalesToZero = reader.bool();
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1971,6 +1992,7 @@ export const HttpService = {
     );
     message.autoscaled = object.autoscaled ?? false;
     message.scalesToZero = object.scalesToZero ?? false;
+    message.stack = object.stack ?? undefined;
     return message;
   },
 };

@@ -10,27 +10,19 @@
 import { join } from 'node:path'
 import type { ServiceTraffic } from '../../proto/gen/usage.ts'
 import type { Clock } from '../base/clock.ts'
-import { failedPrecondition, messageOf, unavailable } from '../base/errors.ts'
+import { failedPrecondition, unavailable } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { ReconcileLoop } from '../base/reconcile-loop.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
-import type { ContainerSummary } from '../api-types/containers.ts'
 import type { NodeHttpReport, TraceStep } from '../api-types/http.ts'
 import { AccessLog } from './access-log.ts'
+import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Haproxy, type LoggedRequest, type MemoryFolders } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
-import {
-  certificateRequests,
-  linkRoutes,
-  parseRoutes,
-  settingsOf,
-  sourcesOfServices,
-  wantsRoutes,
-  warningsOf,
-} from './routes/index.ts'
-import type { Labels, Route, RouteSource, TraefikSettings } from './routes/index.ts'
+import { certificateRequests, linkRoutes, settingsOf, sourcesOfServices, warningsOf } from './routes/index.ts'
+import type { Labels, Route, RouteSource } from './routes/index.ts'
 import { trace, type TraceRequest } from './trace.ts'
 import { WebhookServer, type WebhookComponents } from './webhooks.ts'
 
@@ -102,7 +94,7 @@ export class HttpProxy implements AssignedProxy {
       round: () => this.accessLog.deleteOld(clock.wallMs()),
     })
     this.#unsubscribe = engine.events(({ Actor }) => {
-      if (mayHaveRoutes(Actor.Attributes)) this.#checkNow()
+      if (mayHaveRoutes(Actor.Attributes) || this.#containers.has(Actor.ID)) this.#checkNow()
     })
   }
 
@@ -228,7 +220,7 @@ export class HttpProxy implements AssignedProxy {
     if (this.#assignment === undefined || nowMs < this.#checkDueMs) return
     this.#checkDueMs = nowMs + CHECK_PERIOD_MS / 2
     if (await this.#haproxy.tidy()) this.#isStale = true
-    const containers = await this.#readContainers()
+    const containers = await readContainers(this.#components)
     const key = containers.map(({ id, name, endpoints }) => [id, name, endpoints[0]?.address]).join()
     if (key === this.#containersKey) return
     const domains = this.containerDomains().join()
@@ -236,20 +228,6 @@ export class HttpProxy implements AssignedProxy {
     this.#containersKey = key
     this.#isStale = true
     if (this.containerDomains().join() !== domains) this.#components.domainsChanged()
-  }
-
-  async #readContainers(): Promise<readonly RoutedContainer[]> {
-    const { engine, imageLabels, logger } = this.#components
-    const running = await engine.list({ all: false, size: false, filters: new Map() })
-    return running.flatMap((container) => {
-      if (!mayHaveRoutes(container.Labels)) return []
-      try {
-        return routedContainer(container, imageLabels(container.ImageID)) ?? []
-      } catch (error) {
-        logger.warn({ container: container.Id, error: messageOf(error) }, 'the routes of a container cannot be read')
-        return []
-      }
-    })
   }
 
   #sources(): readonly RouteSource[] {
@@ -287,58 +265,4 @@ export class HttpProxy implements AssignedProxy {
       Task: server,
     })
   }
-}
-
-/** A container that belongs to no service. Only the proxy of its own node serves its routes. */
-interface RoutedContainer {
-  readonly id: string
-  readonly name: string
-  /** Returns the same object while the settings are the same. */
-  sourceWith(settings: TraefikSettings): RouteSource
-  /** Empty while the container is paused or not healthy. */
-  readonly endpoints: readonly HttpEndpoint[]
-}
-
-const mayHaveRoutes = (labels: Labels): boolean => !('com.docker.swarm.task.id' in labels) && wantsRoutes(labels)
-
-/**
- * Reads the routes of a container. Returns undefined if it has none. Labels that it inherits from its image do not count:
- * otherwise the author of an image could take over any host name.
- */
-function routedContainer(container: ContainerSummary, imageLabels: Labels): RoutedContainer | undefined {
-  const isOwn = (key: string): boolean => imageLabels[key] !== container.Labels[key]
-  // Keep `middlewares` and `entrypoints` of a router whose rule the user has set. Otherwise an image with the same
-  // label would make it look inherited, and the router would lose its password.
-  const protectsOwn = (key: string): boolean => isOwn(key.replace(/\.(middlewares|entrypoints)$/i, '.rule'))
-  const own = Object.entries(container.Labels).filter(([key]) => isOwn(key) || protectsOwn(key))
-  const labels = Object.fromEntries(own)
-  if (!wantsRoutes(labels)) return undefined
-  const name = container.Names[0]?.slice(1) ?? container.Id
-  const [service, project] = [labels['com.docker.compose.service'], labels['com.docker.compose.project']]
-  const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
-  const sources = new WeakMap<TraefikSettings, RouteSource>()
-  const read = (settings: TraefikSettings): RouteSource => {
-    const declarations = parseRoutes(service && project ? `${service}-${project}` : name, labels, ports, settings)
-    return { kind: 'container', id: container.Id, name, declarations, userFiles: {}, scalesToZero: false }
-  }
-  const address = addressOf(container, labels['traefik.docker.network'] ?? '')
-  const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
-  return {
-    id: container.Id,
-    name,
-    sourceWith(settings) {
-      const source = sources.get(settings) ?? read(settings)
-      sources.set(settings, source)
-      return source
-    },
-    endpoints: isReady && address !== undefined ? [{ name, address }] : [],
-  }
-}
-
-function addressOf(
-  { HostConfig, NetworkSettings: { Networks } }: ContainerSummary,
-  preferred: string,
-): string | undefined {
-  if (HostConfig.NetworkMode === 'host') return '127.0.0.1'
-  return [Networks[preferred], ...Object.values(Networks)].find((network) => network?.IPAddress)?.IPAddress
 }

@@ -4,9 +4,12 @@ import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
 import {
   importedService,
+  loginHosts,
+  loginMembers,
   parseUser,
   routeLabels,
   settingsOf,
+  toServiceMember,
   wantsRoutes,
   type Labels,
 } from '../ingress/routes/index.ts'
@@ -18,6 +21,30 @@ const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels
 /** Returns whether the HTTP ingress is enabled and the service's labels ask for routes. */
 export function hasRoutes(service: Service, view: ReadView): boolean {
   return wantsRoutes(labelsOf(service)) && view.cluster()?.http?.enabled === true
+}
+
+const stackOf = (service: Service): string => labelsOf(service)[STACK_LABEL] ?? ''
+
+const knownLoginHosts = new WeakMap<Labels, readonly string[]>()
+
+/** Returns the hosts that a service names as its login services. */
+export function loginHostsOf(service: Service): readonly string[] {
+  const labels = labelsOf(service)
+  const hosts = knownLoginHosts.get(labels) ?? (wantsRoutes(labels) ? loginHosts(labels) : [])
+  knownLoginHosts.set(labels, hosts)
+  return hosts
+}
+
+/** Returns the ids of the services that the proxies ask about logins. They need no labels of their own. */
+export function findLoginServices(view: ReadView): ReadonlySet<string> {
+  const all = [...view.list('service')].map((service) => ({
+    ...toServiceMember(service.spec?.annotations?.name ?? '', stackOf(service)),
+    id: service.id,
+    hosts: loginHostsOf(service),
+  }))
+  const hosts = loginHosts(view.cluster()?.http?.imported ?? {})
+  const file = { kind: 'file', name: '', stack: '', shortName: '', hosts } as const
+  return new Set([file, ...all].flatMap((from) => loginMembers(from.hosts, from, all)).map(({ id }) => id))
 }
 
 /** Returns whether the tasks use the host's network. They cannot be on the ingress network then. */
@@ -82,9 +109,10 @@ export const httpServices = (view: ReadView): readonly HttpService[] =>
 
 /** Returns what the proxies would get if the HTTP ingress were enabled. */
 export function declaredHttpServices(view: ReadView): readonly HttpService[] {
-  const services = [...view.list('service')].flatMap(
-    (service) => cache.get(service) ?? (wantsRoutes(labelsOf(service)) ? toHttpService(service, view) : []),
-  )
+  const logins = findLoginServices(view)
+  const services = [...view.list('service')]
+    .filter((service) => logins.has(service.id) || wantsRoutes(labelsOf(service)))
+    .map((service) => cache.get(service) ?? toHttpService(service, view))
   return [...imported(view), ...services]
 }
 
@@ -96,6 +124,7 @@ function toHttpService(service: Service, view: ReadView): HttpService {
   const converted: HttpService = {
     id: service.id,
     name: service.spec?.annotations?.name ?? '',
+    stack: stackOf(service),
     labels,
     ports: ports.map(({ targetPort }) => targetPort),
     userFiles: Object.fromEntries(paths.map((path) => [path, usersIn(secretFor(path, service, view))])),
@@ -114,8 +143,7 @@ function secretFor(path: string, service: Service, view: ReadView): Secret | und
   const mounted = runtime?.$case === 'container' ? runtime.value.secrets : []
   const own = mounted.find(({ file }) => file?.name === name || file?.name === path)
   if (own !== undefined) return view.get('secret', own.objectId)
-  const stack = labelsOf(service)[STACK_LABEL] ?? ''
-  return view.byName('secret', `${stack}_${name}`)[0] ?? view.byName('secret', name)[0]
+  return view.byName('secret', `${stackOf(service)}_${name}`)[0] ?? view.byName('secret', name)[0]
 }
 
 /**

@@ -158,6 +158,27 @@ test('the stack of the guide to logins and limits works as the page says', async
   await expect('https://login.example.org/?[1-30]', /authelia.*Too Many Requests/s)
 })
 
+test('a login service without labels is found in its own stack, and not in another one', async () => {
+  const stackFile = (services: object): string => {
+    writeFileSync(join(rootfs.folder, 'login.yml'), JSON.stringify({ version: '3.8', services }))
+    return join(rootfs.folder, 'login.yml')
+  }
+  const labels = { 'traefik.port': '8000', 'traefik.frontend.rule': 'Host:prod.test' }
+  const sso = { image: 'example/api:2' }
+  await deploy('trial', stackFile({ sso: { ...sso, deploy: { labels: { 'traefik.port': '8000' } } } }))
+  await deploy('prod', stackFile({ sso, app: { image: 'example/api:1', deploy: { labels } } }))
+  await expect('http://prod.test/', /example\/api:1/)
+  const address = 'traefik.frontend.auth.forward.address=http://sso:8000/'
+  await manager.docker('service', 'update', '--detach', '--label-add', address, 'prod_app')
+  await eventually('the login service of its stack', async () =>
+    /login .*prod_sso.* accepts connections/.test((await tryEssaim('http trace http://prod.test/')).stdout),
+  )
+  await expect('http://prod.test/', /example\/api:1/)
+  await manager.docker('service', 'rm', 'prod_sso')
+  await expect('http://prod.test/', /503/)
+  await manager.docker('stack', 'rm', 'prod', 'trial')
+})
+
 test("a container gets routes from its own labels, and not from its image's", async () => {
   const claims = ['rule="Host(`blog.test`)"', 'priority=999'].map((each) => `LABEL traefik.http.routers.evil.${each}`)
   await importStandIn(worker, 'hostile:1', 8_000, ...claims)
@@ -170,10 +191,11 @@ test("a container gets routes from its own labels, and not from its image's", as
 })
 
 test(
-  'the replicas of a Compose service share a route',
+  'the replicas of a Compose service share a route, and their login service needs no labels',
   { skip: !existsSync(COMPOSE) && 'Compose 2 is not there' },
   async () => {
-    const services = { api: { image: 'example/api:2', scale: 2, labels: ['traefik.enable=true'] } }
+    const labels = ['traefik.enable=true', 'traefik.frontend.auth.forward.address=http://sso:8000/']
+    const services = { api: { image: 'example/api:2', scale: 2, labels }, sso: { image: 'example/api:1' } }
     const options = { env: { DOCKER_HOST: `unix://${manager.socket}` }, input: JSON.stringify({ services }) }
     const compose = (line: string) => runCommand(COMPOSE, `-p local -f - ${line}`.split(' '), options)
     assert.partialDeepStrictEqual(await compose('up --detach'), { status: 0 })

@@ -14,7 +14,7 @@
  */
 import { isExactHost, isGuard, isPlainTerm, mayRedirect, PRIORITY_LIMIT } from '../routes/index.ts'
 import type { Condition, Route, Router, Scheme, Term } from '../routes/index.ts'
-import { AFTER_HOST, DECODED, IS_ODD_PATH, LOOSE, loosen, REFUSE, type PathReading } from './readings.ts'
+import { DECODED, IS_ODD_PATH, LOOSE, loosen, RARE, REFUSE, type PathReading } from './readings.ts'
 import { bounded, fingerprint, matches } from './syntax.ts'
 
 export const TABLE_FILE = '../routes.map'
@@ -150,15 +150,16 @@ export const hasCapitals = (routes: readonly PlacedRoute[]): boolean =>
  * would pass an open router, and reach `/admin` without its password. They follow `matchingRules` and `READ_LOOSELY`.
  */
 export function ambiguityRules(routes: readonly PlacedRoute[], scheme: Scheme): readonly string[] {
+  const isGuarded = ({ result }: PathReading): string => `{ var(${result}) -m sub ${GUARDED} }`
   const differs = ({ result }: PathReading): string => `{ var(${DECODED.result}),strcmp(${result}) -m bool }`
   return [
     ...readingRules(routes, scheme, LOOSE),
     // Capitals are common: `/API_design` may be a page beside the service for `/api`. So they count only near a guard.
-    `${REFUSE} if ${differs(LOOSE)} { var(${LOOSE.result}) -m sub ${GUARDED} }`,
+    `${REFUSE} if ${differs(LOOSE)} ${isGuarded(LOOSE)}`,
     `${REFUSE} if ${differs(LOOSE)} ${IS_ODD_PATH}`,
-    `http-request allow unless { var(${AFTER_HOST.path}) -m found }`,
-    ...readingRules(routes, scheme, AFTER_HOST),
-    `${REFUSE} if ${differs(AFTER_HOST)}`,
+    `http-request allow unless { var(${RARE.path}) -m found }`,
+    ...readingRules(routes, scheme, RARE),
+    `${REFUSE} if ${differs(RARE)} ${isGuarded(RARE)}`,
   ]
 }
 

@@ -3,12 +3,13 @@
  *
  * Path and query reach the application as the client has sent them, because signed URLs depend on that. Routers see a
  * decoded copy. Applications disagree about the rest: nginx merges slashes and decodes `%2F`, Tomcat drops `;x`, Express
- * ignores case, and `new URL()` takes the start of `//x/admin` for a host. So an unusual request is matched once for each
+ * ignores case and decodes nothing, and `new URL()` takes the start of `//x/admin` for a host. So an unusual request is matched once for each
  * reading (matching.ts), and refused if the routes differ.
  *
  * No pattern here repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
  */
 import { KEPT_ESCAPES } from '../routes/index.ts'
+import { BUFFER_BYTES } from './script.ts'
 import { matches, word } from './syntax.ts'
 
 export interface PathReading {
@@ -22,8 +23,8 @@ export interface PathReading {
 
 export const DECODED: PathReading = { path: 'txn.path', result: 'txn.route', isLoose: false }
 export const LOOSE: PathReading = { path: 'txn.loose', result: 'txn.loose_route', isLoose: true }
-/** The loose reading of what follows `//x`. */
-export const AFTER_HOST: PathReading = { path: 'txn.rest', result: 'txn.rest_route', isLoose: true }
+/** The loose reading of what follows `//x`, or of a path in which `%61` is not decoded. Few requests have either. */
+export const RARE: PathReading = { path: 'txn.rare', result: 'txn.rare_route', isLoose: true }
 
 export const REFUSE = 'http-request deny deny_status 400'
 
@@ -43,6 +44,8 @@ export const loosen = (path: string): string =>
 
 const LOOSEN = LOOSENING.map(([pattern, replacement]) => `regsub("${pattern}",${replacement},gi)`).join()
 const DECODE = [...KEPT_ESCAPES.map((escape) => `regsub(${escape},%25${escape.slice(1)},gi)`), 'url_dec'].join()
+/** A path with escapes grows by up to two thirds while it is decoded. If it outgrew the buffer, it would stay undecoded. */
+const ESCAPED_PATH_LIMIT = BUFFER_BYTES / 2
 const PATH = `var(${DECODED.path})`
 
 const HOST = String.raw`([\w.-]*|\[[\w:.]*\])(:\d*)?`
@@ -57,6 +60,7 @@ export const READ_TARGET = [
   // For `http://example.org?@example.org/public`, HAProxy would see the path `/public`, and applications `/`.
   `${REFUSE} unless ${IS_ORIGIN_FORM} || ${IS_ABSOLUTE_FORM} || ${IS_ASTERISK_FORM}`,
   `http-request set-uri /%[pathq,regsub(^/,)] if !${IS_ORIGIN_FORM} { fc_http_major eq 1 } ${IS_ABSOLUTE_FORM}`,
+  `${REFUSE} if { path -m sub % } { path -m len gt ${ESCAPED_PATH_LIMIT} }`,
   `http-request set-var(${DECODED.path}) path`,
   `http-request set-var(${DECODED.path}) path,${DECODE} if { path -m sub % }`,
 ]
@@ -71,14 +75,20 @@ const refuseDotDot = (sample: string): string =>
 /** True for a path that `loosen` changes. */
 export const IS_ODD_PATH = matches(PATH, 'reg', `(?i);|${SLASH}|//|/[.](/|$)`)
 
+/** The start of an escape for a visible ASCII character. Clients need not escape most of them. */
+const ASCII_ESCAPE = '%(?=2[1-9A-Fa-f]|[3-7])'
+const HAS_ASCII_ESCAPE = matches('path', 'reg', ASCII_ESCAPE)
+
 /** Rules that refuse a path with more readings than ours, and set the variables of the loose readings. */
 export const READ_LOOSELY = [
   `${REFUSE} if ${matches('path', 'reg', String.raw`[#\x5C]|%00|%(?![[:xdigit:]]{2})`)}`,
   refuseDotDot(PATH),
   // The result would depend on whether the application first decodes the slash, or first drops the parameter.
   `${REFUSE} if ${matches(PATH, 'reg', `(?i);[^/;]*(${SLASH})`)}`,
+  `${REFUSE} if { path -m beg // } ${HAS_ASCII_ESCAPE}`,
   `http-request set-var(${LOOSE.path}) ${word(`${PATH},${LOOSEN}`)}`,
-  `http-request set-var(${AFTER_HOST.path}) ${word(`${PATH},regsub("^//+[^/]*/?",/),${LOOSEN}`)} if { path -m beg // }`,
+  `http-request set-var(${RARE.path}) ${word(`path,regsub("${ASCII_ESCAPE}",%25,g),url_dec,${LOOSEN}`)} if ${HAS_ASCII_ESCAPE}`,
+  `http-request set-var(${RARE.path}) ${word(`${PATH},regsub("^//+[^/]*/?",/),${LOOSEN}`)} if { path -m beg // }`,
 ]
 
 /**

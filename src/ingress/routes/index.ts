@@ -6,21 +6,14 @@
  * because of a label. A route that cannot work as declared refuses its requests, and says why.
  */
 export type { Balancer } from './balancers.ts'
+export { loginHosts, loginMembers, toServiceMember, type StackMember } from './hosts.ts'
 export { addImport, importedItems, importedService, itemOf } from './imported.ts'
 export { isAddressRange, type Labels } from './label-tree.ts'
 export { certificateRequests, parseRoutes, PRIORITY_LIMIT, routeLabels, wantsRoutes } from './labels.ts'
 export type { Declarations, Router } from './labels.ts'
 export { linkRoutes, mayRedirect, warningsOf, type Route, type RouteSource } from './link.ts'
 export { isGuard, isLimit, parseUser, type Headers, type LimitKey, type Middleware, type User } from './middlewares.ts'
-export {
-  escapePattern,
-  hostsOf,
-  isExactHost,
-  isPlainTerm,
-  KEPT_ESCAPES,
-  parseRule,
-  type Condition,
-  type Term,
-} from './rule.ts'
+export { escapePattern } from './pattern.ts'
+export { hostsOf, isExactHost, isPlainTerm, KEPT_ESCAPES, parseRule, type Condition, type Term } from './rule.ts'
 export type { Scheme, TraefikSettings } from './settings.ts'
 export { settingsOf, sourcesOfServices } from './sources.ts'

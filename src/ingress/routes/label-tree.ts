@@ -31,10 +31,11 @@ export function attempt<T>(labels: LabelTree, read: (labels: LabelTree) => T): T
   }
 }
 
+/** ipaddr.js also accepts zones, leading zeros and hexadecimal IPv4 numbers, which HAProxy refuses. */
 export function isAddressRange(text: string): boolean {
-  const [address = ''] = text.split('/')
-  const isAddress = ipaddr.IPv4.isValidFourPartDecimal(address) || (ipaddr.IPv6.isValid(address) && !text.includes('%'))
-  return isAddress && (address === text || ipaddr.isValidCIDR(text))
+  const [, address = '', prefix] = /^([^/]*)(\/(?:0|[1-9]\d*))?$/.exec(text) ?? []
+  const isIpv6 = /^[\da-f:.]+$/i.test(address) && URL.canParse(`http://[${address}]`)
+  return (ipaddr.IPv4.isValidFourPartDecimal(address) || isIpv6) && (prefix === undefined || ipaddr.isValidCIDR(text))
 }
 
 /**

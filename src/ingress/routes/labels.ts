@@ -5,6 +5,7 @@
 import { closest } from 'fastest-levenshtein'
 import { readBalancer, type Balancer } from './balancers.ts'
 import { attempt, LabelTree, type Invalid, type Labels } from './label-tree.ts'
+import { RULES_LIMIT_BYTES, rulesBytes } from './sizes.ts'
 import { readMiddleware, type MiddlewareEntry } from './middlewares.ts'
 import { certifiedHosts, parseRule, type Term } from './rule.ts'
 import { IMPORT_ADVICE, readSettings, tlsProblem, type Scheme, type TraefikSettings } from './settings.ts'
@@ -40,10 +41,6 @@ export interface Declarations {
 
 /** A service with more Traefik labels gets no routes, so that it cannot keep every node busy. */
 const LABEL_LIMIT = 1_000
-/** Limits the size of a service's rules in normal form: their values, plus `CONDITION_BYTES` for each condition. */
-const RULES_LIMIT_BYTES = 256 * 1024
-const CONDITION_BYTES = 100
-
 export const PRIORITY_LIMIT = 2 ** 52
 
 export const DEFAULT_SETTINGS = readSettings(LabelTree.of({}))
@@ -117,9 +114,7 @@ export function readImported(labels: LabelTree, settings: TraefikSettings): Decl
 }
 
 function withinLimits(declared: Declarations): Declarations {
-  const conditions = declared.routers.values().flatMap(({ terms }) => terms.flat())
-  const bytes = conditions.reduce((sum, each) => sum + CONDITION_BYTES + each.name.length + each.value.length, 0)
-  return bytes <= RULES_LIMIT_BYTES
+  return rulesBytes(declared.routers) <= RULES_LIMIT_BYTES
     ? declared
     : { ...NOTHING, warnings: ['the rules are too large, so none has an effect'] }
 }

@@ -1,22 +1,22 @@
 /**
  * Combines the declarations of all services and containers into routes, by resolving the names that routers use.
  *
- * A name is looked up in the router's own labels first, and then in all others. So two stacks can both have a middleware
+ * A name is looked up in the router's own labels first, then in its stack, and then in all others. So two stacks can both have a middleware
  * `auth`, which Traefik would refuse. The imported configuration comes last, or first for a name such as `auth@file`.
  */
 import { hasCode } from '../../base/errors.ts'
 import { TO_TASKS, type Balancer } from './balancers.ts'
+import { isSameStack, membersNamed, type StackMember } from './hosts.ts'
 import { badLabel, type Invalid } from './label-tree.ts'
 import type { Declarations, Router } from './labels.ts'
 import { isGuard, isLimit, parseUser, type Middleware } from './middlewares.ts'
 import { hostsOf, isExactHost } from './rule.ts'
 import { storedName } from './settings.ts'
+import { MiddlewareBudget } from './sizes.ts'
 
 /** A service or a container with routing labels, or the imported configuration (`file`). */
-export interface RouteSource {
-  readonly kind: 'service' | 'container' | 'file'
+export interface RouteSource extends StackMember {
   readonly id: string
-  readonly name: string
   readonly declarations: Declarations
   /** Content of the files that `basicauth.usersfile` names, by path. */
   readonly userFiles: Readonly<Record<string, string>>
@@ -128,8 +128,9 @@ class Namespace<T extends object> {
     const own = place(name, (owner) => owner === from && owner.kind !== 'file')
     // The labels of Traefik's own service were imported under this name. No other service may replace them.
     const traefiks = place(`${name}@docker`, ({ kind }) => kind === 'file')
+    const stack = place(name, (owner) => isSameStack(from, owner))
     const others = place(name, (owner) => owner.kind !== 'file' && mayUse(from, owner))
-    const places = provider === 'file' ? [file, own, traefiks, others] : [traefiks, others, file]
+    const places = provider === 'file' ? [file, own, traefiks, stack, others] : [traefiks, stack, others, file]
     return places.find(({ owners }) => owners.length > 0) ?? file
   }
 }
@@ -141,6 +142,8 @@ class Linker {
   readonly #imported: RouteSource | undefined
   readonly #balancers
   readonly #middlewares
+  /** What the source whose routes are being linked may still use. */
+  #budget = new MiddlewareBudget('service')
 
   constructor(sources: readonly RouteSource[]) {
     this.#sources = sources
@@ -152,6 +155,7 @@ class Linker {
   /** Nobody knows which requests a guard with an invalid rule is meant for. So the routes that it may cover are closed. */
   routes(source: RouteSource): readonly Route[] {
     const { routers, unreadable } = source.declarations
+    this.#budget = new MiddlewareBudget(source.kind)
     const lostGuards = unreadable.filter((router) => this.#mayGuard(source, router))
     return routers.map((router) => {
       const guard = lostGuards.find((each) => mayCover(each, router))
@@ -177,6 +181,7 @@ class Linker {
         ...router.entryMiddlewares.flatMap((name) => this.#expand(this.#imported ?? source, name, seen)),
         ...router.middlewares.flatMap((name) => this.#expand(source, name, seen)),
       ]
+      this.#budget.spendOnPages(middlewares)
       if (middlewares.filter(isLimit).length > MOST_LIMITS)
         throw badLabel(`the router has more than ${MOST_LIMITS} middlewares of the types ratelimit and inflightreq`)
       // Routers that only redirect use this service.
@@ -196,11 +201,13 @@ class Linker {
     const { value, owner } = this.#middlewares.find(from, name)
     return value.flatMap((entry) => {
       if (typeof entry === 'string') return this.#expand(owner, entry, seen)
+      this.#budget.spend(entry)
       if (entry.kind === 'errorPage') return { ...entry, service: this.#pageRoute(owner, entry.service) }
       if (entry.kind === 'forwardAuth') return { ...entry, route: this.#loginRoute(owner, entry.server) }
       if (entry.kind !== 'basicAuth' || entry.usersFile === '') return entry
       const text = Object.hasOwn(owner.userFiles, entry.usersFile) ? owner.userFiles[entry.usersFile] : undefined
       if (!text) throw badLabel(`no secret has users for the file ${entry.usersFile}; create a secret with its name`)
+      this.#budget.spendOnUsers(text)
       return { ...entry, users: [...text.split('\n').flatMap((line) => parseUser(line) ?? []), ...entry.users] }
     })
   }
@@ -213,12 +220,18 @@ class Linker {
     if (inside.length < value.servers.length || inside.some(({ port }) => port !== value.port))
       throw badLabel(`the servers of the service ${name} must all be outside the cluster, or all have the same port`)
     const balancer = { ...value, servers: [], transport: { ...value.transport, verifies: false } }
-    return { balancer, owner, targets: inside.map(({ host }) => findHost(host, owner, this.#sources)) }
+    return { balancer, owner, targets: inside.flatMap(({ host }) => findHost(host, owner, this.#sources)) }
   }
 
   #pageRoute(from: RouteSource, name: string): string {
     const { balancer, owner, targets } = this.#destination(from, name)
-    return this.#internalRoute(owner, `${name}.errors`, balancer, targets)
+    // Stacks may mean different services by one name.
+    return this.#internalRoute(
+      owner,
+      `${name}.${targets.map((target) => target.name).join()}.errors`,
+      balancer,
+      targets,
+    )
   }
 
   #loginRoute(from: RouteSource, { scheme, host, port }: LoginServer): string {
@@ -240,8 +253,8 @@ class Linker {
       }
       return this.#internalRoute(from, `${scheme}.${host}.${port}.login`, outside, [from])
     }
-    const login = findHost(host, from, this.#sources)
-    return this.#internalRoute(login, `${scheme}.${port}.login`, balancer, [login])
+    const logins = findHost(host, from, this.#sources)
+    return this.#internalRoute(logins[0], `${scheme}.${port}.login`, balancer, logins)
   }
 
   /** Adds an internal route and returns its id. `name` must have a dot, so that no declared router has the same name. */
@@ -281,27 +294,20 @@ const isOutside = (host: string, sources: readonly RouteSource[]): boolean =>
   host.includes('.') && !host.startsWith('tasks.') && !sources.some(({ name }) => name.toLowerCase() === host)
 
 /**
- * Finds the source that Traefik would reach under a host name. The proxy is not on the user's networks and cannot use
- * their DNS. So it compares names. The host `login` also matches `auth_login`, the service of a stack `auth`, and
- * `auth-login-1`, the container of a Compose project `auth`.
+ * Returns the service with a host name, or the containers of a Compose service.
  *
- * @throws invalid-argument `http-label` if no source or more than one has the name
+ * @throws invalid-argument `http-label` if nothing has the name, or members of several stacks
  */
-function findHost(host: string, from: RouteSource, sources: readonly RouteSource[]): RouteSource {
-  const wanted = host.replace(/^tasks\./, '')
-  const isExact = ({ name }: RouteSource): boolean => name.toLowerCase() === wanted
-  const isShort = ({ kind, name }: RouteSource): boolean =>
-    kind === 'service'
-      ? name.toLowerCase().endsWith(`_${wanted}`)
-      : name.toLowerCase().replace(/-\d+$/, '').endsWith(`-${wanted}`)
-  if (isExact(from) || isShort(from)) return from
+function findHost(host: string, from: RouteSource, sources: readonly RouteSource[]): [RouteSource, ...RouteSource[]] {
   const visible = sources.filter((source) => mayUse(from, source))
-  const [found, other] = visible.some(isExact) ? visible.filter(isExact) : visible.filter(isShort)
-  if (found === undefined)
-    throw badLabel(`the login service ${host} is no service or container with routing labels; give it a router`)
-  if (other !== undefined)
-    throw badLabel(`the login service ${host} may be ${found.name} or ${other.name}; use the full name`)
-  return found
+  const [found, ...replicas] = membersNamed(host, from, visible)
+  if (found === undefined) {
+    const advice = 'one outside the stack needs its full name, such as STACK_NAME, and routing labels of its own'
+    throw badLabel(`no service or container is known as ${host}; ${advice}`)
+  }
+  const other = replicas.find((each) => !isSameStack(found, each))
+  if (other !== undefined) throw badLabel(`${host} may be ${found.name} or ${other.name}; use the full name`)
+  return [found, ...replicas]
 }
 
 /** Returns a sentence for each label of the source that has no effect, and for each of its routes that cannot work. */

@@ -5,6 +5,7 @@
  * To add a middleware, add its type and a row of `READERS` here, and its rules in `../haproxy/middlewares.ts`.
  */
 import { badLabel, HEADER_NAME, isAddressRange, type LabelTree } from './label-tree.ts'
+import { parsePattern } from './pattern.ts'
 
 /** Names with their values. An empty value removes the header. */
 export type Headers = readonly (readonly [name: string, value: string])[]
@@ -85,6 +86,9 @@ export type MiddlewareEntry = Middleware | string
 const MOST_REQUESTS = 1e9
 const LONGEST_WINDOW_MS = 24 * 3_600_000
 
+/** The prefixes of `stripprefix` become one regular expression, whose size is limited. */
+const PREFIX_LIMIT = 256
+
 export const isLimit = ({ kind }: Middleware): boolean => kind === 'rateLimit' || kind === 'openLimit'
 
 /** Returns whether the middleware decides who has access. */
@@ -135,10 +139,12 @@ const READERS: Readonly<Record<string, Reader>> = {
     // Read the label only so that it causes no warning. The rest of a path always starts with a slash.
     labels.flag('forceslash')
     if (labels.text('prefixes', /^\//, 'paths that start with "/"') === undefined) labels.missing('prefixes')
-    return [{ kind: 'stripPrefix', prefixes: labels.list('prefixes') }]
+    const prefixes = labels.list('prefixes')
+    if (prefixes.length > PREFIX_LIMIT) throw labels.invalid('prefixes', `may have at most ${PREFIX_LIMIT} paths`)
+    return [{ kind: 'stripPrefix', prefixes }]
   },
   stripprefixregex: (labels) => {
-    const patterns = labels.list('regex')
+    const patterns = labels.list('regex').map((text) => toPattern(labels, 'regex', text))
     return [{ kind: 'stripPattern', patterns: patterns.length > 0 ? patterns : labels.missing('regex') }]
   },
 }
@@ -159,8 +165,16 @@ export function readMiddleware(labels: LabelTree): readonly MiddlewareEntry[] {
   return labels.isOn(type) ? reader(labels.below(type)) : []
 }
 
+/** Checks a regular expression from the label `key`. */
+const toPattern = (labels: LabelTree, key: string, text: string): string =>
+  labels.read(key, () => parsePattern(text).source) ?? ''
+
 function rewrite(labels: LabelTree): { readonly pattern: string; readonly replacement: string } {
-  const pattern = labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex')
+  const pattern = toPattern(
+    labels,
+    'regex',
+    labels.text('regex', /./, 'a regular expression') ?? labels.missing('regex'),
+  )
   const groups = groupNames(pattern)
   // As in Go, a name is as long as possible, and one without a group stands for nothing: `$1x` is not `${1}x`.
   const replacement = (labels.text('replacement') ?? '').replaceAll(/\$(\$|\w+|\{\w+\})?/g, (_, reference = '$') => {
@@ -274,6 +288,7 @@ function errorPage(labels: LabelTree): readonly Middleware[] {
   const statuses = labels.list('status').map(toRange)
   if (statuses.length > RANGE_LIMIT || rewrites.length > RANGE_LIMIT)
     throw labels.invalid('status', `and statusrewrites may each have at most ${RANGE_LIMIT} codes or ranges`)
+  if (statuses.some(([first, last]) => first > last)) throw labels.invalid('status', `must be ${allowed}`)
   const service = labels.text('service') ?? labels.missing('service')
   return [{ kind: 'errorPage', statuses, service, path: labels.path('query') ?? '/', rewrites }]
 }

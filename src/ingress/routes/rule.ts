@@ -8,6 +8,7 @@
  * for a `HostRegexp` without a template.
  */
 import { badLabel, HEADER_NAME, isAddressRange } from './label-tree.ts'
+import { escapePattern, parsePattern } from './pattern.ts'
 
 export interface Condition {
   readonly subject: 'host' | 'path' | 'method' | 'header' | 'query' | 'client'
@@ -113,6 +114,7 @@ class RuleParser {
     const hasPairs = name === 'query' && values.every((value) => value.includes('='))
     const conditions = hasPairs ? values.map(queryPair) : matcher(values, this.#syntax)
     return conditions
+      .map((each) => (each.test === 'regexp' ? { ...each, value: parsePattern(each.value).source } : each))
       .map((condition): readonly Term[] => [[{ ...condition, negated }]])
       .reduce(negated === hasPairs ? or : and)
   }
@@ -255,6 +257,3 @@ function fromTemplate(template: string, usual: string): string {
   const parts = template.split(TEMPLATE)
   return parts.map((part, at) => (at % 2 === 0 ? escapePattern(part) : `(?:${part.slice(1) || usual})`)).join('')
 }
-
-/** Returns a regular expression that matches the text literally. */
-export const escapePattern = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')

@@ -1,5 +1,6 @@
 /** Turns the services that the managers assign into sources of routes. */
 import type { HttpService } from '../../../proto/gen/dispatcher.ts'
+import { toServiceMember } from './hosts.ts'
 import { LabelTree } from './label-tree.ts'
 import { DEFAULT_SETTINGS, parseRoutes, readImported } from './labels.ts'
 import type { RouteSource } from './link.ts'
@@ -35,8 +36,10 @@ export function sourcesOfServices(services: readonly HttpService[]): readonly Ro
 
 function toSource(service: HttpService, settings: TraefikSettings): RouteSource {
   const { id, name, labels, ports, userFiles, scalesToZero } = service
-  const facts = { id, name, userFiles, scalesToZero }
-  if (id !== IMPORTED_ID) return { ...facts, kind: 'service', declarations: parseRoutes(name, labels, ports, settings) }
+  // A leader below feature level 6 does not tell the stack.
+  const stack = service.stack ?? name.slice(0, Math.max(name.indexOf('_'), 0))
+  const facts = { ...toServiceMember(name, stack), id, userFiles, scalesToZero }
+  if (id !== IMPORTED_ID) return { ...facts, declarations: parseRoutes(name, labels, ports, settings) }
   // The warnings belong to the list of imported items. The status would repeat them for ever.
   const declarations = { ...readImported(LabelTree.of(labels, 'option'), settings), warnings: [] }
   return { ...facts, kind: 'file', declarations }

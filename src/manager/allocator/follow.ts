@@ -1,4 +1,5 @@
 /** Updates the allocator's record from the store, and tracks which objects still need an allocation. */
+import { isDeepStrictEqual } from 'node:util'
 import {
   PublishMode,
   TaskState,
@@ -9,6 +10,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { loginHostsOf } from '../http-services.ts'
 import type { Change, ReadView } from '../store/contract.ts'
 import { Allocations, type AllocationOwner, type Holding } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
@@ -67,6 +69,7 @@ export class Follower {
       case 'service':
         if (removed) this.#removeService(change.object as Service)
         else this.#setService(change.object as Service, change.previous as Service | undefined)
+        if (changesLogins(change as Change<'service'>)) this.#checkAllServices()
         return
       case 'task':
         if (removed) this.#removeTask(change.object as Task)
@@ -74,8 +77,8 @@ export class Follower {
         return
       case 'cluster':
         // Services with routes join or leave the ingress network.
-        if ((change.object as Cluster).http?.enabled !== (change.previous as Cluster | undefined)?.http?.enabled)
-          for (const id of this.#serviceIds) this.services.add(id)
+        if (!isDeepStrictEqual((change.object as Cluster).http, (change.previous as Cluster | undefined)?.http))
+          this.#checkAllServices()
         return
       default:
     }
@@ -104,6 +107,10 @@ export class Follower {
       this.#forgetBlocked(id)
       this.tasks.add(id)
     }
+  }
+
+  #checkAllServices(): void {
+    for (const id of this.#serviceIds) this.services.add(id)
   }
 
   #forgetBlocked(taskId: string): void {
@@ -250,4 +257,9 @@ function holdingsOf(attachments: Node['attachments']): readonly Holding[] {
 
 function ingressPorts(endpoint: Endpoint | undefined): Endpoint['ports'] {
   return (endpoint?.ports ?? []).filter((port) => port.mode === PublishMode.INGRESS && port.publishedPort !== 0)
+}
+
+/** Returns whether another service may have become a login service of the HTTP ingress, or ceased to be one. */
+function changesLogins({ object, previous }: Change<'service'>): boolean {
+  return loginHostsOf(object).join() !== (previous === undefined ? [] : loginHostsOf(previous)).join()
 }

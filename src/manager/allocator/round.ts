@@ -1,5 +1,6 @@
 /** Allocates and writes objects within a store transaction. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { findLoginServices } from '../http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { Holding } from './allocations.ts'
 import type { Follower } from './follow.ts'
@@ -46,10 +47,11 @@ export function writeNodes(
 }
 
 export function writeServices(view: WriteView, ids: readonly string[], follower: Follower, taken: Taken): void {
+  const logins = view.cluster()?.http?.enabled === true ? findLoginServices(view) : new Set<string>()
   for (const id of ids) {
     const service = view.get('service', id)
     if (service === undefined) continue
-    const outcome = allocateService(service, view, follower.allocations)
+    const outcome = allocateService(service, view, follower.allocations, logins.has(id))
     if (outcome.kind === 'failed') {
       follower.failService(id, outcome.reason)
       continue

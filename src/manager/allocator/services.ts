@@ -19,13 +19,20 @@ export function needsIngress(service: Service): boolean {
 }
 
 /** Returns whether the HTTP proxies must reach the service's tasks. They do so through the ingress network. */
-const isRouted = (service: Service, view: ReadView): boolean =>
-  hasRoutes(service, view) && !isOnHostNetwork(service, view)
+const isRouted = (service: Service, view: ReadView, isLogin: boolean): boolean =>
+  (isLogin || hasRoutes(service, view)) && !isOnHostNetwork(service, view)
 
-/** Returns the network ids of a service's tasks. The ingress network comes first if the service needs it. */
-export function networksOf(service: Service, view: ReadView): readonly string[] {
+/**
+ * Returns the network ids of a service's tasks. The ingress network comes first if the service needs it. Whether a service
+ * without routes is a login service depends on all others, so by default its allocated endpoint tells.
+ */
+export function networksOf(
+  service: Service,
+  view: ReadView,
+  isLogin = service.endpoint?.routed ?? false,
+): readonly string[] {
   const named = (service.spec?.task?.networks ?? []).map((network) => network.target)
-  const ingress = needsIngress(service) || isRouted(service, view) ? findIngress(view)?.id : undefined
+  const ingress = needsIngress(service) || isRouted(service, view, isLogin) ? findIngress(view)?.id : undefined
   return [...new Set(ingress === undefined ? named : [ingress, ...named])]
 }
 
@@ -36,13 +43,18 @@ export type ServiceOutcome =
   | { readonly kind: 'failed'; readonly reason: string }
 
 /** Returns the service's endpoint. New addresses and ports are reserved at once. */
-export function allocateService(service: Service, view: ReadView, allocations: Allocations): ServiceOutcome {
+export function allocateService(
+  service: Service,
+  view: ReadView,
+  allocations: Allocations,
+  isLogin: boolean,
+): ServiceOutcome {
   const spec = service.spec?.endpoint
   const ports = choosePorts(spec?.ports ?? [], service.endpoint?.ports ?? [], allocations)
   if (ports === undefined) return { kind: 'failed', reason: 'no free published port between 30000 and 32767' }
-  const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, allocations)
+  const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, allocations, isLogin)
   if (typeof virtualIps === 'string') return { kind: 'failed', reason: virtualIps }
-  const endpoint: Endpoint = { spec, ports, virtualIps, routed: isRouted(service, view) || undefined }
+  const endpoint: Endpoint = { spec, ports, virtualIps, routed: isRouted(service, view, isLogin) || undefined }
   return JSON.stringify(endpoint) === JSON.stringify(service.endpoint)
     ? { kind: 'unchanged' }
     : { kind: 'allocated', endpoint }
@@ -53,7 +65,7 @@ export function isServiceAllocated(service: Service, view: ReadView): boolean {
   const { spec, endpoint } = service
   if (endpoint === undefined) return networksOf(service, view).length === 0 && (spec?.endpoint?.ports.length ?? 0) === 0
   if (JSON.stringify(endpoint.spec ?? null) !== JSON.stringify(spec?.endpoint ?? null)) return false
-  if ((endpoint.routed ?? false) !== isRouted(service, view)) return false
+  if (endpoint.routed !== true && isRouted(service, view, false)) return false
   if (spec?.endpoint?.mode === ResolutionMode.DNSRR) return true
   const wanted = networksOf(service, view).filter((id) => view.get('network', id)?.nodeLocal === false)
   return wanted.every((id) => endpoint.virtualIps.some((virtual) => virtual.networkId === id))
@@ -89,11 +101,12 @@ function chooseVirtualIps(
   service: Service,
   view: ReadView,
   allocations: Allocations,
+  isLogin: boolean,
 ): readonly Endpoint_VirtualIp[] | string {
   const current = service.endpoint?.virtualIps ?? []
   const chosen: Endpoint_VirtualIp[] = []
   const fresh: Endpoint_VirtualIp[] = []
-  for (const networkId of networksOf(service, view)) {
+  for (const networkId of networksOf(service, view, isLogin)) {
     const network = view.get('network', networkId)
     if (network?.nodeLocal === true) continue
     const known = current.find((virtual) => virtual.networkId === networkId)

@@ -68,7 +68,14 @@ test('rules match the decoded path', async () => {
     })
   }
   await node.serve([guarded('Host(`app.test`)', 'Host(`app.test`) && Path(`/public`)')])
-  await expectStatuses({ '/p%75blic': 200, '/public%3Fx': 403, '/public%00x': 400, '/public%': 400 })
+  await expectStatuses({ '/public': 200, '/p%75blic': 400, '/public%3Fx': 403, '/public%00x': 400, '/public%': 400 })
+})
+
+test('a path that is too long to be decoded is refused', async () => {
+  await node.serve([guarded('Host(`app.test`) && PathPrefix(`/admin`)')])
+  assert.equal(await statusOf(`http://app.test/%61dmin/${'%3F'.repeat(5_000)}`), 403)
+  for (const padding of ['', 'x', 'xx', 'xxx', 'xxxx'])
+    assert.equal(await statusOf(`http://app.test/%61dmin/${padding}${'%3F'.repeat(8_000)}`), 400)
 })
 
 test('path and query reach the application byte for byte', async () => {

@@ -147,7 +147,7 @@ test('a login service decides about each request, and tells the application who 
   await using stack = new AsyncDisposableStack()
   const questions = await startLogin(stack)
   const options = {
-    address: "http://login:9091/check?rd=it's%20",
+    address: "http://auth_login:9091/check?rd=it's%20",
     authResponseHeaders: 'Remote-User, Remote-Groups',
     addAuthCookiesToResponse: 'absent,session',
   }
@@ -162,7 +162,7 @@ test('a login service decides about each request, and tells the application who 
   })
   assert.deepEqual([questions[0]?.method, questions[0]?.url], ['GET', '/check?rd=it%27s%20'])
   assert.partialDeepStrictEqual(questions[0]?.headers, {
-    host: 'login:9091',
+    host: 'auth_login:9091',
     'x-forwarded-host': 'app.test',
     'x-forwarded-uri': '/b?c',
     'x-forwarded-method': 'PUT',
@@ -186,7 +186,7 @@ test('a login service decides about each request, and tells the application who 
   await node.serve([withMiddleware('forwardauth', options), { ...login, addresses: [] }])
   assert.equal(await statusOf('http://app.test/', request), 503)
 
-  await node.serve([withMiddleware('forwardauth', { address: 'http://login:9/' }), login])
+  await node.serve([withMiddleware('forwardauth', { address: 'http://auth_login:9/' }), login])
   const steps = await node.proxy.trace({ url: new URL('http://app.test/'), method: 'GET', headers: {}, client: '::1' })
   assert.match(steps.find(({ Step }) => Step === 'login')?.Detail ?? '', /127.0.0.7:9 refuses connections/)
 })
@@ -439,15 +439,4 @@ test('a task can speak TLS, and get its own address as the host', async (t) => {
     await node.serve([routed('app', labels, { ports: [8_002], addresses: [address] })])
     assert.equal((await visit('http://app.test/')).body, `${address}:8002`)
   }
-})
-
-test('an invalid regular expression affects only its own route', async () => {
-  const badRule = routed('rule', { 'routers.rule.rule': 'PathRegexp(`(`)' })
-  // This pattern is valid by itself, but not as part of another.
-  const unclosed = routed('unclosed', { 'routers.unclosed.rule': 'PathRegexp(`\\Qx`)' })
-  const badMiddleware = withMiddleware('redirectregex', { regex: '[', replacement: 'x' })
-  const badHost = routed('wild', { 'routers.wild.rule': 'HostRegexp(`(`)' })
-  await node.serve([badMiddleware, badRule, unclosed, badHost, routed('good')])
-  assert.deepEqual([await statusOf('http://app.test/'), await statusOf('http://good.test/')], [503, 200])
-  assert.match((await node.proxy.report()).Warnings.join(), /app: router app serves no .*rule: .*regex/)
 })

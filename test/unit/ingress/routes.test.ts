@@ -8,12 +8,15 @@ import { toProfile } from '../../../src/ingress/haproxy/profile.ts'
 import { percentile, RouteMeter } from '../../../src/ingress/meters.ts'
 import {
   linkRoutes,
+  loginMembers,
+  toServiceMember,
   parseRoutes,
   parseRule,
   sourcesOfServices,
   warningsOf,
   type Labels,
 } from '../../../src/ingress/routes/index.ts'
+import { parsePattern } from '../../../src/ingress/routes/pattern.ts'
 
 /** The keys of `labels` follow `traefik.`. */
 function source(name: string, labels: Labels) {
@@ -124,7 +127,10 @@ const WARNINGS: readonly (readonly [Labels, RegExp])[] = [
   [{ ...uses, 'http.middlewares.m.basicauth.users': 'me:plain' }, /^(?!.*plain).*must be name:hash/],
   [{ ...uses, 'http.middlewares.m.retry.attempts': '9' }, /^label .*attempts is not supported and has no effect$/],
   [{ 'frontend.auth.digest.users': 'me:realm:hash' }, /serves no requests: .*digestauth is not one of/],
-  [{ 'frontend.auth.forward.address': 'http://login' }, /serves no requests: the login service login is no service/],
+  [
+    { 'frontend.auth.forward.address': 'http://login' },
+    /serves no requests: no service or container is known as login/,
+  ],
   [{ ...uses, 'http.middlewares.m.forwardauth.address': 'login:80' }, /address must be a URL/],
   [{ 'frontend.auth.forward.address': 'http://app', 'frontend.auth.forward.forwardBody': 'true' }, /serves no.*body/],
   [{ 'http.routers.a.middlewares': 'm,m,m,m', 'http.middlewares.m.ratelimit.average': '9' }, /more than 3 middlewares/],
@@ -141,17 +147,47 @@ test('a label with a misspelled prefix causes a warning', () => {
   assert.match(parseRoutes('app', labels, []).warnings.join(), /label treafik.* has no effect/)
 })
 
-test('a login service is found by its full name, or by its name in a stack if that is unambiguous', () => {
+test('a short name means the login service of the same stack, and any other needs its full name', () => {
   const loginOf = (host: string, ...others: string[]): string | undefined => {
-    const app = source('app', { ...uses, 'http.middlewares.m.forwardauth.address': `http://${host}:9091/` })
+    const app = source('a_app', { ...uses, 'http.middlewares.m.forwardauth.address': `http://${host}:9091/` })
     const routes = linkRoutes([app, ...others.map((name) => source(name, { port: '80' }))])
     return routes.find(({ balancer }) => balancer?.port === 9_091)?.source.name ?? warningsOf(app, routes).join()
   }
-  assert.equal(loginOf('login', 'a_login', 'nologin'), 'a_login')
-  assert.equal(loginOf('login', 'a_login', 'login'), 'login')
+  assert.equal(loginOf('login', 'a_login', 'b_login', 'a_no_login', 'login'), 'a_login')
+  assert.equal(loginOf('login', 'b_login', 'login'), 'login')
   assert.equal(loginOf('tasks.b_login', 'a_login', 'b_login'), 'b_login')
-  assert.match(loginOf('login', 'a_login', 'b_login')!, /may be a_login or b_login; use the full name/)
+  assert.match(loginOf('login', 'b_login', 'a_no_login')!, /no service or container is known as login; .* full name/)
 })
+
+test('labels can put a service without labels behind the proxy only in their own stack', () => {
+  const all = ['a_app', 'a_sso', 'b_sso', 'b_db'].map((name) => toServiceMember(name, name.charAt(0)))
+  const names = loginMembers(['sso', 'b_db'], all[0]!, all).map(({ name }) => name)
+  assert.deepEqual(names, ['a_sso'])
+})
+
+const PATTERNS: readonly (readonly [string, string | RegExp])[] = [
+  [String.raw`^(?i)/(?P<id>\d{1,3}?|[^/]+)\.php$`, String.raw`^(?i)/(?P<id>\d{1,3}?|[^\/]+)\.php$`],
+  [String.raw`[\w-.][:a:][]a-c[:digit:]-]`, String.raw`[\w\-\.][\:a\:][\]a-c[:digit:]\-]`],
+  [String.raw`a{,2}é+\Q(.`, String.raw`a\{,2\}(?:é)+\(\.`],
+  ['(a', /"\(" without/],
+  ['a)|(b', /"\)" without/],
+  ['[a', /"\[" without/],
+  ['[z-a]', /range that ends before/],
+  ['a**', /repetition of nothing/],
+  ['a{1001}', /up to 1000/],
+  ['((a{9}){99}){999}', /too large/],
+  ['(?<a>)(?<a>)', /two groups named a/],
+  ['('.repeat(99), /nested more than/],
+  ...[String.raw`(a)\1`, '(*UTF)a', '(?R)', String.raw`\pL`, '[é]', '\\'].map(
+    (text) => [text, /use RE2's syntax/] as const,
+  ),
+]
+for (const [text, expected] of PATTERNS) {
+  test(`the regular expression ${text.slice(0, 40)} is ${typeof expected === 'string' ? 'translated' : 'refused'}`, () => {
+    if (typeof expected === 'string') assert.equal(parsePattern(text).source, expected)
+    else assert.throws(() => parsePattern(text), expected)
+  })
+}
 
 test('a rate limit allows the bursts and the average of its labels', () => {
   const windowOf = (options: Labels): unknown => {

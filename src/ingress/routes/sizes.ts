@@ -1,0 +1,77 @@
+/**
+ * Limits what one service may put into the proxy, which all services share. Short labels can stand for much: a rule grows
+ * in its normal form, and a middleware is repeated for each router and each chain that names it.
+ */
+import type { StackMember } from './hosts.ts'
+import { badLabel } from './label-tree.ts'
+import type { Middleware } from './middlewares.ts'
+import { patternBytes } from './pattern.ts'
+import { isPlainTerm, type Term } from './rule.ts'
+
+/** Allows about 2,000 conditions in plain terms, or 500 others. */
+export const RULES_LIMIT_BYTES = 256 * 1024
+/** Allows about 9,000 values. */
+const MIDDLEWARES_LIMIT_BYTES = 1024 * 1024
+/** The imported configuration comes from an administrator, and may have the routes of many applications. */
+const IMPORT_FACTOR = 8
+
+/** What an entry of the table or a value of a middleware costs beside its text. */
+const ENTRY_BYTES = 100
+/** A condition outside the table costs more, because the proxy passes over it for each request. */
+const CONDITION_BYTES = 500
+
+export function rulesBytes(routers: readonly { readonly terms: readonly Term[] }[]): number {
+  let bytes = 0
+  for (const term of routers.values().flatMap(({ terms }) => terms)) {
+    for (const { test, name, value } of term) {
+      const size = test === 'regexp' ? Math.max(patternBytes(value), value.length) : value.length
+      bytes += (isPlainTerm(term) ? ENTRY_BYTES : CONDITION_BYTES) + name.length + size
+    }
+    if (bytes > RULES_LIMIT_BYTES) break
+  }
+  return bytes
+}
+
+/** The results are cached, because a node links all routes after every change. */
+const knownBytes = new WeakMap<Middleware, number>()
+
+function middlewareBytes(middleware: Middleware): number {
+  const text = JSON.stringify(middleware)
+  const patterns = 'pattern' in middleware ? [middleware.pattern] : 'patterns' in middleware ? middleware.patterns : []
+  // The proxy has up to six rules with each pattern.
+  const compiled = patterns.reduce((sum, pattern) => sum + 6 * (ENTRY_BYTES + patternBytes(pattern)), 0)
+  return text.length + ENTRY_BYTES * text.split(',').length + compiled
+}
+
+/** Counts the middlewares of one source's routers. The methods throw invalid-argument `http-label` beyond the limit. */
+export class MiddlewareBudget {
+  #leftBytes: number
+
+  constructor(kind: StackMember['kind']) {
+    this.#leftBytes = MIDDLEWARES_LIMIT_BYTES * (kind === 'file' ? IMPORT_FACTOR : 1)
+  }
+
+  spend(middleware: Middleware): void {
+    const bytes = knownBytes.get(middleware) ?? middlewareBytes(middleware)
+    knownBytes.set(middleware, bytes)
+    this.#take(bytes)
+  }
+
+  /** Counts the error pages of a router again. Their rule is repeated for each status and each later middleware. */
+  spendOnPages(middlewares: readonly Middleware[]): void {
+    for (const [at, each] of middlewares.entries())
+      if (each.kind === 'errorPage')
+        this.#take((each.statuses.length + middlewares.length - at) * (ENTRY_BYTES + JSON.stringify(each).length))
+  }
+
+  /** Counts a file of `name:hash` lines. */
+  spendOnUsers(text: string): void {
+    this.#take(text.length + ENTRY_BYTES * text.split('\n').length)
+  }
+
+  #take(bytes: number): void {
+    this.#leftBytes -= bytes
+    if (this.#leftBytes < 0)
+      throw badLabel('the middlewares of all routers together are too large; use fewer routers or shorter lists')
+  }
+}
